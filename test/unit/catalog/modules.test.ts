@@ -27,6 +27,10 @@ describe('the catalog modules', () => {
     }
   });
 
+  it('have no line of more than 120 columns', () => {
+    expect(SOURCE.match(/^.{121,}/gm)).toBeNull();
+  });
+
   it('export exactly the fragments that TypeScript uses', () => {
     const program = filesIn('src', '.ts').map(read).join('\n');
     expect(namesIn(SOURCE, /^-- @export (\w+)/gm)).toEqual(namesIn(program, /\bfragment\(\s*'(\w+)'/g));

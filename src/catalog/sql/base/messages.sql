@@ -44,9 +44,10 @@ DECLARE
   original record;
   grantee record;
 BEGIN
-  FOR original IN 
-  {{emit_originals}} LOOP
-    IF original.has_own_name THEN EXECUTE format('ALTER FUNCTION %s RENAME TO pg_logical_emit_message_here', original.oid::regprocedure); END IF;
+  FOR original IN {{emit_originals}} LOOP
+    IF original.has_own_name THEN
+      EXECUTE format('ALTER FUNCTION %s RENAME TO pg_logical_emit_message_here', original.oid::regprocedure);
+    END IF;
     EXECUTE format($create$
       CREATE OR REPLACE FUNCTION pg_catalog.pg_logical_emit_message_checked(%1$s) RETURNS pg_lsn
       LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -84,8 +85,7 @@ BEGIN
     IF original.has_own_name THEN
       {{copy_grants(original.oid, {{emit_wrapper}})}}
     END IF;
-    FOR grantee IN 
-  {{grantees(original.oid)}} LOOP
+    FOR grantee IN {{grantees(original.oid)}} LOOP
       EXECUTE format('REVOKE ALL ON FUNCTION %s FROM %s CASCADE', original.oid::regprocedure, grantee.name);
     END LOOP;
     -- pg_dump writes the privileges of a built-in function only where they differ from its initial ones.
@@ -108,12 +108,13 @@ DECLARE
   original record;
   grantee record;
 BEGIN
-  FOR original IN 
-  {{emit_originals}} LOOP
+  FOR original IN {{emit_originals}} LOOP
     CONTINUE WHEN original.has_own_name;
     BEGIN
       {{copy_grants({{emit_wrapper}}, original.oid::regprocedure)}}
-      EXECUTE format('DROP FUNCTION pg_catalog.pg_logical_emit_message(%1$s), pg_catalog.pg_logical_emit_message_checked(%1$s)', original.types);
+      EXECUTE format(
+        'DROP FUNCTION pg_catalog.pg_logical_emit_message(%1$s), pg_catalog.pg_logical_emit_message_checked(%1$s)',
+        original.types);
       EXECUTE format('ALTER FUNCTION %s RENAME TO pg_logical_emit_message', original.oid::regprocedure);
       DELETE FROM {{initial_privileges}};
     EXCEPTION WHEN dependent_objects_still_exist THEN
@@ -131,16 +132,16 @@ pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0
 -- @define emit_originals
 -- PostgreSQL's two functions, for text and for bytea. They have a fourth parameter from version 17 on.
 SELECT p.oid, p.proname = 'pg_logical_emit_message' AS has_own_name, oidvectortypes(p.proargtypes) AS types,
-    pg_get_function_arguments(p.oid) AS parameters,
-    (SELECT string_agg('$' || n, ', ' ORDER BY n) FROM generate_series(1, p.pronargs) n) AS arguments
-  FROM pg_proc p WHERE p.oid IN (3577, 3578)
+  pg_get_function_arguments(p.oid) AS parameters,
+  (SELECT string_agg('$' || n, ', ' ORDER BY n) FROM generate_series(1, p.pronargs) n) AS arguments
+FROM pg_proc p WHERE p.oid IN (3577, 3578)
 
 -- @define grantees(oid)
 -- The roles other than the owner that may execute a function.
 SELECT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END AS name,
-    CASE WHEN a.is_grantable THEN 'WITH GRANT OPTION' END AS option
-  FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) a
-  WHERE p.oid = {{oid}} AND a.grantee <> p.proowner
+  CASE WHEN a.is_grantable THEN 'WITH GRANT OPTION' END AS option
+FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) a
+WHERE p.oid = {{oid}} AND a.grantee <> p.proowner
 
 -- @define emit_wrapper
 format('pg_catalog.pg_logical_emit_message(%s)', original.types)::regprocedure
@@ -150,7 +151,6 @@ pg_init_privs i WHERE i.classoid = 'pg_proc'::regclass AND i.objoid = original.o
 
 -- @define copy_grants(from, to)
 EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', {{to}});
-      FOR grantee IN 
-  {{grantees({{from}})}} LOOP
-        EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s %s', {{to}}, grantee.name, grantee.option);
-      END LOOP;
+FOR grantee IN {{grantees({{from}})}} LOOP
+  EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s %s', {{to}}, grantee.name, grantee.option);
+END LOOP;

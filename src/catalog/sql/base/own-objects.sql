@@ -30,7 +30,8 @@ BEGIN
   IF EXISTS (
     SELECT FROM pg_event_trigger_ddl_commands() c
     WHERE c.object_identity ~ '(^| on )multimaster\.'
-      OR EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.classid AND d.objid = c.objid AND {{is_membership}} OFFSET 0)
+      OR EXISTS (SELECT FROM pg_depend d
+        WHERE d.classid = c.classid AND d.objid = c.objid AND {{is_membership}} OFFSET 0)
   ) THEN
     PERFORM multimaster.refuse_own(tg_tag);
   END IF;
@@ -52,7 +53,8 @@ BEGIN
   GET DIAGNOSTICS context = PG_CONTEXT;
   IF current_query() || E'\n' || context ~* '\mdrop\s+extension\M[^;]*\mplpgsql\M' THEN
     RAISE EXCEPTION 'cannot drop extension plpgsql because other objects depend on it'
-      USING ERRCODE = 'dependent_objects_still_exist', DETAIL = 'The functions of schema multimaster are written in it.';
+      USING ERRCODE = 'dependent_objects_still_exist',
+        DETAIL = 'The functions of schema multimaster are written in it.';
   END IF;
 END
 $function$;
@@ -87,7 +89,8 @@ BEGIN
     SELECT c.oid FROM pg_class c WHERE c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 'r'
       AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'multimaster_own')
   LOOP
-    EXECUTE format('CREATE TRIGGER multimaster_own BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
+    EXECUTE format(
+      'CREATE TRIGGER multimaster_own BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
       'WHEN (%s) EXECUTE FUNCTION multimaster.on_own_rows()', own, $when${{needs_check}}$when$);
   END LOOP;
   -- ALTER TABLE would wait for prepared transactions, which can end only after the installation.
@@ -107,17 +110,20 @@ $do$;
 
 -- @define own_objects
 SELECT 'pg_catalog.pg_namespace'::pg_catalog.regclass AS catalog, n.oid AS object, n.nspacl AS privileges
-  FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster'
-  UNION ALL
-  SELECT 'pg_catalog.pg_class', c.oid, c.relacl FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-  WHERE n.nspname = 'multimaster' AND c.relkind IN ('r', 'v', 'S')
-  UNION ALL
-  SELECT 'pg_catalog.pg_proc', p.oid, p.proacl FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
-  WHERE n.nspname = 'multimaster'
-  UNION ALL
-  SELECT 'pg_catalog.pg_event_trigger', e.oid, NULL FROM pg_catalog.pg_event_trigger e WHERE e.evtname IN ({{TRIGGER_NAMES}})
-  UNION ALL
-  SELECT 'pg_catalog.pg_publication', p.oid, NULL FROM pg_catalog.pg_publication p WHERE p.pubname = 'pgmm'
+FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster'
+UNION ALL
+SELECT 'pg_catalog.pg_class', c.oid, c.relacl
+FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+WHERE n.nspname = 'multimaster' AND c.relkind IN ('r', 'v', 'S')
+UNION ALL
+SELECT 'pg_catalog.pg_proc', p.oid, p.proacl
+FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
+WHERE n.nspname = 'multimaster'
+UNION ALL
+SELECT 'pg_catalog.pg_event_trigger', e.oid, NULL FROM pg_catalog.pg_event_trigger e
+WHERE e.evtname IN ({{TRIGGER_NAMES}})
+UNION ALL
+SELECT 'pg_catalog.pg_publication', p.oid, NULL FROM pg_catalog.pg_publication p WHERE p.pubname = 'pgmm'
 
 -- @define is_membership
 d.refclassid = 'pg_catalog.pg_extension'::pg_catalog.regclass AND d.refobjid = {{owning_extension}} AND d.deptype = 'e'
@@ -125,8 +131,7 @@ d.refclassid = 'pg_catalog.pg_extension'::pg_catalog.regclass AND d.refobjid = {
 -- @define unattached_objects
 -- Own objects that are no members, or whose privileges are not those that they became members with (pg_dump would tell
 -- the difference).
-SELECT o.catalog, o.object, m.is_member FROM (
-  {{own_objects}}) o
+SELECT o.catalog, o.object, m.is_member FROM ({{own_objects}}) o
   CROSS JOIN LATERAL (SELECT EXISTS (
     SELECT FROM pg_catalog.pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND {{is_membership}}
   )) m (is_member)
@@ -155,7 +160,9 @@ BEGIN
       INSERT INTO pg_catalog.pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
       VALUES (one.catalog, one.object, 0, 'pg_catalog.pg_extension'::pg_catalog.regclass, {{owning_extension}}, 0, 'e');
     ELSE
-      IF one.is_member THEN EXECUTE pg_catalog.format('ALTER EXTENSION plpgsql DROP %s %s', one.type, one.identity); END IF;
+      IF one.is_member THEN
+        EXECUTE pg_catalog.format('ALTER EXTENSION plpgsql DROP %s %s', one.type, one.identity);
+      END IF;
       EXECUTE pg_catalog.format('ALTER EXTENSION plpgsql ADD %s %s', one.type, one.identity);
     END IF;
   END LOOP;
@@ -169,8 +176,7 @@ DECLARE
   one record;
 BEGIN
   FOR one IN
-    SELECT d.classid, d.objid, i.type, i.identity FROM (
-  {{own_objects}}) o
+    SELECT d.classid, d.objid, i.type, i.identity FROM ({{own_objects}}) o
     JOIN pg_catalog.pg_depend d ON d.classid = o.catalog AND d.objid = o.object AND {{is_membership}},
       pg_catalog.pg_identify_object(d.classid, d.objid, 0) i
   LOOP

@@ -76,11 +76,11 @@ GRANT EXECUTE ON FUNCTION multimaster.is_own_row(xid, oid, tid) TO PUBLIC;
 -- @define is_recent(xmin)
 -- A quick test that all own rows pass, and few others. It tells whether an ID was assigned since this one.
 CASE WHEN age({{xmin}}) > 0 THEN false
-      ELSE age({{xmin}}) = 0 OR age({{xmin}}) > (SELECT age(multimaster.future_xid())) END
+  ELSE age({{xmin}}) = 0 OR age({{xmin}}) > (SELECT age(multimaster.future_xid())) END
 
 -- @define is_own_version(xmin, catalog, ctid)
 (CASE WHEN {{is_recent({{xmin}})}}
-      THEN multimaster.is_own_row({{xmin}}, {{catalog}}, {{ctid}}) ELSE false END)
+  THEN multimaster.is_own_row({{xmin}}, {{catalog}}, {{ctid}}) ELSE false END)
 
 -- @export is_own_row(row)
 -- Whether this transaction, or a subtransaction of it, has written a visible row of a system catalog. A subquery must

@@ -20,7 +20,8 @@ BEGIN
     SELECT p.oid FROM pg_proc p WHERE p.pronamespace = 'multimaster'::regnamespace AND p.prokind = 'f'
       AND p.proconfig IS NOT NULL AND p.proname !~ '^(refresh_|run_as)'
   LOOP
-    EXECUTE format('ALTER FUNCTION %s SET jit = off SET standard_conforming_strings = on SET quote_all_identifiers = off SET plpgsql.extra_errors = none', own);
+    EXECUTE format('ALTER FUNCTION %s SET jit = off SET standard_conforming_strings = on '
+      'SET quote_all_identifiers = off SET plpgsql.extra_errors = none', own);
   END LOOP;
 END
 $do$;

@@ -44,7 +44,8 @@ CREATE TABLE IF NOT EXISTS multimaster.membership (
   node integer NOT NULL,
   log text NOT NULL
 );
-COMMENT ON TABLE multimaster.membership IS 'Which decision log of which node this server belongs to; see docs/reference/identity.md.';
+COMMENT ON TABLE multimaster.membership
+  IS 'Which decision log of which node this server belongs to; see docs/reference/identity.md.';
 
 -- A dump that was restored on some other server brings the event triggers along; they must not do anything there.
 CREATE OR REPLACE FUNCTION multimaster.is_active() RETURNS boolean
@@ -54,8 +55,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   )
 $function$;
 
--- Runs a statement without the origin's event triggers: neither ours, which refuse nested DDL, nor the user's. The second
--- setting keeps on_ddl_end, which fires always, from looking at its own work.
+-- Runs a statement without the origin's event triggers: neither ours, which refuse nested DDL, nor the user's. The
+-- second setting keeps on_ddl_end, which fires always, from looking at its own work.
 CREATE OR REPLACE FUNCTION multimaster.execute_quietly(statement text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET session_replication_role = replica SET multimaster.quiet = on AS $function$
@@ -64,15 +65,17 @@ BEGIN
 END
 $function$;
 
--- For one schema statement of a client whose session fires no triggers, and back: 'replica' only where this function has left that mode
--- earlier in the same transaction.
+-- For one schema statement of a client whose session fires no triggers, and back: 'replica' only where this function
+-- has left that mode earlier in the same transaction.
 CREATE OR REPLACE FUNCTION multimaster.switch_triggers(mode text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF mode = 'origin' AND NOT multimaster.is_origin() THEN
-    PERFORM set_config('session_replication_role', mode, true), multimaster.set_sealed('triggers_off', transaction_timestamp(), 'on');
+    PERFORM set_config('session_replication_role', mode, true),
+      multimaster.set_sealed('triggers_off', transaction_timestamp(), 'on');
   ELSIF mode = 'replica' AND multimaster.get_sealed('triggers_off', transaction_timestamp()) = 'on' THEN
-    PERFORM set_config('session_replication_role', mode, true), multimaster.set_sealed('triggers_off', transaction_timestamp(), '');
+    PERFORM set_config('session_replication_role', mode, true),
+      multimaster.set_sealed('triggers_off', transaction_timestamp(), '');
   END IF;
 END
 $function$;

@@ -12,7 +12,8 @@
 -- @install
 
 CREATE TABLE IF NOT EXISTS multimaster.begun ();
-COMMENT ON TABLE multimaster.begun IS 'Always empty. It is read when a schema statement begins, which PostgreSQL counts.';
+COMMENT ON TABLE multimaster.begun
+  IS 'Always empty. It is read when a schema statement begins, which PostgreSQL counts.';
 
 -- For the proxy's own functions, when they have written to a catalog. A second lock says so too, in case of RESET ALL.
 CREATE OR REPLACE FUNCTION multimaster.explain_locks(catalogs regclass[]) RETURNS void
@@ -21,8 +22,10 @@ BEGIN
   IF cardinality(catalogs) = 1 AND has_table_privilege(catalogs[1], 'UPDATE') THEN
     EXECUTE format('LOCK TABLE %s IN ROW SHARE MODE', catalogs[1]);
   END IF;
-  PERFORM set_config('multimaster.locked_catalogs', ({{explained_locks}} || jsonb_object_agg(l.relation, {{changedRows(c)}}))::text, true)
-  FROM unnest(catalogs::oid[]) c, LATERAL (SELECT c UNION ALL SELECT i.indexrelid FROM pg_index i WHERE i.indrelid = c) l (relation)
+  PERFORM set_config('multimaster.locked_catalogs',
+    ({{explained_locks}} || jsonb_object_agg(l.relation, {{changedRows(c)}}))::text, true)
+  FROM unnest(catalogs::oid[]) c,
+    LATERAL (SELECT c UNION ALL SELECT i.indexrelid FROM pg_index i WHERE i.indrelid = c) l (relation)
   HAVING count(*) > 0;
 END
 $function$;
@@ -40,10 +43,12 @@ BEGIN
   PERFORM set_config('multimaster.catalog_rows', changed, true);
   -- With more changed rows of pg_class, a transaction has so many locks that reading them all takes too long.
   IF {{changedRows('pg_class'::regclass)}} < 2000 THEN
-    PERFORM set_config('multimaster.locked_catalogs', ({{explained_locks}} || jsonb_object_agg(l.relation, {{changedRows(l.catalog)}}))::text, true)
+    PERFORM set_config('multimaster.locked_catalogs',
+      ({{explained_locks}} || jsonb_object_agg(l.relation, {{changedRows(l.catalog)}}))::text, true)
     FROM ({{locked_catalogs}}) l HAVING count(*) > 0;
   ELSE
-    PERFORM multimaster.explain_locks(ARRAY(SELECT c FROM unnest({{SCHEMA_CATALOGS}}) c WHERE {{changedRows(c)}} > 0)::regclass[]);
+    PERFORM multimaster.explain_locks(ARRAY(
+      SELECT c FROM unnest({{SCHEMA_CATALOGS}}) c WHERE {{changedRows(c)}} > 0)::regclass[]);
   END IF;
 END
 $function$;
@@ -82,13 +87,16 @@ BEGIN
         DETAIL = 'The other nodes would keep the object.', HINT = 'Use a DROP statement.';
     END IF;
   END IF;
-  SELECT l.catalog INTO written FROM ({{locked_catalogs}}) l, LATERAL (SELECT ({{explained_locks}} -> l.relation::text)::bigint) e (rows)
-  WHERE CASE WHEN e.rows IS NULL THEN {{changedRows(l.catalog)}} > coalesce(({{explained_locks}} -> l.catalog::text)::bigint, 0) OR NOT is_counted
+  SELECT l.catalog INTO written
+  FROM ({{locked_catalogs}}) l, LATERAL (SELECT ({{explained_locks}} -> l.relation::text)::bigint) e (rows)
+  WHERE CASE WHEN e.rows IS NULL
+    THEN {{changedRows(l.catalog)}} > coalesce(({{explained_locks}} -> l.catalog::text)::bigint, 0) OR NOT is_counted
       ELSE l.relation = l.catalog AND {{changedRows(l.catalog)}} > e.rows AND l.catalog <> 'pg_class'::regclass
         AND {{statements_begun}} = current_setting('multimaster.begun', true)
         AND (l.catalog <> 'pg_depend'::regclass OR NOT {{has_discarded}})
         -- lo_unlink() takes the object's comment along.
-        AND (l.catalog <> 'pg_description'::regclass OR pg_stat_get_xact_tuples_deleted('pg_largeobject_metadata'::regclass) = 0) END
+        AND (l.catalog <> 'pg_description'::regclass
+          OR pg_stat_get_xact_tuples_deleted('pg_largeobject_metadata'::regclass) = 0) END
     AND ({{explained_locks}} ? l.catalog::text OR NOT EXISTS (
       SELECT FROM pg_locks m WHERE m.pid = pg_backend_pid() AND m.relation = l.catalog AND m.mode = 'RowShareLock'))
     -- REASSIGN OWNED keeps the locks of some catalogs that have owners, and the other nodes are told of it
@@ -149,8 +157,9 @@ GRANT EXECUTE ON FUNCTION multimaster.refuse_catalog_writes() TO PUBLIC;
 -- @define locked_catalogs
 -- The catalogs that the transaction has locked for writing, and the indexes of catalogs.
 SELECT l.relation, k.catalog FROM pg_locks l,
-    LATERAL (SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = l.relation), l.relation)) k (catalog)
-  WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation < 16384 AND k.catalog = ANY ({{SCHEMA_CATALOGS}})
+  LATERAL (SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = l.relation), l.relation)) k (catalog)
+WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation < 16384
+  AND k.catalog = ANY ({{SCHEMA_CATALOGS}})
 
 -- @define explained_locks
 -- By the object id of what is locked: how many rows of its catalog were changed when that was accounted for.
@@ -171,9 +180,9 @@ EXISTS (SELECT FROM pg_locks d WHERE d.pid = pg_backend_pid()
 -- @define begin_statement
 -- For PL/pgSQL, before a schema statement. Inside another schema statement the locks may be that one's.
 IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
-    PERFORM multimaster.refuse_catalog_writes();
-  END IF;
-  PERFORM FROM multimaster.begun;
+  PERFORM multimaster.refuse_catalog_writes();
+END IF;
+PERFORM FROM multimaster.begun;
 
 -- @define dropped_rows
 -- Goes up when an object is dropped.
@@ -184,4 +193,4 @@ IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
 -- Whether it has changed one of the catalogs that hold the schema, or one that unseen-changes.sql checks: by counters,
 -- for any search_path.
 EXISTS (
-    SELECT FROM pg_catalog.unnest({{PROBED_CATALOGS}}) c WHERE {{changedRows(c)}} OPERATOR(pg_catalog.>) 0)
+  SELECT FROM pg_catalog.unnest({{PROBED_CATALOGS}}) c WHERE {{changedRows(c)}} OPERATOR(pg_catalog.>) 0)

@@ -10,15 +10,18 @@
 DO $do$
 BEGIN
   IF to_regclass('multimaster.last_look') IS NULL THEN
-    CREATE UNLOGGED TABLE multimaster.last_look (command bigint, has_written boolean, catalog_rows text, shared_rows bigint);
-    COMMENT ON TABLE multimaster.last_look IS 'Has a row for a moment, whose trigger fires behind the deferred ones of a transaction.';
+    CREATE UNLOGGED TABLE multimaster.last_look (
+      command bigint, has_written boolean, catalog_rows text, shared_rows bigint);
+    COMMENT ON TABLE multimaster.last_look
+      IS 'Has a row for a moment, whose trigger fires behind the deferred ones of a transaction.';
   END IF;
 END
 $do$;
 
 -- Answers the command that has written it. A scan of the table would make SERIALIZABLE transactions conflict.
 CREATE OR REPLACE FUNCTION multimaster.write_last_look(look multimaster.last_look) RETURNS bigint
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = origin SET enable_seqscan = off SET jit = off AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = origin SET enable_seqscan = off
+SET jit = off AS $function$
 DECLARE
   written record;
 BEGIN

@@ -21,12 +21,14 @@ BEGIN
       UNION
       SELECT coalesce(c.reltype, d.objid), t.locked
       FROM types t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid
-        LEFT JOIN pg_class c ON d.classid = 'pg_class'::regclass AND d.objsubid > 0 AND c.oid = d.objid AND c.reltype <> 0
+        LEFT JOIN pg_class c ON d.classid = 'pg_class'::regclass AND d.objsubid > 0 AND c.oid = d.objid
+          AND c.reltype <> 0
       WHERE d.classid = 'pg_type'::regclass OR c.oid IS NOT NULL
     )
     SELECT c.oid::regclass AS relation, c.relnamespace::regnamespace AS schema, c.relname, a.attname,
       t.locked::regclass::text AS type, jsonb_build_object(a.attname, a.atttypid) AS types
-    FROM types t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid AND d.classid = 'pg_class'::regclass AND d.objsubid > 0
+    FROM types t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid
+      AND d.classid = 'pg_class'::regclass AND d.objsubid > 0
       JOIN pg_class c ON c.oid = d.objid AND c.relkind = 'r' AND c.relpersistence = 'p'
       JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = d.objsubid
     WHERE pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) > 0
@@ -34,7 +36,8 @@ BEGIN
     is_used := multimaster.ask_table(kept.relation, kept.types, format('t.xmin, t.%I AS value', kept.attname),
       $sql$SELECT EXISTS (SELECT FROM source r WHERE r.value IS DISTINCT FROM NULL AND {{may_be_own_row(r)}})$sql$);
     IF is_used THEN
-      RAISE EXCEPTION 'values of a row type cannot be written in the transaction that creates or alters it in a coordinated database'
+      RAISE EXCEPTION
+        'values of a row type cannot be written in the transaction that creates or alters it in a coordinated database'
         USING ERRCODE = 'feature_not_supported', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = kept.attname,
           DETAIL = format('Column "%s" of table "%s" has values of type %s.', kept.attname, kept.relname, kept.type),
           HINT = 'Commit the schema changes first, then write the rows.';
@@ -50,6 +53,8 @@ GRANT EXECUTE ON FUNCTION multimaster.refuse_locked_types() TO PUBLIC;
 
 -- @define refuse_locked_types
 -- For PL/pgSQL: where rows of pg_attribute or pg_class say that there may be such a type.
-IF pg_stat_get_xact_tuples_inserted(1249) + pg_stat_get_xact_tuples_updated(1249) + pg_stat_get_xact_tuples_updated(1259) > 0 THEN
-    PERFORM multimaster.refuse_locked_types();
-  END IF;
+IF pg_stat_get_xact_tuples_inserted(1249) + pg_stat_get_xact_tuples_updated(1249)
+  + pg_stat_get_xact_tuples_updated(1259) > 0
+THEN
+  PERFORM multimaster.refuse_locked_types();
+END IF;

@@ -34,11 +34,16 @@ BEGIN
   SELECT {{has_changed_catalogs}},
     -- Size of pg_sequence (2224, which never changes), with some 600 sequences: to go through all locks of the server
     -- takes as long as to ask so many.
-    CASE WHEN NOT (pg_catalog.pg_relation_size(2224) OPERATOR(pg_catalog.>) 131072) THEN ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE {{may_be_used}}) END
+    CASE WHEN NOT (pg_catalog.pg_relation_size(2224) OPERATOR(pg_catalog.>) 131072)
+      THEN ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE {{may_be_used}}) END
   INTO has_changed_catalogs, used;
   IF has_changed_catalogs THEN
     -- 2620 is pg_trigger: a new trigger may be deferred (final-check.sql).
-    IF {{unseen_rows(OPERATOR(pg_catalog.+))}} OPERATOR(pg_catalog.+) {{unreported_rows}} OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.>) 0 THEN RETURN NULL; END IF;
+    IF {{unseen_rows(OPERATOR(pg_catalog.+))}} OPERATOR(pg_catalog.+) {{unreported_rows}}
+      OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.>) 0
+    THEN
+      RETURN NULL;
+    END IF;
     PERFORM multimaster.refuse_catalog_writes();
     {{refuse_renamed_roles}}
     {{refuse_entered_schema}}
@@ -59,12 +64,14 @@ BEGIN
     IF used IS NULL THEN
       used := ARRAY(
         SELECT s.seqrelid FROM pg_catalog.pg_sequence s
-        WHERE s.seqrelid OPERATOR(pg_catalog.=) ANY (ARRAY(SELECT l.relation FROM pg_catalog.pg_locks l WHERE {{is_own_write_lock}})) AND ({{may_be_used}}));
+        WHERE s.seqrelid OPERATOR(pg_catalog.=) ANY (ARRAY(
+          SELECT l.relation FROM pg_catalog.pg_locks l WHERE {{is_own_write_lock}})) AND ({{may_be_used}}));
     END IF;
     -- One by one: PostgreSQL would plan a query for all of them anew at every call.
     FOREACH one IN ARRAY used LOOP
       IF NOT ({{was_read(one)}}) THEN
-        CONTINUE WHEN NOT EXISTS (SELECT FROM pg_catalog.pg_locks l WHERE {{is_own_write_lock}} AND l.relation OPERATOR(pg_catalog.=) one);
+        CONTINUE WHEN NOT EXISTS (
+          SELECT FROM pg_catalog.pg_locks l WHERE {{is_own_write_lock}} AND l.relation OPERATOR(pg_catalog.=) one);
       END IF;
       {{find_quiet}}
       IF NOT FOUND THEN RETURN NULL; END IF;
@@ -81,7 +88,9 @@ DECLARE
 BEGIN
   IF looks_after_sequences AND coalesce(pg_catalog.cardinality(confined_to), 1) OPERATOR(pg_catalog.>) 0 THEN
     IF {{has_set_sequences}} THEN RETURN NULL; END IF;
-    IF pg_catalog.pg_current_xact_id_if_assigned() IS NULL AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off' THEN
+    IF pg_catalog.pg_current_xact_id_if_assigned() IS NULL
+      AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off'
+    THEN
       IF multimaster.has_unclaimed_values(confined_to) THEN RETURN NULL; END IF;
     END IF;
   END IF;
@@ -119,16 +128,19 @@ pg_catalog.pg_stat_get_xact_blocks_fetched({{sequence}}) OPERATOR(pg_catalog.>) 
 -- @define find_quiet
 -- Finds a row where nothing is to be done about sequence `one`. This look at its value counts as its use.
 PERFORM FROM multimaster.sequence_run k
-      WHERE k.sequence OPERATOR(pg_catalog.=) one AND k.filenode OPERATOR(pg_catalog.=) pg_catalog.pg_relation_filenode(one)
-        AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.>=) k.quiet_low AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.<=) k.quiet_high;
+WHERE k.sequence OPERATOR(pg_catalog.=) one AND k.filenode OPERATOR(pg_catalog.=) pg_catalog.pg_relation_filenode(one)
+  AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.>=) k.quiet_low
+  AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.<=) k.quiet_high;
 
 -- @define is_own_write_lock
 -- The session has it locked, as nextval() leaves a sequence until the transaction ends.
-l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND l.mode OPERATOR(pg_catalog.=) 'RowExclusiveLock' AND l.locktype OPERATOR(pg_catalog.=) 'relation'
+l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND l.mode OPERATOR(pg_catalog.=) 'RowExclusiveLock'
+  AND l.locktype OPERATOR(pg_catalog.=) 'relation'
 
 -- @define needs_full_probe
 pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
-    OR pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'serializable'
+  OR pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on'
+  OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'serializable'
 
 -- @define may_be_unprepared
 {{has_had_temporary}} OR {{uses_postgres_fdw}}
@@ -136,4 +148,4 @@ pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'r
 -- @define emit_gid(answer)
 -- Writes the transaction's name into its WAL. As an expression, since PERFORM would start a query.
 CASE WHEN NOT ({{may_emit_gid}}) OR {{hide_prepare}} IS NULL THEN NULL
-    WHEN pg_catalog.pg_logical_emit_message_here(true, 'pgmm:gid', gid) IS NOT NULL THEN {{answer}} END
+  WHEN pg_catalog.pg_logical_emit_message_here(true, 'pgmm:gid', gid) IS NOT NULL THEN {{answer}} END

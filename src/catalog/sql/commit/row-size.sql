@@ -12,17 +12,21 @@ DECLARE
 BEGIN
   IF pg_current_xact_id_if_assigned() IS NULL THEN RETURN; END IF;
   FOR kept IN
-    SELECT c.oid::regclass AS relation, c.schema, c.relname, c.times, string_agg(format('t.%I', a.attname), ', ') AS columns,
-      string_agg({{column_length}}, ' + ') AS length, string_agg(format('(%L, %s)', a.attname, {{column_length}}), ', ') AS lengths,
+    SELECT c.oid::regclass AS relation, c.schema, c.relname, c.times,
+      string_agg(format('t.%I', a.attname), ', ') AS columns,
+      string_agg({{column_length}}, ' + ') AS length,
+      string_agg(format('(%L, %s)', a.attname, {{column_length}}), ', ') AS lengths,
       jsonb_object_agg(a.attname, a.atttypid) AS types
     FROM (
       SELECT c.oid, c.relname, c.relnamespace::regnamespace AS schema,
         CASE WHEN c.relreplident = 'f' AND pg_stat_get_xact_tuples_updated(c.oid) > 0 THEN 2 ELSE 1 END AS times
       FROM pg_class c
-      WHERE c.reltoastrelid <> 0 AND c.relkind = 'r' AND c.relpersistence = 'p' AND pg_stat_get_xact_tuples_inserted(c.reltoastrelid) >= pieces
+      WHERE c.reltoastrelid <> 0 AND c.relkind = 'r' AND c.relpersistence = 'p'
+        AND pg_stat_get_xact_tuples_inserted(c.reltoastrelid) >= pieces
       OFFSET 0
     ) c JOIN pg_attribute a ON a.attrelid = c.oid
-    WHERE a.attnum > 0 AND NOT a.attisdropped AND a.atttypid IN ('bytea'::regtype, 'text'::regtype, 'varchar'::regtype, 'bpchar'::regtype)
+    WHERE a.attnum > 0 AND NOT a.attisdropped
+      AND a.atttypid IN ('bytea'::regtype, 'text'::regtype, 'varchar'::regtype, 'bpchar'::regtype)
     GROUP BY c.oid, c.schema, c.relname, c.times
   LOOP
     longest := multimaster.ask_table(kept.relation, kept.types, 't.xmin, ' || kept.columns,
@@ -32,7 +36,8 @@ BEGIN
     IF longest IS NOT NULL THEN
       RAISE EXCEPTION 'the value of column "%" is too long for the other nodes', longest
         USING ERRCODE = 'program_limit_exceeded', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = longest,
-          DETAIL = format('As text, where a bytea takes two digits for each byte, a row of table "%s" can have 1 GB.', kept.relname),
+          DETAIL = format('As text, where a bytea takes two digits for each byte, a row of table "%s" can have 1 GB.',
+            kept.relname),
           HINT = 'Store it in several rows.';
     END IF;
   END LOOP;
@@ -60,14 +65,16 @@ GRANT EXECUTE ON FUNCTION multimaster.refuse_long_rows(bigint, bigint) TO PUBLIC
 
 -- @define column_length
 -- Of these the length is known without reading them; the text of a bytea has two digits for each byte.
-format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname)
+format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)'
+  ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname)
 
 -- @define may_have_long_rows
 -- With any search_path.
-pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '{{long_row_min_time}}'::pg_catalog.interval)
+pg_catalog.clock_timestamp()
+  OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '{{long_row_min_time}}'::pg_catalog.interval)
 
 -- @define refuse_long_rows
 -- For PL/pgSQL.
 IF {{may_have_long_rows}} THEN
-    PERFORM multimaster.refuse_long_rows({{max_row_bytes}}, {{long_row_min_pieces}});
-  END IF;
+  PERFORM multimaster.refuse_long_rows({{max_row_bytes}}, {{long_row_min_pieces}});
+END IF;

@@ -35,7 +35,8 @@ BEGIN
   ) OR EXISTS (
     SELECT FROM (
       SELECT tableoid, ctid, xmin FROM pg_database UNION ALL SELECT tableoid, ctid, xmin FROM pg_tablespace
-      UNION ALL SELECT tableoid, ctid, xmin FROM pg_parameter_acl UNION ALL SELECT tableoid, ctid, xmin FROM pg_shseclabel
+      UNION ALL SELECT tableoid, ctid, xmin FROM pg_parameter_acl
+      UNION ALL SELECT tableoid, ctid, xmin FROM pg_shseclabel
     ) r WHERE {{is_own_row(r)}}
   ) OR multimaster.changed_event_triggers() IS NOT NULL;
 END
@@ -55,7 +56,9 @@ BEGIN
     PERFORM multimaster.refuse_lockout(); END IF;
   IF multimaster.changed_shared_objects(announced) THEN RETURN 'shared objects'; END IF;
   -- Once, and behind the roles that may own them.
-  IF {{LARGE_OBJECT_ROWS}} > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.tell_large_objects(); END IF;
+  IF {{LARGE_OBJECT_ROWS}} > 0 OR current_setting('track_counts') <> 'on' THEN
+    PERFORM multimaster.tell_large_objects();
+  END IF;
   PERFORM multimaster.tell_owners();
   IF pg_stat_get_xact_tuples_inserted(1259) > 0 THEN PERFORM multimaster.tell_new_tables(); END IF;
   {{send_clustered_indexes}}
@@ -88,4 +91,6 @@ GRANT EXECUTE ON FUNCTION multimaster.unseen_change(bigint) TO PUBLIC;
 -- @define unreported_rows
 -- Above 0 where it has made tables, which all have columns in pg_attribute, or changed owners, which nobody may have
 -- told the other nodes; or added to a row type.
-pg_catalog.pg_stat_get_xact_tuples_inserted(1249) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1214) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1214)
+pg_catalog.pg_stat_get_xact_tuples_inserted(1249)
+  OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1214)
+  OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1214)

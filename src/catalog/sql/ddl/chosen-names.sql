@@ -5,15 +5,17 @@
 
 -- @install
 
--- What the schema statement in progress has made beside what it names. Indexes can be made side by side on one table; for the others the lock of the table sees to it that
--- there is only one of a name.
+-- What the schema statement in progress has made beside what it names. Indexes can be made side by side on one table;
+-- for the others the lock of the table sees to it that there is only one of a name.
 CREATE OR REPLACE FUNCTION multimaster.names_made() RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   RETURN (
-    -- OFFSET 0, and a subquery for each column: the planner takes the commands for hundreds, and would read whole catalogs for them.
+    -- OFFSET 0, and a subquery for each column: the planner takes the commands for hundreds, and would read whole
+    -- catalogs for them.
     WITH named AS (
-      SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = c.objid), c.objid) AS oid FROM pg_event_trigger_ddl_commands() c
+      SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = c.objid), c.objid) AS oid
+      FROM pg_event_trigger_ddl_commands() c
       WHERE c.classid = 'pg_class'::regclass AND c.schema_name <> 'pg_temp'
     ), touched AS (
       SELECT t.oid, r.nspname, r.relname FROM (
@@ -24,7 +26,8 @@ BEGIN
       ) r
     )
     SELECT jsonb_agg(jsonb_build_array(m.kind, t.nspname, t.relname, m.name, m.not_null)) FROM touched t, LATERAL (
-      SELECT 'index' AS kind, c.relname AS name, false AS not_null FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+      SELECT 'index' AS kind, c.relname AS name, false AS not_null
+      FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
       WHERE i.indrelid = t.oid AND {{is_own_row(c)}}
         -- CLUSTER or REINDEX inside a function rebuilds an old index on this node alone.
         AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND {{is_own_row(a)}} OFFSET 0)
@@ -33,7 +36,8 @@ BEGIN
       WHERE k.conrelid = t.oid AND {{is_own_row(k)}}
       UNION ALL
       SELECT 'sequence', c.relname, false FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
-      WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = t.oid AND d.refobjsubid > 0
+      WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = t.oid
+        AND d.refobjsubid > 0
         AND c.relkind = 'S' AND {{is_own_row(c)}}
       UNION ALL
       SELECT 'statistics', s.stxname, false FROM pg_statistic_ext s WHERE s.stxrelid = t.oid AND {{is_own_row(s)}}
@@ -43,8 +47,8 @@ BEGIN
 END
 $function$;
 
--- Of an object that a statement has made in this transaction: what it would be called if something that is gone by now had not had the name. Waits for whoever
--- is about to have it, so that the conflict is seen.
+-- Of an object that a statement has made in this transaction: what it would be called if something that is gone by now
+-- had not had the name. Waits for whoever is about to have it, so that the conflict is seen.
 CREATE OR REPLACE FUNCTION multimaster.take_name(kind text, schema text, relation text, wanted text) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -52,16 +56,21 @@ DECLARE
 BEGIN
   -- That of an index goes with the index.
   IF kind = 'constraint' THEN
-    RETURN EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = to_regclass(format('%I.%I', schema, relation)) AND k.conname = wanted);
+    RETURN EXISTS (SELECT FROM pg_constraint k
+      WHERE k.conrelid = to_regclass(format('%I.%I', schema, relation)) AND k.conname = wanted);
   END IF;
   SELECT c.relname INTO other FROM pg_class c
-  WHERE starts_with(c.relname, wanted) AND substr(c.relname, length(wanted) + 1) ~ '^[0-9]+$' AND {{is_own_row(c)}} AND c.oid IN (
-    SELECT i.indexrelid FROM pg_index i WHERE kind = 'index' AND i.indrelid = to_regclass(format('%I.%I', schema, relation))
+  WHERE starts_with(c.relname, wanted) AND substr(c.relname, length(wanted) + 1) ~ '^[0-9]+$'
+    AND {{is_own_row(c)}} AND c.oid IN (
+    SELECT i.indexrelid FROM pg_index i
+    WHERE kind = 'index' AND i.indrelid = to_regclass(format('%I.%I', schema, relation))
     UNION ALL
     SELECT d.objid FROM pg_depend d WHERE kind = 'sequence' AND c.relkind = 'S' AND d.classid = 'pg_class'::regclass
-      AND d.refclassid = 'pg_class'::regclass AND d.refobjsubid > 0 AND d.refobjid = to_regclass(format('%I.%I', schema, relation)));
+      AND d.refclassid = 'pg_class'::regclass AND d.refobjsubid > 0
+      AND d.refobjid = to_regclass(format('%I.%I', schema, relation)));
   IF NOT FOUND THEN RETURN false; END IF;
-  EXECUTE format('ALTER %s %I.%I RENAME TO %I', CASE kind WHEN 'index' THEN 'INDEX' ELSE 'SEQUENCE' END, schema, other, wanted);
+  EXECUTE format('ALTER %s %I.%I RENAME TO %I', CASE kind WHEN 'index' THEN 'INDEX' ELSE 'SEQUENCE' END,
+    schema, other, wanted);
   RETURN true;
 EXCEPTION WHEN duplicate_table OR unique_violation THEN
   RETURN false;
@@ -91,13 +100,15 @@ BEGIN
       WHEN 'constraint' THEN EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = owner AND k.conname = made.name)
       WHEN 'sequence' THEN EXISTS (
         SELECT FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
-        WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjsubid > 0 AND c.relname = made.name
+        WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjsubid > 0
+          AND c.relname = made.name
           AND d.refobjid = owner)
       ELSE EXISTS (SELECT FROM pg_statistic_ext s WHERE s.stxrelid = owner AND s.stxname = made.name)
     END;
     CONTINUE WHEN multimaster.take_name(made.kind, made.schema, made.relation, made.name);
     RAISE EXCEPTION 'could not serialize access: the name of % "%" was taken on another node', made.kind, made.name
-      USING ERRCODE = '40001', DETAIL = format('It belongs to "%s"."%s".', made.schema, made.relation), HINT = 'Retry the transaction.';
+      USING ERRCODE = '40001', DETAIL = format('It belongs to "%s"."%s".', made.schema, made.relation),
+        HINT = 'Retry the transaction.';
   END LOOP;
 END
 $function$;

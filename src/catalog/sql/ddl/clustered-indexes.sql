@@ -24,5 +24,5 @@ GRANT EXECUTE ON FUNCTION multimaster.send_clustered_indexes() TO PUBLIC;
 -- @define send_clustered_indexes
 -- Rewriting a table inserts a row into pg_class, and marking an index updates one in pg_index.
 IF pg_stat_get_xact_tuples_inserted('pg_class'::regclass) > 0
-    AND pg_stat_get_xact_tuples_updated('pg_index'::regclass) > 0 OR current_setting('track_counts') <> 'on'
-  THEN PERFORM multimaster.send_clustered_indexes(); END IF;
+  AND pg_stat_get_xact_tuples_updated('pg_index'::regclass) > 0 OR current_setting('track_counts') <> 'on'
+THEN PERFORM multimaster.send_clustered_indexes(); END IF;

@@ -20,15 +20,19 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.describe_columns(relation regclass) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT concat_ws(', ', (
-    SELECT string_agg(format('%I %s%s%s%s%s%s', a.attname, format_type(a.atttypid, a.atttypmod), multimaster.describe_options(a.attfdwoptions),
-      (SELECT format(' COLLATE %I.%I', s.nspname, k.collname) FROM pg_collation k JOIN pg_namespace s ON s.oid = k.collnamespace
+    SELECT string_agg(format('%I %s%s%s%s%s%s', a.attname, format_type(a.atttypid, a.atttypmod),
+      multimaster.describe_options(a.attfdwoptions),
+      (SELECT format(' COLLATE %I.%I', s.nspname, k.collname)
+        FROM pg_collation k JOIN pg_namespace s ON s.oid = k.collnamespace
        WHERE k.oid = a.attcollation AND k.oid <> t.typcollation),
-      (SELECT format(CASE a.attgenerated WHEN '' THEN ' DEFAULT %s' WHEN 's' THEN ' GENERATED ALWAYS AS (%s) STORED' ELSE ' GENERATED ALWAYS AS (%s)' END,
+      (SELECT format(CASE a.attgenerated WHEN '' THEN ' DEFAULT %s' WHEN 's' THEN ' GENERATED ALWAYS AS (%s) STORED'
+        ELSE ' GENERATED ALWAYS AS (%s)' END,
         pg_get_expr(f.adbin, f.adrelid)) FROM pg_attrdef f WHERE f.adrelid = c.oid AND f.adnum = a.attnum),
       (SELECT format(' GENERATED %s AS IDENTITY (SEQUENCE NAME %s %s)',
         CASE a.attidentity WHEN 'a' THEN 'ALWAYS' ELSE 'BY DEFAULT' END, q.sequence, q.options)
        FROM multimaster.column_sequences(relation) q WHERE a.attidentity <> '' AND q.attname = a.attname),
-      CASE WHEN a.attnotnull AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'n' AND a.attnum = ANY (k.conkey))
+      CASE WHEN a.attnotnull AND NOT EXISTS (
+        SELECT FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'n' AND a.attnum = ANY (k.conkey))
         THEN ' NOT NULL' END), ', ' ORDER BY a.attnum)
     FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
     WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attislocal
@@ -46,7 +50,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
     FROM pg_inherits i WHERE i.inhrelid = c.oid
   ), ' PARTITION BY ' || pg_get_partkeydef(c.oid), ' USING ' || quote_ident(m.amname), ' WITH (' || (
     SELECT string_agg(format('%s=%L', split_part(o, '=', 1), substr(o, strpos(o, '=') + 1)), ', ') FROM (
-      SELECT unnest(c.reloptions) UNION ALL SELECT 'toast.' || unnest(x.reloptions) FROM pg_class x WHERE x.oid = c.reltoastrelid
+      SELECT unnest(c.reloptions)
+      UNION ALL SELECT 'toast.' || unnest(x.reloptions) FROM pg_class x WHERE x.oid = c.reltoastrelid
     ) options (o)
   ) || ')', (SELECT format(' TABLESPACE %I', s.spcname) FROM pg_tablespace s WHERE s.oid = c.reltablespace))
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace LEFT JOIN pg_am m ON m.oid = c.relam
@@ -97,7 +102,8 @@ CREATE OR REPLACE FUNCTION multimaster.unsettled_tables() RETURNS SETOF pg_class
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   RETURN QUERY SELECT c.* FROM pg_class c
-  WHERE c.relkind = 'r' AND c.relreplident = 'd' AND c.relpersistence <> 't' AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema()) AND c.oid >= 16384
+  WHERE c.relkind = 'r' AND c.relreplident = 'd' AND c.relpersistence <> 't'
+    AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema()) AND c.oid >= 16384
     AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary) AND {{is_own_row(c)}};
 END
 $function$;
@@ -118,7 +124,10 @@ DECLARE
   made record;
 BEGIN
   IF NOT multimaster.is_active() THEN RETURN; END IF;
-  FOR made IN SELECT c.oid::regclass AS relation, c.relpersistence, pg_get_userbyid(c.relowner) AS owner FROM multimaster.unsettled_tables() c LOOP
+  FOR made IN
+    SELECT c.oid::regclass AS relation, c.relpersistence, pg_get_userbyid(c.relowner) AS owner
+    FROM multimaster.unsettled_tables() c
+  LOOP
     PERFORM multimaster.write_statement(jsonb_build_object('tag', 'CREATE TABLE AS', 'number', 0,
       'role', made.owner, 'sessionRole', session_user,
       'settings', '{}'::jsonb, 'stack', format('SQL statement "%s"', multimaster.describe_table(made.relation))));

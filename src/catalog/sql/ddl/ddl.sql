@@ -24,7 +24,8 @@
 -- @install
 
 CREATE TABLE IF NOT EXISTS multimaster.statement (id uuid PRIMARY KEY, body text NOT NULL);
-COMMENT ON TABLE multimaster.statement IS 'Schema statements inside functions and the like, for a moment, on their way to the other nodes.';
+COMMENT ON TABLE multimaster.statement
+  IS 'Schema statements inside functions and the like, for a moment, on their way to the other nodes.';
 
 CREATE OR REPLACE FUNCTION multimaster.refuse_nested(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -36,12 +37,14 @@ BEGIN
 END
 $function$;
 
--- As whom, and with which settings, an unannounced statement runs. Must not be SECURITY DEFINER, nor SET anything. It fires just
--- before the trigger that reads what it leaves, so that nothing made by hand gets there.
+-- As whom, and with which settings, an unannounced statement runs. Must not be SECURITY DEFINER, nor SET anything. It
+-- fires just before the trigger that reads what it leaves, so that nothing made by hand gets there.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_caller() RETURNS event_trigger
 LANGUAGE plpgsql AS $function$
 BEGIN
-  IF tg_event OPERATOR(pg_catalog.=) 'ddl_command_start' AND {{runs_extension_script}} OR tg_event OPERATOR(pg_catalog.<>) 'ddl_command_start' AND {{is_unannounced}} THEN
+  IF tg_event OPERATOR(pg_catalog.=) 'ddl_command_start' AND {{runs_extension_script}}
+    OR tg_event OPERATOR(pg_catalog.<>) 'ddl_command_start' AND {{is_unannounced}}
+  THEN
     PERFORM pg_catalog.set_config('multimaster.ddl_caller', pg_catalog.jsonb_build_object(
       'role', current_user, 'sessionRole', session_user, 'settings', (
         SELECT pg_catalog.jsonb_object_agg(s.name, s.setting) FROM pg_catalog.pg_settings s
@@ -65,8 +68,8 @@ BEGIN
 END
 $function$;
 
--- Tells the other nodes of a statement by the call stack that it stands in. A text with several statements is told once for each of
--- them, with its number among those that this text has run.
+-- Tells the other nodes of a statement by the call stack that it stands in. A text with several statements is told once
+-- for each of them, with its number among those that this text has run.
 CREATE OR REPLACE FUNCTION multimaster.tell_statement(tag text, stack text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -83,7 +86,8 @@ BEGIN
   -- It may name a role that the same function has made.
   IF multimaster.changed_shared_objects(NULL) THEN PERFORM multimaster.tell_shared_objects(); END IF;
   IF tag = 'IMPORT FOREIGN SCHEMA' THEN
-    PERFORM multimaster.write_statement(described || jsonb_build_object('number', 0, 'stack', format('SQL statement "%s"', multimaster.describe_foreign_table(c.objid))))
+    PERFORM multimaster.write_statement(described || jsonb_build_object('number', 0,
+      'stack', format('SQL statement "%s"', multimaster.describe_foreign_table(c.objid))))
     FROM pg_event_trigger_ddl_commands() c WHERE c.command_tag = 'CREATE FOREIGN TABLE';
     RETURN;
   END IF;
@@ -101,7 +105,8 @@ BEGIN
     RETURN;
   END IF;
   IF tag IN ('CREATE TABLE AS', 'SELECT INTO') THEN
-    SELECT described || jsonb_build_object('stack', format('SQL statement "%s"', multimaster.describe_table(c.objid))) INTO body
+    SELECT described || jsonb_build_object('stack', format('SQL statement "%s"', multimaster.describe_table(c.objid)))
+    INTO body
     FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table';
   ELSIF strpos(stack, E'\n') = 0 THEN
     PERFORM multimaster.refuse_nested(tag);
@@ -156,7 +161,8 @@ BEGIN
     PERFORM multimaster.tell_owners();
     -- Nobody could tell any more when they are gone.
     IF tg_tag ~ '^DROP (FUNCTION|PROCEDURE|ROUTINE)$' AND pg_my_temp_schema() <> 0 THEN
-      PERFORM multimaster.set_sealed('passing_functions', statement_timestamp(), ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text);
+      PERFORM multimaster.set_sealed('passing_functions', statement_timestamp(),
+        ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text);
     END IF;
     -- For second-run.sql; without the line of this function.
     context := coalesce(substring(called FROM '\n.*'), '');
@@ -171,11 +177,14 @@ BEGIN
 END
 $function$;
 
--- Functions that take or give the row type of a temporary table, or name it in a body that PostgreSQL parses at once (BEGIN ATOMIC). They go with it, whatever their schema, so no other node has them.
+-- Functions that take or give the row type of a temporary table, or name it in a body that PostgreSQL parses at once
+-- (BEGIN ATOMIC). They go with it, whatever their schema, so no other node has them.
 CREATE OR REPLACE FUNCTION multimaster.passing_functions() RETURNS TABLE (function oid, relation oid)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT d.objid, t.typrelid FROM pg_depend s JOIN pg_class c ON s.classid = 'pg_class'::regclass AND c.oid = s.objid JOIN pg_type t ON t.oid = c.reltype
-    CROSS JOIN LATERAL (VALUES ('pg_type'::regclass, t.oid), ('pg_type', t.typarray), ('pg_class', c.oid)) used (catalog, object)
+  SELECT d.objid, t.typrelid FROM pg_depend s JOIN pg_class c ON s.classid = 'pg_class'::regclass AND c.oid = s.objid
+    JOIN pg_type t ON t.oid = c.reltype
+    CROSS JOIN LATERAL (VALUES ('pg_type'::regclass, t.oid), ('pg_type', t.typarray), ('pg_class', c.oid))
+      used (catalog, object)
     JOIN pg_depend d ON d.refclassid = used.catalog AND d.refobjid = used.object AND d.classid = 'pg_proc'::regclass
   WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema()
 $function$;
@@ -191,12 +200,15 @@ $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.is_temporary(catalog oid, object oid, schema text) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT coalesce(schema = 'pg_temp' OR to_regnamespace(quote_ident(schema)) IN (pg_my_temp_schema(), multimaster.view_workshop()) OR (
-    SELECT c.relpersistence = 't' OR c.relnamespace IN (pg_my_temp_schema(), multimaster.view_workshop()) FROM pg_class c
+  SELECT coalesce(schema = 'pg_temp'
+    OR to_regnamespace(quote_ident(schema)) IN (pg_my_temp_schema(), multimaster.view_workshop()) OR (
+    SELECT c.relpersistence = 't' OR c.relnamespace IN (pg_my_temp_schema(), multimaster.view_workshop())
+    FROM pg_class c
     WHERE c.oid = CASE catalog
       WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = object)
       WHEN 'pg_rewrite'::regclass THEN (SELECT ev_class FROM pg_rewrite WHERE oid = object)
-      WHEN 'pg_proc'::regclass THEN (SELECT min(p.relation) FROM multimaster.passing_functions() p WHERE p.function = object)
+      WHEN 'pg_proc'::regclass
+        THEN (SELECT min(p.relation) FROM multimaster.passing_functions() p WHERE p.function = object)
       WHEN 'pg_attrdef'::regclass THEN (SELECT adrelid FROM pg_attrdef WHERE oid = object)
       WHEN 'pg_policy'::regclass THEN (SELECT polrelid FROM pg_policy WHERE oid = object)
       WHEN 'pg_statistic_ext'::regclass THEN (SELECT stxrelid FROM pg_statistic_ext WHERE oid = object)
@@ -220,7 +232,9 @@ BEGIN
   IF state IN ('a', '') THEN
     -- The statement has run a function that cleared the stack, or restored that of an announced statement.
     -- A statement can lose `multimaster.ddl_stack` by committing on its way, and an extension's script by RESET ALL.
-    IF (CASE WHEN {{is_nested}} THEN tg_tag <> 'REINDEX' ELSE state = '' AND NOT tg_tag ~ '^((CREATE|DROP) INDEX|ALTER TABLE|REINDEX|(CREATE|ALTER) EXTENSION)$' END) THEN
+    IF (CASE WHEN {{is_nested}} THEN tg_tag <> 'REINDEX'
+      ELSE state = '' AND NOT tg_tag ~ '^((CREATE|DROP) INDEX|ALTER TABLE|REINDEX|(CREATE|ALTER) EXTENSION)$' END)
+    THEN
       IF multimaster.is_active() THEN PERFORM multimaster.refuse_nested(tg_tag); END IF;
     END IF;
     RETURN;
@@ -230,7 +244,8 @@ BEGIN
     PERFORM multimaster.mark_own_kind();
   END IF;
   IF tg_tag IN ('CREATE VIEW', 'CREATE MATERIALIZED VIEW') THEN
-    PERFORM multimaster.place_view(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.object_type IN ('view', 'materialized view');
+    PERFORM multimaster.place_view(c.objid) FROM pg_event_trigger_ddl_commands() c
+    WHERE c.object_type IN ('view', 'materialized view');
   END IF;
   IF state = 'm' THEN
     PERFORM multimaster.tell_statement(tg_tag, format(E'\nSQL statement "%s"', current_setting('multimaster.dropped')));
@@ -246,7 +261,8 @@ BEGIN
     PERFORM set_config('multimaster.has_temporary', 'on', false);
     IF tg_tag = 'CREATE VIEW' THEN PERFORM set_config('multimaster.made_view', 'on', true); END IF;
     IF EXISTS (
-      SELECT FROM pg_event_trigger_ddl_commands() c LEFT JOIN pg_class r ON c.classid = 'pg_class'::regclass AND r.oid = c.objid
+      SELECT FROM pg_event_trigger_ddl_commands() c
+        LEFT JOIN pg_class r ON c.classid = 'pg_class'::regclass AND r.oid = c.objid
       WHERE c.schema_name = 'pg_temp' AND coalesce(r.relpersistence, 't') = 't'
         -- Those of temporary/functions.sql can be prepared.
         AND called !~ 'multimaster\.create_temporary_function'
@@ -254,13 +270,15 @@ BEGIN
       -- See transactions/unprepared.sql.
       PERFORM multimaster.mark_own_kind(), set_config('multimaster.touches_own', 'on', true);
     END IF;
-    PERFORM multimaster.refuse_mixed(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
+    PERFORM multimaster.refuse_mixed(c.objid) FROM pg_event_trigger_ddl_commands() c
+    WHERE c.classid = 'pg_class'::regclass;
   END IF;
   PERFORM multimaster.count_statement(called);
 END
 $function$;
 
--- How many statements a text has run by now in this transaction, where it may have several. What a savepoint takes back is not counted.
+-- How many statements a text has run by now in this transaction, where it may have several. What a savepoint takes back
+-- is not counted.
 CREATE OR REPLACE FUNCTION multimaster.count_statement(stack text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -293,7 +311,8 @@ BEGIN
     END LOOP;
   ELSIF tg_tag = 'ALTER TYPE' THEN
     PERFORM multimaster.check_stored_defaults(typed.oid)
-    FROM pg_event_trigger_ddl_commands() c JOIN pg_class t ON t.oid = c.objid JOIN pg_class typed ON typed.reloftype = t.reltype
+    FROM pg_event_trigger_ddl_commands() c JOIN pg_class t ON t.oid = c.objid
+    JOIN pg_class typed ON typed.reloftype = t.reltype
     WHERE c.object_type = 'composite type';
   ELSIF tg_tag IN ('CREATE DOMAIN', 'ALTER DOMAIN') THEN
     PERFORM multimaster.check_domain_default(c.objid::regtype) FROM pg_event_trigger_ddl_commands() c
@@ -320,11 +339,14 @@ BEGIN
     FROM pg_event_trigger_dropped_objects() d WHERE d.is_temporary LIMIT 1;
   END IF;
   IF right(stack, 1) <> 'u' THEN RETURN; END IF;
-  SELECT string_agg(d.object_identity, ', ') FILTER (WHERE NOT t.passes), bool_or(t.passes) INTO permanent, has_temporary
+  SELECT string_agg(d.object_identity, ', ') FILTER (WHERE NOT t.passes), bool_or(t.passes)
+  INTO permanent, has_temporary
   FROM pg_event_trigger_dropped_objects() d, LATERAL (SELECT d.is_temporary OR d.classid = 'pg_proc'::regclass
     AND d.objid = ANY (passing)) t (passes)
   WHERE d.original;
-  IF has_temporary AND tg_tag !~ '^DROP (TABLE|VIEW|SEQUENCE|INDEX|TRIGGER|POLICY)$' THEN PERFORM set_config('multimaster.touches_own', 'on', true); END IF;
+  IF has_temporary AND tg_tag !~ '^DROP (TABLE|VIEW|SEQUENCE|INDEX|TRIGGER|POLICY)$' THEN
+    PERFORM set_config('multimaster.touches_own', 'on', true);
+  END IF;
   IF permanent IS NULL THEN RETURN; END IF;
   -- DROP OWNED names none of them.
   IF has_temporary AND tg_tag <> 'DROP OWNED' THEN
@@ -352,12 +374,15 @@ BEGIN
     IF NOT multimaster.is_origin() THEN RETURN; END IF;
     -- Any role can set it, so with triggers on it counts for temporary objects only.
     IF NOT EXISTS (
-      SELECT FROM pg_event_trigger_ddl_commands() c WHERE NOT multimaster.is_temporary(c.classid, c.objid, c.schema_name)
+      SELECT FROM pg_event_trigger_ddl_commands() c
+      WHERE NOT multimaster.is_temporary(c.classid, c.objid, c.schema_name)
     ) THEN RETURN; END IF;
   END IF;
   IF NOT multimaster.is_active() THEN RETURN; END IF;
   -- A client's session that fires no triggers: nobody would tell the other nodes.
-  IF NOT multimaster.is_origin() AND current_setting('multimaster.proxy', true) = 'on' AND coalesce(current_setting('multimaster.ddl', true), '') = '' THEN
+  IF NOT multimaster.is_origin() AND current_setting('multimaster.proxy', true) = 'on'
+    AND coalesce(current_setting('multimaster.ddl', true), '') = ''
+  THEN
     PERFORM multimaster.refuse_nested(tg_tag);
   END IF;
   -- What the script of an extension makes has names that are written there.
@@ -375,10 +400,11 @@ BEGIN
     END IF;
   END IF;
   IF tg_tag ~ '^ALTER .*(TABLE|VIEW)$' THEN
-    PERFORM multimaster.fix_firing(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
+    PERFORM multimaster.fix_firing(c.objid) FROM pg_event_trigger_ddl_commands() c
+    WHERE c.classid = 'pg_class'::regclass;
   END IF;
-  -- The decoder of PostgreSQL 15 goes on calling tables by the old name of their schema (pgoutput does not look at pg_namespace before 16),
-  -- until the publication changes: then it describes every table anew.
+  -- The decoder of PostgreSQL 15 goes on calling tables by the old name of their schema (pgoutput does not look at
+  -- pg_namespace before 16), until the publication changes: then it describes every table anew.
   IF tg_tag = 'ALTER SCHEMA' AND current_setting('server_version_num')::int < 160000 THEN
     UPDATE pg_publication SET pubname = pubname WHERE pubname = 'pgmm';
     PERFORM multimaster.explain_locks('{pg_publication}');
@@ -387,7 +413,8 @@ BEGIN
     -- A subquery for each: the planner takes the commands for hundreds, and would read all of pg_class.
     SELECT o.objid::regclass AS relation, (
       SELECT r.relkind FROM pg_class r
-      WHERE r.oid = o.objid AND r.relkind IN ('r', 'p', 'S') AND r.relpersistence <> 't' AND r.relnamespace <> pg_my_temp_schema()
+      WHERE r.oid = o.objid AND r.relkind IN ('r', 'p', 'S') AND r.relpersistence <> 't'
+        AND r.relnamespace <> pg_my_temp_schema()
         -- An upgrade must not alter the proxy's own tables: prepared transactions may hold locks on them.
         AND r.relnamespace <> 'multimaster'::regnamespace
     ) AS relkind

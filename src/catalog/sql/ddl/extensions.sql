@@ -19,7 +19,8 @@ $function$;
 -- On replay. The scheduler reads its jobs again when the cache entry of their table is invalidated.
 CREATE OR REPLACE FUNCTION multimaster.reload_cron_jobs() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
-  UPDATE pg_class SET relname = relname WHERE oid = to_regclass('{{CRON_JOBS}}') AND EXISTS (SELECT FROM pg_extension e WHERE e.extname = 'pg_cron')
+  UPDATE pg_class SET relname = relname
+  WHERE oid = to_regclass('{{CRON_JOBS}}') AND EXISTS (SELECT FROM pg_extension e WHERE e.extname = 'pg_cron')
 $function$;
 
 -- @define cron_history

@@ -3,7 +3,8 @@
 
 -- @install
 
-CREATE OR REPLACE FUNCTION multimaster.move_all(command text, source text, target text, owners text[], nowait boolean) RETURNS void
+CREATE OR REPLACE FUNCTION multimaster.move_all(command text, source text, target text, owners text[], nowait boolean)
+RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   place oid := (SELECT t.oid FROM pg_tablespace t WHERE t.spcname = source);

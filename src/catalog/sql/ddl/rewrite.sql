@@ -3,12 +3,14 @@
 
 -- @install
 
--- Of all that an expression calls, the least predictable: volatile, stable or immutable. Casts by way of text count as what
--- reads the text: 'now'::text::date is another day tomorrow. What enums read is in the catalogs, the same on every node.
+-- Of all that an expression calls, the least predictable: volatile, stable or immutable. Casts by way of text count as
+-- what reads the text: 'now'::text::date is another day tomorrow. What enums read is in the catalogs, the same on every
+-- node.
 CREATE OR REPLACE FUNCTION multimaster.expression_volatility(expression text) RETURNS "char"
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   WITH called AS (
-    SELECT CASE WHEN m[1] = 'opno' THEN (SELECT oprcode::oid FROM pg_operator WHERE oid = m[2]::oid) ELSE m[2]::oid END AS oid
+    SELECT CASE WHEN m[1] = 'opno' THEN (SELECT oprcode::oid FROM pg_operator WHERE oid = m[2]::oid)
+      ELSE m[2]::oid END AS oid
     FROM regexp_matches(expression, ':(funcid|opfuncid|aggfnoid|winfnoid|opno) (\d+)', 'g') m
     UNION ALL
     SELECT t.typinput::oid FROM regexp_matches(expression, ':resulttype (\d+) :resultcollid', 'g') m
@@ -17,7 +19,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   SELECT CASE
     WHEN expression ~ '\{NEXTVALUEEXPR' OR bool_or(p.provolatile = 'v') THEN 'v'
     -- The types are regclass and its relatives, whose numbers are each node's own.
-    WHEN expression ~ '\{SQLVALUEFUNCTION|:consttype (24|220[2-6]|3734|3769|4089|4096|4191) ' OR bool_or(p.provolatile = 's' OR {{is_user_function}}) THEN 's'
+    WHEN expression ~ '\{SQLVALUEFUNCTION|:consttype (24|220[2-6]|3734|3769|4089|4096|4191) '
+      OR bool_or(p.provolatile = 's' OR {{is_user_function}}) THEN 's'
     ELSE 'i'
   END::"char"
   FROM called LEFT JOIN pg_proc p USING (oid)
@@ -29,7 +32,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT query ~* '[''$]([^''$]*[^[:alpha:]''$])?(now|today|tomorrow|yesterday)([^[:alpha:]''$][^''$]*)?[''$]'
 $function$;
 
--- Whether an expression has dates or times as constants, also in arrays, ranges or rows. To be asked within CASE: the planner would call it first, and it takes its time.
+-- Whether an expression has dates or times as constants, also in arrays, ranges or rows. To be asked within CASE: the
+-- planner would call it first, and it takes its time.
 CREATE OR REPLACE FUNCTION multimaster.has_moment(expression text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   WITH RECURSIVE part (oid) AS (
@@ -39,7 +43,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
       SELECT t.typbasetype AS oid
       UNION ALL SELECT t.typelem
       UNION ALL SELECT r.rngsubtype FROM pg_range r WHERE t.oid IN (r.rngtypid, r.rngmultitypid)
-      UNION ALL SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = t.typrelid AND a.attnum > 0 AND NOT a.attisdropped
+      UNION ALL SELECT a.atttypid FROM pg_attribute a
+      WHERE a.attrelid = t.typrelid AND a.attnum > 0 AND NOT a.attisdropped
     ) inner_type
   )
   SELECT EXISTS (SELECT FROM part JOIN pg_type t USING (oid) WHERE t.typcategory = 'D')
@@ -59,7 +64,8 @@ BEGIN
     {{end_rolled_back}}
   RETURN coalesce(found_any, pg_relation_size(relation) > 0);
 EXCEPTION WHEN data_corrupted THEN
-  -- In the middle of a rewrite the new indexes are empty files, which the planner can't read. So perhaps there are rows.
+  -- In the middle of a rewrite the new indexes are empty files, which the planner can't read. So perhaps there are
+  -- rows.
   RETURN pg_relation_size(relation) > 0;
 END
 $function$;
@@ -83,7 +89,8 @@ $function$;
 -- call must be predictable wherever a function of that name exists. In doubt it isn't.
 CREATE OR REPLACE FUNCTION multimaster.text_is_predictable(query text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT query !~* '\m(current_(timestamp|date|time|user|role|catalog|schema)|localtime|localtimestamp|session_user|user)\M'
+  SELECT query
+    !~* '\m(current_(timestamp|date|time|user|role|catalog|schema)|localtime|localtimestamp|session_user|user)\M'
     AND query !~* '\m(ctid|[xc]min|[xc]max|tableoid|regclass|regtype|(?<=\n)SQL function)\M'
     AND NOT multimaster.names_moment(query)
     AND NOT EXISTS (
@@ -91,9 +98,11 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
       JOIN pg_proc p ON p.proname = coalesce(lower(m[1]), replace(m[2], '""', '"'))
       WHERE p.provolatile = 'v' OR {{is_user_function}} OR p.provolatile = 's' AND (
         p.pronamespace <> 'pg_catalog'::regnamespace
-        OR p.proname IN ('now', 'transaction_timestamp', 'statement_timestamp', 'current_setting', 'pg_backend_pid', 'age',
-          'txid_current', 'txid_current_if_assigned', 'pg_current_xact_id', 'pg_current_xact_id_if_assigned', 'pg_current_snapshot')
-        OR p.proname LIKE ANY (ARRAY['inet\_%', 'pg\_%', 'to\_reg%', 'query\_to\_%', 'table\_to\_%', 'schema\_to\_%', 'database\_to\_%'])
+        OR p.proname IN ('now', 'transaction_timestamp', 'statement_timestamp', 'current_setting', 'pg_backend_pid',
+          'age', 'txid_current', 'txid_current_if_assigned', 'pg_current_xact_id', 'pg_current_xact_id_if_assigned',
+          'pg_current_snapshot')
+        OR p.proname LIKE ANY (
+          ARRAY['inet\_%', 'pg\_%', 'to\_reg%', 'query\_to\_%', 'table\_to\_%', 'schema\_to\_%', 'database\_to\_%'])
       )
     )
     AND NOT EXISTS (
@@ -105,9 +114,10 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     )
 $function$;
 
--- Columns that this transaction added or changed, whose default, or that of its domain, differs from call to call. 'now' as a timestamp is
--- stored as a constant, which this statement has read on this node.
-CREATE OR REPLACE FUNCTION multimaster.unpredictable_columns(relation regclass, only_stored boolean) RETURNS SETOF pg_attribute
+-- Columns that this transaction added or changed, whose default, or that of its domain, differs from call to call.
+-- 'now' as a timestamp is stored as a constant, which this statement has read on this node.
+CREATE OR REPLACE FUNCTION multimaster.unpredictable_columns(relation regclass, only_stored boolean)
+RETURNS SETOF pg_attribute
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT a.* FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
   LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum,
@@ -120,10 +130,12 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     AND (a.attidentity <> '' OR multimaster.expression_volatility(e.expression) <> 'i'
       OR CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(e.expression) END
       -- The same statement may have given it another default than the one that fills it.
-      OR CASE WHEN {{running_text}} ~* '\madd\M.*\mset\s+default\M' THEN NOT multimaster.text_is_predictable({{running_text}}) END)
+      OR CASE WHEN {{running_text}} ~* '\madd\M.*\mset\s+default\M'
+        THEN NOT multimaster.text_is_predictable({{running_text}}) END)
 $function$;
 
--- 'now' and 'today' in a default are read when it is defined, and stay what they were then: at another time on every node.
+-- 'now' and 'today' in a default are read when it is defined, and stay what they were then: at another time on every
+-- node.
 CREATE OR REPLACE FUNCTION multimaster.send_moments(relation regclass) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text_settings}} AS $function$
   SELECT multimaster.run_on_others_as(multimaster.owner_of(relation),
@@ -138,7 +150,8 @@ CREATE OR REPLACE FUNCTION multimaster.check_domain_default(domain regtype) RETU
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text_settings}} AS $function$
   SELECT multimaster.run_on_others_as(pg_get_userbyid(t.typowner),
     format('ALTER DOMAIN %s SET DEFAULT %s', domain, pg_get_expr(t.typdefaultbin, 0)))
-  FROM pg_type t WHERE t.oid = domain AND CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(t.typdefaultbin::text) END
+  FROM pg_type t WHERE t.oid = domain
+    AND CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(t.typdefaultbin::text) END
 $function$;
 
 -- On replay. Reading a value can run the constraints of domains, so the owner makes it the default of a new column.
@@ -172,7 +185,8 @@ BEGIN
   FOR leaf IN
     WITH RECURSIVE family (oid) AS (
       SELECT relation::oid UNION SELECT i.inhrelid FROM pg_inherits i JOIN family f ON i.inhparent = f.oid
-    ) SELECT f.oid FROM family f JOIN pg_class c USING (oid) WHERE c.relkind = 'r' AND c.relnamespace <> pg_my_temp_schema()
+    ) SELECT f.oid FROM family f JOIN pg_class c USING (oid)
+    WHERE c.relkind = 'r' AND c.relnamespace <> pg_my_temp_schema()
   LOOP
     PERFORM multimaster.run_on_others(CASE WHEN multimaster.is_user_type(a.atttypid) IS FALSE THEN s.plain
       ELSE multimaster.call_or_run('set_stored_default',
@@ -193,7 +207,8 @@ DECLARE
   reason integer := pg_event_trigger_table_rewrite_reason();
   persistence "char";
 BEGIN
-  SELECT c.relpersistence INTO persistence FROM pg_class c WHERE c.oid = relation AND c.relnamespace <> pg_my_temp_schema();
+  SELECT c.relpersistence INTO persistence FROM pg_class c
+  WHERE c.oid = relation AND c.relnamespace <> pg_my_temp_schema();
   IF NOT FOUND OR NOT multimaster.is_active() OR NOT multimaster.has_rows(relation) THEN RETURN; END IF;
   -- Until now the rows of an unlogged table were each node's own.
   IF reason & 1 <> 0 AND persistence = 'u'
@@ -202,9 +217,11 @@ BEGIN
     OR reason & 4 <> 0 AND NOT multimaster.text_is_predictable({{running_text}})
     OR reason & 4 <> 0 AND multimaster.may_read_moments({{running_text}})
   THEN
-    PERFORM multimaster.set_sealed('rewritten', statement_timestamp(), ltrim(concat(multimaster.get_sealed('rewritten', statement_timestamp()), ' ', relation::oid)));
+    PERFORM multimaster.set_sealed('rewritten', statement_timestamp(),
+      ltrim(concat(multimaster.get_sealed('rewritten', statement_timestamp()), ' ', relation::oid)));
     -- For second-run.sql; of the first table where the statement rewrites several.
-    PERFORM set_config('multimaster.inserted', coalesce(nullif(current_setting('multimaster.inserted', true), ''), {{inserted_rows}}), true);
+    PERFORM set_config('multimaster.inserted',
+      coalesce(nullif(current_setting('multimaster.inserted', true), ''), {{inserted_rows}}), true);
   END IF;
 END
 $function$;

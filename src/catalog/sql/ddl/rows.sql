@@ -78,15 +78,18 @@ BEGIN
   END IF;
   PERFORM pg_logical_emit_message(true, 'pgmm:rows', multimaster.to_utf8(json_build_array(n.nspname, c.relname)::text))
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = relation;
-  PERFORM multimaster.execute_quietly(format('CREATE TABLE %s AS SELECT %s FROM ONLY %s WITH NO DATA', sent, columns, origin));
+  PERFORM multimaster.execute_quietly(
+    format('CREATE TABLE %s AS SELECT %s FROM ONLY %s WITH NO DATA', sent, columns, origin));
   PERFORM multimaster.execute_quietly(format('TRUNCATE %s', sent));
   PERFORM multimaster.execute_quietly(format('INSERT INTO %s SELECT %s FROM ONLY %s', sent, columns, origin));
-  PERFORM multimaster.execute_quietly(format('DROP TABLE %s', concat_ws(', ', sent, CASE WHEN owner IS NOT NULL THEN origin END)));
+  PERFORM multimaster.execute_quietly(
+    format('DROP TABLE %s', concat_ws(', ', sent, CASE WHEN owner IS NOT NULL THEN origin END)));
   PERFORM multimaster.add_all_checksums(relation);
 END
 $function$;
 
--- Rows of an unlogged table are lost in a crash, on the node that has it; the others would go on without it. So there are none.
+-- Rows of an unlogged table are lost in a crash, on the node that has it; the others would go on without it. So there
+-- are none.
 CREATE OR REPLACE FUNCTION multimaster.make_logged(relation regclass, kind "char") RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -100,7 +103,8 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_rows() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  rewritten oid[] := string_to_array(nullif(multimaster.get_sealed('rewritten', statement_timestamp()), ''), ' ')::oid[];
+  rewritten oid[] :=
+    string_to_array(nullif(multimaster.get_sealed('rewritten', statement_timestamp()), ''), ' ')::oid[];
   -- Inside a function the statement is told when it is done, behind the rows that it has written.
   nested boolean := coalesce(current_setting('multimaster.ddl_stack', true), '') ~ '[ud]$';
   touched record;
@@ -110,12 +114,15 @@ BEGIN
   FOR touched IN
     SELECT DISTINCT c.oid::regclass AS relation, c.relkind, c.relpersistence, c.relispopulated, d.command_tag
     FROM pg_event_trigger_ddl_commands() d JOIN pg_class c ON c.oid = d.objid
-    WHERE d.classid = 'pg_class'::regclass AND c.relkind IN ('r', 'm', 'S') AND c.relpersistence <> 't' AND c.relnamespace <> pg_my_temp_schema()
+    WHERE d.classid = 'pg_class'::regclass AND c.relkind IN ('r', 'm', 'S') AND c.relpersistence <> 't'
+      AND c.relnamespace <> pg_my_temp_schema()
     ORDER BY c.relkind DESC
   LOOP
     IF touched.relpersistence = 'u' THEN
       PERFORM multimaster.make_logged(touched.relation, touched.relkind);
-      IF touched.relkind = 'r' AND multimaster.has_rows(touched.relation) THEN rewritten := rewritten || touched.relation::oid; END IF;
+      IF touched.relkind = 'r' AND multimaster.has_rows(touched.relation) THEN
+        rewritten := rewritten || touched.relation::oid;
+      END IF;
     END IF;
     IF nested AND touched.relkind = 'r' AND touched.command_tag IN ('CREATE TABLE AS', 'SELECT INTO') THEN
       rewritten := rewritten || touched.relation::oid;

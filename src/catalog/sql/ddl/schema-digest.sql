@@ -84,14 +84,16 @@ $function$;
 
 -- Planning would take longer than running. OFFSET 0 keeps the plans from reading whole catalogs.
 CREATE OR REPLACE FUNCTION multimaster.changed_objects() RETURNS TABLE (kind text, name text)
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off SET plan_cache_mode = force_generic_plan AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off
+SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
   -- An older snapshot may not show all parts of a relation.
   sees_all boolean := current_setting('transaction_isolation') = 'read committed';
   classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE {{may_have_changed(pg_class)}} AND {{is_own_row(c)}});
   redefined oid[] := ARRAY(SELECT DISTINCT l.relation FROM pg_locks l
     -- Each of these modes conflicts with itself, so no other transaction changes the relation's parts meanwhile.
-    WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'));
+    WHERE l.pid = pg_backend_pid() AND l.relation >= 16384
+      AND l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'));
   swapped regclass;
 BEGIN
   -- No statement leaves a relation with the file of another one of its shape. Once OIDs have wrapped around, the

@@ -20,14 +20,16 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.new_definitions(object oid) RETURNS SETOF text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $function$
   SELECT pg_get_ruledef(x.oid) FROM pg_rewrite x WHERE object IN (x.oid, x.ev_class) AND {{is_own_row(x)}}
-  UNION ALL SELECT pg_get_constraintdef(x.oid) FROM pg_constraint x WHERE object IN (x.conrelid, x.contypid) AND {{is_own_row(x)}}
+  UNION ALL SELECT pg_get_constraintdef(x.oid) FROM pg_constraint x
+  WHERE object IN (x.conrelid, x.contypid) AND {{is_own_row(x)}}
   UNION ALL SELECT pg_get_indexdef(x.indexrelid) FROM pg_index x WHERE x.indexrelid = object AND {{is_own_row(x)}}
   UNION ALL SELECT pg_get_triggerdef(x.oid) FROM pg_trigger x WHERE x.oid = object AND {{is_own_row(x)}}
   UNION ALL SELECT concat(pg_get_expr(x.polqual, x.polrelid), pg_get_expr(x.polwithcheck, x.polrelid))
     FROM pg_policy x WHERE x.oid = object AND {{is_own_row(x)}}
   UNION ALL SELECT concat(pg_get_function_arguments(x.oid), pg_get_function_sqlbody(x.oid))
     FROM pg_proc x WHERE x.oid = object AND {{is_own_row(x)}}
-  UNION ALL SELECT pg_get_expr(x.adbin, x.adrelid) FROM pg_attrdef x JOIN pg_attribute a ON a.attrelid = x.adrelid AND a.attnum = x.adnum
+  UNION ALL SELECT pg_get_expr(x.adbin, x.adrelid)
+  FROM pg_attrdef x JOIN pg_attribute a ON a.attrelid = x.adrelid AND a.attnum = x.adnum
     WHERE x.adrelid = object AND a.attgenerated <> '' AND {{is_own_row(x)}}
 $function$;
 
@@ -41,19 +43,23 @@ BEGIN
   IF inserted <> '' THEN
     PERFORM set_config('multimaster.inserted', '', true);
     IF inserted <> {{inserted_rows}} THEN
-      RAISE EXCEPTION 'a table cannot be rewritten by a function that inserts rows' USING ERRCODE = 'feature_not_supported',
-        DETAIL = 'The other nodes would insert them again.', HINT = 'Add the column without a default, and fill it by UPDATE.';
+      RAISE EXCEPTION 'a table cannot be rewritten by a function that inserts rows'
+        USING ERRCODE = 'feature_not_supported',
+        DETAIL = 'The other nodes would insert them again.',
+        HINT = 'Add the column without a default, and fill it by UPDATE.';
     END IF;
   END IF;
   IF written !~* '[''{[(,]\s*(now|today|tomorrow|yesterday)\M(?!\s*\()' THEN RETURN; END IF;
   -- Such a word has become a date or a time that the text does not have.
   IF multimaster.is_active() AND EXISTS (
     SELECT FROM pg_event_trigger_ddl_commands() c, multimaster.new_definitions(c.objid) definition,
-      (SELECT to_char(current_date + days, 'YYYY-MM-DD') FROM generate_series(-1, 1) days UNION ALL SELECT localtime::text) m (moment)
+      (SELECT to_char(current_date + days, 'YYYY-MM-DD') FROM generate_series(-1, 1) days
+        UNION ALL SELECT localtime::text) m (moment)
     WHERE NOT c.in_extension AND NOT multimaster.is_temporary(c.classid, c.objid, c.schema_name)
       AND strpos(definition, m.moment) > 0 AND strpos(written, m.moment) = 0
   ) THEN
-    RAISE EXCEPTION '''now'', ''today'' and the like are not supported as constants of a definition' USING ERRCODE = 'feature_not_supported',
+    RAISE EXCEPTION '''now'', ''today'' and the like are not supported as constants of a definition'
+      USING ERRCODE = 'feature_not_supported',
       DETAIL = 'They denote the time of the statement, which differs between nodes.',
       HINT = 'Write the date itself, or now() or current_date for the moment of each use.';
   END IF;

@@ -20,8 +20,7 @@ BEGIN
         AND (c.relhassubclass OR pg_relation_size(c.oid) > 0));
     writer := {{writer_among(SELECT k.conbin::text FROM pg_constraint k
       WHERE (k.conrelid = made.oid OR k.contypid = made.oid) AND k.convalidated AND {{is_own_row(k)}}
-      UNION ALL 
-  {{computed_with(made.oid)}})}};
+      UNION ALL {{computed_with(made.oid)}})}};
     IF writer IS NOT NULL AND multimaster.is_active() THEN
       RAISE EXCEPTION 'existing rows cannot be checked or indexed by function %, which writes rows', writer
         USING ERRCODE = 'feature_not_supported', DETAIL = '{{WRITER_DETAIL}}',
@@ -42,7 +41,7 @@ $function$;
 -- @define function_body
 -- What function `p` says, without comments.
 pg_catalog.regexp_replace(coalesce(pg_catalog.pg_get_function_sqlbody(p.oid), p.prosrc),
-    '--[^\n]*|/\*([^*]|\*+[^*/])*\*+/', ' ', 'g')
+  '--[^\n]*|/\*([^*]|\*+[^*/])*\*+/', ' ', 'g')
 
 -- @export writer_among(trees)
 -- The name of a function that writes rows and that one of the expressions calls, by way of others too; else null.
@@ -54,7 +53,8 @@ pg_catalog.regexp_replace(coalesce(pg_catalog.pg_get_function_sqlbody(p.oid), p.
       pg_catalog.regexp_matches(e.tree::pg_catalog.text, ':(?:op)?funcid ([0-9]{5,})', 'g') m
     UNION
     SELECT called.oid FROM reached r, LATERAL (
-      SELECT c.oid FROM pg_catalog.pg_proc p, pg_catalog.regexp_matches({{function_body}}, '{{call_pattern}}', 'g') m, LATERAL (
+      SELECT c.oid FROM pg_catalog.pg_proc p,
+        pg_catalog.regexp_matches({{function_body}}, '{{call_pattern}}', 'g') m, LATERAL (
         SELECT c.oid FROM pg_catalog.pg_proc c
         WHERE c.proname IN (m[1]::pg_catalog.name, pg_catalog.lower(m[1])::pg_catalog.name) AND c.oid >= 16384
         OFFSET 0) c
@@ -62,7 +62,8 @@ pg_catalog.regexp_replace(coalesce(pg_catalog.pg_get_function_sqlbody(p.oid), p.
   )
   SELECT pg_catalog.min((
     SELECT p.oid::pg_catalog.regprocedure::pg_catalog.text FROM pg_catalog.pg_proc p
-    WHERE p.oid = r.oid AND p.oid >= 16384 AND p.provolatile = 'v' AND p.probin IS NULL AND {{function_body}} ~* '{{write_pattern}}'
+    WHERE p.oid = r.oid AND p.oid >= 16384 AND p.provolatile = 'v' AND p.probin IS NULL
+      AND {{function_body}} ~* '{{write_pattern}}'
   )) FROM reached r)
 
 -- @export checks_of(table)
@@ -72,19 +73,19 @@ SELECT k.conbin FROM pg_catalog.pg_constraint k WHERE k.conrelid = {{table}} AND
 -- @export computed_with(table)
 -- What else is computed with its rows: indexes, generated columns, and the constraints of domains in its columns.
 SELECT pg_catalog.unnest(ARRAY[i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text])
-  FROM pg_catalog.pg_index i WHERE i.indrelid = {{table}}
-  UNION ALL
-  SELECT d.adbin::pg_catalog.text FROM pg_catalog.pg_attrdef d
-  JOIN pg_catalog.pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
-  WHERE d.adrelid = {{table}} AND a.attgenerated <> ''
-  UNION ALL
-  SELECT k.conbin::pg_catalog.text FROM pg_catalog.pg_constraint k WHERE k.contypid = ANY (ARRAY(
-    WITH RECURSIVE part (oid) AS (
-      SELECT a.atttypid FROM pg_catalog.pg_attribute a WHERE a.attrelid = {{table}} AND a.atttypid >= 16384
-      UNION
-      SELECT inside.oid FROM part, LATERAL (
-        SELECT pg_catalog.unnest(ARRAY[t.typbasetype, t.typelem] || ARRAY(
-          SELECT a.atttypid FROM pg_catalog.pg_attribute a WHERE a.attrelid = t.typrelid))
-        FROM pg_catalog.pg_type t WHERE t.oid = part.oid
-      ) inside (oid) WHERE inside.oid >= 16384
-    ) SELECT part.oid FROM part))
+FROM pg_catalog.pg_index i WHERE i.indrelid = {{table}}
+UNION ALL
+SELECT d.adbin::pg_catalog.text FROM pg_catalog.pg_attrdef d
+JOIN pg_catalog.pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
+WHERE d.adrelid = {{table}} AND a.attgenerated <> ''
+UNION ALL
+SELECT k.conbin::pg_catalog.text FROM pg_catalog.pg_constraint k WHERE k.contypid = ANY (ARRAY(
+  WITH RECURSIVE part (oid) AS (
+    SELECT a.atttypid FROM pg_catalog.pg_attribute a WHERE a.attrelid = {{table}} AND a.atttypid >= 16384
+    UNION
+    SELECT inside.oid FROM part, LATERAL (
+      SELECT pg_catalog.unnest(ARRAY[t.typbasetype, t.typelem] || ARRAY(
+        SELECT a.atttypid FROM pg_catalog.pg_attribute a WHERE a.attrelid = t.typrelid))
+      FROM pg_catalog.pg_type t WHERE t.oid = part.oid
+    ) inside (oid) WHERE inside.oid >= 16384
+  ) SELECT part.oid FROM part))

@@ -54,13 +54,14 @@ DECLARE
   target text := command #>> '{job,target}';
 BEGIN
   PERFORM set_config('search_path',
-    regexp_replace(command #>> '{settings,search_path}', '"?\$user"?', replace(quote_ident(command ->> 'role'), '\', '\\'), 'g'), true);
+    regexp_replace(command #>> '{settings,search_path}',
+      '"?\$user"?', replace(quote_ident(command ->> 'role'), '\', '\\'), 'g'), true);
   RETURN pg_catalog.to_regclass(target);
 END
 $function$;
 
--- Behind a replayed schema statement. Each node detaches when its own readers let it, so a change of the parent would reach
--- the partition on some nodes only; nothing could take that back.
+-- Behind a replayed schema statement. Each node detaches when its own readers let it, so a change of the parent would
+-- reach the partition on some nodes only; nothing could take that back.
 CREATE OR REPLACE FUNCTION multimaster.refuse_beside_detach() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -71,14 +72,16 @@ BEGIN
       SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = parent.relation
         AND l.mode NOT IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')
     ) THEN
-      RAISE object_in_use USING MESSAGE = format('cannot change table "%s" while a partition is being detached from it', parent.name),
+      RAISE object_in_use
+        USING MESSAGE = format('cannot change table "%s" while a partition is being detached from it', parent.name),
         HINT = 'Run the transaction again when DETACH PARTITION CONCURRENTLY has ended on all nodes.';
     END IF;
   END LOOP;
 END
 $function$;
 
--- One after the other in the whole cluster, as each waits for the row that the one before has changed: every node has them in the same order.
+-- One after the other in the whole cluster, as each waits for the row that the one before has changed: every node has
+-- them in the same order.
 CREATE OR REPLACE FUNCTION multimaster.order_job(id text, queue text, origin integer, command text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -123,8 +126,8 @@ BEGIN
 END
 $function$;
 
--- What a client's backend runs while it waits for a job, until it is cancelled. "statement" is for pg_stat_activity, and
--- the lock for pg_blocking_pids(). In short transactions, as a concurrent build waits for every older snapshot.
+-- What a client's backend runs while it waits for a job, until it is cancelled. "statement" is for pg_stat_activity,
+-- and the lock for pg_blocking_pids(). In short transactions, as a concurrent build waits for every older snapshot.
 CREATE OR REPLACE PROCEDURE multimaster.await_job(statement text, is_of_database boolean)
 LANGUAGE plpgsql AS $function$
 BEGIN

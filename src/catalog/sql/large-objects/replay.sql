@@ -15,7 +15,8 @@ BEGIN
     -- One that the same transaction had made was never here.
     FOR gone IN
       SELECT m.oid FROM pg_largeobject_metadata m
-      WHERE m.oid = ANY (ARRAY(SELECT r::oid FROM jsonb_array_elements_text(change -> 'removed') r)) ORDER BY m.oid FOR UPDATE
+      WHERE m.oid = ANY (ARRAY(SELECT r::oid FROM jsonb_array_elements_text(change -> 'removed') r))
+      ORDER BY m.oid FOR UPDATE
     LOOP
       PERFORM lo_unlink(gone);
     END LOOP;
@@ -30,7 +31,8 @@ BEGIN
     UPDATE pg_largeobject_metadata m SET lomowner = m.lomowner WHERE m.oid = object;
   END IF;
   IF NOT FOUND THEN
-    RAISE EXCEPTION 'could not serialize access due to concurrent removal of large object %', object USING ERRCODE = 'serialization_failure';
+    RAISE EXCEPTION 'could not serialize access due to concurrent removal of large object %', object
+      USING ERRCODE = 'serialization_failure';
   ELSIF change ? 'kept' THEN
     DELETE FROM pg_largeobject o WHERE o.loid = object AND NOT o.pageno <@ (change ->> 'kept')::int4multirange;
   ELSE
@@ -38,24 +40,29 @@ BEGIN
       SELECT p.pageno, substr(content, (sum(p.length) OVER (ORDER BY p.pageno) - p.length)::int + 1, p.length) AS data
       FROM (SELECT (e ->> 0)::int, (e ->> 1)::int FROM jsonb_array_elements(change -> 'pages') e) p (pageno, length)
     ), present AS (
-      UPDATE pg_largeobject o SET data = page.data FROM page WHERE o.loid = object AND o.pageno = page.pageno RETURNING o.pageno
+      UPDATE pg_largeobject o SET data = page.data FROM page WHERE o.loid = object AND o.pageno = page.pageno
+      RETURNING o.pageno
     )
     INSERT INTO pg_largeobject (loid, pageno, data) SELECT object, page.pageno, page.data FROM page
     WHERE page.pageno NOT IN (SELECT present.pageno FROM present);
   END IF;
 EXCEPTION WHEN unique_violation THEN
   -- Two nodes gave the same number to different objects, or made the same page: another try finds the other one's.
-  RAISE EXCEPTION 'could not serialize access due to concurrent change of large object %', object USING ERRCODE = 'serialization_failure';
+  RAISE EXCEPTION 'could not serialize access due to concurrent change of large object %', object
+    USING ERRCODE = 'serialization_failure';
 END
 $function$;
 
--- Each server counts its object ids for itself. Two that have come to the same number would give it to different objects again and again: so whoever hears of
--- one near its own leaps ahead, by chance.
+-- Each server counts its object ids for itself. Two that have come to the same number would give it to different
+-- objects again and again: so whoever hears of one near its own leaps ahead, by chance.
 CREATE OR REPLACE FUNCTION multimaster.keep_away(object oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF abs(pg_nextoid('pg_largeobject_metadata', 'oid', 'pg_largeobject_metadata_oid_index')::bigint - object::bigint) < 100 THEN
-    PERFORM pg_nextoid('pg_largeobject_metadata', 'oid', 'pg_largeobject_metadata_oid_index') FROM generate_series(1, 200 + (random() * 5000)::int);
+  IF abs(pg_nextoid('pg_largeobject_metadata', 'oid', 'pg_largeobject_metadata_oid_index')::bigint - object::bigint)
+    < 100
+  THEN
+    PERFORM pg_nextoid('pg_largeobject_metadata', 'oid', 'pg_largeobject_metadata_oid_index')
+    FROM generate_series(1, 200 + (random() * 5000)::int);
   END IF;
 END
 $function$;
@@ -70,17 +77,21 @@ BEGIN
     PERFORM multimaster.keep_away(object);
     PERFORM lo_create(object);
   END IF;
-  SELECT pg_get_userbyid(m.lomowner) AS owner, m.lomacl AS acl, obj_description(m.oid, 'pg_largeobject') AS comment INTO known
+  SELECT pg_get_userbyid(m.lomowner) AS owner, m.lomacl AS acl, obj_description(m.oid, 'pg_largeobject') AS comment
+  INTO known
   FROM pg_largeobject_metadata m WHERE m.oid = object;
   IF known.owner <> owner THEN
     PERFORM multimaster.execute_quietly(format('ALTER LARGE OBJECT %s OWNER TO %I', object, owner));
     SELECT m.lomacl AS acl, known.comment INTO known FROM pg_largeobject_metadata m WHERE m.oid = object;
   END IF;
   IF known.acl::text IS DISTINCT FROM acl THEN
-    -- The statements note which roles have privileges; who has granted them, and in which order, only the value itself says.
+    -- The statements note which roles have privileges; who has granted them, and in which order, only the value itself
+    -- says.
     FOR command IN
-      SELECT DISTINCT format('REVOKE ALL ON LARGE OBJECT %s FROM %s CASCADE', object, multimaster.grantee_name(x.grantee)) FROM aclexplode(known.acl) x
-      UNION ALL SELECT format('GRANT %s ON LARGE OBJECT %s TO %s', x.privilege_type, object, multimaster.grantee_name(x.grantee))
+      SELECT DISTINCT format('REVOKE ALL ON LARGE OBJECT %s FROM %s CASCADE', object,
+        multimaster.grantee_name(x.grantee)) FROM aclexplode(known.acl) x
+      UNION ALL SELECT format('GRANT %s ON LARGE OBJECT %s TO %s', x.privilege_type, object,
+        multimaster.grantee_name(x.grantee))
         FROM aclexplode(acl::aclitem[]) x
     LOOP
       PERFORM multimaster.execute_quietly(command);

@@ -54,4 +54,4 @@ n.nspname NOT IN ('pg_catalog', 'information_schema', 'multimaster')
 -- Names of what a body calls that is kept as a tree. PostgreSQL's own functions that turn it, or a view, into text lock
 -- every relation in it, and a client that changes the schema just then could lose a deadlock to this look.
 (SELECT pg_catalog.string_agg(f.proname, ' ') FROM pg_catalog.regexp_matches(p.prosqlbody::text,
-    ':(?:funcid|opfuncid|aggfnoid|winfnoid) (\d+)', 'g') m JOIN pg_catalog.pg_proc f ON f.oid = m[1]::pg_catalog.oid)
+  ':(?:funcid|opfuncid|aggfnoid|winfnoid) (\d+)', 'g') m JOIN pg_catalog.pg_proc f ON f.oid = m[1]::pg_catalog.oid)

@@ -93,6 +93,6 @@ $function$;
 -- Assigns `texts`, the expressions for the columns as text, and `fields`, which read those from a JSON array. concat()
 -- calls the type's output function, whereas a cast to text can be the owner's.
 SELECT
-    string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
-    string_agg(format('r ->> %s', c.n - 1), ', ' ORDER BY c.n)
-  INTO texts, fields FROM unnest(columns) WITH ORDINALITY c (name, n);
+  string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
+  string_agg(format('r ->> %s', c.n - 1), ', ' ORDER BY c.n)
+INTO texts, fields FROM unnest(columns) WITH ORDINALITY c (name, n);

@@ -33,17 +33,21 @@ CREATE OR REPLACE VIEW multimaster.conflicts AS
   FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'conflicts')
     c (database text, "table" text, count bigint, last timestamptz)
   WHERE c.database = pg_catalog.current_database();
-COMMENT ON VIEW multimaster.conflicts IS 'conflicts that clients of this node have lost since its proxy was started, by table';
+COMMENT ON VIEW multimaster.conflicts
+  IS 'conflicts that clients of this node have lost since its proxy was started, by table';
 
 CREATE OR REPLACE VIEW multimaster.events AS
   SELECT e.at, e.kind, e.node, e.reason
-  FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'events') e (at timestamptz, kind text, node integer, reason text);
+  FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'events')
+    e (at timestamptz, kind text, node integer, reason text);
 COMMENT ON VIEW multimaster.events IS 'the last changes of members, leaders, and of whether this node takes writes';
 
 CREATE OR REPLACE VIEW multimaster.settings AS
   SELECT s.name, s.value, s.change
-  FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'settings') s (name text, value text, change text);
-COMMENT ON VIEW multimaster.settings IS 'what the proxy of this node runs with, and whether a change takes a reload or a restart';
+  FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'settings')
+    s (name text, value text, change text);
+COMMENT ON VIEW multimaster.settings
+  IS 'what the proxy of this node runs with, and whether a change takes a reload or a restart';
 
 -- @grants
 

@@ -95,5 +95,5 @@ n.nspname !~ '^(pg_|multimaster$|information_schema$)'
 
 -- @define is_plain_object(row)
 {{row}}.oid >= 16384 AND NOT EXISTS (
-      SELECT FROM pg_depend d WHERE d.classid = {{row}}.tableoid AND d.objid = {{row}}.oid
-        AND (d.deptype = 'e' OR (pg_identify_object(d.refclassid, d.refobjid, 0)).schema ~ '^pg_temp'))
+  SELECT FROM pg_depend d WHERE d.classid = {{row}}.tableoid AND d.objid = {{row}}.oid
+    AND (d.deptype = 'e' OR (pg_identify_object(d.refclassid, d.refobjid, 0)).schema ~ '^pg_temp'))

@@ -57,4 +57,4 @@ $function$;
 -- @define to_utf8(text)
 -- A trigger may notify for each row, so a UTF8 database avoids the call.
 CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'UTF8'
-      THEN pg_catalog.convert_to({{text}}, 'UTF8') ELSE multimaster.to_utf8({{text}}) END
+  THEN pg_catalog.convert_to({{text}}, 'UTF8') ELSE multimaster.to_utf8({{text}}) END

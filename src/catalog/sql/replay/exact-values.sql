@@ -13,7 +13,8 @@ BEGIN
   FOR one IN
     SELECT a.attname, a.atttypid::regtype AS type, {{binary_form(a.atttypid, format('($1).%I', a.attname))}} AS stored,
       {{binary_form(a.atttypid, format('%s::text::%s', format('($1).%I', a.attname), a.atttypid::regtype))}} AS sent
-    FROM pg_attribute a WHERE a.attrelid = tg_relid AND a.attnum > 0 AND NOT a.attisdropped AND a.atttypid >= 16384 AND a.attgenerated = ''
+    FROM pg_attribute a
+    WHERE a.attrelid = tg_relid AND a.attnum > 0 AND NOT a.attisdropped AND a.atttypid >= 16384 AND a.attgenerated = ''
   LOOP
     CONTINUE WHEN one.stored IS NULL;
     EXECUTE format('SELECT %s IS DISTINCT FROM %s', one.stored, one.sent) INTO differs USING new;
@@ -84,5 +85,5 @@ CASE WHEN {{type}} >= 16384 THEN (
 -- @export has_inexact_column(relation)
 -- Whether the table has a column whose text may be less exact than its value.
 EXISTS (
-    SELECT FROM pg_attribute a WHERE a.attrelid = {{relation}} AND a.attnum > 0 AND NOT a.attisdropped
-      AND {{binary_form(a.atttypid, 'v')}} IS NOT NULL)
+  SELECT FROM pg_attribute a WHERE a.attrelid = {{relation}} AND a.attnum > 0 AND NOT a.attisdropped
+    AND {{binary_form(a.atttypid, 'v')}} IS NOT NULL)

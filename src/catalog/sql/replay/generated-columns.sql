@@ -82,7 +82,8 @@ BEGIN
   IF firing = 'A' THEN RETURN; END IF;
   IF firing IS NULL THEN
     PERFORM multimaster.execute_quietly(format('CREATE TRIGGER %I AFTER INSERT OR UPDATE ON %s '
-      'FOR EACH ROW EXECUTE FUNCTION multimaster.on_generated()', {{free_trigger_name({{GENERATED_TRIGGER}})}}, relation));
+      'FOR EACH ROW EXECUTE FUNCTION multimaster.on_generated()', {{free_trigger_name({{GENERATED_TRIGGER}})}},
+      relation));
   END IF;
   PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', relation, t.tgname))
   FROM pg_trigger t WHERE t.tgrelid = relation AND {{adds_checksums}};
@@ -110,8 +111,8 @@ GRANT EXECUTE ON FUNCTION multimaster.tell_checksums() TO PUBLIC;
 -- @export calls_user_function(tree)
 -- Whether expression `tree` calls a function that is IMMUTABLE only by the word of a user.
 EXISTS (
-    SELECT FROM pg_catalog.regexp_matches({{tree}}::pg_catalog.text, ':(?:op)?funcid ([0-9]{5,})', 'g') m
-    WHERE (SELECT p.oid >= 16384 AND p.probin IS NULL FROM pg_catalog.pg_proc p WHERE p.oid = m[1]::pg_catalog.oid))
+  SELECT FROM pg_catalog.regexp_matches({{tree}}::pg_catalog.text, ':(?:op)?funcid ([0-9]{5,})', 'g') m
+  WHERE (SELECT p.oid >= 16384 AND p.probin IS NULL FROM pg_catalog.pg_proc p WHERE p.oid = m[1]::pg_catalog.oid))
 
 -- @define checksum_settings
 -- The same text of a value in every session.
@@ -127,4 +128,4 @@ coalesce(nullif(current_setting('multimaster.checksums', true), ''), '{}')::json
 -- @define add_checksum(table, more)
 -- Keeps the variable `sums`, with more added to that of a table.
 set_config('multimaster.checksums',
-    (sums || jsonb_build_object({{table}}, coalesce((sums -> ({{table}}))::numeric, 0) + {{more}}))::text, true)
+  (sums || jsonb_build_object({{table}}, coalesce((sums -> ({{table}}))::numeric, 0) + {{more}}))::text, true)

@@ -52,7 +52,8 @@ BEGIN
     SELECT FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
     WHERE t.tgrelid = target AND t.tgtype & {{before_insert_of_row}} = {{before_insert_of_row}} AND t.tgenabled <> 'D'
       AND (p.probin IS NOT NULL
-        OR regexp_replace(multimaster.reached_source(p.proname), {{prose_pattern}}, '', 'gin') ~* '{{may_write_pattern}}')
+        OR regexp_replace(multimaster.reached_source(p.proname), {{prose_pattern}}, '', 'gin')
+          ~* {{may_write_pattern}})
   ) THEN RETURN; END IF;
   FOR source IN SELECT c.oid FROM pg_class c WHERE c.oid = ANY (sources) ORDER BY c.relname LOOP
     EXECUTE format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', source);
@@ -62,11 +63,12 @@ $function$;
 
 -- @define generated_columns(relation)
 ARRAY(
-        SELECT a.attname FROM pg_attribute a WHERE a.attrelid = {{relation}} AND a.attgenerated <> '' ORDER BY 1)
+  SELECT a.attname FROM pg_attribute a WHERE a.attrelid = {{relation}} AND a.attgenerated <> '' ORDER BY 1)
 
 -- @define may_write_pattern
 -- Matches the source of a function that may write something that logical decoding shows.
-[[:<:]]((insert|update|delete|merge|truncate|execute|create|alter|drop)[[:space:]("]|lo_|lowrite|pg_logical_emit_message)
+'[[:<:]]((insert|update|delete|merge|truncate|execute|create|alter|drop)[[:space:]("]'
+'|lo_|lowrite|pg_logical_emit_message)'
 
 -- @define prose_pattern
 -- Matches a line of comment, and the message of RAISE, in a string constant of SQL.

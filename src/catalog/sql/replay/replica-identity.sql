@@ -14,7 +14,8 @@ BEGIN
 END
 $function$;
 
--- PostgreSQL 18 can't update a table with FULL and a virtual generated column: such a table uses any index that will do.
+-- PostgreSQL 18 can't update a table with FULL and a virtual generated column: such a table uses any index that will
+-- do.
 CREATE OR REPLACE FUNCTION multimaster.full_identity(relation regclass) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT coalesce((
@@ -31,13 +32,15 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   ), 'FULL')
 $function$;
 
--- Before PostgreSQL 18 the other nodes are not told of generated columns: what a key that has one leaves of it can be several rows'.
+-- Before PostgreSQL 18 the other nodes are not told of generated columns: what a key that has one leaves of it can be
+-- several rows'.
 CREATE OR REPLACE FUNCTION multimaster.is_identity(index oid) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT i.indimmediate AND i.indisvalid AND (
     current_setting('server_version_num')::int >= 180000 OR NOT EXISTS (
       SELECT FROM pg_attribute a
-      WHERE a.attrelid = i.indrelid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1]) AND a.attgenerated <> ''
+      WHERE a.attrelid = i.indrelid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])
+        AND a.attgenerated <> ''
     ))
   FROM pg_index i WHERE i.indexrelid = index
 $function$;
@@ -77,7 +80,8 @@ BEGIN
       DELETE FROM multimaster.identity k WHERE k.relation = fix_identity.relation AND k.original = 'd';
     ELSIF current IN ('n', 'i') THEN
       IF current = 'n' THEN
-        RAISE NOTICE 'table "%" keeps its key as replica identity', relation USING DETAIL = 'The other nodes find changed rows by it.';
+        RAISE NOTICE 'table "%" keeps its key as replica identity', relation
+          USING DETAIL = 'The other nodes find changed rows by it.';
       END IF;
       PERFORM multimaster.set_identity(relation, current, 'DEFAULT');
     END IF;
@@ -87,7 +91,8 @@ BEGIN
 END
 $function$;
 
--- A DEFERRABLE key lets duplicates into its index and leaves them to a trigger of its own, which must fire on replay too.
+-- A DEFERRABLE key lets duplicates into its index and leaves them to a trigger of its own, which must fire on replay
+-- too.
 CREATE OR REPLACE FUNCTION multimaster.fix_deferrable(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

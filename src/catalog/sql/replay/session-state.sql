@@ -16,10 +16,10 @@ BEGIN
     -- In a migration the schema is always new, and most transactions write no rows.
     IF NOT EXISTS (
       SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation >= 16384
-        AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = l.relation AND c.relnamespace = 'multimaster'::regnamespace OFFSET 0)
+        AND NOT EXISTS (SELECT FROM pg_class c
+          WHERE c.oid = l.relation AND c.relnamespace = 'multimaster'::regnamespace OFFSET 0)
     ) THEN RETURN NULL; END IF;
-    SELECT d.names, d.of_user INTO names, of_user FROM (
-{{session_dependence(true)}}) d;
+    SELECT d.names, d.of_user INTO names, of_user FROM ({{session_dependence(true)}}) d;
     IF names IS NULL THEN RETURN NULL; END IF;
   END IF;
   PERFORM set_config('multimaster.session_told',
@@ -34,7 +34,8 @@ BEGIN
       ) s (name)
       WHERE current_setting(s.name, true) IS NOT NULL
     ),
-    'path', (SELECT coalesce(string_agg(quote_ident(p.schema), ', ' ORDER BY p.n), '') FROM unnest(path) WITH ORDINALITY p (schema, n)
+    'path', (SELECT coalesce(string_agg(quote_ident(p.schema), ', ' ORDER BY p.n), '')
+      FROM unnest(path) WITH ORDINALITY p (schema, n)
       -- Searched first where it is not named, so that replay's own statements mean the same.
       WHERE p.schema <> 'pg_catalog' AND p.schema NOT LIKE 'pg\_temp%'),
     'writer', {{outer_role}},
@@ -64,29 +65,35 @@ GRANT EXECUTE ON FUNCTION multimaster.tell_session(text[], boolean, name[]) TO P
 -- such types are not immutable, but for bytea's. Those of enums are stable because labels can be renamed, those of
 -- domains because of their constraints, which are looked at for themselves. Arrays are like their elements.
 EXISTS (
-    SELECT FROM pg_catalog.regexp_matches({{tree}}, ':(?:[a-z_]*type(?:id)?|typeId) (\d+)', 'g') m
-    JOIN pg_catalog.pg_type a ON a.oid = m[1]::pg_catalog.oid
-    JOIN pg_catalog.pg_type t ON t.oid = CASE WHEN a.typcategory = 'A' THEN a.typelem ELSE a.oid END
-    JOIN pg_catalog.pg_proc o ON o.oid = t.typoutput JOIN pg_catalog.pg_proc i ON i.oid = t.typinput
-    WHERE t.typtype <> 'e' AND (t.oid = 'pg_catalog.bytea'::pg_catalog.regtype OR o.provolatile <> 'i' OR i.provolatile <> 'i' AND t.typtype <> 'd')
-  )
+  SELECT FROM pg_catalog.regexp_matches({{tree}}, ':(?:[a-z_]*type(?:id)?|typeId) (\d+)', 'g') m
+  JOIN pg_catalog.pg_type a ON a.oid = m[1]::pg_catalog.oid
+  JOIN pg_catalog.pg_type t ON t.oid = CASE WHEN a.typcategory = 'A' THEN a.typelem ELSE a.oid END
+  JOIN pg_catalog.pg_proc o ON o.oid = t.typoutput JOIN pg_catalog.pg_proc i ON i.oid = t.typinput
+  WHERE t.typtype <> 'e' AND (t.oid = 'pg_catalog.bytea'::pg_catalog.regtype OR o.provolatile <> 'i'
+    OR i.provolatile <> 'i' AND t.typtype <> 'd')
+)
 
 -- @define catalog_row_version(row)
 -- Differs between the rows of catalogs, and between the versions of one.
-pg_catalog.hashtidextended({{row}}.ctid, ({{row}}.tableoid::pg_catalog.int8 << 32) | {{row}}.xmin::pg_catalog.text::pg_catalog.int8)
+pg_catalog.hashtidextended({{row}}.ctid,
+  ({{row}}.tableoid::pg_catalog.int8 << 32) | {{row}}.xmin::pg_catalog.text::pg_catalog.int8)
 
 -- @export row_expressions
 -- What is computed with rows. Only `content` takes time to read.
-SELECT {{catalog_row_version(k)}} AS version, k.conbin::pg_catalog.text AS content, false AS is_generated FROM pg_catalog.pg_constraint k
-    WHERE k.contype = 'c' AND k.oid >= 16384 AND k.connamespace <> ALL (SELECT n.oid FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster')
-  UNION ALL
-  SELECT {{catalog_row_version(d)}}, d.adbin::pg_catalog.text, true FROM pg_catalog.pg_attrdef d
-    WHERE (SELECT a.attgenerated <> '' FROM pg_catalog.pg_attribute a WHERE a.attrelid = d.adrelid AND a.attnum = d.adnum)
-  UNION ALL
-  SELECT {{catalog_row_version(i)}}, pg_catalog.concat(i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text), false FROM pg_catalog.pg_index i
-    WHERE i.indexrelid >= 16384 AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL)
-  UNION ALL
-  SELECT {{catalog_row_version(p)}}, p.partexprs::pg_catalog.text, false FROM pg_catalog.pg_partitioned_table p WHERE p.partexprs IS NOT NULL
+SELECT {{catalog_row_version(k)}} AS version, k.conbin::pg_catalog.text AS content, false AS is_generated
+FROM pg_catalog.pg_constraint k
+  WHERE k.contype = 'c' AND k.oid >= 16384
+    AND k.connamespace <> ALL (SELECT n.oid FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster')
+UNION ALL
+SELECT {{catalog_row_version(d)}}, d.adbin::pg_catalog.text, true FROM pg_catalog.pg_attrdef d
+  WHERE (SELECT a.attgenerated <> '' FROM pg_catalog.pg_attribute a WHERE a.attrelid = d.adrelid AND a.attnum = d.adnum)
+UNION ALL
+SELECT {{catalog_row_version(i)}}, pg_catalog.concat(i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text), false
+FROM pg_catalog.pg_index i
+  WHERE i.indexrelid >= 16384 AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL)
+UNION ALL
+SELECT {{catalog_row_version(p)}}, p.partexprs::pg_catalog.text, false FROM pg_catalog.pg_partitioned_table p
+WHERE p.partexprs IS NOT NULL
 
 -- @export session_dependence(only)
 -- Whether something that is computed with a row (a CHECK, a generated column, an expression or predicate of an index or
@@ -98,15 +105,15 @@ SELECT {{catalog_row_version(k)}} AS version, k.conbin::pg_catalog.text AS conte
 -- the settings of applications, so their names are read from the constants in trees, which stand there byte by byte
 -- behind the four of their length, and from the text of functions. `only`: a condition on `e`, one of row_expressions.
 WITH expression (content, is_generated) AS MATERIALIZED (
-  SELECT e.content, e.is_generated FROM (
-  {{row_expressions}}) e WHERE {{only}}
+  SELECT e.content, e.is_generated FROM ({{row_expressions}}) e WHERE {{only}}
 ), dependent (content) AS MATERIALIZED (
   -- CURRENT_DATE, CURRENT_USER and so on; all but CURRENT_TIMESTAMP.
   SELECT e.content FROM expression e WHERE e.content ~ '\{SQLVALUEFUNCTION :op ([0-25-9]|1\d) '
     OR e.content ~ '\{COERCEVIAIO |:(funcid|opfuncid) (2003|2004) ' AND {{text_depends(e.content)}} OR EXISTS (
     SELECT FROM pg_catalog.regexp_matches(e.content, ':(?:funcid|opfuncid) (\d+)', 'g') m
     JOIN pg_catalog.pg_proc p ON p.oid = m[1]::pg_catalog.oid JOIN pg_catalog.pg_language l ON l.oid = p.prolang
-    WHERE p.provolatile <> 'i' AND p.oid NOT IN ({{text_of_any}}, {{clock_functions}}) OR l.lanname NOT IN ('c', 'internal') AND p.oid >= 16384
+    WHERE p.provolatile <> 'i' AND p.oid NOT IN ({{text_of_any}}, {{clock_functions}})
+      OR l.lanname NOT IN ('c', 'internal') AND p.oid >= 16384
   )
   UNION ALL
   -- Their checksums are told with the session, whatever the function's language.
@@ -114,7 +121,8 @@ WITH expression (content, is_generated) AS MATERIALIZED (
 ), body (content, tree) AS MATERIALIZED (
   SELECT p.prosrc, p.prosqlbody::pg_catalog.text FROM pg_catalog.pg_proc p
     JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace JOIN pg_catalog.pg_language l ON l.oid = p.prolang
-    WHERE p.oid >= 16384 AND n.nspname NOT IN ('multimaster', 'information_schema') AND l.lanname NOT IN ('c', 'internal')
+    WHERE p.oid >= 16384 AND n.nspname NOT IN ('multimaster', 'information_schema')
+      AND l.lanname NOT IN ('c', 'internal')
       AND NOT (n.nspname = 'pg_catalog' AND p.proname ~ '^pg_(notify$|logical_emit_message)')
       AND EXISTS (SELECT FROM dependent)
 ), tree (content) AS (
@@ -130,11 +138,13 @@ WITH expression (content, is_generated) AS MATERIALIZED (
   SELECT m[1] FROM body b, pg_catalog.regexp_matches(b.content, 'current_setting\s*\(\s*''([^'']+)''', 'gi') m
 )
 SELECT CASE WHEN EXISTS (SELECT FROM dependent) THEN
-    ARRAY(SELECT pg_catalog.lower(n.setting) FROM name n WHERE n.setting ~ '^[A-Za-z_][\w$.]*$' ORDER BY 1) END AS names,
+    ARRAY(SELECT pg_catalog.lower(n.setting) FROM name n
+      WHERE n.setting ~ '^[A-Za-z_][\w$.]*$' ORDER BY 1) END AS names,
   EXISTS (SELECT FROM tree t WHERE t.content ~ '\{SQLVALUEFUNCTION :op (9|10|11|12) ')
     OR EXISTS (SELECT FROM body b WHERE b.content ~* '\m(current_user|session_user|current_role|user)\M') AS of_user
 
 -- @define value_settings
 -- Settings of PostgreSQL's that a value can depend on, beyond search_path, and that change nothing in how replay reads
 -- the values that it is sent.
-'{DateStyle,IntervalStyle,TimeZone,bytea_output,xmlbinary,lc_numeric,lc_time,default_text_search_config,transform_null_equals,application_name}'
+'{DateStyle,IntervalStyle,TimeZone,bytea_output,xmlbinary,lc_numeric,lc_time,'
+'default_text_search_config,transform_null_equals,application_name}'

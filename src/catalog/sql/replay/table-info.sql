@@ -14,80 +14,75 @@ DECLARE
 BEGIN
   IF EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'f') THEN
     keys := (
-  -- `conenforced` and `conperiod` exist from PostgreSQL 18 on.
-  SELECT json_agg(json_build_object(
-    'oid', k.oid,
-    'name', k.conname,
-    'columns', {{column_names(k.conrelid, k.conkey)}},
-    'parentSchema', pn.nspname,
-    'parent', p.relname,
-    'parentPartitioned', p.relkind = 'p',
-    'parentAccess', {{table_access(p, NULL::name[])}},
-    'parentColumns', {{column_names(k.confrelid, k.confkey)}},
-    'parentOperators', {{operator_names(k.conpfeqop)}},
-    'childOperators', {{operator_names(k.conffeqop)}},
-    'period', to_jsonb(k) @> '{"conperiod": true}'
-  ))
-  FROM pg_constraint k
-  JOIN pg_class p ON p.oid = k.confrelid
-  JOIN pg_namespace pn ON pn.oid = p.relnamespace
-  -- A partitioned parent has one more constraint per partition, of the same child: the root's is enough.
-  LEFT JOIN pg_constraint root ON root.oid = k.conparentid AND root.conrelid = k.conrelid
-  WHERE k.conrelid = relation AND k.contype = 'f' AND root.oid IS NULL AND NOT to_jsonb(k) @> '{"conenforced": false}'
-    -- ALTER TABLE ... DISABLE TRIGGER ALL
-    AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
-      AND t.tgenabled = 'D' AND t.tgfoid = '"RI_FKey_check_ins"'::regproc));
+      -- `conenforced` and `conperiod` exist from PostgreSQL 18 on.
+      SELECT json_agg(json_build_object(
+        'oid', k.oid,
+        'name', k.conname,
+        'columns', {{column_names(k.conrelid, k.conkey)}},
+        'parentSchema', pn.nspname,
+        'parent', p.relname,
+        'parentPartitioned', p.relkind = 'p',
+        'parentAccess', {{table_access(p, NULL::name[])}},
+        'parentColumns', {{column_names(k.confrelid, k.confkey)}},
+        'parentOperators', {{operator_names(k.conpfeqop)}},
+        'childOperators', {{operator_names(k.conffeqop)}},
+        'period', to_jsonb(k) @> '{"conperiod": true}'
+      ))
+      FROM pg_constraint k
+      JOIN pg_class p ON p.oid = k.confrelid
+      JOIN pg_namespace pn ON pn.oid = p.relnamespace
+      -- A partitioned parent has one more constraint per partition, of the same child: the root's is enough.
+      LEFT JOIN pg_constraint root ON root.oid = k.conparentid AND root.conrelid = k.conrelid
+      WHERE k.conrelid = relation AND k.contype = 'f' AND root.oid IS NULL
+        AND NOT to_jsonb(k) @> '{"conenforced": false}'
+        -- ALTER TABLE ... DISABLE TRIGGER ALL
+        AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
+          AND t.tgenabled = 'D' AND t.tgfoid = '"RI_FKey_check_ins"'::regproc));
   END IF;
   RETURN (SELECT json_build_object(
     'oid', c.oid,
     'access', {{table_access(c, inserted)}},
     'columns', (
-  SELECT json_agg(json_build_object(
-    'name', a.attname,
-    'type', format_type(a.atttypid, a.atttypmod),
-    'base', CASE WHEN t.typtype = 'd' THEN (
-  {{below_domains}} AND EXISTS (
-      SELECT FROM below d JOIN pg_constraint k ON k.contypid = d.domain WHERE {{may_not_hold}})) END,
-    'bare', CASE WHEN t.typtype = 'd' THEN (
-  {{below_domains}}) END,
-    'generated', a.attgenerated <> '',
-    'computed', (
-      SELECT json_build_object('expression', pg_get_expr(g.adbin, g.adrelid), 'from', (
-        SELECT coalesce(json_agg(f.attname ORDER BY f.attnum), '[]') FROM pg_attribute f
-        WHERE f.attrelid = g.adrelid AND f.attnum <> g.adnum AND EXISTS (
-          SELECT FROM pg_depend d WHERE d.classid = 'pg_attrdef'::regclass AND d.objid = g.oid
-            AND d.refclassid = 'pg_class'::regclass AND d.refobjid = f.attrelid AND d.refobjsubid = f.attnum)))
-      FROM pg_attrdef g WHERE a.attgenerated = 's' AND g.adrelid = a.attrelid AND g.adnum = a.attnum),
-    'identityAlways', a.attidentity = 'a',
-    'unique', EXISTS (
-      SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisunique AND i.indexprs IS NULL
-        AND i.indpred IS NULL AND a.attnum = ANY (i.indkey[0:i.indnkeyatts - 1])),
-    'indexed', EXISTS (SELECT FROM (
-  {{indexed_columns}}) x WHERE x.attnum = a.attnum AND x.n = 1),
-    'equals', (
-      SELECT {{operator_name(ao.amopopr)}}
-      FROM (
-  {{indexed_columns}}) x
-      JOIN pg_opclass oc ON oc.oid = x.opclass
-      JOIN pg_amop ao ON ao.amopfamily = oc.opcfamily AND ao.amopstrategy = 3
-        AND ao.amoplefttype = oc.opcintype AND ao.amoprighttype = oc.opcintype
-      WHERE x.attnum = a.attnum ORDER BY x.indisreplident DESC, x.indisprimary DESC, x.n LIMIT 1),
-    'array', CASE WHEN t.typtype IN ('b', 'e', 'r', 'm') AND t.typdelim = ',' AND t.typarray <> 0
-      THEN format_type(t.typarray, -1) END
-  ) ORDER BY a.attnum)
-  FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
-  WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped),
+      SELECT json_agg(json_build_object(
+        'name', a.attname,
+        'type', format_type(a.atttypid, a.atttypmod),
+        'base', CASE WHEN t.typtype = 'd' THEN ({{below_domains}} AND EXISTS (
+          SELECT FROM below d JOIN pg_constraint k ON k.contypid = d.domain WHERE {{may_not_hold}})) END,
+        'bare', CASE WHEN t.typtype = 'd' THEN ({{below_domains}}) END,
+        'generated', a.attgenerated <> '',
+        'computed', (
+          SELECT json_build_object('expression', pg_get_expr(g.adbin, g.adrelid), 'from', (
+            SELECT coalesce(json_agg(f.attname ORDER BY f.attnum), '[]') FROM pg_attribute f
+            WHERE f.attrelid = g.adrelid AND f.attnum <> g.adnum AND EXISTS (
+              SELECT FROM pg_depend d WHERE d.classid = 'pg_attrdef'::regclass AND d.objid = g.oid
+                AND d.refclassid = 'pg_class'::regclass AND d.refobjid = f.attrelid AND d.refobjsubid = f.attnum)))
+          FROM pg_attrdef g WHERE a.attgenerated = 's' AND g.adrelid = a.attrelid AND g.adnum = a.attnum),
+        'identityAlways', a.attidentity = 'a',
+        'unique', EXISTS (
+          SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisunique AND i.indexprs IS NULL
+            AND i.indpred IS NULL AND a.attnum = ANY (i.indkey[0:i.indnkeyatts - 1])),
+        'indexed', EXISTS (SELECT FROM ({{indexed_columns}}) x WHERE x.attnum = a.attnum AND x.n = 1),
+        'equals', (
+          SELECT {{operator_name(ao.amopopr)}}
+          FROM ({{indexed_columns}}) x
+          JOIN pg_opclass oc ON oc.oid = x.opclass
+          JOIN pg_amop ao ON ao.amopfamily = oc.opcfamily AND ao.amopstrategy = 3
+            AND ao.amoplefttype = oc.opcintype AND ao.amoprighttype = oc.opcintype
+          WHERE x.attnum = a.attnum ORDER BY x.indisreplident DESC, x.indisprimary DESC, x.n LIMIT 1),
+        'array', CASE WHEN t.typtype IN ('b', 'e', 'r', 'm') AND t.typdelim = ',' AND t.typarray <> 0
+          THEN format_type(t.typarray, -1) END
+      ) ORDER BY a.attnum)
+      FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
+      WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped),
     'foreignKeys', keys,
     'uncheckedConstraint', (
-      SELECT min(k.conname::text) 
-  {{from_deferrable_keys}} AND t.tgenabled NOT IN ('A', 'R')),
-    'deferrable', EXISTS (SELECT 
-  {{from_deferrable_keys}}),
+      SELECT min(k.conname::text) {{from_deferrable_keys}} AND t.tgenabled NOT IN ('A', 'R')),
+    'deferrable', EXISTS (SELECT {{from_deferrable_keys}}),
     'isView', c.relkind = 'm',
     'isPartitioned', c.relkind = 'p',
     'root', CASE WHEN c.relispartition THEN pg_partition_root(c.oid)::oid END,
     'beforeInsert', {{has_trigger({{before_insert_of_row}})}},
-    'beforeUpdate', {{has_trigger(19)}},
+    'beforeUpdate', {{has_trigger({{before_update_of_row}})}},
     'hasTriggers', EXISTS (
       SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled IN ('A', 'R')
         AND NOT {{has_condition}}),
@@ -95,10 +90,10 @@ BEGIN
       SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND {{adds_checksums}}),
     -- Whether table `c` may call functions of users: most do not, and an exact answer takes a millisecond.
     'callsFunctions', c.relchecks > 0
-  OR EXISTS (SELECT FROM pg_attribute a
-    WHERE a.attrelid = c.oid AND (a.attgenerated <> '' OR a.atttypid >= 16384))
-  OR EXISTS (SELECT FROM pg_index i
-    WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))
+      OR EXISTS (SELECT FROM pg_attribute a
+        WHERE a.attrelid = c.oid AND (a.attgenerated <> '' OR a.atttypid >= 16384))
+      OR EXISTS (SELECT FROM pg_index i
+        WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))
   )::text FROM pg_class c WHERE c.oid = relation);
 END
 $function$;
@@ -145,12 +140,12 @@ multimaster.may_write({{role}}, {{table}}, '{SELECT,INSERT,UPDATE,DELETE}')
 -- @define indexed_columns
 -- Key columns of usable B-tree indexes, with their operator class.
 SELECT u.attnum, u.n, u.opclass, i.indisreplident, i.indisprimary
-  FROM pg_index i
-  JOIN pg_class ic ON ic.oid = i.indexrelid
-  JOIN pg_am am ON am.oid = ic.relam AND am.amname = 'btree',
-  ROWS FROM (unnest(i.indkey::int2[]), unnest(i.indclass::oid[]))
-    WITH ORDINALITY u(attnum, opclass, n)
-  WHERE i.indrelid = c.oid AND i.indisvalid AND i.indpred IS NULL AND u.opclass IS NOT NULL
+FROM pg_index i
+JOIN pg_class ic ON ic.oid = i.indexrelid
+JOIN pg_am am ON am.oid = ic.relam AND am.amname = 'btree',
+ROWS FROM (unnest(i.indkey::int2[]), unnest(i.indclass::oid[]))
+  WITH ORDINALITY u(attnum, opclass, n)
+WHERE i.indrelid = c.oid AND i.indisvalid AND i.indpred IS NULL AND u.opclass IS NOT NULL
 
 -- @define below_domains
 -- The type below the domains of column `a`.
@@ -164,13 +159,16 @@ WITH RECURSIVE below (type, modifier, domain) AS (
 
 -- @define from_deferrable_keys
 FROM pg_constraint k JOIN pg_trigger t ON t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
-  WHERE k.conrelid = c.oid AND k.contype IN ('p', 'u', 'x') AND k.condeferrable
+WHERE k.conrelid = c.oid AND k.contype IN ('p', 'u', 'x') AND k.condeferrable
 
 -- @define before_insert_of_row
 -- Bits of `pg_trigger.tgtype`.
 7
 
+-- @define before_update_of_row
+19
+
 -- @define has_trigger(type)
 EXISTS (
-    SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgtype & {{type}} = {{type}}
-      AND NOT {{sets_identity}})
+  SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgtype & {{type}} = {{type}}
+    AND NOT {{sets_identity}})

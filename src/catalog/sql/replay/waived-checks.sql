@@ -29,7 +29,8 @@ BEGIN
   UPDATE pg_constraint k SET contype = 'c' WHERE {{is_substitute_constraint}};
   -- Such nulls come only with all rows of a table that was rewritten, under a lock that keeps other replays out anyway.
   UPDATE pg_attribute a SET attnotnull = false WHERE {{may_be_null}} AND EXISTS (
-    SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = waive_checks.relation AND l.mode = 'AccessExclusiveLock');
+    SELECT FROM pg_locks l
+    WHERE l.pid = pg_backend_pid() AND l.relation = waive_checks.relation AND l.mode = 'AccessExclusiveLock');
 END
 $function$;
 
@@ -63,7 +64,8 @@ $function$;
 -- @define may_be_null
 -- Column `a` is NOT NULL … NOT VALID, as it can be from PostgreSQL 18 on.
 a.attrelid = relation AND EXISTS (
-    SELECT FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'n' AND NOT k.convalidated AND k.conkey[1] = a.attnum)
+  SELECT FROM pg_constraint k
+  WHERE k.conrelid = relation AND k.contype = 'n' AND NOT k.convalidated AND k.conkey[1] = a.attnum)
 
 -- @define is_substitute_constraint
 k.conrelid = relation AND starts_with(k.conname::text, chr(1) || 'pgmm ')

@@ -10,7 +10,8 @@
 CREATE OR REPLACE FUNCTION multimaster.note_owners() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM set_config('multimaster.owners', (pg_stat_get_xact_tuples_updated(1214) + pg_stat_get_xact_tuples_deleted(1214))::text, true);
+  PERFORM set_config('multimaster.owners',
+    (pg_stat_get_xact_tuples_updated(1214) + pg_stat_get_xact_tuples_deleted(1214))::text, true);
 END
 $function$;
 
@@ -28,7 +29,8 @@ DECLARE
   catalog record;
   one record;
 BEGIN
-  -- The counters may stem from an earlier transaction, or a savepoint that was taken back: without such locks there is nothing to look for.
+  -- The counters may stem from an earlier transaction, or a savepoint that was taken back: without such locks there is
+  -- nothing to look for.
   IF pg_current_xact_id_if_assigned() IS NULL OR NOT multimaster.owners_changed()
     OR NOT EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.database <> 0
       AND (l.mode = 'AccessExclusiveLock' OR l.mode = 'RowExclusiveLock' AND l.relation < 16384))
@@ -40,7 +42,8 @@ BEGIN
       AND c.relname NOT IN ('pg_extension', 'pg_language', 'pg_largeobject_metadata')
   LOOP
     FOR one IN EXECUTE format($query$
-      SELECT CASE i.type WHEN 'statistics object' THEN 'statistics' ELSE replace(i.type, '-', ' ') END AS type, i.identity, pg_get_userbyid(o.%I) AS owner
+      SELECT CASE i.type WHEN 'statistics object' THEN 'statistics' ELSE replace(i.type, '-', ' ') END AS type,
+        i.identity, pg_get_userbyid(o.%I) AS owner
       FROM %s o, pg_identify_object(%L::regclass, o.oid, 0) i
       WHERE o.oid >= 16384 AND {{is_own_row(o)}} AND i.type !~ 'toast|index|composite'
         -- The other nodes have none of the session's temporary objects, nor their schemas.

@@ -41,5 +41,5 @@ coalesce(nullif(current_setting('multimaster.named_roles', true), ''), '{}')::js
 -- @define refuse_renamed_roles
 -- A statement for the look at COMMIT, under any search_path.
 IF pg_catalog.current_setting('multimaster.named_roles', true) OPERATOR(pg_catalog.<>) '' THEN
-    PERFORM multimaster.refuse_renamed_roles();
-  END IF;
+  PERFORM multimaster.refuse_renamed_roles();
+END IF;

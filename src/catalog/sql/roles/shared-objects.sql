@@ -13,11 +13,14 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT jsonb_build_object(
     'roles', (SELECT jsonb_object_agg(a.oid, a.rolname) FROM pg_authid a),
     'event triggers', (SELECT coalesce(jsonb_object_agg(e.oid, e.evtname), '{}') FROM pg_event_trigger e),
-    'members', (SELECT coalesce(jsonb_agg(jsonb_build_array(m.roleid, m.member, m.grantor)), '[]') FROM pg_auth_members m),
-    'settings', (SELECT coalesce(jsonb_agg(jsonb_build_array(s.setdatabase, s.setrole)), '[]') FROM pg_db_role_setting s),
+    'members', (SELECT coalesce(jsonb_agg(jsonb_build_array(m.roleid, m.member, m.grantor)), '[]')
+      FROM pg_auth_members m),
+    'settings', (SELECT coalesce(jsonb_agg(jsonb_build_array(s.setdatabase, s.setrole)), '[]')
+      FROM pg_db_role_setting s),
     'comments', (SELECT coalesce(jsonb_agg(jsonb_build_array(d.classoid, d.objoid)), '[]') FROM pg_shdescription d),
     'databases', (SELECT jsonb_object_agg(d.oid, to_jsonb(d) - '{datacl,datfrozenxid,datminmxid}'::text[]
-      || jsonb_build_object('grantees', (SELECT coalesce(jsonb_agg(DISTINCT x.grantee), '[]') FROM aclexplode(d.datacl) x))) FROM pg_database d)
+      || jsonb_build_object('grantees', (
+        SELECT coalesce(jsonb_agg(DISTINCT x.grantee), '[]') FROM aclexplode(d.datacl) x))) FROM pg_database d)
   )
 $function$;
 
@@ -25,9 +28,12 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.describe_role(role pg_authid) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $function$
   SELECT concat_ws(' ',
-    CASE WHEN role.rolsuper THEN 'SUPERUSER' ELSE 'NOSUPERUSER' END, CASE WHEN role.rolinherit THEN 'INHERIT' ELSE 'NOINHERIT' END,
-    CASE WHEN role.rolcreaterole THEN 'CREATEROLE' ELSE 'NOCREATEROLE' END, CASE WHEN role.rolcreatedb THEN 'CREATEDB' ELSE 'NOCREATEDB' END,
-    CASE WHEN role.rolcanlogin THEN 'LOGIN' ELSE 'NOLOGIN' END, CASE WHEN role.rolreplication THEN 'REPLICATION' ELSE 'NOREPLICATION' END,
+    CASE WHEN role.rolsuper THEN 'SUPERUSER' ELSE 'NOSUPERUSER' END,
+    CASE WHEN role.rolinherit THEN 'INHERIT' ELSE 'NOINHERIT' END,
+    CASE WHEN role.rolcreaterole THEN 'CREATEROLE' ELSE 'NOCREATEROLE' END,
+    CASE WHEN role.rolcreatedb THEN 'CREATEDB' ELSE 'NOCREATEDB' END,
+    CASE WHEN role.rolcanlogin THEN 'LOGIN' ELSE 'NOLOGIN' END,
+    CASE WHEN role.rolreplication THEN 'REPLICATION' ELSE 'NOREPLICATION' END,
     CASE WHEN role.rolbypassrls THEN 'BYPASSRLS' ELSE 'NOBYPASSRLS' END, 'CONNECTION LIMIT ' || role.rolconnlimit,
     'PASSWORD ' || quote_nullable(role.rolpassword), 'VALID UNTIL ' || quote_literal(role.rolvaliduntil))
 $function$;
@@ -43,10 +49,13 @@ BEGIN
   -- DROP ROLE leaves a lock on what is gone. A dropped or renamed role comes before a new one that may take its name.
   FOR gone IN
     SELECT coalesce(told ->> l.objid::text, known -> 'roles' ->> l.objid::text) AS name FROM pg_locks l
-    WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_authid'::regclass AND l.mode = 'AccessExclusiveLock'
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_authid'::regclass
+      AND l.mode = 'AccessExclusiveLock'
       AND known IS NOT NULL AND NOT EXISTS (SELECT FROM pg_authid a WHERE a.oid = l.objid)
   LOOP
-    IF gone.name IS NOT NULL THEN PERFORM multimaster.run_on_others(format('DROP ROLE IF EXISTS %I', gone.name)); END IF;
+    IF gone.name IS NOT NULL THEN
+      PERFORM multimaster.run_on_others(format('DROP ROLE IF EXISTS %I', gone.name));
+    END IF;
   END LOOP;
   FOR role IN
     SELECT a.* FROM pg_authid a WHERE {{is_own_row(a)}}
@@ -63,10 +72,13 @@ BEGIN
       PERFORM multimaster.run_on_others(format('ALTER ROLE %I RENAME TO %I', before, role.rolname));
     ELSE
       PERFORM multimaster.run_on_others(format('DO %L', format(
-        'BEGIN IF pg_catalog.to_regrole(%L) IS NULL THEN CREATE ROLE %I; END IF; END', quote_ident(role.rolname), role.rolname)));
+        'BEGIN IF pg_catalog.to_regrole(%L) IS NULL THEN CREATE ROLE %I; END IF; END', quote_ident(role.rolname),
+        role.rolname)));
     END IF;
     PERFORM multimaster.run_on_others(format('ALTER ROLE %I %s', role.rolname, multimaster.describe_role(role)));
-    IF known IS NULL AND before IS NULL THEN told := told || jsonb_build_object('first ' || role.oid, role.rolname); END IF;
+    IF known IS NULL AND before IS NULL THEN
+      told := told || jsonb_build_object('first ' || role.oid, role.rolname);
+    END IF;
     told := told || jsonb_build_object(role.oid::text, role.rolname);
   END LOOP;
   PERFORM multimaster.set_sealed('told_roles', transaction_timestamp(), told::text);
@@ -81,7 +93,8 @@ BEGIN
   IF pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass) > 0 THEN
     PERFORM multimaster.run_on_others(format('REVOKE %I FROM %I GRANTED BY %I', r.rolname, m.rolname, g.rolname))
     FROM jsonb_array_elements(known -> 'members') k
-      JOIN pg_authid r ON r.oid = (k ->> 0)::oid JOIN pg_authid m ON m.oid = (k ->> 1)::oid JOIN pg_authid g ON g.oid = (k ->> 2)::oid
+      JOIN pg_authid r ON r.oid = (k ->> 0)::oid JOIN pg_authid m ON m.oid = (k ->> 1)::oid
+      JOIN pg_authid g ON g.oid = (k ->> 2)::oid
     WHERE NOT EXISTS (SELECT FROM pg_auth_members a WHERE a.roleid = r.oid AND a.member = m.oid AND a.grantor = g.oid);
   END IF;
   FOR one IN
@@ -89,15 +102,19 @@ BEGIN
       format('%I', g.rolname) AS grantor, a.admin_option AS admin,
       -- Of PostgreSQL 16 and later: named only where they are not what they are without.
       (SELECT string_agg(o.key || ' ' || o.value, ', ') FROM jsonb_each_text(to_jsonb(a)) o
-        WHERE o.key = 'inherit_option' AND o.value::boolean <> m.rolinherit OR o.key = 'set_option' AND NOT o.value::boolean) AS options
-    FROM pg_auth_members a JOIN pg_authid r ON r.oid = a.roleid JOIN pg_authid m ON m.oid = a.member JOIN pg_authid g ON g.oid = a.grantor
+        WHERE o.key = 'inherit_option' AND o.value::boolean <> m.rolinherit
+          OR o.key = 'set_option' AND NOT o.value::boolean) AS options
+    FROM pg_auth_members a JOIN pg_authid r ON r.oid = a.roleid JOIN pg_authid m ON m.oid = a.member
+    JOIN pg_authid g ON g.oid = a.grantor
     WHERE {{is_own_row(a)}} ORDER BY a.ctid
   LOOP
     IF NOT one.admin THEN
-      PERFORM multimaster.run_on_others(format('REVOKE ADMIN OPTION FOR %s FROM %s GRANTED BY %s', one.role, one.member, one.grantor));
+      PERFORM multimaster.run_on_others(
+        format('REVOKE ADMIN OPTION FOR %s FROM %s GRANTED BY %s', one.role, one.member, one.grantor));
     END IF;
     PERFORM multimaster.run_on_others(format('GRANT %s TO %s%s GRANTED BY %s', one.role, one.member,
-      ' WITH ' || nullif(concat_ws(', ', CASE WHEN one.admin THEN 'ADMIN OPTION' END, replace(one.options, '_option', '')), ''), one.grantor));
+      ' WITH ' || nullif(concat_ws(', ', CASE WHEN one.admin THEN 'ADMIN OPTION' END,
+        replace(one.options, '_option', '')), ''), one.grantor));
   END LOOP;
 END
 $function$;
@@ -109,8 +126,11 @@ DECLARE
   one record;
 BEGIN
   FOR one IN
-    SELECT CASE k.database WHEN 0 THEN '0' ELSE format('(SELECT oid FROM pg_catalog.pg_database WHERE datname = %L)', d.datname) END AS database,
-      CASE k.role WHEN 0 THEN '0' ELSE format('(SELECT oid FROM pg_catalog.pg_authid WHERE rolname = %L)', a.rolname) END AS role, s.setconfig AS settings
+    SELECT CASE k.database WHEN 0 THEN '0'
+      ELSE format('(SELECT oid FROM pg_catalog.pg_database WHERE datname = %L)', d.datname) END AS database,
+      CASE k.role WHEN 0 THEN '0'
+        ELSE format('(SELECT oid FROM pg_catalog.pg_authid WHERE rolname = %L)', a.rolname) END AS role,
+        s.setconfig AS settings
     FROM (
       SELECT (k ->> 0)::oid, (k ->> 1)::oid FROM jsonb_array_elements(known -> 'settings') k
       WHERE pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass) > 0
@@ -118,11 +138,15 @@ BEGIN
     ) k (database, role)
     LEFT JOIN pg_db_role_setting s ON s.setdatabase = k.database AND s.setrole = k.role
     LEFT JOIN pg_database d ON d.oid = k.database LEFT JOIN pg_authid a ON a.oid = k.role
-    WHERE (k.database = 0 OR d.oid IS NOT NULL) AND (k.role = 0 OR a.oid IS NOT NULL) AND (s.setconfig IS NULL OR {{is_own_row(s)}})
+    WHERE (k.database = 0 OR d.oid IS NOT NULL) AND (k.role = 0 OR a.oid IS NOT NULL)
+      AND (s.setconfig IS NULL OR {{is_own_row(s)}})
   LOOP
-    PERFORM multimaster.run_on_others(format('DELETE FROM pg_catalog.pg_db_role_setting WHERE setdatabase = %s AND setrole = %s', one.database, one.role));
+    PERFORM multimaster.run_on_others(
+      format('DELETE FROM pg_catalog.pg_db_role_setting WHERE setdatabase = %s AND setrole = %s',
+        one.database, one.role));
     IF one.settings IS NOT NULL THEN
-      PERFORM multimaster.run_on_others(format('INSERT INTO pg_catalog.pg_db_role_setting VALUES (%s, %s, %L)', one.database, one.role, one.settings));
+      PERFORM multimaster.run_on_others(
+        format('INSERT INTO pg_catalog.pg_db_role_setting VALUES (%s, %s, %L)', one.database, one.role, one.settings));
     END IF;
   END LOOP;
 END
@@ -135,7 +159,8 @@ BEGIN
     SELECT (k ->> 0)::oid, (k ->> 1)::oid FROM jsonb_array_elements(known -> 'comments') k
     WHERE pg_stat_get_xact_tuples_deleted('pg_shdescription'::regclass) > 0
     UNION SELECT d.classoid, d.objoid FROM pg_shdescription d WHERE {{is_own_row(d)}}
-  ) k (class, object) LEFT JOIN pg_shdescription d ON d.classoid = k.class AND d.objoid = k.object, pg_identify_object(k.class, k.object, 0) i
+  ) k (class, object) LEFT JOIN pg_shdescription d ON d.classoid = k.class AND d.objoid = k.object,
+    pg_identify_object(k.class, k.object, 0) i
   WHERE i.identity IS NOT NULL AND (d.description IS NULL OR {{is_own_row(d)}});
 END
 $function$;
@@ -145,35 +170,47 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 DECLARE
   one record;
 BEGIN
-  FOR one IN SELECT d.oid, d.datname, coalesce(d.datacl, acldefault('d', d.datdba)) AS acl FROM pg_database d WHERE {{is_own_row(d)}} LOOP
+  FOR one IN
+    SELECT d.oid, d.datname, coalesce(d.datacl, acldefault('d', d.datdba)) AS acl FROM pg_database d
+    WHERE {{is_own_row(d)}}
+  LOOP
     PERFORM multimaster.run_on_others(format('REVOKE ALL ON DATABASE %I FROM %s', one.datname, g.name))
-    FROM (SELECT 0::oid UNION SELECT g::oid FROM jsonb_array_elements_text(known -> 'databases' -> one.oid::text -> 'grantees') g
-      UNION SELECT x.grantee FROM aclexplode(one.acl) x) p (grantee), multimaster.grantee_name(p.grantee) g (name) WHERE g.name IS NOT NULL;
-    PERFORM multimaster.run_on_others(format('GRANT %s ON DATABASE %I TO %s%s', x.privilege_type, one.datname, multimaster.grantee_name(x.grantee),
+    FROM (SELECT 0::oid UNION SELECT g::oid
+      FROM jsonb_array_elements_text(known -> 'databases' -> one.oid::text -> 'grantees') g
+      UNION SELECT x.grantee FROM aclexplode(one.acl) x) p (grantee), multimaster.grantee_name(p.grantee) g (name)
+      WHERE g.name IS NOT NULL;
+    PERFORM multimaster.run_on_others(
+      format('GRANT %s ON DATABASE %I TO %s%s', x.privilege_type, one.datname, multimaster.grantee_name(x.grantee),
       CASE WHEN x.is_grantable THEN ' WITH GRANT OPTION' END))
     -- Once for all its grantors, in the order of the list.
-    FROM aclexplode(one.acl) WITH ORDINALITY x GROUP BY x.grantee, x.privilege_type, x.is_grantable ORDER BY min(x.ordinality);
+    FROM aclexplode(one.acl) WITH ORDINALITY x
+    GROUP BY x.grantee, x.privilege_type, x.is_grantable ORDER BY min(x.ordinality);
   END LOOP;
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.grantee_name(grantee oid) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE (SELECT quote_ident(a.rolname) FROM pg_authid a WHERE a.oid = grantee) END
+  SELECT CASE grantee WHEN 0 THEN 'PUBLIC'
+    ELSE (SELECT quote_ident(a.rolname) FROM pg_authid a WHERE a.oid = grantee) END
 $function$;
 
 -- Everybody may call it, and the other nodes run what comes of it with a superuser's rights: so it takes nobody's word.
-CREATE OR REPLACE FUNCTION multimaster.tell_shared_objects(objects text DEFAULT NULL, seal text DEFAULT NULL) RETURNS void
+CREATE OR REPLACE FUNCTION multimaster.tell_shared_objects(objects text DEFAULT NULL, seal text DEFAULT NULL)
+RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   known jsonb := objects::jsonb;
 BEGIN
   IF seal IS DISTINCT FROM multimaster.seal_of(objects) THEN
-    RAISE EXCEPTION 'the changes of roles or databases differ from those that the proxy has found' USING ERRCODE = 'insufficient_privilege';
+    RAISE EXCEPTION 'the changes of roles or databases differ from those that the proxy has found'
+      USING ERRCODE = 'insufficient_privilege';
   END IF;
   -- What was there before can't be told from what others have made since.
-  IF current_setting('transaction_isolation') <> 'read committed' AND pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass)
-      + pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass) + pg_stat_get_xact_tuples_deleted('pg_shdescription'::regclass) > 0
+  IF current_setting('transaction_isolation') <> 'read committed'
+    AND pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass)
+      + pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass)
+      + pg_stat_get_xact_tuples_deleted('pg_shdescription'::regclass) > 0
     OR EXISTS (SELECT FROM pg_database d WHERE {{is_own_row(d)}}
       AND NOT to_jsonb(d) @> (known -> 'databases' -> d.oid::text) - 'grantees')
     OR EXISTS (SELECT FROM (
@@ -181,10 +218,12 @@ BEGIN
       UNION ALL SELECT tableoid, ctid, xmin FROM pg_shseclabel
     ) r WHERE {{is_own_row(r)}})
   THEN
-    RAISE EXCEPTION 'databases and other objects of the whole server cannot be changed inside a function, a DO block or another statement'
+    RAISE EXCEPTION 'databases and other objects of the whole server cannot be changed inside a function, '
+      'a DO block or another statement'
       USING ERRCODE = '0A000', HINT = 'Send ALTER DATABASE, GRANT ON PARAMETER and similar statements separately.';
   END IF;
-  PERFORM multimaster.tell_roles(known), multimaster.tell_members(known), multimaster.tell_settings(known), multimaster.tell_comments(known);
+  PERFORM multimaster.tell_roles(known), multimaster.tell_members(known), multimaster.tell_settings(known),
+    multimaster.tell_comments(known);
   PERFORM multimaster.tell_event_triggers(known);
   IF known IS NOT NULL THEN PERFORM multimaster.tell_database_privileges(known); END IF;
 END

@@ -9,12 +9,14 @@ COMMENT ON TABLE multimaster.own_role IS 'The role that the proxy connects as.';
 -- Only once: a prepared transaction that has read the table can end only after the installation.
 DO $do$
 BEGIN
-  IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'multimaster.own_role'::regclass AND attname = 'password') THEN
+  IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'multimaster.own_role'::regclass AND attname = 'password')
+  THEN
     ALTER TABLE multimaster.own_role ADD COLUMN password bytea;
   END IF;
 END
 $do$;
-COMMENT ON COLUMN multimaster.own_role.password IS 'A hash of its entry in pg_authid when the proxy connected; null where the proxy has no password.';
+COMMENT ON COLUMN multimaster.own_role.password
+  IS 'A hash of its entry in pg_authid when the proxy connected; null where the proxy has no password.';
 
 CREATE OR REPLACE FUNCTION multimaster.judge_own_password() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -36,7 +38,8 @@ BEGIN
   IF role.is_new THEN
     RAISE WARNING 'the proxies connect as role "%", whose password has changed', role.name
       USING DETAIL = 'A proxy with the old password cannot open new connections, and its node leaves the cluster.',
-        HINT = 'Put the new one into postgres.password or postgres.password_file on every node now, and restart the proxies one by one.';
+        HINT = 'Put the new one into postgres.password or postgres.password_file on every node now, '
+          'and restart the proxies one by one.';
   END IF;
   IF isfinite(role.until) THEN
     RAISE WARNING 'the proxies connect as role "%", whose password expires at %', role.name, role.until

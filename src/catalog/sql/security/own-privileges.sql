@@ -22,6 +22,7 @@ BEGIN
 END
 $do$;
 
--- ALTER TABLE would wait for prepared transactions that have used a table, and those can end only after the installation.
+-- ALTER TABLE would wait for prepared transactions that have used a table, and those can end only after the
+-- installation.
 UPDATE pg_class SET relrowsecurity = true
 WHERE relnamespace = 'multimaster'::regnamespace AND relkind = 'r' AND NOT relrowsecurity;

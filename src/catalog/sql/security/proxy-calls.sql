@@ -15,11 +15,11 @@ $function$;
 -- @define require_proxy(name)
 -- PL/pgSQL for a SECURITY DEFINER function that only the proxy may call.
 DECLARE
-    stack text;
-  BEGIN
-    GET DIAGNOSTICS stack = PG_CONTEXT;
-    IF NOT multimaster.is_proxy_call(stack) THEN
-      RAISE insufficient_privilege USING MESSAGE = 'permission denied for function {{name}}',
-        DETAIL = 'Only the proxy can call it.';
-    END IF;
-  END;
+  stack text;
+BEGIN
+  GET DIAGNOSTICS stack = PG_CONTEXT;
+  IF NOT multimaster.is_proxy_call(stack) THEN
+    RAISE insufficient_privilege USING MESSAGE = 'permission denied for function {{name}}',
+      DETAIL = 'Only the proxy can call it.';
+  END IF;
+END;

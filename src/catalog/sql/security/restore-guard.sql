@@ -3,14 +3,15 @@
 
 -- @define unblock_functions(condition)
 UPDATE pg_proc p SET proconfig = nullif(trim_array(p.proconfig, 1), '{}')
-  WHERE p.oid >= 16384 AND starts_with(p.proconfig[cardinality(p.proconfig)], 'statement_timeout={{COPY_BLOCKED}}') AND {{condition}}
+WHERE p.oid >= 16384 AND starts_with(p.proconfig[cardinality(p.proconfig)], 'statement_timeout={{COPY_BLOCKED}}')
+  AND {{condition}}
 
 -- @export install_restore_guard(trusts_roles)
 -- With `trusts_roles`, functions are not blocked. A dump gives a function its owner right after creating it.
-CREATE FUNCTION multimaster.copy_block(function oid DEFAULT NULL) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+CREATE FUNCTION multimaster.copy_block(function oid DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF {{trusts_roles}} THEN RETURN; END IF;
-  
   UPDATE pg_proc p SET proconfig = p.proconfig || ('statement_timeout={{COPY_BLOCKED}}' || p.oid::regprocedure::text)
   WHERE p.oid BETWEEN coalesce(function, 16384) AND coalesce(function, 4294967295) AND p.prokind = 'f' AND NOT EXISTS (
       SELECT FROM unnest(p.proconfig) c WHERE starts_with(c, 'statement_timeout={{COPY_BLOCKED}}'))
@@ -20,10 +21,10 @@ END
 $function$;
 -- Reading a constant of a range type runs its canonical function.
 CREATE FUNCTION multimaster.copy_unblock() RETURNS void LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
-  
   {{unblock_functions(p.oid NOT IN (SELECT r.rngcanonical::oid FROM pg_range r))}}
 $function$;
-CREATE FUNCTION multimaster.on_copy_statement() RETURNS event_trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+CREATE FUNCTION multimaster.on_copy_statement() RETURNS event_trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF NOT (SELECT r.rolsuper FROM pg_roles r WHERE r.rolname = current_user) THEN
     RAISE insufficient_privilege USING

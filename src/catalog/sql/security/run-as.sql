@@ -248,5 +248,5 @@ multimaster.seal_of(concat_ws(' ', 'run_as', {{role}}, pg_backend_pid(), extract
 -- @define role_tables(from, to)
 -- The role tables `c` whose names lie between two texts.
 pg_class c
-    WHERE c.relname > ({{from}})::name AND c.relname < ({{to}})::name
-      AND c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 't'
+  WHERE c.relname > ({{from}})::name AND c.relname < ({{to}})::name
+    AND c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 't'

@@ -40,7 +40,8 @@ DECLARE
   value text := coalesce(current_setting('multimaster.' || name, true), '');
 BEGIN
   IF value = '' THEN RETURN ''; END IF;
-  RETURN CASE WHEN current_setting('multimaster.' || name || '_seal', true) = {{seal_of_setting}} THEN value ELSE '' END;
+  RETURN CASE WHEN current_setting('multimaster.' || name || '_seal', true) = {{seal_of_setting}}
+    THEN value ELSE '' END;
 END
 $function$;
 
@@ -61,7 +62,8 @@ BEGIN
   IF NOT {{has_secret}} THEN
     LOCK TABLE pg_tablespace IN SHARE UPDATE EXCLUSIVE MODE;
     IF NOT {{has_secret}} THEN
-      EXECUTE format('COPY (SELECT gen_random_uuid()) TO %L', current_setting('data_directory') || '/' || 'pgmm_secret');
+      EXECUTE format('COPY (SELECT gen_random_uuid()) TO %L',
+        current_setting('data_directory') || '/' || 'pgmm_secret');
     END IF;
   END IF;
 END

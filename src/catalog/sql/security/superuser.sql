@@ -13,4 +13,4 @@ coalesce(nullif(current_setting('role'), 'none')::name, session_user)
 -- The setting `is_superuser` alone would keep its value after ALTER ROLE. The name of a role that was set is not enough
 -- either, because it can pass to another role; a session user's name is always current.
 ({{is_superuser(to_regrole(quote_ident({{outer_role}})))}}
-    AND (current_setting('role') = 'none' OR current_setting('is_superuser') = 'on')) IS TRUE
+  AND (current_setting('role') = 'none' OR current_setting('is_superuser') = 'on')) IS TRUE

@@ -68,8 +68,9 @@ BEGIN
 END
 $function$;
 
--- Returns a query by which the owner reads these columns of every row of the relation, whose alias is "t". If privileges
--- or row security prevent that, the query reads a new view of the proxy's, which the caller must drop or roll back.
+-- Returns a query by which the owner reads these columns of every row of the relation, whose alias is "t". If
+-- privileges or row security prevent that, the query reads a new view of the proxy's, which the caller must drop or
+-- roll back.
 CREATE OR REPLACE FUNCTION multimaster.query_for_owner(owner name, relation regclass, columns text,
   OUT query text, OUT view regclass)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -193,19 +194,19 @@ $function$;
 -- PL/pgSQL: runs the statements up to end_rolled_back, and rolls back everything but the variables that they have
 -- assigned.
 DECLARE
-    is_done boolean := false;
-  BEGIN
+  is_done boolean := false;
+BEGIN
 
 -- @define end_rolled_back
 is_done := true;
-    RAISE SQLSTATE 'PGMM5';
-  EXCEPTION WHEN SQLSTATE 'PGMM5' THEN
-    IF NOT is_done THEN RAISE; END IF;
-  END;
+  RAISE SQLSTATE 'PGMM5';
+EXCEPTION WHEN SQLSTATE 'PGMM5' THEN
+  IF NOT is_done THEN RAISE; END IF;
+END;
 
 -- @define raise_changed
 RAISE EXCEPTION 'could not serialize access due to a concurrent change of relation %', relation
-    USING ERRCODE = 'serialization_failure';
+  USING ERRCODE = 'serialization_failure';
 
 -- @define lock_unplanned
 -- LOCK refuses materialized views and sequences. PostgreSQL locks what an unused query names, but does not plan it.
@@ -214,7 +215,8 @@ EXECUTE format('WITH unused AS (SELECT FROM ONLY %s) SELECT', locked);
 -- @define written_rows
 -- How many rows the backend has written in each user's table that it has locked for writing, and that still exists.
 ARRAY(
-    SELECT concat(l.relation, n.counts) FROM pg_locks l, LATERAL (SELECT ARRAY[pg_stat_get_xact_tuples_inserted(l.relation),
-      pg_stat_get_xact_tuples_updated(l.relation), pg_stat_get_xact_tuples_deleted(l.relation)]) n (counts)
-    WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode = 'RowExclusiveLock' AND l.relation >= 16384
-      AND 0 < ANY (n.counts) AND l.relation::regclass::text !~ '^([0-9]+$|(pg_toast|multimaster)[.])')
+  SELECT concat(l.relation, n.counts)
+  FROM pg_locks l, LATERAL (SELECT ARRAY[pg_stat_get_xact_tuples_inserted(l.relation),
+    pg_stat_get_xact_tuples_updated(l.relation), pg_stat_get_xact_tuples_deleted(l.relation)]) n (counts)
+  WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode = 'RowExclusiveLock' AND l.relation >= 16384
+    AND 0 < ANY (n.counts) AND l.relation::regclass::text !~ '^([0-9]+$|(pg_toast|multimaster)[.])')

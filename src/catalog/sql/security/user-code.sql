@@ -81,8 +81,7 @@ BEGIN
         AND NOT {{sets_identity}}
         AND NOT (t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc AND t.tgqual IS NULL))
     OR EXISTS (SELECT FROM pg_rewrite r WHERE r.ev_class = relation AND r.ev_enabled IN ('A', 'R'))
-    OR EXISTS (SELECT FROM (
-    {{relation_expressions}} OFFSET 0
+    OR EXISTS (SELECT FROM ({{relation_expressions}} OFFSET 0
     ) e (tree) WHERE multimaster.is_user_expression(e.tree));
 END
 $function$;
@@ -146,7 +145,8 @@ BEGIN
   IF tag !~ '^CREATE' THEN
     relation := (
       SELECT CASE c.object_type WHEN 'type' THEN 'multimaster.type_names' ELSE 'multimaster.schema_names' END
-      FROM pg_event_trigger_ddl_commands() c WHERE NOT multimaster.is_superuser(multimaster.true_owner(CASE c.object_type
+      FROM pg_event_trigger_ddl_commands() c
+      WHERE NOT multimaster.is_superuser(multimaster.true_owner(CASE c.object_type
         WHEN 'schema' THEN (SELECT n.nspowner FROM pg_namespace n WHERE n.oid = c.objid)
         WHEN 'extension' THEN (SELECT e.extowner FROM pg_extension e WHERE e.oid = c.objid)
         WHEN 'type' THEN (SELECT t.typowner FROM pg_type t WHERE t.oid = c.objid) END))
@@ -166,13 +166,15 @@ BEGIN
       LATERAL (SELECT * FROM pg_index WHERE indexrelid = c.objid OFFSET 0) i
     WHERE c.classid = 'pg_class'::regclass AND CASE
       WHEN multimaster.is_user_expression(concat(i.indexprs, i.indpred)) THEN EXISTS (
-        SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = c.objid AND l.mode = 'AccessExclusiveLock')
+        SELECT FROM pg_locks l
+        WHERE l.pid = pg_backend_pid() AND l.relation = c.objid AND l.mode = 'AccessExclusiveLock')
       END
     UNION SELECT s.stxrelid FROM pg_event_trigger_ddl_commands() c JOIN pg_statistic_ext s ON s.oid = c.objid
     WHERE c.classid = 'pg_statistic_ext'::regclass AND multimaster.is_user_expression(s.stxexprs::text)
   LOOP
     CONTINUE WHEN (
-      SELECT c.relkind NOT IN ('r', 'p') OR multimaster.is_superuser(c.relowner) FROM pg_class c WHERE c.oid = relation);
+      SELECT c.relkind NOT IN ('r', 'p') OR multimaster.is_superuser(c.relowner) FROM pg_class c
+      WHERE c.oid = relation);
     EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', relation);
   END LOOP;
 END
@@ -181,9 +183,9 @@ $function$;
 -- @define relation_expressions
 -- Every expression that PostgreSQL may evaluate when it plans a query of the relation or writes the columns.
 SELECT k.conbin::text FROM pg_constraint k WHERE k.conrelid = relation
-    UNION ALL SELECT unnest(ARRAY[i.indexprs::text, i.indpred::text]) FROM pg_index i WHERE i.indrelid = relation
-    UNION ALL SELECT s.stxexprs::text FROM pg_statistic_ext s WHERE s.stxrelid = relation
-    UNION ALL SELECT p.partexprs::text FROM pg_partitioned_table p
-      WHERE p.partrelid IN (SELECT pg_partition_ancestors(relation))
-    UNION ALL SELECT d.adbin::text FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
-      WHERE d.adrelid = relation AND (a.attgenerated <> '' OR a.attname <> ALL (columns))
+UNION ALL SELECT unnest(ARRAY[i.indexprs::text, i.indpred::text]) FROM pg_index i WHERE i.indrelid = relation
+UNION ALL SELECT s.stxexprs::text FROM pg_statistic_ext s WHERE s.stxrelid = relation
+UNION ALL SELECT p.partexprs::text FROM pg_partitioned_table p
+  WHERE p.partrelid IN (SELECT pg_partition_ancestors(relation))
+UNION ALL SELECT d.adbin::text FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
+  WHERE d.adrelid = relation AND (a.attgenerated <> '' OR a.attname <> ALL (columns))

@@ -34,7 +34,9 @@ DECLARE
 BEGIN
   IF proxy IS NULL THEN RETURN; END IF;
   RAISE EXCEPTION 'cannot execute % while bypassing the proxy', what USING ERRCODE = 'read_only_sql_transaction',
-    DETAIL = format('Database "%s" belongs to a cluster, and a direct write to this server would be missing on the other nodes.', current_database()),
+    DETAIL = format(
+      'Database "%s" belongs to a cluster, and a direct write to this server would be missing on the other nodes.',
+      current_database()),
     HINT = format('Connect to the proxy: %s.', proxy);
 END
 $function$;
@@ -56,8 +58,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   SELECT c.oid::regclass FROM pg_class c WHERE only_this IS NULL AND {{is_unguarded}}
 $function$;
 
--- Puts the trigger on a table, or takes it off. False when somebody uses the table: it must not be waited for for long, as
--- others would wait behind.
+-- Puts the trigger on a table, or takes it off. False when somebody uses the table: it must not be waited for for long,
+-- as others would wait behind.
 CREATE OR REPLACE FUNCTION multimaster.fix_guard(relation regclass) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $function$
 BEGIN
@@ -89,6 +91,7 @@ $function$;
 -- @define is_unguarded
 -- Whether a table `c` has no trigger while the guard is on, or has one while it is off.
 c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
-    AND c.relnamespace NOT IN ('multimaster'::regnamespace, 'pg_catalog'::regnamespace, 'information_schema'::regnamespace)
-    AND EXISTS (SELECT FROM multimaster.guard)
-      <> EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND {{is_guard}})
+  AND c.relnamespace NOT IN ('multimaster'::regnamespace, 'pg_catalog'::regnamespace,
+    'information_schema'::regnamespace)
+  AND EXISTS (SELECT FROM multimaster.guard)
+    <> EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND {{is_guard}})

@@ -23,7 +23,8 @@ CREATE TABLE IF NOT EXISTS multimaster.sequence_block (
   used boolean NOT NULL,
   PRIMARY KEY (sequence, node)
 );
-COMMENT ON TABLE multimaster.sequence_block IS 'Which node hands out which values of a sequence, the same on all nodes. Node 0 has what nobody may hand out.';
+COMMENT ON TABLE multimaster.sequence_block
+  IS 'Which node hands out which values of a sequence, the same on all nodes. Node 0 has what nobody may hand out.';
 
 CREATE TABLE IF NOT EXISTS multimaster.sequence_run (
   sequence regclass PRIMARY KEY,
@@ -34,12 +35,15 @@ CREATE TABLE IF NOT EXISTS multimaster.sequence_run (
   quiet_high bigint
 );
 COMMENT ON TABLE multimaster.sequence_run IS 'What this server hands out without a gap: from "first" on.';
-COMMENT ON COLUMN multimaster.sequence_run.filenode IS 'Another one now: the sequence was restarted, and all that is said of it is void.';
-COMMENT ON COLUMN multimaster.sequence_run.quiet_low IS 'Up to quiet_high nothing has to be done about what this server hands out.';
+COMMENT ON COLUMN multimaster.sequence_run.filenode
+  IS 'Another one now: the sequence was restarted, and all that is said of it is void.';
+COMMENT ON COLUMN multimaster.sequence_run.quiet_low
+  IS 'Up to quiet_high nothing has to be done about what this server hands out.';
 
 -- "next" is what nextval() would answer, bounds or not.
 CREATE OR REPLACE FUNCTION multimaster.sequence_now(
-  relation regclass, OUT sign integer, OUT step numeric, OUT start numeric, OUT low numeric, OUT high numeric, OUT next numeric, OUT called boolean
+  relation regclass, OUT sign integer, OUT step numeric, OUT start numeric, OUT low numeric, OUT high numeric,
+  OUT next numeric, OUT called boolean
 ) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   last bigint;
@@ -54,9 +58,11 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.own_node() RETURNS integer
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 'SELECT i.node_id FROM multimaster.installation i';
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS 'SELECT i.node_id FROM multimaster.installation i';
 
--- How many values a node takes at once that has used so many without a gap: enough that it seldom happens, few of what there is.
+-- How many values a node takes at once that has used so many without a gap: enough that it seldom happens, few of what
+-- there is.
 CREATE OR REPLACE FUNCTION multimaster.block_length(relation regclass, used numeric) RETURNS numeric
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -74,7 +80,8 @@ BEGIN
 END
 $function$;
 
--- Where this server's sequence stands, after a change of what it holds or of its definition. In the last quarter of a block the next one is due.
+-- Where this server's sequence stands, after a change of what it holds or of its definition. In the last quarter of a
+-- block the next one is due.
 CREATE OR REPLACE FUNCTION multimaster.note_run(relation regclass, first numeric) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -87,7 +94,8 @@ DECLARE
   since numeric := CASE WHEN first <= now.high THEN first END;
 BEGIN
   IF until < now.high THEN
-    until := until - now.step * div(multimaster.block_length(relation, div(greatest(now.next - first, 0), now.step)), 4);
+    until := until - now.step * div(
+      multimaster.block_length(relation, div(greatest(now.next - first, 0), now.step)), 4);
   END IF;
   INSERT INTO multimaster.sequence_run AS k VALUES (relation, pg_relation_filenode(relation), now.sign > 0, first,
     CASE WHEN now.sign > 0 THEN since ELSE -until END, CASE WHEN now.sign > 0 THEN until ELSE -since END)
@@ -96,9 +104,10 @@ BEGIN
 END
 $function$;
 
--- Lets this server's sequence go on at "place", or have no more values where that is null. A sequence that was put somewhere counts as called wherever
--- possible, which tells it from one that was restarted. Unless nobody but this session uses the server ("is_alone"), it waits for all transactions that have used it, and
--- takes effect with the one that it is a part of; what sessions have in their caches is forgotten.
+-- Lets this server's sequence go on at "place", or have no more values where that is null. A sequence that was put
+-- somewhere counts as called wherever possible, which tells it from one that was restarted. Unless nobody but this
+-- session uses the server ("is_alone"), it waits for all transactions that have used it, and takes effect with the one
+-- that it is a part of; what sessions have in their caches is forgotten.
 CREATE OR REPLACE FUNCTION multimaster.put_sequence_to(relation regclass, place numeric, is_alone boolean) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -125,7 +134,8 @@ CREATE OR REPLACE FUNCTION multimaster.free_values(relation regclass, length num
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
-  held nummultirange := (SELECT coalesce(range_agg(r), '{}') FROM multimaster.sequence_block b, unnest(b.held) r WHERE b.sequence = relation);
+  held nummultirange := (SELECT coalesce(range_agg(r), '{}') FROM multimaster.sequence_block b, unnest(b.held) r
+    WHERE b.sequence = relation);
   free nummultirange := nummultirange(numrange(now.low, now.high + 1)) - held;
   place numeric := multimaster.next_in_class(coalesce(upper(held), now.start), now.next, now.step);
 BEGIN
@@ -167,9 +177,11 @@ BEGIN
 END
 $function$;
 
--- Gives this node values, and those other nodes new ones that lose theirs by it, or have none. Answers what the other nodes have to be told. The row of
--- node 0 is written in any case: two that share out values at once must be in each other's way.
-CREATE OR REPLACE FUNCTION multimaster.take_values(relation regclass, taken numrange, is_used boolean, nodes integer[], is_fresh boolean) RETURNS jsonb
+-- Gives this node values, and those other nodes new ones that lose theirs by it, or have none. Answers what the other
+-- nodes have to be told. The row of node 0 is written in any case: two that share out values at once must be in each
+-- other's way.
+CREATE OR REPLACE FUNCTION multimaster.take_values(relation regclass, taken numrange, is_used boolean, nodes integer[],
+  is_fresh boolean) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own integer := multimaster.own_node();
@@ -179,7 +191,8 @@ DECLARE
   other integer;
 BEGIN
   IF is_fresh THEN DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation; END IF;
-  INSERT INTO multimaster.sequence_block AS b VALUES (relation, 0, nummultirange(numrange(least(low, lower(taken)), lower(taken))), true)
+  INSERT INTO multimaster.sequence_block AS b
+  VALUES (relation, 0, nummultirange(numrange(least(low, lower(taken)), lower(taken))), true)
   ON CONFLICT (sequence, node) DO UPDATE SET used = true;
   -- The caller may have chosen the values before another node's allocation or first use committed.
   PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.held && taken FOR UPDATE;
@@ -188,7 +201,8 @@ BEGIN
   ON CONFLICT (sequence, node) DO UPDATE SET held = b.held + excluded.held, used = b.used OR is_used;
   FOREACH other IN ARRAY nodes LOOP
     CONTINUE WHEN other = own OR EXISTS (
-      SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = other AND (b.used OR NOT isempty(b.held) AND NOT b.held && taken)
+      SELECT FROM multimaster.sequence_block b
+      WHERE b.sequence = relation AND b.node = other AND (b.used OR NOT isempty(b.held) AND NOT b.held && taken)
     );
     changed := changed || other;
     DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = other;
@@ -206,8 +220,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (nodes)
 $function$;
 
--- What has to be done about the values that a transaction has used of one sequence: null for nothing. Either it has taken them now, or put the sequence
--- somewhere, and the other nodes must be told; or another node uses them ("lost"); or the next block is due.
+-- What has to be done about the values that a transaction has used of one sequence: null for nothing. Either it has
+-- taken them now, or put the sequence somewhere, and the other nodes must be told; or another node uses them ("lost");
+-- or the next block is due.
 CREATE OR REPLACE FUNCTION multimaster.claim(relation regclass, moved boolean, nodes integer[]) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -222,7 +237,11 @@ BEGIN
   PERFORM FROM multimaster.sequence_run k
   WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation) AND NOT moved
     AND pg_sequence_last_value(relation) BETWEEN k.quiet_low AND k.quiet_high;
-  IF FOUND OR (SELECT c.relpersistence = 't' OR c.relnamespace = pg_my_temp_schema() FROM pg_class c WHERE c.oid = relation) THEN RETURN NULL; END IF;
+  IF FOUND OR (SELECT c.relpersistence = 't' OR c.relnamespace = pg_my_temp_schema() FROM pg_class c
+    WHERE c.oid = relation)
+  THEN
+    RETURN NULL;
+  END IF;
   IF EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) THEN
     RETURN CASE WHEN EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation)
       AND pg_sequence_last_value(relation) IS NOT NULL THEN multimaster.claim_steps(relation) END;
@@ -237,21 +256,27 @@ BEGIN
         AND l.mode IN ('ShareRowExclusiveLock', 'AccessExclusiveLock')
     ) THEN RETURN jsonb_build_object('apart', relation::oid::bigint, 'sequence', relation::text, 'set', moved); END IF;
   END IF;
-  -- Mostly one that this transaction has made, perhaps with hundreds of others. The end of the block below takes the longer the more locks the transaction holds.
+  -- Mostly one that this transaction has made, perhaps with hundreds of others. The end of the block below takes the
+  -- longer the more locks the transaction holds.
   IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN
-    PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
+    PERFORM FROM multimaster.sequence_block b
+    WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
     now := multimaster.sequence_now(relation);
     IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN
-      RETURN multimaster.begin_values(relation, CASE WHEN now.called THEN least(now.start, now.next) ELSE now.next END, nodes);
+      RETURN multimaster.begin_values(relation,
+        CASE WHEN now.called THEN least(now.start, now.next) ELSE now.next END, nodes);
     END IF;
   END IF;
   -- The lock on the row is given back where there is nothing to write: others wait for it.
   BEGIN
-    SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
-    SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation);
+    SELECT * INTO own FROM multimaster.sequence_block b
+    WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
+    SELECT * INTO run FROM multimaster.sequence_run k
+    WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation);
     now := multimaster.sequence_now(relation);
     IF run.first IS NULL THEN
-      RETURN multimaster.begin_values(relation, CASE WHEN now.called THEN least(now.start, now.next) ELSE now.next END, nodes);
+      RETURN multimaster.begin_values(relation,
+        CASE WHEN now.called THEN least(now.start, now.next) ELSE now.next END, nodes);
     END IF;
     settled := multimaster.share_anew(relation, run.first, nodes);
     IF settled IS NOT NULL THEN RETURN settled; END IF;
@@ -351,9 +376,9 @@ BEGIN
 END
 $function$;
 
--- To be asked before a transaction is prepared: a JSON array of what the session has to attend to, null for nothing. The backend's own counters
--- tell which sequences it has read lately, except for values that it had cached. "nodes": all with data.
--- "claimed": by claim_apart(), which the transaction's snapshot may not show.
+-- To be asked before a transaction is prepared: a JSON array of what the session has to attend to, null for nothing.
+-- The backend's own counters tell which sequences it has read lately, except for values that it had cached. "nodes":
+-- all with data. "claimed": by claim_apart(), which the transaction's snapshot may not show.
 DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[]);
 DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[], oid[]);
 CREATE OR REPLACE FUNCTION multimaster.claim_values(nodes integer[], claimed oid[]) RETURNS text
@@ -372,7 +397,8 @@ DECLARE
 BEGIN
   IF touched IS NULL OR current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
   {{require_proxy(claim_values)}}
-  -- The counters go back beyond this transaction for up to a second. A look at a sequence locks it, and PREPARE TRANSACTION refuses one with PostgreSQL's own temporary objects.
+  -- The counters go back beyond this transaction for up to a second. A look at a sequence locks it, and PREPARE
+  -- TRANSACTION refuses one with PostgreSQL's own temporary objects.
   IF multimaster.changes_only_temporary() THEN RETURN NULL; END IF;
   FOREACH relation IN ARRAY touched LOOP
     CONTINUE WHEN relation::oid = ANY (claimed);
@@ -402,7 +428,8 @@ BEGIN
     DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation;
     PERFORM multimaster.leave_steps(relation);
   END IF;
-  INSERT INTO multimaster.sequence_block SELECT relation, (b ->> 0)::integer, (b ->> 1)::nummultirange, (b ->> 2)::boolean
+  INSERT INTO multimaster.sequence_block
+  SELECT relation, (b ->> 0)::integer, (b ->> 1)::nummultirange, (b ->> 2)::boolean
   FROM jsonb_array_elements(blocks) b
   ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
@@ -431,14 +458,16 @@ DECLARE
   now record := multimaster.sequence_now(relation);
 BEGIN
   RETURN coalesce((
-    SELECT min(p) FROM multimaster.sequence_block b, unnest(b.held) r, multimaster.next_in_class(lower(r), now.next, now.step) p
+    SELECT min(p) FROM multimaster.sequence_block b, unnest(b.held) r,
+      multimaster.next_in_class(lower(r), now.next, now.step) p
     WHERE b.sequence = relation AND b.node = multimaster.own_node() AND NOT b.used AND r @> p
   ), lower(multimaster.free_values(relation, 1)));
 END
 $function$;
 
--- This server's data are a copy of another node's, which had come to where the sequence stands. Unless it was put where this node had come to. Prepared transactions may have
--- come with the copy that have used the sequence: they can't end before this node is back.
+-- This server's data are a copy of another node's, which had come to where the sequence stands. Unless it was put where
+-- this node had come to. Prepared transactions may have come with the copy that have used the sequence: they can't end
+-- before this node is back.
 CREATE OR REPLACE FUNCTION multimaster.adopt_sequence(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -454,7 +483,8 @@ BEGIN
 END
 $function$;
 
--- Not those that were made before all nodes could read of blocks. The session that makes one says how, also for the other nodes.
+-- Not those that were made before all nodes could read of blocks. The session that makes one says how, also for the
+-- other nodes.
 CREATE OR REPLACE FUNCTION multimaster.is_in_blocks(relation regclass) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) AND (

@@ -20,12 +20,15 @@ BEGIN
   IF owner <> '' THEN
     relation := (
       SELECT d.objid FROM pg_depend d JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
-      WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = relation AND a.attname = owner AND d.classid = 'pg_class'::regclass AND d.deptype = 'i'
+      WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = relation AND a.attname = owner
+        AND d.classid = 'pg_class'::regclass AND d.deptype = 'i'
     );
   END IF;
-  SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation);
+  SELECT * INTO run FROM multimaster.sequence_run k
+  WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation);
   IF run.first IS NULL OR NOT pg_has_role(caller, (SELECT c.relowner FROM pg_class c WHERE c.oid = relation), 'USAGE')
-    OR EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used)
+    OR EXISTS (SELECT FROM multimaster.sequence_block b
+      WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used)
   THEN RETURN; END IF;
   SELECT * INTO STRICT s FROM pg_sequence WHERE seqrelid = relation;
   -- Changes nothing, and waits for all transactions that have used it.
@@ -35,7 +38,8 @@ BEGIN
   -- A sequence that is not called counts as restarted. The position keeps the remainder that setval() may have given.
   PERFORM multimaster.set_position(relation, greatest(s.seqmin, least(s.seqmax, multimaster.next_in_class(
       s.seqstart, run.first * sign(s.seqincrement::numeric), s.seqincrement)))::bigint, true),
-    multimaster.set_sealed('ready_for_bounds', transaction_timestamp(), concat(multimaster.get_sealed('ready_for_bounds', transaction_timestamp()), ' ', relation::oid));
+    multimaster.set_sealed('ready_for_bounds', transaction_timestamp(),
+      concat(multimaster.get_sealed('ready_for_bounds', transaction_timestamp()), ' ', relation::oid));
 END
 $function$;
 
@@ -67,25 +71,29 @@ DECLARE
   run multimaster.sequence_run;
 BEGIN
   IF is_ready THEN
-    PERFORM multimaster.set_sealed('ready_for_bounds', transaction_timestamp(), array_to_string(array_remove(ready, relation::oid::text), ' '));
+    PERFORM multimaster.set_sealed('ready_for_bounds', transaction_timestamp(),
+      array_to_string(array_remove(ready, relation::oid::text), ' '));
   END IF;
   SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation;
   IF run.ascending IS DISTINCT FROM (now.sign > 0) OR multimaster.was_restarted(run) THEN
     DELETE FROM multimaster.sequence_run k WHERE k.sequence = relation;
     RETURN;
   END IF;
-  UPDATE multimaster.sequence_block b SET held = b.held * bounds WHERE b.sequence = relation AND b.node <> 0 AND NOT b.held <@ bounds;
+  UPDATE multimaster.sequence_block b SET held = b.held * bounds
+  WHERE b.sequence = relation AND b.node <> 0 AND NOT b.held <@ bounds;
   IF is_ready THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation));
   ELSE PERFORM multimaster.note_run(relation, run.first);
   END IF;
   -- Whoever uses it next looks whether all nodes have values.
-  IF EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND NOT b.used AND isempty(b.held)) THEN
+  IF EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND NOT b.used AND isempty(b.held))
+  THEN
     UPDATE multimaster.sequence_run k SET (quiet_low, quiet_high) = (NULL, NULL) WHERE k.sequence = relation;
   END IF;
 END
 $function$;
 
--- Where nodes have no values and others can be given to them: what the other nodes have to be told. Else null. To be asked by a node that has a run.
+-- Where nodes have no values and others can be given to them: what the other nodes have to be told. Else null. To be
+-- asked by a node that has a run.
 CREATE OR REPLACE FUNCTION multimaster.share_anew(relation regclass, first numeric, nodes integer[]) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -93,7 +101,8 @@ DECLARE
   now record;
   room numrange;
 BEGIN
-  IF NOT EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (nodes) AND NOT b.used AND isempty(b.held))
+  IF NOT EXISTS (SELECT FROM multimaster.sequence_block b
+    WHERE b.sequence = relation AND b.node = ANY (nodes) AND NOT b.used AND isempty(b.held))
   THEN RETURN NULL; END IF;
   now := multimaster.sequence_now(relation);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
@@ -101,9 +110,11 @@ BEGIN
     room := multimaster.free_values(relation, multimaster.block_length(relation, 0));
     IF room IS NULL THEN
       -- Half of what one of the others has, which looks whether it has come that far (divide_values).
-      UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(numrange(ceil((lower(b.held) + upper(b.held)) / 2), NULL))
+      UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(
+        numrange(ceil((lower(b.held) + upper(b.held)) / 2), NULL))
       WHERE b.sequence = relation AND b.node = (
-        SELECT o.node FROM multimaster.sequence_block o WHERE o.sequence = relation AND o.node <> 0 AND NOT isempty(o.held)
+        SELECT o.node FROM multimaster.sequence_block o
+        WHERE o.sequence = relation AND o.node <> 0 AND NOT isempty(o.held)
         ORDER BY upper(o.held) - lower(o.held) DESC LIMIT 1
       );
       room := multimaster.free_values(relation, multimaster.block_length(relation, 0));
@@ -115,7 +126,8 @@ BEGIN
     room := multimaster.room_after(relation, first, now.next);
     -- It has no more than it needs itself.
     IF own.held <@ nummultirange(numrange(NULL, upper(room))) THEN RETURN NULL; END IF;
-    UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(numrange(upper(room), NULL)) WHERE b.sequence = relation AND b.node = own.node;
+    UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(numrange(upper(room), NULL))
+    WHERE b.sequence = relation AND b.node = own.node;
     PERFORM multimaster.take_values(relation, room, now.next > first, nodes, false);
     PERFORM multimaster.note_run(relation, first);
   END IF;
@@ -134,10 +146,12 @@ DECLARE
 BEGIN
   SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation;
   IF now.next > run.first AND (before - held) && numrange(run.first, now.next) THEN
-    RAISE EXCEPTION 'too few values of sequence % are left for all nodes', relation USING ERRCODE = 'object_not_in_prerequisite_state',
+    RAISE EXCEPTION 'too few values of sequence % are left for all nodes', relation
+      USING ERRCODE = 'object_not_in_prerequisite_state',
       HINT = 'Run the statement on the node that has used most of them.';
   END IF;
-  -- One that counts in steps still has no run where this server's data are a copy, and what its own node has said of it comes back.
+  -- One that counts in steps still has no run where this server's data are a copy, and what its own node has said of it
+  -- comes back.
   PERFORM multimaster.note_run(relation, coalesce(run.first, lower(held)));
 END
 $function$;

@@ -166,10 +166,10 @@ upper({{block}}) - now.next >= greatest({{least_margin}}, {{least_margin_in_step
 -- @define others_locks
 -- The locks of other transactions on the variable `sequence_oid`. Those of prepared transactions have no pid.
 pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend_pid()
-      AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
+  AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
 
 -- @define await_moves
 -- For an event trigger at the start of a statement. These statements update pg_class without locking the relation.
 IF tg_tag IN ('GRANT', 'REVOKE', 'DROP OWNED') AND tg_event = 'ddl_command_start'
-    AND current_setting('{{INSTALLING}}', true) IS DISTINCT FROM 'on'
-  THEN LOCK TABLE multimaster.sequence_move IN ROW EXCLUSIVE MODE; END IF;
+  AND current_setting('{{INSTALLING}}', true) IS DISTINCT FROM 'on'
+THEN LOCK TABLE multimaster.sequence_move IN ROW EXCLUSIVE MODE; END IF;

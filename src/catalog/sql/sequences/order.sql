@@ -240,5 +240,5 @@ $function$;
 -- @define is_ordered(sequence)
 -- True if the sequence counts in blocks, and would return its values in order on one server.
 EXISTS (
-    SELECT FROM pg_sequence o WHERE o.seqrelid = {{sequence}} AND o.seqcache = 1 AND NOT o.seqcycle
-      AND NOT EXISTS (SELECT FROM multimaster.sequence steps WHERE steps.sequence = o.seqrelid))
+  SELECT FROM pg_sequence o WHERE o.seqrelid = {{sequence}} AND o.seqcache = 1 AND NOT o.seqcycle
+    AND NOT EXISTS (SELECT FROM multimaster.sequence steps WHERE steps.sequence = o.seqrelid))

@@ -109,6 +109,6 @@ $function$;
 -- @define has_unallocated_values(run)
 -- True if the sequence of this row of multimaster.sequence_run has returned values beyond its quiet range.
 (
-    SELECT CASE WHEN {{run}}.ascending THEN v ELSE -v::numeric END >= {{run}}.first
-      AND (v BETWEEN {{run}}.quiet_low AND {{run}}.quiet_high) IS NOT TRUE
-    FROM pg_sequence_last_value({{run}}.sequence) v)
+  SELECT CASE WHEN {{run}}.ascending THEN v ELSE -v::numeric END >= {{run}}.first
+    AND (v BETWEEN {{run}}.quiet_low AND {{run}}.quiet_high) IS NOT TRUE
+  FROM pg_sequence_last_value({{run}}.sequence) v)

@@ -49,7 +49,8 @@ pg_catalog.current_setting('multimaster.set_sequences', true) OPERATOR(pg_catalo
 
 -- @define was_set(sequence)
 -- True if the transaction has called setval() for the sequence.
-pg_catalog.strpos(coalesce(pg_catalog.current_setting('multimaster.set_sequences', true), ''), {{setval_entry({{sequence}})}}) OPERATOR(pg_catalog.>) 0
+pg_catalog.strpos(coalesce(pg_catalog.current_setting('multimaster.set_sequences', true), ''),
+  {{setval_entry({{sequence}})}}) OPERATOR(pg_catalog.>) 0
 
 -- @define setval_entry(sequence)
 pg_catalog.concat(' ', {{sequence}}::pg_catalog.oid, ' ')
@@ -61,7 +62,8 @@ CREATE OR REPLACE FUNCTION pg_catalog.setval{{parameters}} RETURNS bigint
 LANGUAGE plpgsql STRICT AS $function$
 BEGIN
   IF NOT {{was_set($1)}} THEN
-    PERFORM pg_catalog.set_config('multimaster.set_sequences', pg_catalog.concat(pg_catalog.current_setting('multimaster.set_sequences', true), {{setval_entry($1)}}), true);
+    PERFORM pg_catalog.set_config('multimaster.set_sequences',
+      pg_catalog.concat(pg_catalog.current_setting('multimaster.set_sequences', true), {{setval_entry($1)}}), true);
   END IF;
   RETURN pg_catalog.setval_here{{values}};
 END

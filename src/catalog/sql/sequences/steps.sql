@@ -10,7 +10,8 @@
 -- The first value at or beyond "value", in the direction of "step", that is "origin" plus a multiple of "step".
 CREATE OR REPLACE FUNCTION multimaster.next_in_class(value numeric, origin numeric, step numeric) RETURNS numeric
 LANGUAGE sql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT origin + step * (div(value - origin, step) + CASE WHEN sign(mod(value - origin, step)) = sign(step) THEN 1 ELSE 0 END)
+  SELECT origin
+    + step * (div(value - origin, step) + CASE WHEN sign(mod(value - origin, step)) = sign(step) THEN 1 ELSE 0 END)
 $function$;
 
 -- The furthest value in the column that owns the sequence; null for a sequence without a numeric one.
@@ -67,7 +68,8 @@ BEGIN
     RAISE EXCEPTION 'sequence % has fewer values than there can be nodes', def.sequence
       USING ERRCODE = '0A000', HINT = format('Give it room for at least %s values (MINVALUE, MAXVALUE).', stride);
   END IF;
-  RAISE WARNING 'sequence % has fewer values than there can be nodes: the nodes will return the same values', def.sequence;
+  RAISE WARNING 'sequence % has fewer values than there can be nodes: the nodes will return the same values',
+    def.sequence;
   RETURN false;
 END
 $function$;
@@ -80,7 +82,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
   )
 $function$;
 
-CREATE OR REPLACE FUNCTION multimaster.align_sequence(relation regclass, look_at_table boolean DEFAULT false) RETURNS void
+CREATE OR REPLACE FUNCTION multimaster.align_sequence(relation regclass, look_at_table boolean DEFAULT false)
+RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   def multimaster.sequence := multimaster.sequence_definition(relation);
@@ -103,7 +106,8 @@ BEGIN
   SELECT i.node_id, i.stride INTO STRICT node, stride FROM multimaster.installation i;
   SELECT s.seqcycle INTO STRICT cycles FROM pg_sequence s WHERE s.seqrelid = relation;
   SELECT s.last_value, s.is_called INTO last_value, is_called FROM multimaster.read_sequence(relation) s;
-  IF known AND multimaster.is_origin() AND def.increment <> (SELECT s.seqincrement FROM pg_sequence s WHERE s.seqrelid = relation)
+  IF known AND multimaster.is_origin()
+    AND def.increment <> (SELECT s.seqincrement FROM pg_sequence s WHERE s.seqrelid = relation)
     AND (is_called OR NOT multimaster.restarts_with(current_query(), last_value))
   THEN
     RAISE EXCEPTION 'the increment of sequence % cannot be changed without a restart', relation
@@ -156,7 +160,8 @@ BEGIN
   END IF;
   DELETE FROM multimaster.sequence k WHERE k.sequence = def.sequence
     AND (k.base_increment, k.base_start, k.base_min, k.base_max, k.increment, k.start, k.min, k.max)
-      IS DISTINCT FROM (def.base_increment, def.base_start, def.base_min, def.base_max, step::bigint, first::bigint, low::bigint, high::bigint);
+      IS DISTINCT FROM (def.base_increment, def.base_start, def.base_min, def.base_max, step::bigint, first::bigint,
+        low::bigint, high::bigint);
   INSERT INTO multimaster.sequence VALUES (
     def.sequence, def.anchor, def.base_increment, def.base_start, def.base_min, def.base_max, step, first, low, high
   ) ON CONFLICT DO NOTHING;

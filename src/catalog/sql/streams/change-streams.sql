@@ -82,11 +82,13 @@ BEGIN
 END
 $function$;
 
-{{wrap_slot_function(pg_logical_slot_get_changes, text, pg_catalog.convert_to(change.data, pg_catalog.getdatabaseencoding()))}}
+{{wrap_slot_function(pg_logical_slot_get_changes, text,
+  pg_catalog.convert_to(change.data, pg_catalog.getdatabaseencoding()))}}
 
 {{wrap_slot_function(pg_logical_slot_get_binary_changes, bytea, change.data)}}
 
-{{wrap_slot_function(pg_logical_slot_peek_changes, text, pg_catalog.convert_to(change.data, pg_catalog.getdatabaseencoding()))}}
+{{wrap_slot_function(pg_logical_slot_peek_changes, text,
+  pg_catalog.convert_to(change.data, pg_catalog.getdatabaseencoding()))}}
 
 {{wrap_slot_function(pg_logical_slot_peek_binary_changes, bytea, change.data)}}
 

@@ -10,8 +10,10 @@ CREATE TABLE IF NOT EXISTS multimaster.subscription (
   enabled boolean NOT NULL DEFAULT false,
   tables jsonb NOT NULL DEFAULT '{}'
 );
-COMMENT ON COLUMN multimaster.subscription.id IS 'This node''s own, and right only during ALTER SUBSCRIPTION, which may change the name.';
-COMMENT ON COLUMN multimaster.subscription.tables IS 'For each table the "part" under which its copy is noted; null without copy_data.';
+COMMENT ON COLUMN multimaster.subscription.id
+  IS 'This node''s own, and right only during ALTER SUBSCRIPTION, which may change the name.';
+COMMENT ON COLUMN multimaster.subscription.tables
+  IS 'For each table the "part" under which its copy is noted; null without copy_data.';
 
 -- Apart from the definition, so that ALTER SUBSCRIPTION has no conflict with the rows that come in.
 CREATE TABLE IF NOT EXISTS multimaster.subscription_progress (
@@ -20,13 +22,15 @@ CREATE TABLE IF NOT EXISTS multimaster.subscription_progress (
   position pg_lsn NOT NULL,
   PRIMARY KEY (key, part)
 );
-COMMENT ON TABLE multimaster.subscription_progress IS 'What the publisher has committed before "position" is here: of one table, or of all where "part" is empty.';
+COMMENT ON TABLE multimaster.subscription_progress
+  IS 'What the publisher has committed before "position" is here: of one table, or of all where "part" is empty.';
 
 CREATE OR REPLACE VIEW multimaster.subscriptions AS
 SELECT k.name, k.enabled,
   (SELECT p.position FROM multimaster.subscription_progress p WHERE p.key = k.key AND p.part = '') AS applied_lsn,
   ARRAY(SELECT t.key FROM jsonb_each_text(k.tables) t WHERE t.value IS NOT NULL AND NOT EXISTS (
-    SELECT FROM multimaster.subscription_progress p WHERE p.key = k.key AND p.part = t.value) ORDER BY 1) AS tables_to_copy
+    SELECT FROM multimaster.subscription_progress p WHERE p.key = k.key AND p.part = t.value)
+      ORDER BY 1) AS tables_to_copy
 FROM multimaster.subscription k JOIN pg_subscription s ON s.subname = k.name AND {{is_in_this_database}};
 
 -- In the place of pg_subscription.subenabled (sql/enabled-subscriptions.ts).
@@ -45,7 +49,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
     'origin', coalesce(to_jsonb(s) ->> 'suborigin', 'any'), 'isOfSuperuser', r.rolsuper,
     'serverVersion', current_setting('server_version_num')::int,
     'key', k.key, 'enabled', coalesce(k.enabled, false), 'tables', coalesce(k.tables, '{}'))
-  FROM pg_subscription s JOIN pg_roles r ON r.oid = s.subowner LEFT JOIN multimaster.subscription k ON k.name = s.subname
+  FROM pg_subscription s JOIN pg_roles r ON r.oid = s.subowner
+  LEFT JOIN multimaster.subscription k ON k.name = s.subname
   WHERE s.subname = wanted AND {{is_in_this_database}}
 $function$;
 
@@ -58,7 +63,8 @@ BEGIN
   INSERT INTO multimaster.subscription (key, name)
   SELECT new_key, taken WHERE NOT EXISTS (SELECT FROM multimaster.subscription k WHERE k.name = taken);
   UPDATE multimaster.subscription k
-  SET tables = (SELECT coalesce(jsonb_object_agg(t.key, coalesce(k.tables -> t.key, t.value)), '{}') FROM jsonb_each(published) t)
+  SET tables = (SELECT coalesce(jsonb_object_agg(t.key, coalesce(k.tables -> t.key, t.value)), '{}')
+    FROM jsonb_each(published) t)
   WHERE k.name = taken AND published IS NOT NULL;
 END
 $function$;
@@ -67,20 +73,26 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.take_subscription_everywhere(taken name) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM multimaster.run_for_origin(format('SELECT multimaster.take_subscription(%L, %L, NULL)', taken, gen_random_uuid()))
+  PERFORM multimaster.run_for_origin(
+    format('SELECT multimaster.take_subscription(%L, %L, NULL)', taken, gen_random_uuid()))
   FROM pg_subscription s JOIN pg_roles r ON r.oid = s.subowner
-  WHERE s.subname = taken AND {{is_in_this_database}} AND r.rolsuper AND NOT EXISTS (SELECT FROM multimaster.subscription k WHERE k.name = taken)
-    AND pg_has_role(CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END, r.oid, 'USAGE');
+  WHERE s.subname = taken AND {{is_in_this_database}} AND r.rolsuper
+    AND NOT EXISTS (SELECT FROM multimaster.subscription k WHERE k.name = taken)
+    AND pg_has_role(CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END,
+      r.oid, 'USAGE');
 END
 $function$;
 
 -- In the transaction that brings the rows. Of two nodes that would bring the same ones, one fails here.
-CREATE OR REPLACE FUNCTION multimaster.advance_subscription(its_key text, its_part text, before pg_lsn, after pg_lsn) RETURNS void
+CREATE OR REPLACE FUNCTION multimaster.advance_subscription(its_key text, its_part text, before pg_lsn, after pg_lsn)
+RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   INSERT INTO multimaster.subscription_progress AS p VALUES (its_key, its_part, after)
   ON CONFLICT (key, part) DO UPDATE SET position = after WHERE p.position = before;
-  IF NOT FOUND THEN RAISE EXCEPTION 'another node has applied these changes' USING ERRCODE = 'serialization_failure'; END IF;
+  IF NOT FOUND THEN
+    RAISE EXCEPTION 'another node has applied these changes' USING ERRCODE = 'serialization_failure';
+  END IF;
 END
 $function$;
 
@@ -107,7 +119,8 @@ BEGIN
 END
 $function$;
 
--- ALTER SUBSCRIPTION finds them as the user has left them, so PostgreSQL judges it as on one server. Its launcher sees only what is committed.
+-- ALTER SUBSCRIPTION finds them as the user has left them, so PostgreSQL judges it as on one server. Its launcher sees
+-- only what is committed.
 CREATE OR REPLACE FUNCTION multimaster.on_subscription() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -122,22 +135,28 @@ BEGIN
   IF tg_tag NOT LIKE '% SUBSCRIPTION' THEN RETURN; END IF;
   IF NOT multimaster.is_active() THEN RETURN; END IF;
   IF tg_event = 'ddl_command_start' THEN
-    DELETE FROM multimaster.subscription k WHERE NOT EXISTS (SELECT FROM pg_subscription s WHERE s.subname = k.name AND {{is_in_this_database}});
-    DELETE FROM multimaster.subscription_progress p WHERE NOT EXISTS (SELECT FROM multimaster.subscription k WHERE k.key = p.key);
+    DELETE FROM multimaster.subscription k
+    WHERE NOT EXISTS (SELECT FROM pg_subscription s WHERE s.subname = k.name AND {{is_in_this_database}});
+    DELETE FROM multimaster.subscription_progress p
+    WHERE NOT EXISTS (SELECT FROM multimaster.subscription k WHERE k.key = p.key);
     IF tg_tag <> 'ALTER SUBSCRIPTION' THEN RETURN; END IF;
-    UPDATE multimaster.subscription k SET id = s.oid FROM pg_subscription s WHERE s.subname = k.name AND {{is_in_this_database}};
+    UPDATE multimaster.subscription k SET id = s.oid FROM pg_subscription s
+    WHERE s.subname = k.name AND {{is_in_this_database}};
     UPDATE pg_subscription s SET subenabled = true FROM multimaster.subscription k WHERE s.oid = k.id AND k.enabled;
     RETURN;
   END IF;
   IF tg_tag = 'ALTER SUBSCRIPTION' THEN
-    UPDATE multimaster.subscription k SET (name, enabled) = (s.subname, s.subenabled) FROM pg_subscription s WHERE s.oid = k.id;
+    UPDATE multimaster.subscription k SET (name, enabled) = (s.subname, s.subenabled) FROM pg_subscription s
+    WHERE s.oid = k.id;
     UPDATE pg_subscription s SET subenabled = false FROM multimaster.subscription k WHERE s.oid = k.id AND k.enabled;
   END IF;
   IF EXISTS (
     SELECT FROM pg_event_trigger_ddl_commands() c JOIN pg_subscription s ON s.oid = c.objid
-    WHERE s.subenabled OR tg_tag = 'CREATE SUBSCRIPTION' AND EXISTS (SELECT FROM pg_subscription_rel r WHERE r.srsubid = s.oid)
+    WHERE s.subenabled OR tg_tag = 'CREATE SUBSCRIPTION'
+      AND EXISTS (SELECT FROM pg_subscription_rel r WHERE r.srsubid = s.oid)
   ) THEN
-    RAISE EXCEPTION 'a subscription cannot be started inside a transaction block or a function' USING ERRCODE = 'feature_not_supported',
+    RAISE EXCEPTION 'a subscription cannot be started inside a transaction block or a function'
+      USING ERRCODE = 'feature_not_supported',
       HINT = 'Send it through a proxy as a separate statement.';
   END IF;
 END

@@ -10,7 +10,8 @@ BEGIN
   -- For transactions/two-phase.sql: no lock shows it.
   PERFORM pg_catalog.set_config('multimaster.temporary_function', 'on', true);
   EXECUTE pg_catalog.concat(before, ' ', coalesce(
-    (SELECT pg_catalog.quote_ident(n.nspname) FROM pg_catalog.pg_namespace n WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()), 'pg_temp'
+    (SELECT pg_catalog.quote_ident(n.nspname) FROM pg_catalog.pg_namespace n
+      WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()), 'pg_temp'
   ), definition);
 END
 $function$;
@@ -19,10 +20,12 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.drop_temporary_function(signature text, statement text) RETURNS void
 LANGUAGE plpgsql AS $function$
 DECLARE
-  found_function oid := CASE WHEN pg_catalog.right(signature, 1) OPERATOR(pg_catalog.=) ')' THEN pg_catalog.to_regprocedure(signature)::oid ELSE pg_catalog.to_regproc(signature)::oid END;
+  found_function oid := CASE WHEN pg_catalog.right(signature, 1) OPERATOR(pg_catalog.=) ')'
+    THEN pg_catalog.to_regprocedure(signature)::oid ELSE pg_catalog.to_regproc(signature)::oid END;
 BEGIN
   IF EXISTS (
-    SELECT FROM pg_catalog.pg_proc p WHERE p.oid OPERATOR(pg_catalog.=) found_function AND pg_catalog.pg_has_role(p.proowner, 'USAGE')
+    SELECT FROM pg_catalog.pg_proc p
+    WHERE p.oid OPERATOR(pg_catalog.=) found_function AND pg_catalog.pg_has_role(p.proowner, 'USAGE')
   ) THEN
     PERFORM multimaster.remove_temporary_function(found_function);
   ELSE

@@ -90,6 +90,6 @@ GRANT EXECUTE ON FUNCTION multimaster.apply_on_commit(boolean) TO PUBLIC;
 -- @define on_commit_tables(action)
 -- The session's tables that depend on the function.
 ARRAY(
-    SELECT c.oid::regclass FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
-    WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'multimaster.{{action}}_at_commit'::regproc
-      AND d.classid = 'pg_class'::regclass AND c.relnamespace = pg_my_temp_schema() ORDER BY c.oid)
+  SELECT c.oid::regclass FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+  WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'multimaster.{{action}}_at_commit'::regproc
+    AND d.classid = 'pg_class'::regclass AND c.relnamespace = pg_my_temp_schema() ORDER BY c.oid)

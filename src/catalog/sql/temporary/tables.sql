@@ -44,14 +44,16 @@ CREATE OR REPLACE FUNCTION multimaster.leave_temporary_schema() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF multimaster.view_workshop() IS NOT NULL THEN
-    RAISE insufficient_privilege USING MESSAGE = 'cannot leave the temporary schema while a temporary view is being created';
+    RAISE insufficient_privilege
+      USING MESSAGE = 'cannot leave the temporary schema while a temporary view is being created';
   END IF;
   UPDATE pg_namespace SET nspname = substr(nspname, 6) WHERE oid = pg_my_temp_schema() AND nspname LIKE 'pgmm\_%';
   PERFORM multimaster.explain_locks('{pg_namespace}'), set_config('multimaster.quiet', '', true);
 END
 $function$;
 
--- PostgreSQL keeps permanent tables apart from its own kind of temporary ones. Here a permanent one would go with the session, on this node only, or show its rows to all.
+-- PostgreSQL keeps permanent tables apart from its own kind of temporary ones. Here a permanent one would go with the
+-- session, on this node only, or show its rows to all.
 CREATE OR REPLACE FUNCTION multimaster.refuse_mixed(relation oid) RETURNS void
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -61,9 +63,11 @@ BEGIN
       UNION ALL SELECT i.inhrelid FROM pg_inherits i WHERE i.inhparent = relation
       UNION ALL SELECT k.confrelid FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'f'
     ) o (oid) JOIN pg_class c ON c.oid = o.oid
-    WHERE c.relnamespace <> pg_my_temp_schema() AND (SELECT r.relpersistence = 'u' FROM pg_class r WHERE r.oid = relation)
+    WHERE c.relnamespace <> pg_my_temp_schema()
+      AND (SELECT r.relpersistence = 'u' FROM pg_class r WHERE r.oid = relation)
   ) THEN
-    RAISE EXCEPTION 'temporary tables cannot inherit from permanent ones, hold them as partitions or refer to them in a coordinated database'
+    RAISE EXCEPTION 'temporary tables cannot inherit from permanent ones, hold them as partitions or refer to them '
+      'in a coordinated database'
       USING ERRCODE = 'feature_not_supported', HINT = 'Use LIKE for the columns.';
   END IF;
 END
@@ -73,7 +77,8 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.has_other_kind(tables regclass[]) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (
-    SELECT FROM pg_class c WHERE c.oid = ANY (tables::oid[]) AND (c.relnamespace <> pg_my_temp_schema() OR c.relpersistence = 't'))
+    SELECT FROM pg_class c
+    WHERE c.oid = ANY (tables::oid[]) AND (c.relnamespace <> pg_my_temp_schema() OR c.relpersistence = 't'))
 $function$;
 
 -- The other nodes would find no parent of that name, or another one.
@@ -84,7 +89,9 @@ DECLARE
 BEGIN
   SELECT p.relname INTO parent FROM pg_inherits i JOIN pg_class p ON p.oid = i.inhparent
   WHERE i.inhrelid = relation AND p.relnamespace = pg_my_temp_schema();
-  IF FOUND THEN RAISE EXCEPTION 'cannot inherit from temporary relation "%"', parent USING ERRCODE = 'wrong_object_type'; END IF;
+  IF FOUND THEN
+    RAISE EXCEPTION 'cannot inherit from temporary relation "%"', parent USING ERRCODE = 'wrong_object_type';
+  END IF;
 END
 $function$;
 
@@ -104,12 +111,18 @@ BEGIN
   IF found_view.relkind = 'm' THEN
     RAISE EXCEPTION 'materialized views must not use temporary tables or views' USING ERRCODE = 'feature_not_supported';
   ELSIF NOT (SELECT {{is_own_row(t)}} FROM pg_type t WHERE t.oid = found_view.reltype) THEN
-    RAISE EXCEPTION 'permanent view "%" cannot be replaced by one of temporary tables in a coordinated database', found_view.relname
+    RAISE EXCEPTION 'permanent view "%" cannot be replaced by one of temporary tables in a coordinated database',
+      found_view.relname
       USING ERRCODE = 'feature_not_supported', HINT = 'Use CREATE TEMPORARY VIEW.';
   END IF;
   RAISE NOTICE 'view "%" will be a temporary view', found_view.relname;
-  IF parse_ident((regexp_match(current_query(), '^\s*create\s+(?:or\s+replace\s+)?(?:recursive\s+)?view\s+{{name_pattern}}\s*\.\s*({{name_pattern}})', 'i'))[1]) = ARRAY[found_view.relname::text] THEN
-    RAISE EXCEPTION 'cannot create temporary relation in non-temporary schema' USING ERRCODE = 'invalid_table_definition';
+  IF parse_ident(
+    (regexp_match(current_query(),
+      '^\s*create\s+(?:or\s+replace\s+)?(?:recursive\s+)?view\s+{{name_pattern}}\s*\.\s*({{name_pattern}})', 'i'))[1])
+      = ARRAY[found_view.relname::text]
+  THEN
+    RAISE EXCEPTION 'cannot create temporary relation in non-temporary schema'
+      USING ERRCODE = 'invalid_table_definition';
   END IF;
   place := multimaster.enter_temporary_schema();
   IF current_query() ~* '\mor\s+replace\M' THEN
@@ -123,7 +136,8 @@ $function$;
 -- The tag with which PostgreSQL answers CREATE TABLE AS, for sql/temporary-tables.ts.
 CREATE OR REPLACE FUNCTION multimaster.note_filled(is_new boolean, filled bigint) RETURNS text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT set_config('multimaster.tag_of_filled', CASE WHEN is_new THEN 'SELECT ' || filled ELSE 'CREATE TABLE AS' END, true)
+  SELECT set_config('multimaster.tag_of_filled',
+    CASE WHEN is_new THEN 'SELECT ' || filled ELSE 'CREATE TABLE AS' END, true)
 $function$;
 
 -- As the client, whose names and rights the text is read with. "definition" is "as_written" without ON COMMIT.
@@ -143,14 +157,16 @@ BEGIN
     is_own_kind := multimaster.has_temporary_parent();
   END IF;
   IF is_own_kind THEN
-    EXECUTE pg_catalog.concat('CREATE TEMPORARY TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, pg_catalog.quote_ident(name), ' ', before,
+    EXECUTE pg_catalog.concat('CREATE TEMPORARY TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END,
+      pg_catalog.quote_ident(name), ' ', before,
       as_written);
     GET DIAGNOSTICS filled = ROW_COUNT;
     PERFORM multimaster.note_filled(is_new, filled);
     RETURN;
   END IF;
   own := pg_catalog.concat(multimaster.enter_temporary_schema(), '.', pg_catalog.quote_ident(name));
-  EXECUTE pg_catalog.concat('CREATE UNLOGGED TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, own, ' ', before, definition);
+  EXECUTE pg_catalog.concat('CREATE UNLOGGED TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, own,
+    ' ', before, definition);
   GET DIAGNOSTICS filled = ROW_COUNT;
   PERFORM multimaster.note_filled(is_new, filled);
   PERFORM multimaster.refuse_mixed(own::pg_catalog.regclass);
@@ -161,11 +177,13 @@ BEGIN
 END
 $function$;
 
-CREATE OR REPLACE FUNCTION multimaster.create_temporary_sequence(name text, if_not_exists text, definition text) RETURNS void
+CREATE OR REPLACE FUNCTION multimaster.create_temporary_sequence(name text, if_not_exists text, definition text)
+RETURNS void
 LANGUAGE plpgsql AS $function$
 BEGIN
   IF NOT {{has_temporary_schema}} THEN
-    EXECUTE pg_catalog.concat('CREATE TEMPORARY SEQUENCE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, pg_catalog.quote_ident(name), ' ',
+    EXECUTE pg_catalog.concat('CREATE TEMPORARY SEQUENCE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END,
+      pg_catalog.quote_ident(name), ' ',
       definition);
     RETURN;
   END IF;
@@ -175,9 +193,11 @@ BEGIN
 END
 $function$;
 
--- Views can't be unlogged, and every other one that is made in a temporary schema is of PostgreSQL's own kind: so it is made elsewhere, and moved. One of tables that are of that kind
--- can't be of another, and only a query could tell which tables it is of.
-CREATE OR REPLACE FUNCTION multimaster.create_temporary_view(name text, or_replace text, kind text, definition text) RETURNS void
+-- Views can't be unlogged, and every other one that is made in a temporary schema is of PostgreSQL's own kind: so it is
+-- made elsewhere, and moved. One of tables that are of that kind can't be of another, and only a query could tell which
+-- tables it is of.
+CREATE OR REPLACE FUNCTION multimaster.create_temporary_view(name text, or_replace text, kind text, definition text)
+RETURNS void
 LANGUAGE plpgsql AS $function$
 DECLARE
   command text := CASE or_replace WHEN 'true' THEN 'CREATE OR REPLACE ' ELSE 'CREATE ' END;
@@ -203,7 +223,8 @@ DECLARE
   caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
 BEGIN
   IF NOT has_database_privilege(caller, current_database(), 'TEMPORARY') THEN
-    RAISE insufficient_privilege USING MESSAGE = format('permission denied to create temporary tables in database "%s"', current_database());
+    RAISE insufficient_privilege
+      USING MESSAGE = format('permission denied to create temporary tables in database "%s"', current_database());
   ELSIF kind IS NOT NULL AND NOT replaces THEN
     RAISE EXCEPTION 'relation "%" already exists', name USING ERRCODE = 'duplicate_table';
   ELSIF kind <> 'v' THEN
@@ -212,7 +233,9 @@ BEGIN
   PERFORM multimaster.execute_quietly(format('CREATE SCHEMA %I; GRANT USAGE ON SCHEMA %1$I TO PUBLIC', workshop));
   -- No event trigger would do it.
   IF NOT multimaster.is_origin() THEN PERFORM multimaster.allow_in_view_workshop(true); END IF;
-  IF kind = 'v' THEN PERFORM multimaster.execute_quietly(format('ALTER VIEW %I.%I SET SCHEMA %I', place, name, workshop)); END IF;
+  IF kind = 'v' THEN
+    PERFORM multimaster.execute_quietly(format('ALTER VIEW %I.%I SET SCHEMA %I', place, name, workshop));
+  END IF;
   RETURN workshop;
 END
 $function$;
@@ -225,7 +248,8 @@ DECLARE
 BEGIN
   IF workshop IS NULL THEN RETURN; END IF;
   PERFORM multimaster.execute_quietly(format(
-    CASE WHEN is_allowed THEN 'GRANT CREATE ON SCHEMA %s TO PUBLIC' ELSE 'REVOKE CREATE ON SCHEMA %s FROM PUBLIC' END, workshop));
+    CASE WHEN is_allowed THEN 'GRANT CREATE ON SCHEMA %s TO PUBLIC' ELSE 'REVOKE CREATE ON SCHEMA %s FROM PUBLIC' END,
+    workshop));
 END
 $function$;
 
@@ -235,7 +259,8 @@ DECLARE
   workshop text := 'pgmm_views_' || pg_backend_pid();
   place name := (SELECT n.nspname FROM pg_namespace n WHERE n.oid = pg_my_temp_schema());
 BEGIN
-  PERFORM multimaster.execute_quietly(format('ALTER VIEW %I.%I SET SCHEMA %I; DROP SCHEMA %1$I', workshop, name, place));
+  PERFORM multimaster.execute_quietly(
+    format('ALTER VIEW %I.%I SET SCHEMA %I; DROP SCHEMA %1$I', workshop, name, place));
   PERFORM multimaster.leave_temporary_schema();
 END
 $function$;
@@ -243,12 +268,14 @@ $function$;
 -- Tables and views of PostgreSQL's own kind.
 CREATE OR REPLACE FUNCTION multimaster.has_own_temporary() RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT EXISTS (SELECT FROM pg_class c WHERE c.relnamespace = pg_my_temp_schema() AND c.relpersistence = 't' AND c.relkind IN ('r', 'p', 'v'))
+  SELECT EXISTS (SELECT FROM pg_class c
+    WHERE c.relnamespace = pg_my_temp_schema() AND c.relpersistence = 't' AND c.relkind IN ('r', 'p', 'v'))
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.has_temporary_parent() RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT EXISTS (SELECT FROM pg_partitioned_table p JOIN pg_class c ON c.oid = p.partrelid WHERE c.relnamespace = pg_my_temp_schema())
+  SELECT EXISTS (SELECT FROM pg_partitioned_table p JOIN pg_class c ON c.oid = p.partrelid
+    WHERE c.relnamespace = pg_my_temp_schema())
 $function$;
 
 -- Whether triggers may run at COMMIT: those of users, and those of the keys of temporary tables.
@@ -319,7 +346,8 @@ GRANT EXECUTE ON FUNCTION multimaster.changes_only_temporary() TO PUBLIC;
 -- its session, on this node only.
 IF EXISTS (
     SELECT FROM pg_catalog.pg_namespace n
-    WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema() AND NOT pg_catalog.starts_with(n.nspname::pg_catalog.text, 'pg_temp_')
+    WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()
+      AND NOT pg_catalog.starts_with(n.nspname::pg_catalog.text, 'pg_temp_')
   ) THEN
     RAISE insufficient_privilege USING MESSAGE = 'cannot commit while the temporary schema is renamed';
   END IF;
@@ -327,4 +355,4 @@ IF EXISTS (
 -- @define has_temporary_schema
 -- The schema is there for the transaction's snapshot. Without it an object is made of PostgreSQL's own kind.
 EXISTS (
-    SELECT FROM pg_catalog.pg_namespace n WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema())
+  SELECT FROM pg_catalog.pg_namespace n WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema())

@@ -27,18 +27,22 @@ BEGIN
     BEGIN
       IF token IS NULL THEN
         token := gen_random_uuid();
-        RAISE INFO '% % %', event, token, encode(multimaster.to_utf8(answer), 'hex') USING ERRCODE = '{{GATE_SQLSTATE}}';
+        RAISE INFO '% % %', event, token, encode(multimaster.to_utf8(answer), 'hex')
+          USING ERRCODE = '{{GATE_SQLSTATE}}';
       END IF;
       FOR look IN 1..200 LOOP
         PERFORM pg_sleep(0.001);
-        posted := string_to_array(pg_read_file({{mailbox_file}}, 0, (pg_stat_file({{mailbox_file}}, true)).size, true), ' ');
+        posted := string_to_array(pg_read_file({{mailbox_file}}, 0, (pg_stat_file({{mailbox_file}}, true)).size, true),
+          ' ');
         IF posted[1] = token AND posted[3] = token THEN
           statement := multimaster.from_utf8(decode(posted[2], 'hex'));
-          PERFORM multimaster.set_sealed('marked_at_gate', statement_timestamp(), CASE WHEN starts_with(statement, '{{PROXY_MARK}}') THEN 'on' ELSE '' END);
+          PERFORM multimaster.set_sealed('marked_at_gate', statement_timestamp(),
+            CASE WHEN starts_with(statement, '{{PROXY_MARK}}') THEN 'on' ELSE '' END);
           RETURN statement;
         END IF;
       END LOOP;
-      -- A backend notices that its proxy is gone only when it says something. This also repeats what a cancel request has cut short.
+      -- A backend notices that its proxy is gone only when it says something. This also repeats what a cancel request
+      -- has cut short.
       RAISE INFO '% % %', event, token, encode(multimaster.to_utf8(answer), 'hex') USING ERRCODE = '{{GATE_SQLSTATE}}';
     EXCEPTION WHEN query_canceled THEN
       -- Only the proxy knows whether the transaction may still be given up.
@@ -118,8 +122,10 @@ DECLARE
 BEGIN
   RETURN QUERY
   WITH named AS (
-    SELECT p.oid, p.proname, p.prosrc, l.lanname OPERATOR(pg_catalog.=) 'plpgsql' AND NOT p.prosecdef AND p.proconfig IS NULL
-      AND pg_catalog.has_function_privilege(p.oid, 'EXECUTE') AND pg_catalog.has_schema_privilege(p.pronamespace, 'USAGE') AS is_open
+    SELECT p.oid, p.proname, p.prosrc,
+      l.lanname OPERATOR(pg_catalog.=) 'plpgsql' AND NOT p.prosecdef AND p.proconfig IS NULL
+      AND pg_catalog.has_function_privilege(p.oid, 'EXECUTE')
+      AND pg_catalog.has_schema_privilege(p.pronamespace, 'USAGE') AS is_open
     FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid OPERATOR(pg_catalog.=) p.prolang
     WHERE p.proname OPERATOR(pg_catalog.=) parts[last] AND p.prokind OPERATOR(pg_catalog.=) 'p'
       AND CASE last WHEN 1 THEN pg_catalog.pg_function_is_visible(p.oid)
@@ -137,11 +143,13 @@ CREATE OR REPLACE FUNCTION multimaster.copy_procedure(original oid, name text, s
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET check_function_bodies = off AS $function$
 BEGIN
   {{require_proxy(copy_procedure)}}
-  PERFORM multimaster.execute_quietly(format('CREATE PROCEDURE pg_temp.%I(%s) LANGUAGE plpgsql AS %L; GRANT EXECUTE ON PROCEDURE pg_temp.%1$I(%2$s) TO PUBLIC',
+  PERFORM multimaster.execute_quietly(format(
+    'CREATE PROCEDURE pg_temp.%I(%s) LANGUAGE plpgsql AS %L; GRANT EXECUTE ON PROCEDURE pg_temp.%1$I(%2$s) TO PUBLIC',
     name, pg_get_function_identity_arguments(original), source));
   -- Not as text: reading a constant may run the CHECK of a domain, here with a superuser's rights.
   UPDATE pg_proc c SET proargdefaults = o.proargdefaults, pronargdefaults = o.pronargdefaults FROM pg_proc o
-  WHERE o.oid = original AND c.proname = name::name AND c.proargtypes = o.proargtypes AND c.pronamespace = pg_my_temp_schema();
+  WHERE o.oid = original AND c.proname = name::name AND c.proargtypes = o.proargtypes
+    AND c.pronamespace = pg_my_temp_schema();
   PERFORM multimaster.explain_locks('{pg_proc}');
 END
 $function$;

@@ -29,7 +29,9 @@ BEGIN
   {{require_proxy(create_cursor_table)}}
   name := format('%I.pgmm_cursor_%s', multimaster.enter_temporary_schema(), number);
   PERFORM multimaster.execute_quietly(
-    format('DROP TABLE IF EXISTS %s; CREATE UNLOGGED TABLE %1$s (%s, place bigint); GRANT SELECT, INSERT ON %1$s TO PUBLIC', name, columns));
+    format(
+      'DROP TABLE IF EXISTS %s; CREATE UNLOGGED TABLE %1$s (%s, place bigint); GRANT SELECT, INSERT ON %1$s TO PUBLIC',
+      name, columns));
   PERFORM multimaster.leave_temporary_schema();
   RETURN columns;
 END
@@ -38,7 +40,8 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.drop_cursor_table(number int) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM set_config('synchronous_commit', 'off', true), multimaster.execute_quietly('DROP TABLE pg_temp.pgmm_cursor_' || number);
+  PERFORM set_config('synchronous_commit', 'off', true),
+    multimaster.execute_quietly('DROP TABLE pg_temp.pgmm_cursor_' || number);
 END
 $function$;
 
@@ -50,7 +53,8 @@ END
 $function$;
 
 -- As the client, whose query runs to its end here. Answers the cursor's position among the rows that are kept.
-CREATE OR REPLACE FUNCTION multimaster.keep_cursor(kept refcursor, scrolls boolean, number int, columns text) RETURNS bigint
+CREATE OR REPLACE FUNCTION multimaster.keep_cursor(kept refcursor, scrolls boolean, number int, columns text)
+RETURNS bigint
 LANGUAGE plpgsql AS $function$
 DECLARE
   is_on_row boolean := false;
@@ -62,7 +66,8 @@ BEGIN
     MOVE BACKWARD ALL FROM kept;
     GET DIAGNOSTICS before = ROW_COUNT;
   END IF;
-  EXECUTE pg_catalog.format('INSERT INTO pg_temp.pgmm_cursor_%s SELECT * FROM ROWS FROM (multimaster.fetch_all(%L) AS (%s)) WITH ORDINALITY',
+  EXECUTE pg_catalog.format(
+    'INSERT INTO pg_temp.pgmm_cursor_%s SELECT * FROM ROWS FROM (multimaster.fetch_all(%L) AS (%s)) WITH ORDINALITY',
     number, kept, columns);
   CLOSE kept;
   RETURN CASE WHEN is_on_row OR before OPERATOR(pg_catalog.>) 0 THEN before OPERATOR(pg_catalog.+) 1 ELSE 0 END;
@@ -80,4 +85,4 @@ GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, text)
 -- @define may_become_read_only
 -- The probe may make the transaction read-only.
 (pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR {{has_had_temporary}})
-    AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off'
+  AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off'

@@ -10,8 +10,10 @@ DECLARE
   answers text := current_setting('multimaster.answers', true);
 BEGIN
   IF coalesce(answers, '') = '' THEN
-    RAISE EXCEPTION 'the state of the cluster can be queried only through its proxy' USING ERRCODE = 'object_not_in_prerequisite_state',
-      HINT = 'Connect to the port of pgmm, and call the function in a statement of your own rather than in a function or view.';
+    RAISE EXCEPTION 'the state of the cluster can be queried only through its proxy'
+      USING ERRCODE = 'object_not_in_prerequisite_state',
+      HINT = 'Connect to the port of pgmm, and call the function in a statement of your own '
+        'rather than in a function or view.';
   END IF;
   RETURN answers::jsonb;
 END
@@ -30,8 +32,10 @@ BEGIN
     RAISE EXCEPTION '%', error ->> 'message' USING ERRCODE = error ->> 'sqlstate',
       DETAIL = coalesce(error ->> 'detail', ''), HINT = coalesce(error ->> 'hint', '');
   END IF;
-  RAISE EXCEPTION '"%" is not the name of a transaction, or was not passed directly', gid USING ERRCODE = 'invalid_parameter_value',
-    HINT = 'Pass the name as a literal, or as a parameter in text form, in the statement that calls multimaster.outcome().';
+  RAISE EXCEPTION '"%" is not the name of a transaction, or was not passed directly', gid
+    USING ERRCODE = 'invalid_parameter_value',
+    HINT =
+      'Pass the name as a literal, or as a parameter in text form, in the statement that calls multimaster.outcome().';
 END
 $function$;
 COMMENT ON FUNCTION multimaster.outcome(text) IS 'committed, aborted, in progress, or unknown (too long ago)';
@@ -40,7 +44,8 @@ CREATE OR REPLACE FUNCTION multimaster.current_gid() RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multimaster.answers() ->> 'current'
 $function$;
-COMMENT ON FUNCTION multimaster.current_gid() IS 'the name under which the open transaction block will be committed; null outside of one';
+COMMENT ON FUNCTION multimaster.current_gid()
+  IS 'the name under which the open transaction block will be committed; null outside of one';
 
 CREATE OR REPLACE FUNCTION multimaster.in_doubt(
   OUT gid text, OUT origin integer, OUT database text, OUT state text, OUT age interval, OUT waits_for text
@@ -57,7 +62,8 @@ CREATE OR REPLACE FUNCTION multimaster.token() RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multimaster.answers() ->> 'token'
 $function$;
-COMMENT ON FUNCTION multimaster.token() IS 'what multimaster.read_after must be on another node to show all that was to be seen here';
+COMMENT ON FUNCTION multimaster.token()
+  IS 'what multimaster.read_after must be on another node to show all that was to be seen here';
 
 -- @grants
 

@@ -7,12 +7,13 @@
 DO $do$
 BEGIN
   IF strpos(pg_get_viewdef('pg_catalog.pg_prepared_xacts'::regclass), '{{PREPARED_SETTING}}') > 0 THEN RETURN; END IF;
-  CREATE OR REPLACE VIEW pg_catalog.pg_prepared_xacts AS 
+  CREATE OR REPLACE VIEW pg_catalog.pg_prepared_xacts AS
   {{server_prepared_xacts}} WHERE NOT {{has_client_prepared_json}}
   UNION ALL
   SELECT (SELECT p.transaction FROM pg_prepared_xact() p WHERE p.gid = a.gid), a.name, to_timestamp(a.time / 1000),
     a.owner, a.database
-  FROM jsonb_to_recordset({{client_prepared_json}}::jsonb) a (gid text, name text, time float8, owner name, database name)
+  FROM jsonb_to_recordset({{client_prepared_json}}::jsonb)
+    a (gid text, name text, time float8, owner name, database name)
   WHERE {{has_client_prepared_json}};
 END
 $do$;
@@ -101,20 +102,20 @@ GRANT EXECUTE ON FUNCTION multimaster.unclaimed_sequences() TO PUBLIC;
 
 -- @uninstall
 
-CREATE OR REPLACE VIEW pg_catalog.pg_prepared_xacts AS 
+CREATE OR REPLACE VIEW pg_catalog.pg_prepared_xacts AS
   {{server_prepared_xacts}}
 
 -- @export client_prepared_gids
 -- The gids of the transactions that this server's clients have prepared, by the mark of ready_to_park().
 SELECT p.gid FROM pg_catalog.pg_prepared_xacts p
-  JOIN pg_catalog.pg_locks x ON x.transactionid = p.transaction AND x.granted
-  JOIN pg_catalog.pg_locks m ON m.virtualtransaction = x.virtualtransaction
-  WHERE m.relation = pg_catalog.to_regclass('multimaster.held') AND m.mode = 'RowShareLock'
+JOIN pg_catalog.pg_locks x ON x.transactionid = p.transaction AND x.granted
+JOIN pg_catalog.pg_locks m ON m.virtualtransaction = x.virtualtransaction
+WHERE m.relation = pg_catalog.to_regclass('multimaster.held') AND m.mode = 'RowShareLock'
 
 -- @define server_prepared_xacts
 -- As PostgreSQL defines the view.
 SELECT p.transaction, p.gid, p.prepared, u.rolname AS owner, d.datname AS database
-  FROM pg_prepared_xact() p LEFT JOIN pg_authid u ON p.ownerid = u.oid LEFT JOIN pg_database d ON p.dbid = d.oid
+FROM pg_prepared_xact() p LEFT JOIN pg_authid u ON p.ownerid = u.oid LEFT JOIN pg_database d ON p.dbid = d.oid
 
 -- @define client_prepared_json
 nullif(current_setting('{{PREPARED_SETTING}}', true), '')

@@ -5,7 +5,8 @@
 
 CREATE TABLE IF NOT EXISTS multimaster.held (xid xid8 PRIMARY KEY);
 COMMENT ON TABLE multimaster.held IS 'Has a row for a moment when a transaction is held until its outcome is known.';
-CREATE TABLE IF NOT EXISTS multimaster.lent_origin (origin text PRIMARY KEY, xid xid8 NOT NULL, before pg_lsn NOT NULL, place pg_lsn NOT NULL);
+CREATE TABLE IF NOT EXISTS multimaster.lent_origin (
+  origin text PRIMARY KEY, xid xid8 NOT NULL, before pg_lsn NOT NULL, place pg_lsn NOT NULL);
 COMMENT ON TABLE multimaster.lent_origin IS 'Replication origins with which a held transaction is being committed.';
 
 CREATE TABLE IF NOT EXISTS multimaster.own_kind ();
@@ -21,7 +22,8 @@ BEGIN
 END
 $function$;
 
--- COMMIT must not fail once the cluster has decided. What PostgreSQL judges only then, if the transaction has done any of it.
+-- COMMIT must not fail once the cluster has decided. What PostgreSQL judges only then, if the transaction has done any
+-- of it.
 CREATE OR REPLACE FUNCTION multimaster.judged_at_commit() RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -29,7 +31,8 @@ BEGIN
     WHEN current_setting('transaction_isolation') = 'serializable' THEN 'is SERIALIZABLE'
     WHEN EXISTS (
       SELECT FROM pg_cursors
-      WHERE is_holdable AND name <> 'multimaster gate' AND creation_time >= least(transaction_timestamp(), statement_timestamp())
+      WHERE is_holdable AND name <> 'multimaster gate'
+        AND creation_time >= least(transaction_timestamp(), statement_timestamp())
     ) THEN 'has a cursor WITH HOLD'
     WHEN EXISTS (SELECT FROM pg_foreign_table) AND EXISTS (
       SELECT FROM pg_locks l JOIN pg_foreign_table f ON f.ftrelid = l.relation
@@ -95,14 +98,19 @@ DECLARE
   obstacle text := multimaster.judged_at_commit();
 BEGIN
   IF obstacle IS NOT NULL THEN
-    RAISE EXCEPTION 'a transaction that % cannot be committed on all nodes from here', obstacle USING ERRCODE = 'feature_not_supported',
+    RAISE EXCEPTION 'a transaction that % cannot be committed on all nodes from here', obstacle
+      USING ERRCODE = 'feature_not_supported',
       DETAIL = 'PostgreSQL does not prepare it, and could refuse its COMMIT after the other nodes have committed it.',
       HINT = 'Let the client create its temporary tables and end the transaction.';
   END IF;
-  PERFORM set_config('statement_timeout', '0', true), set_config('lock_timeout', '0', true), set_config('idle_in_transaction_session_timeout', '0', true);
-  IF current_setting('transaction_timeout', true) IS NOT NULL THEN PERFORM set_config('transaction_timeout', '0', true); END IF;
+  PERFORM set_config('statement_timeout', '0', true), set_config('lock_timeout', '0', true),
+    set_config('idle_in_transaction_session_timeout', '0', true);
+  IF current_setting('transaction_timeout', true) IS NOT NULL THEN
+    PERFORM set_config('transaction_timeout', '0', true);
+  END IF;
   IF current_setting('synchronous_commit') = 'off' THEN PERFORM set_config('synchronous_commit', 'local', true); END IF;
-  -- PostgreSQL sends nothing of a running transaction whose last change is part of a row, as a failed INSERT leaves one in a TOAST table.
+  -- PostgreSQL sends nothing of a running transaction whose last change is part of a row, as a failed INSERT leaves one
+  -- in a TOAST table.
   IF current_setting('transaction_read_only') = 'off' THEN
     INSERT INTO multimaster.held VALUES (pg_current_xact_id());
     DELETE FROM multimaster.held WHERE xid = pg_current_xact_id();
@@ -121,16 +129,20 @@ CREATE OR REPLACE FUNCTION multimaster.lend_origin(origin text, xid xid8, place 
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM pg_replication_origin_session_reset(), set_config('synchronous_commit', 'off', true);
-  INSERT INTO multimaster.lent_origin VALUES (origin, xid, coalesce(pg_replication_origin_progress(origin, false), '0/0'), place);
+  INSERT INTO multimaster.lent_origin
+  VALUES (origin, xid, coalesce(pg_replication_origin_progress(origin, false), '0/0'), place);
   RETURN multimaster.seal_of(concat_ws(' ', 'origin for', xid, origin, place));
 END
 $function$;
 
--- What the session commits next has this position of the committer's origin, by which PostgreSQL knows after a crash what is committed.
+-- What the session commits next has this position of the committer's origin, by which PostgreSQL knows after a crash
+-- what is committed.
 CREATE OR REPLACE FUNCTION multimaster.take_origin(origin text, place pg_lsn, at float8, seal text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF seal IS DISTINCT FROM multimaster.seal_of(concat_ws(' ', 'origin for', pg_current_xact_id_if_assigned(), origin, place)) THEN
+  IF seal IS DISTINCT FROM multimaster.seal_of(
+    concat_ws(' ', 'origin for', pg_current_xact_id_if_assigned(), origin, place))
+  THEN
     RAISE EXCEPTION 'permission denied for replication origin "%"', origin USING ERRCODE = 'insufficient_privilege';
   END IF;
   PERFORM pg_replication_origin_session_setup(origin);
@@ -162,5 +174,6 @@ GRANT EXECUTE ON FUNCTION multimaster.release_origin(xid8) TO PUBLIC;
 -- @export deferred_temporary_triggers
 -- The deferrable triggers `t` whose functions mention temporary objects.
 SELECT FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid
-  WHERE t.tgdeferrable AND NOT t.tgisinternal AND p.pronamespace::pg_catalog.regnamespace::pg_catalog.text <> 'multimaster'
-    AND p.prosrc ~* '[[:<:]](pg_temp|temp|temporary)[[:>:]]'
+WHERE t.tgdeferrable AND NOT t.tgisinternal
+  AND p.pronamespace::pg_catalog.regnamespace::pg_catalog.text <> 'multimaster'
+  AND p.prosrc ~* '[[:<:]](pg_temp|temp|temporary)[[:>:]]'

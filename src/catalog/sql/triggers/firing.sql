@@ -7,14 +7,16 @@
 -- The user's own, without that of the proxy. Null where there is none.
 CREATE OR REPLACE FUNCTION multimaster.trigger_condition(trigger oid, OUT own text, OUT is_kept boolean)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
-SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 1 AS $function$
+SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = postgres
+SET extra_float_digits = 1 AS $function$
   SELECT CASE WHEN whole = ours THEN NULL WHEN is_joined THEN substr(left(whole, -1), length(ours) + 7) ELSE whole END,
     coalesce(whole = ours OR is_joined, false)
   FROM (SELECT substring(pg_get_triggerdef(trigger) FROM {{condition_pattern}}), {{not_replayed}}) d (whole, ours),
     starts_with(whole, '(' || ours || ' AND ') is_joined
 $function$;
 
--- No statement changes the condition of a partition's trigger or of a constraint trigger: it is taken from one that is made for a moment.
+-- No statement changes the condition of a partition's trigger or of a constraint trigger: it is taken from one that is
+-- made for a moment.
 CREATE OR REPLACE FUNCTION multimaster.keep_from_replay(trigger oid, wanted boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = postgres AS $function$
@@ -40,7 +42,8 @@ BEGIN
     FROM (SELECT relation UNION SELECT p.relid FROM pg_partition_tree(relation) p WHERE owner IS NOT NULL) t (member)
     WHERE CASE WHEN NOT has_table_privilege(owner, t.member, 'TRIGGER') THEN multimaster.owner_of(t.member) = owner END;
     PERFORM multimaster.execute_quietly_as(owner, format(
-      'CREATE TRIGGER "pgmm: model" AFTER UPDATE ON %s FOR EACH %s WHEN (%s) EXECUTE FUNCTION suppress_redundant_updates_trigger()',
+      'CREATE TRIGGER "pgmm: model" AFTER UPDATE ON %s FOR EACH %s WHEN (%s) '
+      'EXECUTE FUNCTION suppress_redundant_updates_trigger()',
       relation, CASE found_one.tgtype & 1 WHEN 1 THEN 'ROW' ELSE 'STATEMENT' END,
       concat_ws(' AND ', CASE WHEN wanted THEN {{not_replayed}} END, '(' || condition.own || ')')));
     -- A whole row has no pointers into the TOAST table, whose rows are about to be rolled back.
@@ -73,7 +76,8 @@ BEGIN
   LOOP
     PERFORM multimaster.execute_quietly(format('ALTER TABLE %s %s %s %I', relation,
       CASE one.mode WHEN 'A' THEN 'ENABLE' ELSE 'DISABLE' END, one.kind, one.name));
-    RAISE NOTICE '% "%" of "%" does not fire where session_replication_role is "replica"', lower(one.kind), one.name, relation
+    RAISE NOTICE '% "%" of "%" does not fire where session_replication_role is "replica"', lower(one.kind),
+      one.name, relation
       USING DETAIL = 'It fires on the node of the client, and its changes are replicated as rows.';
   END LOOP;
 END
@@ -85,8 +89,7 @@ DECLARE
   found_one text;
 BEGIN
   PERFORM multimaster.fix_all_firing();
-  SELECT f.what INTO found_one FROM (
-{{firing_on_replay}}) f LIMIT 1;
+  SELECT f.what INTO found_one FROM ({{firing_on_replay}}) f LIMIT 1;
   IF NOT FOUND THEN RETURN; END IF;
   RAISE EXCEPTION '% is not supported: % fires on replay', tag, found_one
     USING ERRCODE = '0A000', DETAIL = 'Its effects would be repeated on every other node.';
@@ -97,7 +100,8 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.fix_all_firing() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM multimaster.keep_from_replay(t.oid, true) FROM {{users_triggers}} WHERE {{fires_as_replica}} AND NOT {{has_condition}};
+  PERFORM multimaster.keep_from_replay(t.oid, true) FROM {{users_triggers}}
+  WHERE {{fires_as_replica}} AND NOT {{has_condition}};
 END
 $function$;
 
@@ -119,7 +123,8 @@ t.tgenabled IN ('A', 'R') AND NOT {{adds_checksums}} AND NOT {{calls_own(on_own_
 -- @define checks_key
 -- Such a trigger checks a deferrable key.
 EXISTS (
-  SELECT FROM pg_catalog.pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = t.tgrelid AND k.contype IN ('p', 'u', 'x'))
+  SELECT FROM pg_catalog.pg_constraint k
+  WHERE k.oid = t.tgconstraint AND k.conrelid = t.tgrelid AND k.contype IN ('p', 'u', 'x'))
 
 -- @export firing_on_replay
 -- What fires where another node's transaction is replayed (ENABLE ALWAYS and ENABLE REPLICA), and the statement that
@@ -144,7 +149,10 @@ ORDER BY 1
 -- False for the rows that the proxy writes itself, all under session_replication_role = replica: in a session that is
 -- no client's, or quietly in one that is. True on a server that is no node, where a dump may take it. Written as
 -- PostgreSQL writes it, so that it is known again.
-'((current_setting(''session_replication_role''::text) <> ''replica''::text) OR ((current_setting(''multimaster.proxy''::text, true) = ''on''::text) AND (current_setting(''multimaster.quiet''::text, true) IS DISTINCT FROM ''on''::text)) OR (to_regnamespace(''multimaster''::text) IS NULL))'
+'((current_setting(''session_replication_role''::text) <> ''replica''::text)'
+' OR ((current_setting(''multimaster.proxy''::text, true) = ''on''::text)'
+' AND (current_setting(''multimaster.quiet''::text, true) IS DISTINCT FROM ''on''::text))'
+' OR (to_regnamespace(''multimaster''::text) IS NULL))'
 
 -- @define has_condition
 -- Whether trigger `t` has that condition, by the bytes of its constant 'multimaster.quiet', as the catalog lists them.
@@ -158,4 +166,5 @@ pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
 
 -- @define condition_pattern
 -- In what pg_get_triggerdef() answers: the condition. Names and constants may hold any words.
-E'^(?:[^"'']|"[^"]*"|''[^'']*'')* FOR EACH (?:ROW|STATEMENT) WHEN \\(((?:[^"'']|"[^"]*"|''[^'']*'')*)\\) EXECUTE FUNCTION '
+E'^(?:[^"'']|"[^"]*"|''[^'']*'')* FOR EACH (?:ROW|STATEMENT) '
+'WHEN \\(((?:[^"'']|"[^"]*"|''[^'']*'')*)\\) EXECUTE FUNCTION '

@@ -10,14 +10,21 @@ LANGUAGE plpgsql AS $function$
 DECLARE
   stack pg_catalog.text;
 BEGIN
-  IF tg_tag OPERATOR(pg_catalog.<>) 'ALTER TABLE' OR pg_catalog.current_setting('multimaster.quiet', true) OPERATOR(pg_catalog.=) 'on' THEN RETURN; END IF;
+  IF tg_tag OPERATOR(pg_catalog.<>) 'ALTER TABLE'
+    OR pg_catalog.current_setting('multimaster.quiet', true) OPERATOR(pg_catalog.=) 'on'
+  THEN
+    RETURN;
+  END IF;
   IF tg_event OPERATOR(pg_catalog.=) 'ddl_command_end' THEN
-    IF pg_catalog.current_setting('multimaster.shown_triggers', true) OPERATOR(pg_catalog.<>) '' THEN PERFORM multimaster.hide_own_triggers(); END IF;
+    IF pg_catalog.current_setting('multimaster.shown_triggers', true) OPERATOR(pg_catalog.<>) '' THEN
+      PERFORM multimaster.hide_own_triggers();
+    END IF;
     RETURN;
   END IF;
   GET DIAGNOSTICS stack = PG_CONTEXT;
   PERFORM multimaster.show_own_triggers(pg_catalog.to_regclass(m[1]))
-  FROM pg_catalog.regexp_matches(pg_catalog.concat(stack, ';', pg_catalog.current_query()), $pattern${{all_triggers_pattern}}$pattern$, 'gi') m;
+  FROM pg_catalog.regexp_matches(pg_catalog.concat(stack, ';', pg_catalog.current_query()),
+    $pattern${{all_triggers_pattern}}$pattern$, 'gi') m;
 END
 $function$;
 
@@ -28,13 +35,15 @@ BEGIN
     -- Past the proxy the guard stays out of reach.
     OR multimaster.is_origin() AND current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on'
     OR NOT EXISTS (SELECT FROM pg_class c JOIN pg_trigger t ON t.tgrelid = c.oid
-      WHERE c.oid = relation AND {{is_own_trigger}} AND t.tgisinternal AND pg_has_role(session_user, c.relowner, 'MEMBER'))
+      WHERE c.oid = relation AND {{is_own_trigger}} AND t.tgisinternal
+        AND pg_has_role(session_user, c.relowner, 'MEMBER'))
   THEN RETURN; END IF;
   -- As the statement will: nobody else changes these rows then.
   EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
   UPDATE pg_trigger t SET tgisinternal = false WHERE t.tgrelid = relation AND {{is_own_trigger}};
   PERFORM multimaster.explain_locks('{pg_trigger}'),
-    set_config('multimaster.shown_triggers', concat_ws(',', nullif(current_setting('multimaster.shown_triggers', true), ''), relation::oid), true);
+    set_config('multimaster.shown_triggers',
+      concat_ws(',', nullif(current_setting('multimaster.shown_triggers', true), ''), relation::oid), true);
 END
 $function$;
 
@@ -43,7 +52,8 @@ CREATE OR REPLACE FUNCTION multimaster.hide_own_triggers() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   UPDATE pg_trigger t SET tgisinternal = true, tgenabled = CASE WHEN {{adds_checksums}} THEN t.tgenabled ELSE 'O' END
-  WHERE t.tgrelid = ANY (string_to_array(current_setting('multimaster.shown_triggers'), ',')::oid[]) AND {{is_own_trigger}} AND NOT t.tgisinternal;
+  WHERE t.tgrelid = ANY (string_to_array(current_setting('multimaster.shown_triggers'), ',')::oid[])
+    AND {{is_own_trigger}} AND NOT t.tgisinternal;
   PERFORM multimaster.explain_locks('{pg_trigger}'), set_config('multimaster.shown_triggers', '', true);
 END
 $function$;
@@ -60,6 +70,9 @@ GRANT EXECUTE ON FUNCTION multimaster.hide_own_triggers() TO PUBLIC;
 -- @define identifier_pattern
 (?:"(?:[^"]|"")+"|[[:alpha:]_][\w$]*)
 
+-- @define qualified_name_pattern
+{{identifier_pattern}}(?:\s*\.\s*{{identifier_pattern}})?
+
 -- @define all_triggers_pattern
 -- Gives the name of the table.
-\malter\s+table\s+(?:if\s+exists\s+)?(?:only\s+)?({{identifier_pattern}}(?:\s*\.\s*{{identifier_pattern}})?)[^;]*able\s+trigger\s+all\M
+\malter\s+table\s+(?:if\s+exists\s+)?(?:only\s+)?({{qualified_name_pattern}})[^;]*able\s+trigger\s+all\M

@@ -20,9 +20,9 @@
 -- @define free_trigger_name(name)
 -- This name for a new trigger of `relation`, with a suffix if a trigger of the owner has it.
 concat('{{name}}', (
-      SELECT '_' || gen_random_uuid() FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = '{{name}}'))
+  SELECT '_' || gen_random_uuid() FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = '{{name}}'))
 
 -- @define drop_triggers(condition)
 -- PL/pgSQL: drops the triggers `t` of `relation` that meet the condition.
 PERFORM multimaster.execute_quietly(format('DROP TRIGGER %I ON %s', t.tgname, relation))
-    FROM pg_trigger t WHERE t.tgrelid = relation AND {{condition}};
+FROM pg_trigger t WHERE t.tgrelid = relation AND {{condition}};

@@ -13,7 +13,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
     WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_event_trigger'::regclass
       AND l.mode = 'AccessExclusiveLock'
   ) c
-  WHERE pg_stat_get_xact_tuples_inserted('pg_event_trigger'::regclass) + pg_stat_get_xact_tuples_updated('pg_event_trigger'::regclass)
+  WHERE pg_stat_get_xact_tuples_inserted('pg_event_trigger'::regclass)
+    + pg_stat_get_xact_tuples_updated('pg_event_trigger'::regclass)
     + pg_stat_get_xact_tuples_deleted('pg_event_trigger'::regclass) > 0 OR current_setting('track_counts') <> 'on'
 $function$;
 
@@ -32,7 +33,8 @@ CREATE OR REPLACE FUNCTION multimaster.tell_event_triggers(known jsonb) RETURNS 
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   changed oid[] := multimaster.changed_event_triggers();
-  former name[] := ARRAY(SELECT k.value FROM jsonb_each_text(known -> 'event triggers') k WHERE k.key::oid = ANY (changed));
+  former name[] := ARRAY(
+    SELECT k.value FROM jsonb_each_text(known -> 'event triggers') k WHERE k.key::oid = ANY (changed));
   one record;
 BEGIN
   IF changed IS NULL THEN RETURN; END IF;
@@ -41,7 +43,8 @@ BEGIN
     format($gone$
 {{drop_missing_event_triggers}}$gone$, ARRAY(SELECT e.evtname FROM pg_event_trigger e), former)));
   FOR one IN
-    SELECT e.*, {{is_extension_trigger}} AS is_member, CASE WHEN e.evtenabled IN ('O', 'A') THEN 'ENABLE' ELSE 'DISABLE' END AS clause
+    SELECT e.*, {{is_extension_trigger}} AS is_member,
+      CASE WHEN e.evtenabled IN ('O', 'A') THEN 'ENABLE' ELSE 'DISABLE' END AS clause
     FROM pg_event_trigger e WHERE e.oid = ANY (changed) ORDER BY e.oid
   LOOP
     IF one.evtname IN ({{TRIGGER_NAMES}}) THEN PERFORM multimaster.refuse_own('ALTER EVENT TRIGGER'); END IF;
