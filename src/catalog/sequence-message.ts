@@ -4,7 +4,7 @@ import { signed, verified } from './signature.ts';
 
 /**
  * What multimaster.claim_values() and multimaster.extend_values() say that the other nodes must know
- * (sql/sequence-blocks.ts): by node, the values it holds.
+ * (sql/sequences/blocks.sql): by node, the values it holds.
  */
 const CLAIMS = z.array(
   z.object({

@@ -1,5 +1,5 @@
 /**
- * How the sequences are made that a statement creates (sql/sequence-blocks.ts): a setting of the proxy's own, which
+ * How the sequences are made that a statement creates (sql/sequences/blocks.sql): a setting of the proxy's own, which
  * pg_settings does not list.
  */
 export const SEQUENCES = 'multimaster.sequences';

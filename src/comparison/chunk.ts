@@ -1,4 +1,4 @@
-/** A part of a table by its primary key, or of the schema by name; see catalog/sql/row-digests.ts. */
+/** A part of a table by its primary key, or of the schema by name; see catalog/sql/monitoring/row-digests.sql. */
 export interface Range {
   /** The key of the database. */
   readonly database: string;

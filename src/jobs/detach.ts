@@ -17,8 +17,8 @@ export async function checkDetach(run: Run, job: JobStatement, client: JobClient
 }
 
 /**
- * Detaches the partition under a guard (catalog/sql/job-guard.ts). The job cannot be taken back, and other nodes may
- * have done it. So if the guard finds user code after all, this node runs the statement without CONCURRENTLY, which
+ * Detaches the partition under a guard (catalog/sql/jobs/job-guard.sql). The job cannot be taken back, and other nodes
+ * may have done it. So if the guard finds user code after all, this node runs the statement without CONCURRENTLY, which
  * `run_as` allows. PostgreSQL reports a missing table that way, too.
  */
 export async function detach(

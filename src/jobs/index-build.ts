@@ -7,7 +7,7 @@ import type { JobCommand } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
 /**
- * CREATE INDEX CONCURRENTLY, without giving a user's function the proxy's rights (catalog/sql/job-guard.ts).
+ * CREATE INDEX CONCURRENTLY, without giving a user's function the proxy's rights (catalog/sql/jobs/job-guard.sql).
  *
  * PostgreSQL builds the index in a security-restricted operation. Only parse analysis runs outside, and it runs a
  * user's function only to read a string constant whose type contains a domain. A statement with string constants is

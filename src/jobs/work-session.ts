@@ -117,7 +117,7 @@ export class WorkSession implements ConflictVictim {
     }
   }
 
-  /** Runs a statement whose event trigger checks the guard (catalog/sql/job-guard.ts). */
+  /** Runs a statement whose event trigger checks the guard (catalog/sql/jobs/job-guard.sql). */
   async guarded(guard: Guard, statement: () => Promise<unknown>): Promise<void> {
     try {
       await this.run(SET_GUARD_SQL, [JSON.stringify({ ...guard, role: this.role })]);

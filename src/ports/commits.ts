@@ -74,7 +74,7 @@ export interface Commits {
   outcome(name: string): Promise<string>;
   /** What is neither committed nor rolled back on this node (multimaster.in_doubt), as plain data. */
   inDoubt(): readonly object[];
-  /** Nodes, conflicts and events, as plain data (catalog/sql/cluster-views.ts). */
+  /** Nodes, conflicts and events, as plain data (catalog/sql/monitoring/cluster-views.sql). */
   overview(): object;
   /**
    * To be called just before PREPARE TRANSACTION is sent; see `PendingCommit.known`.

@@ -28,7 +28,7 @@ export interface ClusterJobs {
   order(database: string, job: JobStatement, as: AnnouncedDdl, wake: () => void): JobWait;
 }
 
-/** What becomes of the values that sequences hand out on this node (catalog/sql/sequence-blocks.ts). */
+/** What becomes of the values that sequences hand out on this node (catalog/sql/sequences/blocks.sql). */
 export interface Sequences {
   /** All nodes understand it: new sequences are handed out in blocks. */
   inBlocks(): boolean;
@@ -69,7 +69,7 @@ export interface SharedObjects {
   readonly seal: string;
 }
 
-/** Where a procedure that waits at a gate finds the session's statements (catalog/sql/gate.ts). */
+/** Where a procedure that waits at a gate finds the session's statements (catalog/sql/transactions/gate.sql). */
 export interface Mailbox {
   readonly number: number;
   /** `token`: what the procedure has named when it asked. */

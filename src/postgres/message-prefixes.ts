@@ -1,6 +1,6 @@
 // The prefixes of the logical decoding messages that the proxy and its installed functions write into the WAL. They are
-// a stored format. Only a superuser can emit a message under one of them (catalog/sql/messages.ts), but the WAL of an
-// older proxy can hold one of any role's.
+// a stored format. Only a superuser can emit a message under one of them (catalog/sql/base/messages.sql), but the WAL
+// of an older proxy can hold one of any role's.
 
 /** All prefixes begin with this. */
 export const RESERVED_PREFIX = 'pgmm:';
@@ -18,14 +18,18 @@ export const FLUSH_PREFIX = 'pgmm:flush';
 export const DDL_PREFIX = 'pgmm:ddl';
 /** Follows a schema statement and all its changes. It carries nothing, so it needs no signature. */
 export const END_PREFIX = 'pgmm:end';
-/** Lists the names that PostgreSQL chose for the objects of a schema statement; see catalog/sql/names.ts. */
+/**
+ * Lists the names that PostgreSQL chose for the objects of a schema statement; see catalog/sql/ddl/chosen-names.sql.
+ */
 export const NAMES_PREFIX = 'pgmm:names';
-/** Carries a digest of each object whose definition the transaction has changed; see catalog/sql/schema-digest.ts. */
+/**
+ * Carries a digest of each object whose definition the transaction has changed; see catalog/sql/ddl/schema-digest.sql.
+ */
 export const DIGEST_PREFIX = 'pgmm:digest';
-/** Names the relation whose rows follow in a transfer table; see catalog/sql/rows.ts. */
+/** Names the relation whose rows follow in a transfer table; see catalog/sql/ddl/rows.sql. */
 export const ROWS_PREFIX = 'pgmm:rows';
 
-/** Describes the session that wrote the rows before it; see catalog/sql/session-state.ts. */
+/** Describes the session that wrote the rows before it; see catalog/sql/replay/session-state.sql. */
 export const SESSION_PREFIX = 'pgmm:session';
 /** Carries the checksums of generated columns in the rows since the previous such message. */
 export const GENERATED_PREFIX = 'pgmm:generated';

@@ -1,7 +1,7 @@
 import type { ControlClient } from '../postgres/control-client.ts';
 import type { Mailbox } from '../ports/schema.ts';
 
-/** Hands out the files by which procedures that commit hear from their sessions (catalog/sql/gate.ts). */
+/** Hands out the files by which procedures that commit hear from their sessions (catalog/sql/transactions/gate.sql). */
 export class Mailboxes {
   readonly #connect: (database: string) => Promise<ControlClient>;
   /** Numbers are used again, so that the files stay few. */

@@ -162,7 +162,7 @@ export class NodeStatusSource implements StatusSource {
     };
   }
 
-  /** For the views in PostgreSQL (catalog/sql/cluster-views.ts). */
+  /** For the views in PostgreSQL (catalog/sql/monitoring/cluster-views.sql). */
   overview(): object {
     const { config, raft, conflicts, events, commits } = this.#parts;
     const { leader } = raft.status;

@@ -71,7 +71,7 @@ async function readMark(client: ControlClient): Promise<FoundPostgres['mark']> {
   return marks.rows.at(0);
 }
 
-/** Marks the server as this node's, for good. The table must be there (catalog/sql/schema.ts). */
+/** Marks the server as this node's, for good. The table must be there (catalog/sql/base/schema.sql). */
 export async function markPostgres(
   client: ControlClient,
   { cluster, node, log }: NonNullable<FoundPostgres['mark']>,

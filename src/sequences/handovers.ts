@@ -34,7 +34,7 @@ interface Front {
 const FRONTS = `SELECT f.sequence, f.node, b.used FROM multimaster.find_fronts($1) f JOIN multimaster.sequence_block b
   ON b.sequence = pg_catalog.to_regclass(f.sequence) AND b.node = multimaster.own_node()`;
 
-/** Asks the front of a sequence for its block, and answers such requests (catalog/sql/sequence-order.ts). */
+/** Asks the front of a sequence for its block, and answers such requests (catalog/sql/sequences/order.sql). */
 export class Handovers {
   readonly #options: HandoversOptions;
   readonly #requests = new TokenBucket(BURST, PER_SECOND);

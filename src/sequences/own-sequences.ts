@@ -8,7 +8,7 @@ import { readNoted } from '../runtime/noted.ts';
 /**
  * How far this node has come with its sequences, for data that are replaced by a copy of another node's: nothing in
  * those tells it. What a sequence hands out is not replicated, and the values that it holds
- * (catalog/sql/sequence-blocks.ts) are nobody else's. Noted before the old data go, and held against the copy before
+ * (catalog/sql/sequences/blocks.sql) are nobody else's. Noted before the old data go, and held against the copy before
  * that becomes this node's own.
  */
 export class OwnSequences {

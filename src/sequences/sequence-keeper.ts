@@ -23,9 +23,10 @@ export interface SequenceKeeperOptions extends ClaimWriterOptions {
 }
 
 /**
- * Allocates new values for this node's sequences (catalog/sql/sequence-blocks.ts) before they run out, in transactions
- * like those of clients. Once all nodes are upgraded, it also restores the declared increment of sequences that count
- * in steps (sequences.ts): each node records how far its steps go, and one of them restarts the sequence beyond that.
+ * Allocates new values for this node's sequences (catalog/sql/sequences/blocks.sql) before they run out, in
+ * transactions like those of clients. Once all nodes are upgraded, it also restores the declared increment of sequences
+ * that count in steps (sequences.ts): each node records how far its steps go, and one of them restarts the sequence
+ * beyond that.
  */
 export class SequenceKeeper implements Sequences {
   readonly writer: ClaimWriter;

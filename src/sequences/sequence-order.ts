@@ -24,7 +24,7 @@ export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' 
   readonly editionChanged: () => void;
 }
 
-/** Keeps the values of sequences in time order (catalog/sql/sequence-order.ts). */
+/** Keeps the values of sequences in time order (catalog/sql/sequences/order.sql). */
 export class SequenceOrder implements SequenceFronts {
   readonly handovers: Handovers;
   edition = 0;

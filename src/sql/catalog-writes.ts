@@ -35,7 +35,7 @@ const REFUSED = unsupported(
 /**
  * INSERT, UPDATE, DELETE or MERGE. No change of a catalog is decoded, so what migrations do there, such as
  * `DELETE FROM pg_enum`, is replayed like a schema statement. Any other write to a catalog is refused at
- * COMMIT (catalog/sql/catalog-writes.ts).
+ * COMMIT (catalog/sql/commit/catalog-writes.sql).
  */
 export function classifyWrite(node: Node): StatementKind {
   const [schema, name] = ['schemaname', 'relname'].map((key) => text(child(node, 'relation'), key));

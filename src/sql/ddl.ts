@@ -34,7 +34,7 @@ const LABEL = unsupported(
 
 /**
  * What ALTER, GRANT and COMMENT may name and the other nodes are not given as a statement: they hear of large objects
- * at the end of the transaction (catalog/sql/large-objects.ts).
+ * at the end of the transaction (catalog/sql/large-objects/capture.sql).
  */
 const OBJECTS: Readonly<Partial<Record<string, StatementKind>>> = {
   OBJECT_LARGEOBJECT: WRITE,
@@ -151,11 +151,11 @@ export const DDL_RULES: Readonly<Partial<Record<string, Rule>>> = {
   CreateUserMappingStmt: DDL,
   AlterUserMappingStmt: DDL,
   DropUserMappingStmt: DDL,
-  /** Not announced: see catalog/sql/imported-tables.ts. */
+  /** Not announced: see catalog/sql/ddl/imported-tables.sql. */
   ImportForeignSchemaStmt: UNANNOUNCED,
 };
 
-/** See catalog/sql/refresh.ts. */
+/** See catalog/sql/ddl/refresh.sql. */
 function refresh(node: Node): StatementKind {
   if (!flag(node, 'concurrent') || flag(node, 'skipData')) return DDL;
   const [schema, name] = ['schemaname', 'relname'].map((key) => text(child(node, 'relation'), key));
@@ -173,8 +173,8 @@ const MOVED: Readonly<Partial<Record<string, string>>> = {
 };
 
 /**
- * See catalog/sql/move-all.ts. Where NOWAIT is given, it waits no longer than for any other lock that is about to be
- * free.
+ * See catalog/sql/ddl/move-all.sql. Where NOWAIT is given, it waits no longer than for any other lock that is about to
+ * be free.
  */
 function moveAll(node: Node): StatementKind {
   const command = MOVED[text(node, 'objtype')] ?? 'ALTER TABLE';

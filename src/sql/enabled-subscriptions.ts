@@ -8,8 +8,8 @@ export const SUBENABLED = 'subenabled';
 const REFERENCE = /^(?:(?:"[^"]*"|\w+)\s*\.\s*)*(?:"subenabled"|subenabled)/i;
 
 /**
- * PostgreSQL takes every subscription for disabled (catalog/sql/subscriptions.ts). A query of pg_subscription alone, as
- * psql's \dRs is, gets the cluster's answer for that column. Undefined for any other statement.
+ * PostgreSQL takes every subscription for disabled (catalog/sql/streams/subscriptions.sql). A query of pg_subscription
+ * alone, as psql's \dRs is, gets the cluster's answer for that column. Undefined for any other statement.
  */
 export function withEnabledSubscriptions(
   { name, node }: RawStatement,

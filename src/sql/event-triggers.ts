@@ -5,7 +5,7 @@ import { text } from './parser.ts';
 import type { Node } from './parser.ts';
 
 const TAG = 'ALTER EVENT TRIGGER';
-/** The names in catalog/sql/triggers.ts. */
+/** The names in catalog/sql/triggers/event-triggers.ts. */
 const OWN_NAME = /^_?multimaster_\d\d_/;
 const OF_PROXY: StatementKind = {
   ...unsupported(`cannot execute ${TAG} on an object of pgmm`, 'Do not change its event triggers.'),

@@ -24,7 +24,9 @@ const BUILT_AS_CALL = [
 const callOf = (node: Node): string =>
   `pg_catalog.pg_notify(${['conditionname', 'payload'].map((key) => plainLiteral(text(node, key))).join(', ')})`;
 
-/** Only pg_notify() reaches the other nodes, and lets its transaction be prepared: catalog/sql/notifications.ts. */
+/**
+ * Only pg_notify() reaches the other nodes, and lets its transaction be prepared: catalog/sql/notifications/notify.sql.
+ */
 export const notify = (node: Node): StatementKind => ({
   type: 'write',
   certain: true,

@@ -5,7 +5,9 @@ import { BEFORE_STATEMENT, bodyIn, withNotifyCalls } from './notify.ts';
 import { parse, scan } from './parser.ts';
 import type { Token } from './parser.ts';
 
-/** How a text is to be changed, so that each of its transactions comes to a gate (catalog/sql/gate.ts). */
+/**
+ * How a text is to be changed, so that each of its transactions comes to a gate (catalog/sql/transactions/gate.sql).
+ */
 export interface Gating {
   readonly mailbox: number;
   /** The name of the gated copy of a procedure, by its name as it is written; undefined where there is none. */

@@ -9,7 +9,7 @@ const OF_IDENTITY = new Set(['AT_SetIdentity', 'AT_AlterColumnType']);
 
 /**
  * The calls that make a node's sequences ready for a schema statement that may give them other bounds
- * (catalog/sql/sequence-bounds.ts). To be run as the client, with its search_path.
+ * (catalog/sql/sequences/bounds.sql). To be run as the client, with its search_path.
  */
 export function readyForBounds(statement: string): string[] {
   // Most statements are none of these, and a parse costs more than a look.

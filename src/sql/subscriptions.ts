@@ -48,7 +48,8 @@ export function dropSubscription(node: Node): StatementKind {
 }
 
 /**
- * In a block PostgreSQL refuses what needs the publisher, and catalog/sql/subscriptions.ts what would start a worker.
+ * In a block PostgreSQL refuses what needs the publisher, and catalog/sql/streams/subscriptions.sql what would start a
+ * worker.
  */
 const job = (command: string, subscription: SubscriptionStatement, prelude?: string): StatementKind =>
   asJob({

@@ -7,7 +7,7 @@ import { nameEnd, Source } from './source.ts';
 import { namesIn } from './temporary-tables.ts';
 
 /**
- * A statement that makes or drops one function in schema pg_temp, as catalog/sql/temporary-functions.ts does it, so
+ * A statement that makes or drops one function in schema pg_temp, as catalog/sql/temporary/functions.sql does it, so
  * that its transaction can be prepared. Undefined for any other.
  */
 export function temporaryFunction(statement: string): StatementKind | undefined {

@@ -13,7 +13,7 @@ const AT_COMMIT: Readonly<Partial<Record<string, string>>> = { ONCOMMIT_DROP: 'd
 const COUNTED = 'SELECT';
 
 /**
- * A statement that makes a temporary table, view or sequence, as catalog/sql/temporary-tables.ts makes it. Undefined
+ * A statement that makes a temporary table, view or sequence, as catalog/sql/temporary/tables.sql makes it. Undefined
  * for any other.
  */
 export function temporaryRelation(statement: string): StatementKind | undefined {

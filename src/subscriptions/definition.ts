@@ -1,7 +1,7 @@
 import { PgError } from '../runtime/errors.ts';
 import { plainLiteral } from '../runtime/sql-text.ts';
 
-/** What multimaster.subscription_definition() answers (catalog/sql/subscriptions.ts). */
+/** What multimaster.subscription_definition() answers (catalog/sql/streams/subscriptions.sql). */
 export interface Definition {
   readonly name: string;
   readonly conninfo: string;

@@ -29,7 +29,9 @@ export interface SubscriberNode {
 /** A backend that waits for a lock has to notice that its connection was given up. */
 const SETTINGS = { ...APPLY_SETTINGS, client_connection_check_interval: '100ms' };
 
-/** Where it has written to a table with generated columns that are compared (catalog/sql/generated-columns.ts). */
+/**
+ * Where it has written to a table with generated columns that are compared (catalog/sql/replay/generated-columns.sql).
+ */
 const TELL_CHECKSUMS = `SELECT multimaster.tell_checksums() WHERE current_setting('multimaster.checksums', true) <> ''`;
 
 const emit = (prefix: string, content: string): string =>

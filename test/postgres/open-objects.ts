@@ -175,7 +175,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   'tell_shared_objects(text,text)': "It accepts only a sealed argument, and sends the caller's own changes.",
 };
 
-/** These are SECURITY DEFINER, and refuse every caller but the proxy (src/catalog/sql/proxy-calls.ts). */
+/** These are SECURITY DEFINER, and refuse every caller but the proxy (src/catalog/sql/security/proxy-calls.sql). */
 export const PROXY_ONLY: Readonly<Record<string, string>> = {
   'claim_values(integer[],oid[])': 'The session must send its result to the other nodes.',
   'copy_procedure(oid,text,text)': 'It needs neither TEMPORARY nor USAGE on plpgsql, as CALL does not.',

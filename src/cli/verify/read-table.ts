@@ -54,8 +54,8 @@ type Rows<Column extends string> = Record<Column, string>[];
  * Runs a query of `source`, whose column `t` is the text of each row of the table. All result columns must be text.
  *
  * The snapshot may be older than an index, so the second connection decides which role plans the query. Until it is
- * planned, ROW SHARE keeps out a new index with a user's function (catalog/sql/user-code.ts). A materialized view
- * cannot be locked, and is read as its owner wherever the server allows that.
+ * planned, ROW SHARE keeps out a new index with a user's function (catalog/sql/security/user-code.sql). A materialized
+ * view cannot be locked, and is read as its owner wherever the server allows that.
  */
 export async function queryRows<Column extends string>(
   snapshot: Snapshot,

@@ -10,7 +10,8 @@ import { child, descendants, flag, list, parseBytes, text, type Node, type RawSt
  *
  * - Each function of an ordinary role has an invalid SET clause, which makes every call fail. It is taken off only
  *   for index builds and ANALYZE.
- * - The constraints of domains are waived (catalog/sql/waived-checks.ts), because reading a constant can run them.
+ * - The constraints of domains are waived (catalog/sql/replay/waived-checks.sql), because reading a constant can run
+ *   them.
  * - An ordinary role cannot run schema statements, by which an index function could undo the other two.
  */
 

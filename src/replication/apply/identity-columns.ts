@@ -5,7 +5,7 @@ import type { RowStatement, TableStatements } from './statements.ts';
 
 const SET_VALUES = { key: IDENTITY_VALUES, sql: `SELECT pg_catalog.set_config('${IDENTITY_VALUES}', $1, true)` };
 
-/** The tables in which one transaction can set identity columns; see catalog/sql/identity-columns.ts. */
+/** The tables in which one transaction can set identity columns; see catalog/sql/replay/identity-columns.sql. */
 export class IdentityColumns {
   readonly #asProxy: StatementSink;
   /**

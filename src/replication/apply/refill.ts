@@ -4,7 +4,10 @@ import type { StatementSink } from './pipeline.ts';
 const BEGIN = 'SELECT WHERE multimaster.begin_refill($1::pg_catalog.regclass, $2::pg_catalog.bool)';
 const END = 'SELECT multimaster.end_refill($1::pg_catalog.regclass)';
 
-/** Hides the replacement of all rows of a relation from the consumers of change streams (catalog/sql/refill.ts). */
+/**
+ * Hides the replacement of all rows of a relation from the consumers of change streams
+ * (catalog/sql/streams/refill.sql).
+ */
 export class Refill {
   readonly #sink: StatementSink;
   /** The relation that is being refilled. `id` is the OID of the transfer table that carries its new rows. */

@@ -25,7 +25,7 @@ const BATCH_SIZE = 128 * 1024;
  * class, and their order is preserved.
  *
  * - If the table can call no user-defined code, the proxy's role runs the statement.
- * - Otherwise the table's owner runs it, in a security-restricted operation (catalog/sql/replay-as.ts).
+ * - Otherwise the table's owner runs it, in a security-restricted operation (catalog/sql/replay/replay-as.sql).
  * - If the owner is a superuser, the client's role may run it instead.
  */
 export class RolePipeline {

@@ -170,7 +170,7 @@ export class ReplayRole {
     for (const sql of statements) this.#pipeline.once(sql);
   }
 
-  /** Adds a statement that the origin sent as a row, to complete a schema statement; see catalog/sql/rows.ts. */
+  /** Adds a statement that the origin sent as a row, to complete a schema statement; see catalog/sql/ddl/rows.sql. */
   runForOrigin(statement: Buffer | null): void {
     this.#pipeline.once(RUN_FOR_ORIGIN, [statement]);
   }

@@ -4,8 +4,8 @@ import { SENT_ROWS, SENT_STATEMENTS } from '../decode/transaction-records.ts';
 
 /**
  * Maps transfer tables to their target relations. An origin uses a transfer table to send the complete new contents of
- * a relation (catalog/sql/rows.ts). A logical message directly before the table names the target. A forged message has
- * no effect by itself, because only a superuser can create a transfer table.
+ * a relation (catalog/sql/ddl/rows.sql). A logical message directly before the table names the target. A forged message
+ * has no effect by itself, because only a superuser can create a transfer table.
  */
 export class SentRows {
   readonly #early = new Map<number, Relation>();

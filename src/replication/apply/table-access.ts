@@ -1,6 +1,6 @@
 import { literal } from '../../runtime/sql-text.ts';
 
-/** The facts that determine the role under which statements on a table run; see catalog/sql/user-code.ts. */
+/** The facts that determine the role under which statements on a table run; see catalog/sql/security/user-code.sql. */
 export interface TableAccess {
   /** The table's qualified and quoted name. */
   readonly name: string;

@@ -84,7 +84,10 @@ export interface TableInfo {
   readonly beforeUpdate?: boolean;
   /** True if the table has user-defined triggers that fire on replay. Such triggers may read any table. */
   readonly hasTriggers: boolean;
-  /** True if the values of generated columns are compared with the origin's; see catalog/sql/generated-columns.ts. */
+  /**
+   * True if the values of generated columns are compared with the origin's; see
+   * catalog/sql/replay/generated-columns.sql.
+   */
   readonly hasChecksums?: boolean;
   /**
    * The names of row-writing functions that the table calls: `ofCheck` from a CHECK constraint, and `other` from a

@@ -7,7 +7,7 @@ const NOT_NULL_VIOLATION = '23502';
 
 /**
  * Tracks the constraints that failed in one transaction's replay, and disables them in later attempts. The rows have
- * already passed them on the origin; see catalog/sql/waived-checks.ts.
+ * already passed them on the origin; see catalog/sql/replay/waived-checks.sql.
  */
 export class WaivedChecks {
   readonly #sink: StatementSink;

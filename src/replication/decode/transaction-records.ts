@@ -24,14 +24,14 @@ const LARGE_OBJECTS = 'multimaster.large_object';
  */
 export const STATEMENT_RECORD = 0x4e; // N
 /**
- * The same with a change of a large object (catalog/sql/large-objects.ts): what it is as JSON, a zero byte, and the
- * content.
+ * The same with a change of a large object (catalog/sql/large-objects/capture.sql): what it is as JSON, a zero byte,
+ * and the content.
  */
 export const LARGE_OBJECT_RECORD = 0x47; // G
 
 /**
- * Two kinds of them are there for the other nodes (catalog/sql/rows.ts): the rows of another relation, and statements.
- * This is how what a RELATION message has behind the id begins.
+ * Two kinds of them are there for the other nodes (catalog/sql/ddl/rows.sql): the rows of another relation, and
+ * statements. This is how what a RELATION message has behind the id begins.
  */
 export const SENT_ROWS = `${OWN_SCHEMA}\0rows of `;
 export const SENT_STATEMENTS = `${OWN_SCHEMA}\0replayed_statement\0`;

@@ -99,7 +99,7 @@ export class RowKeys {
   /**
    * Reads the keys of the rows at these ctids. Waiting for the table's lock could deadlock: the request may queue
    * behind a session that waits for the transaction, whose commit needs these keys. So if the lock is not free, the
-   * rows are read through an alias (catalog/sql/locked-rows.ts).
+   * rows are read through an alias (catalog/sql/locks/locked-rows.sql).
    */
   async #keys(places: readonly Place[]): Promise<ByteRow[]> {
     const { schema, table, columns } = this.#table;

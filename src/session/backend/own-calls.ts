@@ -1,6 +1,6 @@
 import { editError, readErrorFields } from '../../wire/backend-messages.ts';
 
-/** The proxy's functions, including its wrappers of built-in functions (catalog/sql/built-ins.ts). */
+/** The proxy's functions, including its wrappers of built-in functions (catalog/sql/base/built-ins.sql). */
 const OWN = /\bmultimaster\.\w+\(|\bpg_notify\(text,text\)|\bsetval\(regclass,bigint/;
 const OWN_NAMES = ['multimaster.', 'pg_notify(text,text)', 'setval(regclass,'];
 /** Where the next call begins: a statement of several lines may come before it. */

@@ -20,8 +20,8 @@ import { sendOnCommit } from '../features/temporary-tables.ts';
 /**
  * The statement that checks, before a commit, whether the transaction wrote. If it did, the probe leaves the gid in the
  * WAL, since a prepared transaction may otherwise decode to nothing. If not, the probe makes it read-only, since COMMIT
- * runs the query of a cursor WITH HOLD. Most transactions need only the short probe (catalog/sql/written.ts); the full
- * probe has the features' expressions as well. Only this file reads the row.
+ * runs the query of a cursor WITH HOLD. Most transactions need only the short probe (catalog/sql/commit/probe.sql); the
+ * full probe has the features' expressions as well. Only this file reads the row.
  */
 export type Probe = Pick<InjectedSegment, 'done' | 'failed' | 'rows'>;
 
@@ -32,7 +32,7 @@ export interface Written {
   /** True if side-effect analysis (sql/reach.ts) spared the probe its scan of the catalogs. */
   readonly isFastPath: boolean;
   readonly isSerializable: boolean;
-  /** True if there are signs that PREPARE TRANSACTION would fail (catalog/sql/held.ts). */
+  /** True if there are signs that PREPARE TRANSACTION would fail (catalog/sql/transactions/unprepared.sql). */
   readonly mayNotPrepare: boolean;
   /** True if it has savepoints and a cursor WITH HOLD, whose query could write at COMMIT. */
   readonly hasHoldableCursor: boolean;

@@ -11,9 +11,9 @@ interface Injected {
 }
 
 /**
- * A client's CALL or DO that ends transactions itself, while it runs (catalog/sql/gate.ts). Where it waits at a gate
- * the session's own statements run inside it, so that its transactions are committed like any other: COMMIT lets it go
- * on to the next gate, and ROLLBACK ends it.
+ * A client's CALL or DO that ends transactions itself, while it runs (catalog/sql/transactions/gate.sql). Where it
+ * waits at a gate the session's own statements run inside it, so that its transactions are committed like any other:
+ * COMMIT lets it go on to the next gate, and ROLLBACK ends it.
  */
 export class Gate extends Segment {
   readonly ofClient = true;

@@ -54,7 +54,7 @@ function* hear(context: Context, wait: JobWait, call: { readonly done: boolean }
 
 /**
  * Another backend does the work, but administrators and their tools know the client's. So that one waits meanwhile
- * (catalog/sql/jobs.ts): it shows with the statement, and pg_cancel_backend() finds something to cancel.
+ * (catalog/sql/jobs/jobs.sql): it shows with the statement, and pg_cancel_backend() finds something to cancel.
  */
 function* standBy(context: Context, style: Style, wait: JobWait, { job, text, statementTimeout }: Ordered): Procedure {
   const sql = `CALL multimaster.await_job(${plainLiteral(readable(text))}, ${job.shared === undefined})`;

@@ -13,7 +13,8 @@ const HAS_UNKNOWN_TRIGGERS = `pg_catalog.pg_stat_get_xact_tuples_inserted(2620) 
   OR ${HAS_HAD_TEMPORARY} AND multimaster.has_pending_triggers()`;
 
 /**
- * For the close look at COMMIT: has it repeated behind deferred triggers (catalog/sql/last-look.ts). Its value is null.
+ * For the close look at COMMIT: has it repeated behind deferred triggers (catalog/sql/commit/final-check.sql). Its
+ * value is null.
  */
 export function lastLookExpression({ classifier, commits, gate }: Context): string {
   // They have run when a procedure comes to its gate.

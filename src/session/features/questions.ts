@@ -6,7 +6,7 @@ import { showPrepared } from './two-phase.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { Questions } from '../query/find-questions.ts';
 
-/** What the SQL functions read their answers from; see catalog/sql/outcome.ts. */
+/** What the SQL functions read their answers from; see catalog/sql/transactions/outcome.sql. */
 const SETTING = 'multimaster.answers';
 
 interface Answers {
@@ -14,7 +14,7 @@ interface Answers {
   readonly token: string;
   readonly outcomes: Record<string, string>;
   readonly inDoubt: readonly object[];
-  /** For the views; see catalog/sql/cluster-views.ts. */
+  /** For the views; see catalog/sql/monitoring/cluster-views.sql. */
   readonly cluster?: object;
   readonly error?: Pick<PgError, 'sqlstate' | 'message' | 'detail' | 'hint'>;
 }

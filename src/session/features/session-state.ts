@@ -8,7 +8,9 @@ import type { Prepared } from '../backend/statements.ts';
 const tellSession = (names = 'NULL', ofUser = 'NULL'): string =>
   `multimaster.tell_session(${names}, ${ofUser}, pg_catalog.current_schemas(false))`;
 
-/** The transaction itself may have made the first table that has checksums (catalog/sql/generated-columns.ts). */
+/**
+ * The transaction itself may have made the first table that has checksums (catalog/sql/replay/generated-columns.sql).
+ */
 const TELL_FOR_CHECKSUMS = `CASE WHEN pg_catalog.current_setting('multimaster.checksums', true)
   OPERATOR(pg_catalog.<>) '' THEN ${tellSession()} END`;
 

@@ -12,7 +12,7 @@ const NOT_TOLD = refused(
 
 /**
  * Roles and other objects of the whole server that were changed where no event trigger tells of it: the other nodes are
- * told within the transaction (catalog/sql/shared-objects.ts). Answers the error, if any.
+ * told within the transaction (catalog/sql/roles/shared-objects.sql). Answers the error, if any.
  */
 export function* tellSharedObjects(context: Context, style: Style): Procedure<Buffer | undefined> {
   const before = yield* findCommitted(context);

@@ -86,7 +86,7 @@ const IS_OWN = 'c.relnamespace OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_sche
 
 /**
  * Whether a schema statement is about temporary tables, or makes something from them: then no other node must hear of
- * it as it is written. What it makes that is permanent the event triggers describe to them (catalog/sql/ddl.ts).
+ * it as it is written. What it makes that is permanent the event triggers describe to them (catalog/sql/ddl/ddl.sql).
  */
 export function* concernsTemporary(context: Context, style: Style, text: ClientText): Procedure<boolean> {
   const relations = concernedRelations(context.decode(text.bytes, 0, text.bytes.length));

@@ -35,7 +35,7 @@ export interface Who {
 
 const READ_ONLY = 'default_transaction_read_only';
 const ISOLATION = 'default_transaction_isolation';
-/** Tells the guard that a session goes through the proxy; see catalog/sql/guard.ts. */
+/** Tells the guard that a session goes through the proxy; see catalog/sql/security/write-guard.sql. */
 const PROXY = 'multimaster.proxy';
 
 /**
