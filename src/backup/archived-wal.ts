@@ -4,13 +4,19 @@ import { WAL_PAGE, WalReader } from '../replication/row-locks/wal-reader.ts';
 import { parseLsn, type Lsn } from '../runtime/ids.ts';
 import { dataOf } from './description.ts';
 
-/** Offsets in XLogLongPageHeaderData (access/xlog_internal.h), with which a segment begins. */
+/** Field offsets in XLogLongPageHeaderData (access/xlog_internal.h), the header at the start of a WAL segment. */
 const HEADER = { flags: 2, address: 8, system: 24, segmentSize: 32, length: 40 } as const;
-/** XLP_FIRST_IS_OVERWRITE_CONTRECORD: a crash cut off the record before this page, and PostgreSQL gave it up. */
+/**
+ * The page flag XLP_FIRST_IS_OVERWRITE_CONTRECORD: a crash truncated the record that should continue on this page, and
+ * PostgreSQL discarded that record.
+ */
 const AFTER_CRASH = 0x8;
 const SEGMENT_NAME = /^[0-9A-F]{24}$/;
 
-/** The WAL that follows the start of a backup, on the backup's timeline: its own segments, then an archive's. */
+/**
+ * Reads the WAL from the start of a base backup onward, on the backup's timeline. The segments come from the backup
+ * itself and from an optional WAL archive.
+ */
 export class ArchivedWal {
   readonly start: Lsn;
   readonly #first: string;
@@ -23,12 +29,12 @@ export class ArchivedWal {
     if (found === null) throw new Error(`${label} does not contain the start of the backup's WAL`);
     this.start = parseLsn(found[1]);
     this.#first = found[2];
-    // In the order in which PostgreSQL looks.
+    // Search the archive before pg_wal, as PostgreSQL's recovery does.
     this.#directories = [...(archive === undefined ? [] : [archive]), join(dataOf(backup), 'pg_wal')];
     this.#systemIdentifier = systemIdentifier;
   }
 
-  /** Throws when it comes to a segment that is damaged, or that is missing though later ones are there. */
+  /** Yields the WAL records in order. Throws on reaching a damaged segment, or a gap before the last segment. */
   *records(): Generator<Buffer> {
     const timeline = this.#first.slice(0, 8);
     const last = this.#directories

@@ -3,7 +3,7 @@ import { z } from 'zod';
 import { replaceDurably } from '../runtime/durable-file.ts';
 import { count, readNoted } from '../runtime/noted.ts';
 
-/** Written last, so a directory with this file holds a complete backup. */
+/** This file is written last, so its presence proves that the backup is complete. */
 const FILE = 'backup.json';
 
 const DESCRIPTION = z.object({
@@ -12,7 +12,7 @@ const DESCRIPTION = z.object({
   node: count,
   systemIdentifier: z.string(),
   takenAt: z.string(),
-  /** The highest log entry that was committed before the backup began, and after it had ended. */
+  /** The highest log index that the node had committed before the backup began, and after the backup ended. */
   entries: z.object({ before: count, after: count }),
   tablespaces: z.array(z.object({ oid: z.string().regex(/^\d+$/), name: z.string(), location: z.string() })).readonly(),
   files: z.array(z.object({ path: z.string(), size: count, sha256: z.string() })).readonly(),
@@ -20,18 +20,18 @@ const DESCRIPTION = z.object({
 
 export type BackupDescription = z.infer<typeof DESCRIPTION>;
 
-/** Where a backup has PostgreSQL's data directory, and a tablespace. */
+/** Returns the path of PostgreSQL's data directory inside a backup. */
 export const dataOf = (backup: string): string => join(backup, 'data');
 export const tablespaceOf = (backup: string, oid: string): string => join(backup, 'tablespaces', oid);
 
-/** Where a backup has a file that its manifest names. */
+/** Maps a path from the backup manifest to the file's location inside the backup. */
 export function fileOf(backup: string, path: string): string {
   const inTablespace = /^pg_tblspc\/(\d+)\/(.+)$/.exec(path);
   if (inTablespace === null) return join(dataOf(backup), path);
   return join(tablespaceOf(backup, inTablespace[1]), inTablespace[2]);
 }
 
-/** Undefined where the directory holds no complete backup. */
+/** Reads the description of a backup. Returns undefined if the directory contains no complete backup. */
 export const readDescription = (backup: string): BackupDescription | undefined =>
   readNoted(join(backup, FILE), DESCRIPTION);
 

@@ -2,24 +2,27 @@ import { lsn, type Lsn } from '../runtime/ids.ts';
 import type { BackupDescription } from './description.ts';
 import type { WalCommit, WalEntry, WalEvent } from './wal-events.ts';
 
-/** How a backup comes to hold exactly the entries of the log up to one. */
+/** The steps that recover a backup so that it contains exactly the log entries up to and including `index`. */
 export interface RecoveryPlan {
   readonly index: number;
-  /** PostgreSQL's recovery ends with the first record that begins here or later. */
+  /** The recovery_target_lsn. Recovery stops after the first WAL record that begins at or after this LSN. */
   readonly target: Lsn;
-  /** Transactions that are still prepared then, and belong to `index` or an earlier entry. */
+  /** The gids to commit after recovery: they belong to entries up to `index`, but are still prepared at `target`. */
   readonly toCommit: readonly string[];
-  /** The last commit that is restored; undefined if it is older than the backup. */
+  /** The last entry that is restored, or undefined if it was committed before the backup began. */
   readonly lastEntry: WalEntry | undefined;
 }
 
 /**
- * With `commit.order: relaxed` commits overtake each other, by fewer entries than this
- * (docs/internals/commit-order.md).
+ * With `commit.order: relaxed`, commits can reach the WAL out of log order. They are reordered by fewer entries than
+ * this (docs/internals/commit-order.md).
  */
 export const OVERTAKING = 128;
 
-/** Without `wanted`, for all that the WAL has. Throws where backup and WAL do not cover that entry. */
+/**
+ * Plans a recovery up to the log index `wanted`, or to the end of the WAL if `wanted` is undefined. Throws if the
+ * backup and the WAL cannot produce that state.
+ */
 export function planRecovery(
   events: Iterable<WalEvent>,
   { before, after }: BackupDescription['entries'],
@@ -60,7 +63,7 @@ export function planRecovery(
   return { index: wanted ?? reached, target, toCommit, lastEntry };
 }
 
-/** Of several points with one name the first counts, as in PostgreSQL. */
+/** Returns the log index of a restore point. If several have this name, the first is used, as in PostgreSQL. */
 export function indexOfPoint(events: Iterable<WalEvent>, name: string): number {
   for (const event of events) if (event.kind === 'point' && event.name === name) return event.index;
   throw new Error(`the WAL after this backup has no restore point "${name}": --list shows the restore points`);

@@ -7,7 +7,10 @@ import { dataOf } from './description.ts';
 
 export type ServerLimits = Readonly<Record<string, number>>;
 
-/** Four bytes each, in the order of both ControlFileData (catalog/pg_control.h) and xl_parameter_change. */
+/**
+ * The settings that recovery checks, in the order in which both ControlFileData (catalog/pg_control.h) and
+ * xl_parameter_change store them. Each takes four bytes.
+ */
 const NAMES = [
   'max_connections',
   'max_worker_processes',
@@ -15,13 +18,19 @@ const NAMES = [
   'max_prepared_transactions',
   'max_locks_per_transaction',
 ];
-/** FLOATFORMAT_VALUE. The limits are located by it, so that the fields before them may differ between versions. */
+/**
+ * The constant FLOATFORMAT_VALUE in pg_control. The limits are located relative to this constant, because their offset
+ * from the start of the file can differ between PostgreSQL versions.
+ */
 const FLOAT_FORMAT = Buffer.from(Float64Array.of(1234567).buffer);
 const BYTES_BEFORE_FLOAT_FORMAT = 28;
-/** XLOG_PARAMETER_CHANGE, of resource manager 0. */
+/** The WAL record type XLOG_PARAMETER_CHANGE, of resource manager 0 (XLOG). */
 const PARAMETER_CHANGE = 0x60;
 
-/** The highest limits that the server had from the backup up to `target`. Recovery fails or pauses with lower ones. */
+/**
+ * Returns the highest value that each limit had between the backup and `target`. Recovery fails or pauses if the
+ * recovering server has a lower value.
+ */
 export function readLimits(backup: string, wal: ArchivedWal, target: Lsn): ServerLimits {
   const file = join(dataOf(backup), 'global', 'pg_control');
   const control = readFileSync(file);

@@ -3,19 +3,25 @@ import type { WalEntry, WalEvent } from './wal-events.ts';
 
 /** Milliseconds by which two correct clocks may differ. */
 const MAX_SKEW = 1000;
-/** Milliseconds by which the commit on a busy member may follow the entry's own time. */
+/** Milliseconds by which a busy member may commit an entry later than the entry's timestamp. */
 const MAX_DELAY = 10_000;
 
 type DatedEvent = Extract<WalEvent, { readonly time: Date }>;
 
-/** No server can commit an entry before it exists, so one of the two clocks was wrong. */
+/**
+ * Whether an entry's timestamp is later than its commit. No server can commit an entry before it exists, so either the
+ * proxy's clock or the server's was wrong.
+ */
 export const isPostdated = ({ time, committedAt }: WalEntry): boolean =>
   time.getTime() > committedAt.getTime() + MAX_SKEW;
 
 const clocksAgree = (entry: WalEntry): boolean =>
   !isPostdated(entry) && entry.committedAt.getTime() <= entry.time.getTime() + MAX_DELAY;
 
-/** An entry's own time counts only if the clock of the server that wrote the WAL confirms it. */
+/**
+ * Returns the time to compare with the recovery target. An entry's own timestamp is used only if it agrees with the
+ * commit time in the WAL; otherwise the commit time is used.
+ */
 const timeOf = (event: DatedEvent): number =>
   (event.kind === 'point' || clocksAgree(event) ? event.time : event.committedAt).getTime();
 
@@ -26,8 +32,8 @@ export function describeTime(event: DatedEvent): string {
 }
 
 /**
- * Returns the entry before the first one that is later than `time`. Throws if the clocks leave that entry in doubt. It
- * reads all events, because a clock can return to `time` at any later entry.
+ * Returns the log index just before the first entry that is later than `time`. Throws if inconsistent clocks make that
+ * index ambiguous. All events are read, because a clock may have been set back to `time` at any later entry.
  */
 export function indexAtTime(events: Iterable<WalEvent>, time: Date): number {
   let lastKept: WalEntry | undefined;
@@ -39,7 +45,7 @@ export function indexAtTime(events: Iterable<WalEvent>, time: Date): number {
   let isCovered = false;
   for (const event of inLogOrder(events)) {
     const isLater = timeOf(event) > time.getTime();
-    // A later restore point proves that the WAL reaches that time, also where nothing was written since.
+    // A later restore point also proves that the WAL covers `time`, even if nothing was committed after `time`.
     isCovered ||= isLater;
     highest = event.index;
     if (event.kind === 'entry' && event.time <= time) lastDatedBefore = event;

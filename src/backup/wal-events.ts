@@ -6,36 +6,46 @@ import { readWalRecord } from '../replication/row-locks/wal-record.ts';
 import { lsn, type Lsn } from '../runtime/ids.ts';
 import type { ArchivedWal } from './archived-wal.ts';
 
-/** One COMMIT PREPARED. `previous` is where the record before it begins: a recovery up to there leaves it prepared. */
+/**
+ * One COMMIT PREPARED in the WAL. `previous` is the LSN of the preceding record, so a recovery that stops at `previous`
+ * leaves the transaction prepared.
+ */
 export interface WalCommit {
   readonly gid: string;
   readonly previous: Lsn;
-  /** The plain COMMIT of a held transaction (docs/internals/unprepared.md): such a recovery leaves nothing of it. */
+  /**
+   * True for the plain COMMIT of an unprepared transaction (docs/internals/unprepared.md). A recovery that stops before
+   * this record loses the transaction, so it cannot be committed afterwards.
+   */
   readonly held?: boolean;
 }
 
+/** A committed entry of the decision log, reconstructed from the WAL. */
 export interface WalEntry {
   readonly kind: 'entry';
   readonly index: number;
-  /** By the clock of the proxy that proposed the entry. */
+  /** The entry's timestamp, from the clock of the proxy that proposed it. */
   readonly time: Date;
-  /** By the clock of the server that wrote this WAL. */
+  /** The commit time, from the clock of the server that wrote this WAL. */
   readonly committedAt: Date;
-  /** Several on the node where the members of a group were written (docs/internals/groups.md). */
+  /** The entry's commit records. A group has one for each transaction on its origin (docs/internals/groups.md). */
   readonly commits: readonly WalCommit[];
   readonly statements: readonly DdlStatement[];
 }
 
-/** What a node's WAL tells of the decision log. */
+/** An event in a node's WAL that matters for restoring the node to a log index. */
 export type WalEvent =
   | WalEntry
   | { readonly kind: 'point'; readonly index: number; readonly time: Date; readonly name: string }
-  /** The backup's files are consistent from the record behind `previous` on. */
+  /** The end-of-backup record, which follows the record at `previous`. Recovery is consistent from here on. */
   | { readonly kind: 'consistent'; readonly previous: Lsn }
-  /** `unfinished` are members of a group whose last commit the WAL lacks. */
+  /** The end of the WAL. `unfinished` lists the commits of groups whose last commit is missing from the WAL. */
   | { readonly kind: 'end'; readonly previous: Lsn; readonly unfinished: readonly WalCommit[] };
 
-/** Resource manager and operation of a record (access/rmgrlist.h, catalog/pg_control.h, access/xact.h). */
+/**
+ * WAL record types: the resource manager in the high byte, and the operation in the low byte (access/rmgrlist.h,
+ * catalog/pg_control.h, access/xact.h).
+ */
 const RECORD = {
   backupEnd: 0x0050,
   restorePoint: 0x0070,
@@ -43,16 +53,19 @@ const RECORD = {
   commitPrepared: 0x01b0,
   message: 0x1500,
 } as const;
-/** XACT_XINFO_HAS_ORIGIN: the commit record ends with the origin's position and time, eight bytes each. */
+/** XACT_XINFO_HAS_ORIGIN: the commit record ends with the replication origin's LSN and time, eight bytes each. */
 const HAS_ORIGIN = 0x20;
 const HAS_DBINFO = 0x1;
 const HAS_SUBXACTS = 0x2;
 const POSTGRES_EPOCH = Date.UTC(2000, 0, 1);
 
-/** What a restore point is called in the WAL. PostgreSQL takes 63 bytes. */
+/** Returns the name under which a restore point is stored in the WAL. PostgreSQL allows 63 bytes. */
 export const pointLabel = (name: string, index: number): string => `pgmm ${index} ${name}`;
 
-/** The committer stores the log index with each commit, as its origin's position: so every node's WAL has all. */
+/**
+ * Extracts the committed log entries and the restore points from the WAL. The WAL of any node will do, because the
+ * committer stores the log index in each commit record, as the position of the replication origin.
+ */
 export function* walEvents(wal: ArchivedWal, cluster: string, secret: string): Generator<WalEvent> {
   const entries = new EntryCollector(cluster, secret);
   let previous = wal.start;
@@ -83,15 +96,18 @@ export function* walEvents(wal: ArchivedWal, cluster: string, secret: string): G
   yield { kind: 'end', previous, unfinished: entries.unfinished };
 }
 
-/** Puts the records together that belong to one entry of the log. */
+/** Assembles the WAL records that belong to one log entry into a `WalEntry`. */
 class EntryCollector {
   readonly #gidPrefix: string;
   readonly #secret: string;
-  /** By gid: committed members of groups, the names in their groups, and schema statements. */
+  /**
+   * The next three maps are keyed by gid, and keep the parts of an entry until its last commit arrives: the
+   * transaction's commit, all gids of its group, and its schema statements.
+   */
   readonly #members = new Map<string, WalCommit>();
   readonly #groups = new Map<string, readonly string[]>();
   readonly #statements = new Map<string, DdlStatement[]>();
-  /** Names of held transactions, by the id of the transaction or subtransaction that said so. */
+  /** The gids of unprepared transactions, by the XID of the (sub)transaction whose logical message gave the gid. */
   readonly #held = new Map<number, string>();
 
   constructor(cluster: string, secret: string) {
@@ -103,7 +119,7 @@ class EntryCollector {
     return [...this.#members.values()];
   }
 
-  /** `data` is an xl_logical_message (replication/message.h). */
+  /** Handles a logical message. `data` is an xl_logical_message (replication/message.h). */
   message(data: Buffer, xid: number): void {
     const prefix = textAt(data, 24);
     const content = data.subarray(24 + Number(data.readBigUInt64LE(8)));
@@ -120,7 +136,10 @@ class EntryCollector {
     }
   }
 
-  /** The record is read from its end, as what stands before the gid differs between versions of PostgreSQL. */
+  /**
+   * Handles a COMMIT PREPARED record. The search for the gid starts at the end of the record, because the fields before
+   * the gid differ between PostgreSQL versions.
+   */
   *commitPrepared(data: Buffer, previous: Lsn): Generator<WalEvent> {
     const gidAt = data.lastIndexOf(this.#gidPrefix);
     if (gidAt !== -1) yield* this.#commit(data, { gid: textAt(data, gidAt), previous });
@@ -154,7 +173,7 @@ class EntryCollector {
   }
 }
 
-/** Of a commit record (xl_xact_subxacts). */
+/** Returns the subtransaction XIDs in a commit record (xl_xact_subxacts). */
 function subtransactions(data: Buffer): number[] {
   const parts = data.readUInt32LE(8);
   if ((parts & HAS_SUBXACTS) === 0) return [];

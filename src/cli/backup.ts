@@ -14,7 +14,6 @@ interface Options {
   readonly dryRun?: true;
 }
 
-/** `pgmm backup` */
 export function backupCommand(print: Print = console.log): Command {
   return new Command('backup')
     .description('take a base backup from this node, or create a restore point (see docs/how-to/backup.md)')

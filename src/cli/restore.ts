@@ -31,7 +31,7 @@ interface Options extends Partial<ServerControl>, WitnessOptions {
   readonly toTime?: Date;
 }
 
-/** `pgmm restore`: run on every node with the same backup and target, it leaves all of them with the same data. */
+/** `pgmm restore` restores one node. All nodes get the same data if they use the same backup and target. */
 export function restoreCommand(print: Print = console.log): Command {
   return new Command('restore')
     .description('restore the cluster to a log entry; stop all proxies, then run it on each node')
@@ -144,7 +144,7 @@ function entry(text: string): number {
   throw new InvalidArgumentError('expected the index of a log entry.');
 }
 
-/** Without a zone, the same words could mean another moment on each node. */
+/** Parses --to-time. A time zone is required, because the nodes could otherwise interpret the time differently. */
 function time(text: string): Date {
   const value = new Date(text);
   if (/:\d\d(\.\d+)?(Z|[+-]\d\d(:?\d\d)?)$/.test(text) && !Number.isNaN(value.getTime())) return value;

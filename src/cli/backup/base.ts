@@ -14,11 +14,11 @@ import { lockDirectory } from '../../runtime/directory-lock.ts';
 import { ByteProgress, megabytes, type Print } from '../progress.ts';
 import { examineSource } from './source.ts';
 
-/** Marks a directory as one that this command has begun to fill, and may therefore clear. */
+/** This file marks the directory of an unfinished backup, which a second attempt may therefore clear. */
 const UNFINISHED = 'backup-unfinished';
 const PIECE = 1024 * 1024;
 
-/** Copies this node's PostgreSQL into `directory` while writes go on. A complete backup there stays as it is. */
+/** Takes a base backup of this node into `directory`, without blocking writes. Never overwrites a complete backup. */
 export async function takeBackup(config: Config, directory: string, dryRun: boolean, print: Print): Promise<void> {
   const present = readDescription(directory);
   if (present !== undefined)

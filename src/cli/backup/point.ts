@@ -9,11 +9,17 @@ import { examineSource } from './source.ts';
 const PATIENCE = { timeoutMs: 120_000, everyMs: 100 };
 
 const MAKE_POINT = 'SELECT pg_catalog.pg_walfile_name(pg_catalog.pg_create_restore_point($1)) AS segment';
-/** PostgreSQL keeps a file `SEGMENT.ready` for as long as its archiver has yet to copy the segment. */
+/**
+ * Returns rows while any WAL segment up to $1 is not archived. PostgreSQL keeps a file `SEGMENT.ready` until the
+ * archiver has copied the segment.
+ */
 const WAITING = `SELECT FROM pg_catalog.pg_ls_archive_statusdir()
   WHERE name LIKE '%.ready' AND pg_catalog.left(name, 24) COLLATE "C" <= $1`;
 
-/** Gives the newest commit a name in this node's WAL. No write waits: its index means the same on all nodes. */
+/**
+ * Creates a restore point in this node's WAL that names the newest committed log index, and waits until the point is
+ * archived. Writes need not be paused, because a log index identifies the same state on all nodes.
+ */
 export async function makePoint(config: Config, name: string, dryRun: boolean, print: Print): Promise<void> {
   const { node } = config;
   const { leader, log } = await askOwnStatus(config);
@@ -25,7 +31,7 @@ export async function makePoint(config: Config, name: string, dryRun: boolean, p
     print(`would name entry ${index} "${name}"`);
     return;
   }
-  // With commit.order relaxed, earlier entries may still be under way.
+  // With `commit.order: relaxed`, the commits of earlier entries may still be in progress.
   await untilCommitted(config, index);
   await inDatabase(config, config.postgres.database, async (client) => {
     const [{ segment }] = (await client.ask<{ segment: string }>(MAKE_POINT, [pointLabel(name, index)])).rows;

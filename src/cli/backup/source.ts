@@ -11,7 +11,7 @@ interface Extent {
 const EXTENT = `SELECT pg_catalog.current_setting('archive_mode') <> 'off' AS archives,
   pg_catalog.sum(pg_catalog.pg_database_size(oid))::pg_catalog.float8 AS bytes FROM pg_catalog.pg_database`;
 
-/** What a backup has to know of this node's PostgreSQL. Throws unless that holds the cluster's data. */
+/** Reads the identity, size and archive mode of the local server. Throws if the server is not this cluster node. */
 export function examineSource(config: Config): Promise<FoundPostgres & Extent> {
   const { node, cluster, postgres } = config;
   return inDatabase(config, homeDatabase(config), async (client) => {

@@ -6,7 +6,10 @@ import type { Print } from '../progress.ts';
 
 const MARK = ' # until the end of the restore';
 
-/** For postgresql.auto.conf. The node's own limits cannot be compared yet, because its server may be down. */
+/**
+ * Returns the lines for postgresql.auto.conf that apply the backup's limits during recovery. The node's own limits are
+ * compared with them only afterwards, because its server may be down at this point.
+ */
 export const limitLines = (limits: ServerLimits): string[] =>
   Object.entries(limits).map(([name, value]) => `${name} = ${value}${MARK}\n`);
 
@@ -16,7 +19,7 @@ SELECT s.name, coalesce(
    ORDER BY f.seqno DESC LIMIT 1), s.boot_val) AS own
 FROM pg_catalog.pg_settings s WHERE s.name = ANY ($1)`;
 
-/** Keeps the higher of the node's and the backup's value of each limit. Returns true if that requires a restart. */
+/** Sets each limit to the node's value or the backup's, whichever is higher. Returns whether a restart is needed. */
 export async function keepHigherLimits(
   client: ControlClient,
   dataDirectory: string,

@@ -4,10 +4,10 @@ import type { WalEvent } from '../../backup/wal-events.ts';
 import type { DdlStatement } from '../../catalog/ddl-message.ts';
 import type { Print } from '../progress.ts';
 
-/** Characters shown of a statement. */
+/** The maximum number of characters to print of each statement. */
 const WIDTH = 160;
 
-/** The entries that an operator may want to go back to, or before. */
+/** Prints the log entries that help to choose a recovery target: restore points and schema statements. */
 export function listEvents(backup: BackupDescription, events: Iterable<WalEvent>, print: Print): void {
   const line = (index: number, time: Date, what: string): void =>
     print(
@@ -18,7 +18,8 @@ export function listEvents(backup: BackupDescription, events: Iterable<WalEvent>
   for (const event of events) {
     if (event.kind === 'point') line(event.index, event.time, `restore point ${event.name}`);
     if (event.kind !== 'entry') continue;
-    // A time in the future, given to --to-time, would restore the statement that it was meant to exclude.
+    // Print the commit time if the entry's timestamp is too late. An operator who derived --to-time from that timestamp
+    // would restore the very statement that the target was meant to exclude.
     const time = isPostdated(event) ? event.committedAt : event.time;
     for (const text of event.statements.flatMap(shown)) line(event.index, time, text);
     if (event.index > (last?.index ?? 0)) last = { index: event.index, time };
@@ -26,7 +27,10 @@ export function listEvents(backup: BackupDescription, events: Iterable<WalEvent>
   if (last !== undefined) line(last.index, last.time, 'last commit in the WAL');
 }
 
-/** Of what the proxy writes about a job, such as DROP DATABASE, only the order tells an operator something. */
+/**
+ * Returns the text to list for a schema statement. The proxy's own statements are omitted, except the call that queues
+ * a job such as DROP DATABASE, which is shown as the client's statement.
+ */
 function shown({ own, statement }: DdlStatement): string[] {
   if (own !== true) return [statement];
   if (!statement.includes('multimaster.order_job(')) return [];

@@ -9,14 +9,18 @@ import type { Restoration } from './recovery.ts';
 
 const LOCAL = 'SET session_replication_role = replica; SET synchronous_commit = on; SET search_path = pg_catalog;';
 
-/** Origins with positions in the former log go. Those that name databases (known-databases.ts) stay. */
+/**
+ * Drops the replication origins that store positions in the former decision log, and the server's membership. The
+ * origins that identify databases (known-databases.ts) are kept.
+ */
 const FORGET_LOG = `
 SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname ~ '^pgmm_(commit|apply|lanes)_';
 DELETE FROM multimaster.membership`;
 
 /**
- * A backup does not tell how far the other nodes had come in their blocks of a sequence. So all blocks go to node 0,
- * which hands out nothing, and each node gets a new one. Every node computes the same from the same data.
+ * Returns SQL that gives each node a new block of every sequence. A backup does not show how much of their blocks the
+ * other nodes had used, so all existing blocks are assigned to node 0, which never issues values. The result is
+ * deterministic, so every restored node computes the same blocks.
  */
 const shareSequences = (nodes: readonly number[]): string => `
 DO $do$
@@ -42,7 +46,7 @@ BEGIN
   END LOOP;
 END $do$`;
 
-/** Makes a recovered PostgreSQL one that a new decision log can begin with. */
+/** Prepares a recovered server for a new decision log: finishes its prepared transactions, and forgets the old log. */
 export async function beginAnew(config: Config, { backup, plan }: Restoration, print: Print): Promise<void> {
   const { toCommit, index } = plan;
   const prepared = await findPrepared(config, backup.cluster);
@@ -55,7 +59,7 @@ export async function beginAnew(config: Config, { backup, plan }: Restoration, p
   await forgetLog(config, nodes);
 }
 
-/** Removes what ties PostgreSQL to the former decision log, and gives these nodes new blocks of sequences. */
+/** Removes the server's references to the former decision log, and allocates new sequence blocks to the nodes `ids`. */
 export async function forgetLog(config: Config, ids: readonly number[]): Promise<void> {
   const nodes = ids.toSorted((a, b) => a - b);
   for (const { name } of await readDatabases(config))

@@ -9,8 +9,8 @@ import { readStoredLog } from '../stored-log.ts';
 import type { Restoration } from './recovery.ts';
 
 /**
- * Throws if this node's server or decision log has commits that the archive lacks. An operator who names no target
- * expects to lose none.
+ * Throws if this node's server or decision log has commits that the archive lacks. An operator who gives no recovery
+ * target does not expect to lose commits.
  */
 export async function refuseToLoseCommits(config: Config, { backup, plan }: Restoration): Promise<void> {
   const identity = new IdentityFile(config.dataDir).current;
@@ -21,7 +21,8 @@ export async function refuseToLoseCommits(config: Config, { backup, plan }: Rest
       throw error;
     },
   );
-  // Entries of a later decision log are newer, whatever their numbers.
+  // A different cluster name means a later decision log. All its entries are newer than the backup, whatever their
+  // index.
   const isSameLog = (identity?.cluster ?? config.cluster.name) === backup.cluster;
   const restored = isSameLog ? plan.index : 0;
   const logged = identity === undefined || committed > restored ? 0 : await lastLoggedCommit(config);

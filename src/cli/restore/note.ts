@@ -11,48 +11,55 @@ import { replaceDurably } from '../../runtime/durable-file.ts';
 import { readNoted } from '../../runtime/noted.ts';
 import type { Restoration } from './recovery.ts';
 
-/** One file in `data_dir`, which is renamed at the end. */
+/** The state file in `data_dir` has the first name during a restore, and is renamed to the second at the end. */
 const UNFINISHED = 'restore-unfinished.json';
 const FINISHED = 'restore.json';
 const NOTED = z.object({ former: z.string(), cluster: z.string() });
 
-/** What the proxy keeps in `data_dir` about its log and its data. Anything else there may be the operator's. */
+/**
+ * Matches the proxy's files in `data_dir` that belong to the current decision log and data. Other files are not moved,
+ * because they may be the operator's.
+ */
 const OF_THE_LOG =
   /^(raft|spool|reclone-request|(identity|history-\d+|bypasses|sequences|logical-copy|referee)\.json)$/;
 
 const SUFFIX = /-r[0-9a-f]{8}$/;
 
-/** The part of a cluster's name that stays through restores. With the suffix it has 32 characters at most. */
+/**
+ * Returns the cluster name without the suffix that a restore adds, shortened so that it fits into 32 characters with a
+ * new suffix.
+ */
 export const familyOf = (cluster: string): string => cluster.replace(SUFFIX, '').slice(0, 22);
 
-/** Whether a restore of this cluster can have given that name. */
+/** Whether `name` is a name that a restore of `cluster` could have generated. */
 export const isRestoredFrom = (name: string, cluster: string): boolean =>
   SUFFIX.test(name) && familyOf(name) === familyOf(cluster);
 
-/** Gives the directory that the log is in now. */
+/** Moves the decision log and its related files into a new subdirectory of `dataDir`, and returns that directory. */
 export async function putLogAside(dataDir: string): Promise<string> {
   const aside = await mkdtemp(join(dataDir, 'before-restore-'));
   const names = (await readdir(dataDir)).filter((name) => OF_THE_LOG.test(name));
-  // The identity goes last: after an interruption it tells whose log the rest is.
+  // Move identity.json last, so that after an interruption it still identifies the cluster of the remaining files.
   names.sort((a, b) => Number(a === 'identity.json') - Number(b === 'identity.json'));
   for (const name of names) await rename(join(dataDir, name), join(aside, name));
   for (const directory of [aside, dataDir]) await sync(directory);
   return aside;
 }
 
-/** Throws while a restore is half done: log and data do not belong together then. */
+/** Throws if a restore is unfinished, because the decision log and the data do not match until it finishes. */
 export function refuseUnfinishedRestore(dataDir: string): void {
   const path = join(dataDir, UNFINISHED);
   if (existsSync(path)) throw new Error(`"pgmm restore" has not finished (${path}): run it again`);
 }
 
 /**
- * What `data_dir` remembers of a restore. The restored nodes begin a new decision log under a new cluster name, which
- * follows from backup and target. So a node that was restored otherwise, or not at all, is refused by the others.
+ * The state of a restore, persisted in `data_dir`. The restored nodes begin a new decision log under a new cluster
+ * name, which is derived from the backup and the target. They therefore refuse a node that was restored differently, or
+ * not at all.
  */
 export class RestoreNote {
   readonly cluster: string;
-  /** This very restore is complete, and no proxy has run since. */
+  /** Whether a restore with this backup and target is already complete, and no proxy has run since. */
   readonly isDone: boolean;
   readonly #former: string;
   readonly #directory: string;
@@ -61,7 +68,7 @@ export class RestoreNote {
     const unfinished = readNoted(join(dataDir, UNFINISHED), NOTED);
     const hasRun = new IdentityFile(dataDir).current !== undefined;
     const finished = hasRun ? undefined : readNoted(join(dataDir, FINISHED), NOTED);
-    // A second attempt on one node must come to the same name as the first attempt on another.
+    // Start from the cluster name before any earlier attempt, so that a retry derives the same name as the other nodes.
     this.#former = (unfinished ?? finished)?.former ?? cluster.name;
     const ids = nodeNames(nodes.map(({ id }) => id));
     const facts = [this.#former, ids, backup.systemIdentifier, backup.takenAt, plan.target, ...plan.toCommit];

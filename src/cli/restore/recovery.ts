@@ -22,11 +22,11 @@ export interface ServerControl extends Commands {
 }
 
 export interface Restoration {
-  /** Where the backup is, and the WAL behind it. */
+  /** The directory of the base backup. `archive` is the directory of the WAL archive. */
   readonly directory: string;
   readonly archive: string | undefined;
   readonly backup: BackupDescription;
-  /** Where the backup's WAL begins. */
+  /** The LSN at which the backup's WAL begins. */
   readonly start: Lsn;
   readonly plan: RecoveryPlan;
   readonly limits: ServerLimits;
@@ -42,11 +42,11 @@ interface ServerState {
 const STATE = `SELECT pg_catalog.pg_is_in_recovery() AS recovers,
   pg_catalog.pg_last_wal_replay_lsn()::pg_catalog.text AS replayed,
   pg_catalog.current_setting('data_directory') AS directory`;
-/** PostgreSQL ends while it is asked, as when its recovery fails. */
+/** The error codes of a query during which PostgreSQL shuts down, for example because recovery has failed. */
 const ENDING = ['ECONNRESET', '57P01', '57P02'];
 const LOOK_EVERY = 200;
 
-/** Throws where the backup can't take the place of that data directory. Changes nothing. */
+/** Throws if the backup cannot replace the server's data directory. Changes nothing. */
 export async function examineServer(config: Config, { directory, server }: Restoration): Promise<void> {
   const { dataDirectory } = server;
   if (!existsSync(join(dataDirectory, 'PG_VERSION')))
@@ -62,7 +62,7 @@ export async function examineServer(config: Config, { directory, server }: Resto
   await stateOf(config, dataDirectory);
 }
 
-/** Copies the backup beside the data directory. `intact` is called once its files have proven to be whole. */
+/** Copies the backup next to the data directory. Calls `onVerified` once the checksums of all files have matched. */
 export async function stageBackup(
   config: Config,
   restoration: Restoration,
@@ -150,7 +150,10 @@ async function untilWritable(config: Config, { server, plan, start }: Restoratio
   }
 }
 
-/** Undefined while PostgreSQL takes no connections. Throws where the configuration leads to another server. */
+/**
+ * Returns the server's recovery state, or undefined while it does not accept connections. Throws if the configured
+ * address belongs to a server with a different data directory.
+ */
 async function stateOf(config: Config, dataDirectory: string): Promise<ServerState | undefined> {
   const { database, host, port } = config.postgres;
   let state: ServerState;

@@ -11,7 +11,7 @@ export interface WitnessOptions {
   readonly dryRun?: true;
 }
 
-/** A witness has no data to take back: it gets the restored cluster's name, and begins a new decision log. */
+/** Gives a witness the restored cluster's name and an empty decision log. A witness has no data to restore. */
 export async function restoreWitness(config: Config, options: WitnessOptions, print: Print): Promise<void> {
   const { node, cluster, dataDir } = config;
   const { config: file, witnessOf: name = '', dryRun } = options;
