@@ -10,7 +10,7 @@ import { poll } from './dev/poll.ts';
 import { processInfo } from './dev/processes.ts';
 import { runUser } from './dev/run-user.ts';
 
-/** Where the commands' output goes and what becomes of a failure; the tests put their own in. */
+/** Receives the output and the errors of the `dev` commands. Tests supply their own implementation. */
 export interface DevIo {
   print(line: string): void;
   fail(error: unknown): void;
@@ -19,7 +19,7 @@ export interface DevIo {
 const PROCESS_IO: DevIo = {
   print: (line) => console.log(line),
   fail: (error) => {
-    // The stack of anything but a DevError is wanted: it is a bug.
+    // Any error other than a DevError is a bug, so print its stack trace.
     console.error(error instanceof DevError ? `pgmm dev: ${error.message}` : error);
     process.exitCode = 1;
   },
@@ -38,7 +38,7 @@ interface UpOptions extends DirOption {
   relays: boolean;
 }
 
-/** `pgmm dev`: a cluster on this machine to try things on, and to break. */
+/** `pgmm dev` runs a playground: a cluster on this machine for experiments and fault injection. */
 export function devCommand(io: DevIo = PROCESS_IO): Command {
   const dev = new Command('dev').description('run a playground cluster on this machine');
 
@@ -120,7 +120,7 @@ function nodeCommand(dev: Command, io: DevIo, name: NodeCommand, description: st
     );
 }
 
-/** Commander calls actions with the arguments, the options and the command; a failure goes to `io`. */
+/** Wraps a Commander action so that its errors are passed to `io.fail`. */
 function guarded<Args extends unknown[]>(io: DevIo, action: (...args: Args) => Promise<void>) {
   return async (...args: Args): Promise<void> => {
     try {
@@ -177,14 +177,17 @@ async function up(io: DevIo, options: UpOptions): Promise<void> {
   }
 }
 
-/** The proxies are this same program, run in the same way; the tests of the playground put a stand-in here. */
+/**
+ * Returns the command line that starts a proxy: this same program, with the same Node.js options. The playground's
+ * tests substitute a fake proxy through the environment.
+ */
 function proxyCommand(): string[] {
   const replaced = process.env['PGMM_DEV_PROXY_COMMAND'];
   if (replaced !== undefined) return JSON.parse(replaced) as string[];
   return [...program(), 'run'];
 }
 
-/** This program, as it was started. */
+/** Returns the executable, the Node.js options and the script with which this process was started. */
 function program(): string[] {
   return [process.execPath, ...process.execArgv, process.argv[1]];
 }

@@ -16,10 +16,10 @@ export interface ChildOptions {
   readonly cwd?: string;
 }
 
-/** A process of ours whose output goes to a log file. */
+/** A child process whose output goes to a log file. */
 export class Child {
   readonly ref: ProcessRef;
-  /** How it ended, in words. */
+  /** Resolves when the process exits, with a text such as "exit code 1". */
   readonly ended: Promise<string>;
   #running = true;
 
@@ -41,7 +41,8 @@ export class Child {
         env,
         cwd: cwd ?? '/',
         stdio: ['ignore', log, log],
-        // In a session of its own, a terminal's Ctrl-C reaches us alone, and we stop it when its turn has come.
+        // Detach the child from the terminal, so that Ctrl-C reaches only the playground, which then stops its children
+        // in the right order.
         detached: true,
       });
       await new Promise<void>((resolve, reject) => {
@@ -60,7 +61,7 @@ export class Child {
   }
 }
 
-/** The last lines of a log, from `offset` on. */
+/** Returns the last lines of a log file, ignoring the bytes before `offset`. */
 export function tail(file: string, offset = 0, lines = 12): string {
   const size = fileSize(file);
   const start = Math.max(offset, size - 8192, 0);

@@ -13,7 +13,8 @@ import type { ServiceState } from './service.ts';
 import { shellWord } from '../../runtime/command-text.ts';
 
 /**
- * How the commands speak to the playground that runs in the foreground: one line of JSON each way over a unix socket.
+ * The `pgmm dev` commands control the running playground over a Unix socket. Each request and each reply is one line of
+ * JSON.
  */
 const node = z.number().int();
 export const WHATS = ['proxy', 'postgres', 'both'] as const;
@@ -35,7 +36,7 @@ export type What = (typeof WHATS)[number];
 
 export interface NodeStatus {
   readonly id: number;
-  /** Null for a witness, which has neither clients nor a PostgreSQL. */
+  /** The connection URI for clients. Null for a witness, which has neither clients nor a PostgreSQL server. */
   readonly uri: string | null;
   readonly metrics: string;
   readonly postgresPort: number | null;
@@ -45,7 +46,7 @@ export interface NodeStatus {
 
 export interface PlaygroundStatus {
   readonly phase: 'starting' | 'up' | 'stopping';
-  /** The process that owns the playground. */
+  /** The process ID of `pgmm dev up`. */
   readonly pid: number;
   readonly dir: string;
   readonly partition: Partition | null;
@@ -56,15 +57,14 @@ export type Reply =
   | { readonly ok: true; readonly text: string; readonly status: PlaygroundStatus }
   | { readonly ok: false; readonly error: string };
 
-/** A unix socket's path must fit into sun_path: 108 bytes on Linux, 104 elsewhere, its final NUL included. */
+/** The path of a Unix socket must fit into sun_path: 108 bytes on Linux and 104 elsewhere, including the NUL. */
 const MAX_SOCKET_PATH = 100;
 
-/** Whether a socket of that path can be made. */
 function fitsSocketPath(path: string): boolean {
   return Buffer.byteLength(path) <= MAX_SOCKET_PATH;
 }
 
-/** A new directory of ours with a path short enough for sockets in it. */
+/** Creates a temporary directory whose path is short enough to contain Unix sockets. */
 export function shortTempDirectory(reachable: (directory: string) => boolean = () => true): string {
   const parent = [tmpdir(), '/tmp'].find(
     (path) => fitsSocketPath(join(path, 'pgmm-XXXXXX/.s.PGSQL.65535')) && reachable(path),
@@ -77,6 +77,7 @@ export function shortTempDirectory(reachable: (directory: string) => boolean = (
   return mkdtempSync(join(parent, 'pgmm-'));
 }
 
+/** Serves the control socket of a running playground. */
 export class ControlServer {
   readonly #directory: PlaygroundDirectory;
   readonly #handle: (request: Request) => Promise<Reply>;
@@ -91,12 +92,12 @@ export class ControlServer {
     this.#server = createServer((socket) => {
       this.#sockets.add(socket);
       socket.on('close', () => this.#sockets.delete(socket));
-      socket.on('error', () => socket.destroy()); // the asker went away
+      socket.on('error', () => socket.destroy()); // The client has disconnected.
       this.#serve(socket);
     });
   }
 
-  /** Takes the directory: from here on another playground is refused there. */
+  /** Starts listening, which also prevents a second playground from starting in the same directory. */
   async listen(): Promise<void> {
     const status = await askRunning(this.#directory, { command: 'status' });
     if (status !== undefined) {
@@ -108,7 +109,7 @@ export class ControlServer {
     }
     const near = join(this.#directory.path, 'control.sock');
     const path = fitsSocketPath(near) ? near : join(shortTempDirectory(), 'control.sock');
-    rmSync(path, { force: true }); // left by a playground that was killed
+    rmSync(path, { force: true }); // A killed playground leaves its socket file behind.
     await new Promise<void>((resolve, reject) => {
       this.#server.once('error', reject);
       this.#server.listen(path, resolve);
@@ -117,7 +118,7 @@ export class ControlServer {
     replaceFile(this.#directory.controlPathFile, `${path}\n`);
   }
 
-  /** Answers what has been asked, then gives the directory back. */
+  /** Answers the pending requests, then removes the socket so that another playground can use the directory. */
   async close(): Promise<void> {
     if (this.#socketPath === undefined) return;
     this.#server.close();
@@ -147,7 +148,7 @@ export class ControlServer {
   }
 }
 
-/** The playground's answer; undefined when none is running in that directory. */
+/** Sends a request to the playground in `directory`. Returns its reply, or undefined if it is not running. */
 export async function askRunning(directory: PlaygroundDirectory, request: Request): Promise<Reply | undefined> {
   if (!existsSync(directory.controlPathFile)) return undefined;
   const path = readFileSync(directory.controlPathFile, 'utf8').trim();
@@ -169,7 +170,7 @@ export async function askRunning(directory: PlaygroundDirectory, request: Reques
   });
 }
 
-/** As `askRunning`, for a request that makes no sense without a playground. */
+/** Like `askRunning`, but throws if no playground is running or if the request fails. */
 export async function ask(directory: PlaygroundDirectory, request: Request): Promise<Extract<Reply, { ok: true }>> {
   const reply = await askRunning(directory, request);
   if (reply === undefined) {

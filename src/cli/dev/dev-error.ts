@@ -1,4 +1,4 @@
-/** A failure whose message is all that the user of `pgmm dev` needs; anything else is a bug and shows its stack. */
+/** An expected failure of `pgmm dev`, printed without a stack trace. Any other error is treated as a bug. */
 export class DevError extends Error {
   constructor(message: string) {
     super(message);
@@ -6,7 +6,7 @@ export class DevError extends Error {
   }
 }
 
-/** The text of whatever was thrown, for a message that goes on. */
+/** Returns the message of a thrown value, which need not be an Error. */
 export function reason(thrown: unknown): string {
   return thrown instanceof Error ? thrown.message : String(thrown);
 }

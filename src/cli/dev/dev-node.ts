@@ -6,7 +6,7 @@ import type { Service } from './service.ts';
 
 export type NodeCommand = 'kill' | 'start' | 'pause' | 'resume';
 
-/** What each command needs to find, and what it leaves behind. */
+/** For each command, the service states in which it is allowed, and the verb that reports its completion. */
 const COMMANDS = {
   kill: { from: ['running', 'paused'], past: 'killed' },
   start: { from: ['stopped'], past: 'started' },
@@ -14,7 +14,7 @@ const COMMANDS = {
   resume: { from: ['paused'], past: 'resumed' },
 } as const;
 
-/** Crash recovery and catching up take their time. */
+/** The timeout is long because a start can include crash recovery and catch-up. */
 const START_TIMEOUT_MS = 120_000;
 
 export interface NodeAddresses {
@@ -22,7 +22,7 @@ export interface NodeAddresses {
   readonly metrics: string;
 }
 
-/** One node: a PostgreSQL and the proxy beside it; or a witness, which is a proxy alone. */
+/** One node of the playground: a PostgreSQL server and its proxy, or only a proxy in the case of a witness. */
 export class DevNode {
   readonly id: number;
   readonly postgres: PostgresServer | undefined;
@@ -43,14 +43,17 @@ export class DevNode {
     return { id, ...addresses, ...server, proxy: proxy.state };
   }
 
-  /** Returns what was done, in words. Commands to one node run one after another; nodes don't wait for each other. */
+  /**
+   * Runs a command, and returns a message that describes the result. Commands for the same node run one at a time;
+   * commands for different nodes run concurrently.
+   */
   async run(command: NodeCommand, what: What, signal: AbortSignal): Promise<string> {
     const turn = this.#queue.then(() => this.#run(command, what, signal));
     this.#queue = turn.catch(() => undefined);
     return await turn;
   }
 
-  /** Resolves when the commands given so far have ended. */
+  /** Resolves when all commands that are queued so far have finished. */
   async idle(): Promise<void> {
     await this.#queue;
   }
@@ -66,12 +69,12 @@ export class DevNode {
     }
     signal.throwIfAborted();
     if (command === 'start') for (const service of fit) await service.start(START_TIMEOUT_MS, signal);
-    // All at once, as the machine below them would.
+    // Signal all services at once, as a failure of their machine would affect them.
     else await Promise.all(fit.map((service) => service[command]()));
     return `${past} ${fit.map((service) => service.name).join(' and ')}`;
   }
 
-  /** In the order in which they start. */
+  /** Returns the selected services in the order in which they must start. */
   #services(what: What): Service[] {
     switch (what) {
       case 'proxy':

@@ -8,21 +8,21 @@ import type { RunUser } from './run-user.ts';
 
 const DEFAULT_NAME = 'pgmm-dev';
 
-/** What a playground is from one `up` to the next; the rest follows from it. */
+/** The settings that persist between runs of `pgmm dev up`. All other configuration is derived from them. */
 const settingsSchema = z.object({
-  /** Those that hold data. */
+  /** The number of data nodes, not counting a witness. */
   nodes: z.number().int(),
-  /** Whether one more only votes. */
+  /** Whether the playground has a witness in addition to the data nodes. */
   witness: z.boolean().default(false),
-  /** The URL of a Redis with the third vote. */
+  /** The URL of the Redis server that provides the third vote. */
   referee: z.string().optional(),
   port: z.number().int(),
-  /** Shared by the proxies; made once, so that it is the same when the playground comes up again. */
+  /** The cluster secret. It is generated once, so that it stays the same when the playground restarts. */
   secret: z.string(),
 });
 export type PlaygroundSettings = z.output<typeof settingsSchema>;
 
-/** Undefined: as before, else the default. */
+/** The settings from the command line. An undefined setting keeps its saved value, or else gets the default. */
 export interface AskedSettings {
   readonly nodes: number | undefined;
   readonly port: number | undefined;
@@ -30,7 +30,7 @@ export interface AskedSettings {
   readonly referee?: string | undefined;
 }
 
-/** The numbers of all its nodes; a witness has the last. */
+/** Returns the IDs of all nodes of a playground. A witness has the highest ID. */
 export function nodeIds({ nodes, witness }: Pick<PlaygroundSettings, 'nodes' | 'witness'>): number[] {
   return Array.from({ length: nodes + (witness ? 1 : 0) }, (_, index) => index + 1);
 }
@@ -49,7 +49,7 @@ export class PlaygroundDirectory {
   get clusterFile(): string {
     return join(this.path, 'cluster.json');
   }
-  /** Holds the path of the socket through which the running playground is spoken to. */
+  /** The file that contains the path of the running playground's control socket. */
   get controlPathFile(): string {
     return join(this.path, 'control.path');
   }
@@ -73,7 +73,7 @@ export class PlaygroundDirectory {
     };
   }
 
-  /** The major version of the PostgreSQL that made the servers' data; undefined before there are any. */
+  /** Returns the PostgreSQL major version of the data directories, or undefined if they do not exist yet. */
   postgresMajor(): number | undefined {
     const file = join(this.node(1).postgresData, 'PG_VERSION');
     return existsSync(file) ? Number(readFileSync(file, 'utf8')) : undefined;
@@ -88,7 +88,9 @@ export class PlaygroundDirectory {
     }
   }
 
-  /** The settings to use: what is asked for, else what was used before, else the defaults. */
+  /**
+   * Returns the settings to use. Each comes from the command line, or else from the last run, or else is the default.
+   */
   decideSettings(asked: AskedSettings): PlaygroundSettings {
     const before = this.settings();
     if (before !== undefined && asked.nodes !== undefined && asked.nodes !== before.nodes) {
@@ -116,8 +118,8 @@ export class PlaygroundDirectory {
   }
 
   /**
-   * Makes the directories. The servers' user must be able to pass through them whatever the umask is; what is secret
-   * in them is closed file by file.
+   * Creates the directories. Their modes are set regardless of the umask, because the user that runs PostgreSQL must be
+   * able to traverse them. Files with secrets are protected individually.
    */
   create(nodes: readonly number[], user: RunUser | undefined): void {
     const isNew = !existsSync(this.path);
@@ -145,8 +147,8 @@ function unreachable(path: string, user: RunUser | undefined): string {
 }
 
 /**
- * Where a playground is when no --dir is given: ./pgmm-dev, or where the servers' user can't reach that, a directory
- * under /var/tmp that belongs to this working directory. All commands find the same one.
+ * Returns the playground directory to use without --dir. This is ./pgmm-dev if the user that runs PostgreSQL can access
+ * it. Otherwise it is under /var/tmp, with a name derived from `cwd` so that all commands find the same directory.
  */
 export function defaultDirectory(user: RunUser | undefined, cwd = process.cwd()): { path: string; elsewhere: boolean } {
   const here = join(cwd, DEFAULT_NAME);
@@ -160,7 +162,7 @@ export function defaultDirectory(user: RunUser | undefined, cwd = process.cwd())
   return { path, elsewhere: true };
 }
 
-/** Writes a file so that a reader finds the old content or the new, never a part. */
+/** Replaces a file atomically, so that a reader never sees partial contents. */
 export function replaceFile(file: string, content: string, mode = 0o644): void {
   const unfinished = `${file}.${process.pid}.unfinished`;
   writeFileSync(unfinished, content, { mode });

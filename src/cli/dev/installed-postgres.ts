@@ -1,7 +1,7 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 
-/** Where packages put PostgreSQL without adding it to PATH: Debian, Red Hat, Homebrew on both kinds of Mac. */
+/** The locations outside PATH where packages install PostgreSQL: Debian, Red Hat, and Homebrew on ARM and Intel. */
 const PLACES = [
   { parent: '/usr/lib/postgresql', version: /^(\d+)$/ },
   { parent: '/usr', version: /^pgsql-(\d+)$/ },
@@ -10,7 +10,8 @@ const PLACES = [
 ] as const;
 
 /**
- * The directories with programs of an installed PostgreSQL: those on PATH in its order, then the others, newest first.
+ * Returns the directories that contain `postgres` and `initdb`. Directories on PATH come first, in their order there,
+ * and then the package locations, newest version first.
  */
 export function installedDirectories(path = process.env['PATH'] ?? '', places: readonly Place[] = PLACES): string[] {
   const onPath = path.split(delimiter).filter((directory) => directory.startsWith('/'));
@@ -32,6 +33,6 @@ export function installedDirectories(path = process.env['PATH'] ?? '', places: r
 
 interface Place {
   readonly parent: string;
-  /** What the names of the directories in it look like, with the major version. */
+  /** Matches the names of PostgreSQL's directories under `parent`, and captures the major version. */
   readonly version: RegExp;
 }

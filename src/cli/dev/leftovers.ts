@@ -7,21 +7,22 @@ import { poll } from './poll.ts';
 import { commandLine, descendants, isAlive, processInfo, sendSignal } from './processes.ts';
 import type { ProcessRef } from './processes.ts';
 
-/**
- * Processes of a playground that was itself killed. Nobody owns them any more, and they hold ports and data.
- */
+/** A process that was orphaned when its playground was killed, and still occupies ports and a data directory. */
 export interface Leftover {
   readonly name: string;
   readonly kind: 'proxy' | 'postgres';
   readonly process: ProcessRef;
-  /** The temporary directory of its sockets. */
+  /** The temporary directory that contains the server's Unix socket. */
   readonly socketDir?: string | undefined;
 }
 
 const nodeSchema = z.object({ id: z.number(), pids: z.object({ proxy: z.number().nullable() }) });
 const clusterSchema = z.object({ nodes: z.array(nodeSchema), witnesses: z.array(nodeSchema).default([]) });
 
-/** A process counts only if its command line names this directory: numbers are used again. */
+/**
+ * Finds the orphaned processes of a playground. Process IDs are reused, so a process counts only if its command line
+ * contains a path in this directory.
+ */
 export function findLeftovers(directory: PlaygroundDirectory, nodes: readonly number[]): Leftover[] {
   const proxies = proxyPids(directory);
   const found: Leftover[] = [];
@@ -38,7 +39,7 @@ export function findLeftovers(directory: PlaygroundDirectory, nodes: readonly nu
   return found;
 }
 
-/** Stops them as the playground would have, proxies first. */
+/** Stops orphaned processes in the order of a normal shutdown: first the proxies, then the servers. */
 export async function endLeftovers(leftovers: readonly Leftover[]): Promise<void> {
   for (const kind of ['proxy', 'postgres'] as const) {
     const those = leftovers.filter((leftover) => leftover.kind === kind);
@@ -47,7 +48,7 @@ export async function endLeftovers(leftovers: readonly Leftover[]): Promise<void
   for (const socketDir of new Set(leftovers.map((leftover) => leftover.socketDir))) {
     if (socketDir === undefined || !basename(socketDir).startsWith('pgmm-')) continue;
     try {
-      rmdirSync(socketDir); // only if it is empty, as the servers leave it
+      rmdirSync(socketDir); // The directory is empty if the servers have shut down cleanly.
     } catch (error) {
       if (!['ENOENT', 'ENOTEMPTY'].includes(errorCode(error) ?? '')) throw error;
     }
@@ -82,7 +83,7 @@ function proxyPids(directory: PlaygroundDirectory): Map<number, number | null> {
   return new Map([...nodes, ...witnesses].map(({ id, pids }) => [id, pids.proxy]));
 }
 
-/** postmaster.pid: the process on line 1, its socket directory on line 5. */
+/** Reads postmaster.pid, which has the process ID on line 1 and the socket directory on line 5. */
 function postmasterLock(dataDir: string): { pid: number; socketDir: string } | undefined {
   const file = join(dataDir, 'postmaster.pid');
   if (!existsSync(file)) return undefined;

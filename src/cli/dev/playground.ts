@@ -22,15 +22,15 @@ export interface PlaygroundOptions {
   readonly directory: PlaygroundDirectory;
   readonly nodes: number | undefined;
   readonly port: number | undefined;
-  /** One more node that only votes. */
+  /** Whether to add a witness: a node that votes but has no data. */
   readonly witness: boolean | undefined;
-  /** The URL of a Redis with the third vote of two nodes. */
+  /** The URL of a Redis server that provides the third vote for two nodes. */
   readonly referee: string | undefined;
   readonly postgresBin: string | undefined;
-  /** False: the nodes reach each other directly, which is quicker, and no partition can be made. */
+  /** Whether the nodes connect through relays. Direct connections are faster, but cannot be partitioned. */
   readonly relays: boolean;
   readonly proxyCommand: readonly string[];
-  /** `pgmm` itself, for the proxies to call. */
+  /** The command line that runs `pgmm`. The proxies use it to stop and start their servers during a reclone. */
   readonly program: readonly string[];
   readonly user: RunUser | undefined;
   readonly say: (line: string) => void;
@@ -41,14 +41,14 @@ const PROXY_START_TIMEOUT_MS = 120_000;
 /** How long the proxies may take to find each other and admit all nodes. */
 const JOIN_TIMEOUT_MS = 120_000;
 
-/** Owns the servers, the proxies and the network between them, and does what the other `dev` commands ask. */
+/** Owns the servers, the proxies and the network between them, and executes the requests of other `dev` commands. */
 export class Playground {
   readonly #options: PlaygroundOptions;
   readonly #settings: PlaygroundSettings;
   readonly #ports: PortPlan;
   readonly #control: ControlServer;
   readonly #mesh = new RelayMesh();
-  /** Ends what is under way when the playground goes down. */
+  /** Aborts the operations in progress when the playground shuts down. */
   readonly #stop = new AbortController();
   readonly #hurry = new AbortController();
   readonly #ended: Promise<void>;
@@ -68,12 +68,12 @@ export class Playground {
     this.#control = new ControlServer(directory, (request) => this.#handle(request));
   }
 
-  /** Resolves when all is stopped. */
+  /** Resolves when the playground has shut down completely. */
   get ended(): Promise<void> {
     return this.#ended;
   }
 
-  /** Brings everything up. On a failure all that was started is stopped before this throws. */
+  /** Starts all nodes. After a failure, stops the processes that were already started, and then throws. */
   async up(): Promise<void> {
     const { directory, user } = this.#options;
     directory.create(this.#ports.ids, user);
@@ -88,13 +88,13 @@ export class Playground {
     }
   }
 
-  /** Stops everything in good order: proxies, then the network, then the servers. Idempotent. */
+  /** Shuts down cleanly: first the proxies, then the relays, then the servers. Idempotent. */
   async down(): Promise<void> {
     await this.#servicesDown();
     await this.#ended;
   }
 
-  /** Makes a stop that is under way a quick one. */
+  /** Speeds up a shutdown in progress, by shortening the waits between signals. */
   hurry(): void {
     this.#hurry.abort();
   }
@@ -112,7 +112,7 @@ export class Playground {
   async #start(): Promise<void> {
     const { directory, postgresBin, user, relays, say } = this.#options;
     const { signal } = this.#stop;
-    signal.throwIfAborted(); // interrupted before this began
+    signal.throwIfAborted(); // A shutdown may have been requested already.
     const leftovers = findLeftovers(directory, this.#ports.ids);
     if (leftovers.length > 0) {
       const list = leftovers.map(({ name, process }) => `${name} (process ${process.pid})`).join(', ');
@@ -155,7 +155,7 @@ export class Playground {
     this.#phase = 'up';
   }
 
-  /** The node that only votes. */
+  /** The node ID of the witness, if there is one. */
   get #witness(): number | undefined {
     return this.#settings.witness ? this.#ports.ids.at(-1) : undefined;
   }
@@ -216,13 +216,13 @@ export class Playground {
       relays,
       witness: this.#witness,
       referee: this.#settings.referee,
-      // A crash is good enough for data that are thrown away.
+      // A reclone discards the old data, so the server can be killed instead of shut down cleanly.
       reclone: { dataDirectory: postgresData, stop: tell('kill'), start: tell('start') },
     });
     replaceFile(config, text, 0o600);
   }
 
-  /** For whoever watches from outside: addresses and process numbers as they are now. */
+  /** Writes the current addresses and process IDs to cluster.json, for other programs to read. */
   #publish(): void {
     const nodes = this.#nodes.flatMap(({ id, addresses, postgres, proxy }) =>
       postgres === undefined
@@ -297,7 +297,7 @@ export class Playground {
     const starting = this.#phase === 'starting';
     this.#phase = 'stopping';
     this.#stop.abort(new DevError('the playground is going down'));
-    // What was under way has been aborted; once it has ended nothing starts any more.
+    // Wait for the aborted operations to finish, so that none of them starts a process during the shutdown.
     await this.#starting.catch(() => undefined);
     await Promise.all(this.#nodes.map((node) => node.idle()));
     if (!starting) this.#options.say('stopping');
@@ -311,13 +311,13 @@ export class Playground {
     await each(async ({ postgres }) => await postgres?.stop(this.#hurry.signal));
     if (this.#nodes.length > 0) this.#publish();
     if (this.#socketDir !== undefined) rmSync(this.#socketDir, { recursive: true, force: true });
-    // Not awaited here: the one who asked for this may be waiting for its answer, and closing waits for that.
+    // Awaiting this would deadlock: close() waits for the reply to a `down` request, which waits for this method.
     void this.#control.close().then(this.#resolveEnded);
     if (failures.length > 0) throw new AggregateError(failures, 'could not stop all processes');
   }
 }
 
-/** For /bin/sh. */
+/** Quotes a word for /bin/sh. */
 const quoted = (word: string): string => `'${word.replaceAll("'", "'\\''")}'`;
 
 function describePartition({ groups, oneWay, reset }: Partition): string {
@@ -326,7 +326,10 @@ function describePartition({ groups, oneWay, reset }: Partition): string {
   return `cut between ${sides.join(' | ')}${reset ? ', connections are reset' : ''}`;
 }
 
-/** Waits for all of them even if one fails, so that nothing is still starting when the stopping begins. */
+/**
+ * Runs the action on all items concurrently. Unlike Promise.all, waits for every action even if one fails, so that no
+ * process is still starting when the shutdown begins.
+ */
 async function all<T>(items: readonly T[], action: (item: T) => Promise<void>): Promise<void> {
   const results = await Promise.allSettled(items.map(action));
   const failed = results.find((result) => result.status === 'rejected');

@@ -5,13 +5,13 @@ export interface PollOptions {
   readonly timeoutMs: number;
   readonly everyMs?: number;
   readonly signal?: AbortSignal | undefined;
-  /** What to say of the state at the deadline; by default the last error that the probe threw. */
+  /** Returns the detail for the timeout error. The default is the last error that the probe threw. */
   readonly describe?: () => string | undefined;
 }
 
 /**
- * Asks `probe` until it answers something else than undefined or false. A probe that throws has not answered yet: its
- * error is kept, and told when the deadline passes.
+ * Calls `probe` until it returns a value other than undefined or false, and returns that value. A probe that throws is
+ * retried, and its last error is included in the timeout error.
  */
 export async function poll<T>(
   what: string,
@@ -40,5 +40,5 @@ export async function poll<T>(
   }
 }
 
-/** Thrown by a probe that knows that its condition can't come true any more. */
+/** A probe throws this error to end `poll` at once, because its condition can no longer become true. */
 export class FatalProbeError extends Error {}

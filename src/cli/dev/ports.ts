@@ -5,12 +5,12 @@ import type { Address } from './relay.ts';
 export const HOST = '127.0.0.1';
 const MAX_DEV_NODES = 9;
 
-/** What one node offers to the others. */
+/** A kind of port on which other nodes can connect to a node. */
 export type Service = 'peer' | 'client' | 'postgres';
 export const SERVICES: readonly Service[] = ['peer', 'client', 'postgres'];
 
 export interface RelayPlan {
-  /** The node that dials this relay, and the node that it leads to. */
+  /** Node `from` connects to this relay in order to reach node `to`. */
   readonly from: number;
   readonly to: number;
   readonly service: Service;
@@ -19,8 +19,8 @@ export interface RelayPlan {
 }
 
 /**
- * Which port is whose, everything derived from the first one: clients at FIRST.., PostgreSQL at FIRST+100..,
- * peer links at FIRST+200.., metrics and health at FIRST+300.., relays at FIRST+400...
+ * Derives all ports of a playground from the first port, FIRST. Client ports start at FIRST, PostgreSQL's at FIRST+100,
+ * peer ports at FIRST+200, admin ports at FIRST+300, and relay ports at FIRST+400.
  */
 export class PortPlan {
   readonly first: number;
@@ -82,7 +82,7 @@ export class PortPlan {
     );
   }
 
-  /** Every port with its purpose, as an error message names it. */
+  /** Lists every port with a description of its purpose, for error messages. */
   purposes(withRelays: boolean): { readonly port: number; readonly purpose: string }[] {
     const own = this.ids.flatMap((node) => [
       { port: this.client(node), purpose: `clients of node ${node}` },
@@ -99,7 +99,10 @@ export class PortPlan {
   }
 }
 
-/** Throws a message that names the first port in use. Whoever takes one in between still gets an error, a later one. */
+/**
+ * Throws an error that names the first port that is in use. If another program binds a port after this check, startup
+ * still fails, only later.
+ */
 export async function assertPortsFree(plan: PortPlan, withRelays: boolean): Promise<void> {
   for (const { port, purpose } of plan.purposes(withRelays)) {
     const problem = await portProblem(port);
@@ -111,7 +114,7 @@ export async function assertPortsFree(plan: PortPlan, withRelays: boolean): Prom
   }
 }
 
-/** Why nothing can listen there; undefined when something can. */
+/** Returns the reason why the port cannot be bound, or undefined if it is free. */
 export async function portProblem(port: number): Promise<string | undefined> {
   return await new Promise((resolve) => {
     const server = createServer();

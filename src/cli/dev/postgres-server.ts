@@ -29,7 +29,7 @@ export interface PostgresServerOptions {
   readonly dataDir: string;
   readonly logFile: string;
   readonly port: number;
-  /** Where its unix socket goes; none when undefined. */
+  /** The directory for the server's Unix socket, or undefined for no socket. */
   readonly socketDir: string | undefined;
   readonly settings: Readonly<Record<string, string>>;
 }
@@ -38,12 +38,12 @@ const SETTINGS_FILE = 'pgmm-dev.conf';
 const SUPERUSER = 'postgres';
 const ORPHANS_TIMEOUT_MS = 10_000;
 
-/** What a node's PostgreSQL needs to be a member of a cluster, and nothing that makes it look faster than it is. */
+/** Returns the PostgreSQL settings that a cluster node needs. Nothing is tuned to make it unrealistically fast. */
 export function nodeSettings(major: number): Record<string, string> {
   return {
     wal_level: 'logical',
     max_prepared_transactions: '200',
-    // Room for what test runs create and drop: some forty databases.
+    // These limits allow about 40 databases, because test suites create and drop many.
     max_wal_senders: '60',
     max_replication_slots: '200',
     ...(major >= 18 ? { max_active_replication_origins: '200' } : {}),
@@ -58,7 +58,7 @@ export class PostgresServer extends Service {
   readonly port: number;
   readonly #options: PostgresServerOptions;
 
-  // Fast shutdown, then immediate shutdown; SIGKILL follows by itself.
+  // Try a fast shutdown, then an immediate shutdown. `Service.stop` sends SIGKILL if both time out.
   protected readonly stopSteps = [
     { signal: 'SIGINT', waitMs: 15_000 },
     { signal: 'SIGQUIT', waitMs: 5_000 },
@@ -70,14 +70,14 @@ export class PostgresServer extends Service {
     this.port = options.port;
   }
 
-  /** Where the proxy beside it connects: a unix socket costs less than TCP. */
+  /** The host for the node's own proxy. A Unix socket is preferred, because it has less overhead than TCP. */
   get localHost(): string {
     return this.#options.socketDir ?? HOST;
   }
 
   /**
-   * After a crash of the first process its children may live for a moment more, and hold the shared memory that a new
-   * server would take over. PostgreSQL refuses to start then, and is asked again.
+   * Starts the server, and retries while old shared memory is in use. After a crash of the postmaster, its children can
+   * stay attached to the shared memory for a moment, and PostgreSQL refuses to start until they exit.
    */
   override async start(timeoutMs: number, signal?: AbortSignal): Promise<void> {
     const deadline = performance.now() + ORPHANS_TIMEOUT_MS;
@@ -94,7 +94,8 @@ export class PostgresServer extends Service {
   }
 
   /**
-   * Makes the data directory unless it is there. It gets its name when it is complete, so half of one is never used.
+   * Creates the data directory unless it exists. initdb runs in a temporary directory that is renamed at the end, so an
+   * incomplete data directory is never used.
    */
   async init(signal?: AbortSignal): Promise<void> {
     const { dataDir, binaries } = this.#options;

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync, readdirSync } from 'node:fs';
 import { errorCode } from './dev-error.ts';
 
-/** A process and when it started, so that another one that was given the same number later is not taken for it. */
+/** Identifies a process by its ID and start time, because the ID alone may be reused by a later process. */
 export interface ProcessRef {
   readonly pid: number;
   readonly started: string;
@@ -10,11 +10,11 @@ export interface ProcessRef {
 
 interface ProcessInfo extends ProcessRef {
   readonly parent: number;
-  /** One letter: T is stopped, Z is dead and not yet collected by its parent. */
+  /** The state letter as in ps(1): T is stopped, and Z is a zombie. */
   readonly state: string;
 }
 
-/** The process of that number now; undefined when there is none, or only its remains. */
+/** Looks up the process that has this ID. Returns undefined if there is none, or if it is a zombie. */
 export function processInfo(pid: number): ProcessInfo | undefined {
   const info = process.platform === 'linux' ? fromProc(pid) : fromPs(['-p', String(pid)])[0];
   return info === undefined || info.state === 'Z' ? undefined : info;
@@ -24,13 +24,13 @@ export function isAlive(ref: ProcessRef): boolean {
   return processInfo(ref.pid)?.started === ref.started;
 }
 
-/** Undefined once the process is gone. */
+/** Whether the process is suspended, as by SIGSTOP. Returns undefined if it has exited. */
 export function isStopped(ref: ProcessRef): boolean | undefined {
   const info = processInfo(ref.pid);
   return info?.started === ref.started ? info.state === 'T' : undefined;
 }
 
-/** All processes below `pid`, parents before their children, without `pid` itself. */
+/** Returns all descendants of process `pid`, with parents before their children. */
 export function descendants(pid: number): ProcessRef[] {
   const all = everyProcess().filter((info) => info.state !== 'Z');
   const found: ProcessInfo[] = [];
@@ -43,7 +43,7 @@ export function descendants(pid: number): ProcessRef[] {
   return found.map(({ pid: number, started }) => ({ pid: number, started }));
 }
 
-/** False when the process is gone already. */
+/** Sends a signal to a process. Returns false if the process has already exited. */
 export function sendSignal(ref: ProcessRef, signal: NodeJS.Signals): boolean {
   if (!isAlive(ref)) return false;
   try {
@@ -54,7 +54,7 @@ export function sendSignal(ref: ProcessRef, signal: NodeJS.Signals): boolean {
   }
 }
 
-/** The command line of a process, its words separated by spaces; empty when it is gone or may not be read. */
+/** Returns a process's arguments joined by spaces, or '' if it has exited or cannot be inspected. */
 export function commandLine(pid: number): string {
   try {
     if (process.platform === 'linux') return readFileSync(`/proc/${pid}/cmdline`, 'utf8').replaceAll('\0', ' ').trim();
@@ -72,7 +72,7 @@ function everyProcess(): ProcessInfo[] {
     .filter((info) => info !== undefined);
 }
 
-/** /proc/PID/stat: `pid (name) state ppid … starttime …`, where the name may hold anything, parentheses too. */
+/** Parses /proc/PID/stat: `pid (name) state ppid … starttime …`. The name can itself contain parentheses. */
 function fromProc(pid: number): ProcessInfo | undefined {
   let stat: string;
   try {
@@ -89,7 +89,7 @@ function fromPs(which: readonly string[]): ProcessInfo[] {
   try {
     text = execFileSync('ps', [...which, '-o', 'pid=,ppid=,stat=,lstart='], { encoding: 'utf8' });
   } catch {
-    return []; // ps fails when it finds none
+    return []; // ps exits with an error if no process matches.
   }
   return text
     .split('\n')

@@ -7,19 +7,19 @@ export interface ProxyConfigInput {
   readonly ports: PortPlan;
   readonly secret: string;
   readonly dataDir: string;
-  /** Where this node's own PostgreSQL is: a socket directory or a host. */
+  /** The socket directory or host of this node's PostgreSQL server. */
   readonly postgresHost: string;
-  /** False: the nodes reach each other directly. */
+  /** Whether the nodes connect to each other through relays instead of directly. */
   readonly relays: boolean;
-  /** The node that only votes. */
+  /** The node ID of the witness, if there is one. */
   readonly witness?: number | undefined;
-  /** The URL of a Redis with the third vote. */
+  /** The URL of the Redis server that provides the third vote. */
   readonly referee?: string | undefined;
-  /** How the proxy replaces its PostgreSQL's data when they can't be brought up to date any more. */
+  /** The directory and the commands that the proxy uses to replace its server's data when catch-up is impossible. */
   readonly reclone: { readonly dataDirectory: string; readonly stop: string; readonly start: string };
 }
 
-/** The text of one proxy's configuration file: its own addresses are direct, the others' lead through its relays. */
+/** Returns the configuration file of one proxy. With relays, the addresses of the other nodes are relay ports. */
 export function proxyConfig(input: ProxyConfigInput): string {
   const { node, ports, secret, dataDir, postgresHost, relays, witness, referee, reclone } = input;
   const address = (to: number, service: Service): { host: string; port: number } => ({

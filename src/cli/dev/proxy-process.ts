@@ -16,7 +16,7 @@ export interface ProxyProcessOptions {
   readonly adminPort: number;
 }
 
-/** One proxy, run as a process of its own so that it can be killed and frozen like any other. */
+/** One proxy of the playground. It runs as a separate process, so that it can be killed and suspended. */
 export class ProxyProcess extends Service {
   readonly #options: ProxyProcessOptions;
 
@@ -30,7 +30,7 @@ export class ProxyProcess extends Service {
   protected async launch(): Promise<Child> {
     const { command, configFile, logFile } = this.#options;
     const [program, ...args] = [...command, '--config', configFile];
-    // The machine's cores are not one node's own.
+    // Start no workers by default, because all nodes share the CPUs of this machine.
     const env = { PGMM_AUTO_WORKERS: '0', ...process.env };
     return await Child.spawn({ command: program, args, env, logFile, cwd: process.cwd() });
   }
@@ -41,7 +41,7 @@ export class ProxyProcess extends Service {
     throw new Error(`/healthz answers ${status}: ${body.trim().slice(0, 300)}`);
   }
 
-  /** Waits until it takes writes: it has joined the others. */
+  /** Waits until the proxy has joined the cluster and accepts writes. */
   async writable(timeoutMs: number, signal?: AbortSignal): Promise<void> {
     const probe = async (): Promise<boolean> => {
       const { status, body } = await fetchText(`http://${HOST}:${this.#options.adminPort}/readyz`);

@@ -6,9 +6,9 @@ import { OPEN, Relay } from './relay.ts';
 /** Groups of nodes that can't reach each other. A node that is in no group reaches all, and is reached by all. */
 export interface Partition {
   readonly groups: readonly (readonly number[])[];
-  /** Only what the first group sends to the second is lost. */
+  /** Whether only the traffic from the first group to the second is blocked. */
   readonly oneWay: boolean;
-  /** Connections are reset instead of falling silent. */
+  /** Whether connections are reset instead of left to hang. */
   readonly reset: boolean;
 }
 
@@ -23,7 +23,7 @@ export function assertPartition({ groups, oneWay, reset }: Partition, ids: reado
   if (twice !== undefined) throw new DevError(`node ${twice} is named twice`);
 }
 
-/** Whether what `from` sends is lost on its way to `to`. */
+/** Whether the partition blocks traffic from node `from` to node `to`. */
 export function isCut({ groups, oneWay }: Partition, from: number, to: number): boolean {
   const source = groups.findIndex((group) => group.includes(from));
   const target = groups.findIndex((group) => group.includes(to));
@@ -31,11 +31,11 @@ export function isCut({ groups, oneWay }: Partition, from: number, to: number): 
   return oneWay ? source === 0 && target === 1 : source !== target;
 }
 
-/** The network between the nodes: a relay for each ordered pair of nodes and each thing that one wants of the other. */
+/** The simulated network between the nodes, with one relay for each ordered pair of nodes and each kind of port. */
 export class RelayMesh {
   readonly #relays: { readonly from: number; readonly to: number; readonly relay: Relay }[] = [];
   #partition: Partition | undefined;
-  /** Milliseconds by node: what it sends and what is sent to it takes that long. */
+  /** The delay in milliseconds for the traffic to and from a node, by node ID. */
   readonly #delays = new Map<number, number>();
 
   get partition(): Partition | undefined {
@@ -50,7 +50,7 @@ export class RelayMesh {
     }
   }
 
-  /** Replaces the partition there is; undefined heals it, and makes every link quick again. */
+  /** Replaces the current partition. Passing undefined removes the partition and all delays. */
   apply(partition: Partition | undefined): void {
     this.#partition = partition;
     if (partition === undefined) this.#delays.clear();

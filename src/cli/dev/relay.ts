@@ -6,24 +6,27 @@ export interface Address {
   readonly port: number;
 }
 
-/** What a relay does to its connections. Forward is from whoever dials to the target. */
+/**
+ * The faults that a relay injects. `forward` blocks traffic from the connecting side to the target, and `backward`
+ * blocks the opposite direction.
+ */
 export interface Cut {
   readonly forward: boolean;
   readonly backward: boolean;
-  /** Connections are reset and new ones refused so; otherwise bytes are only held back. */
+  /** Whether blocked connections, including new ones, are reset. Otherwise their traffic is only buffered. */
   readonly reset: boolean;
-  /** Milliseconds that everything takes, in each direction. */
+  /** The latency to add in each direction, in milliseconds. */
   readonly delay?: number;
 }
 
 export const OPEN: Cut = { forward: false, backward: false, reset: false };
 
 /**
- * Passes TCP connections on to one target, and can behave like a network that has lost its way: a cut direction
- * delivers nothing, neither bytes nor a close nor a reset, until it is opened again; then what was held back arrives.
- * A connection made meanwhile is accepted by the kernel, since a listener can't be kept from that, and stays silent.
+ * Forwards TCP connections to one target, and can simulate a network partition. A blocked direction delivers no bytes,
+ * close or reset until it is unblocked; the buffered traffic then arrives. A new connection succeeds during a
+ * partition, because the kernel completes the handshake for any listening socket, but it receives nothing.
  *
- * Unlike in a real partition the kernel acknowledges what it holds back, so TCP's own timeouts don't notice a cut.
+ * Unlike in a real partition, the kernel acknowledges the buffered bytes, so TCP's own timeouts do not expire.
  */
 export class Relay {
   readonly #target: Address;
@@ -48,7 +51,7 @@ export class Relay {
     });
   }
 
-  /** Where it listens; of use when port 0 was asked for. */
+  /** The port on which the relay listens, which the kernel chooses if port 0 was requested. */
   get port(): number {
     const address = this.#server.address();
     return typeof address === 'object' && address !== null ? address.port : 0;
@@ -91,7 +94,7 @@ class RelayedConnection {
     this.#target = target;
     this.#onClose = onClose;
     client.on('close', () => this.#closed());
-    // Its flow tells the other side; without a listener an error would end the program.
+    // `Flow` passes errors on to the other socket. This listener only prevents an error from crashing the process.
     client.on('error', () => undefined);
   }
 
@@ -103,7 +106,7 @@ class RelayedConnection {
       return;
     }
     if (this.#server === undefined) {
-      // Connecting takes a packet in each direction.
+      // A TCP handshake needs both directions, so do not connect while either is blocked.
       if (held) return;
       this.#dial();
     }
@@ -132,8 +135,8 @@ class RelayedConnection {
 }
 
 /**
- * libuv refuses to reset a socket whose sending half is just being closed. Node.js then never closes it, and the
- * process can't exit.
+ * Resets a connection as soon as that is safe. libuv refuses to reset a socket while its write side is being shut down.
+ * Node.js would then never close the socket, and the process could not exit.
  */
 function reset(socket: Socket): void {
   if (socket.destroyed) return;
@@ -158,7 +161,7 @@ class Flow {
     this.#to = to;
     from.on('data', (bytes: Buffer) => this.#take(bytes));
     to.on('drain', () => this.#flow());
-    // A delay may be longer than anybody waits for the program to exit.
+    // Cancel the timer, because a long delay would otherwise keep the process from exiting.
     to.on('close', () => clearTimeout(this.#timer));
     from.on('end', () => this.#take(undefined));
     from.on('error', () => {
@@ -174,7 +177,10 @@ class Flow {
     else this.#flow();
   }
 
-  /** Undefined is the end. Nothing overtakes what is under way, even if the delay has become less since. */
+  /**
+   * Delivers or queues received bytes; undefined stands for the end of the stream. Bytes keep their order even if the
+   * delay was reduced while earlier bytes were queued.
+   */
   #take(bytes: Buffer | undefined): void {
     if (this.#to.destroyed) return;
     if (this.#delay === 0 && this.#underWay.length === 0) return this.#deliver(bytes);

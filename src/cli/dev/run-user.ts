@@ -11,8 +11,8 @@ export interface RunUser {
 }
 
 /**
- * Undefined when PostgreSQL can run as who we are. It refuses to run as root, and initdb wants its user to have an
- * entry in /etc/passwd; so root's servers run as `postgres`, or where no such user exists as `nobody`.
+ * Returns the user to run PostgreSQL as, or undefined for the current user. PostgreSQL refuses to run as root, and
+ * initdb requires a user with an entry in /etc/passwd. Root therefore uses `postgres`, or else `nobody`.
  */
 export function runUser(uid = process.getuid?.(), passwd = '/etc/passwd'): RunUser | undefined {
   if (uid !== 0) return undefined;
@@ -33,14 +33,14 @@ export function runUser(uid = process.getuid?.(), passwd = '/etc/passwd'): RunUs
   return user;
 }
 
-/** Options for spawn that make a process run as that user; ourselves when undefined. */
+/** Returns the spawn options that run a process as `user`, or as the current user if `user` is undefined. */
 export function asUser(user: RunUser | undefined): { uid?: number; gid?: number } {
   return user === undefined ? {} : { uid: user.uid, gid: user.gid };
 }
 
 /**
- * Whether the user can enter the directory, or the nearest of its parents that exists. Asked of the kernel, as that
- * user.
+ * Whether `user` can enter the directory, or its nearest existing ancestor. The test runs `cd` as that user, so that
+ * the kernel evaluates the permissions.
  */
 export function canReach(user: RunUser | undefined, directory: string): boolean {
   let path = directory;

@@ -7,7 +7,7 @@ import type { ProcessRef } from './processes.ts';
 
 export type ServiceState = 'running' | 'paused' | 'stopped';
 
-/** One step of stopping: a signal, and how long it may take before the next one is sent. */
+/** One step of a shutdown: a signal, and how long to wait for the process to exit before the next step. */
 export interface StopStep {
   readonly signal: NodeJS.Signals;
   readonly waitMs: number;
@@ -16,14 +16,14 @@ export interface StopStep {
 const SIGNAL_TIMEOUT_MS = 10_000;
 
 /**
- * A server process that can be started, stopped in good order, killed as in a crash, and frozen. Every operation
- * returns when its effect is there. One operation at a time; the caller sees to that.
+ * A server process that can be started, shut down cleanly, killed and suspended. Each operation resolves once it has
+ * taken effect. The caller must not run two operations concurrently.
  */
 export abstract class Service {
-  /** As messages name it, such as `node 2's proxy`. */
+  /** The name for use in messages, such as `node 2's proxy`. */
   readonly name: string;
   readonly logFile: string;
-  /** Called when it ends without having been asked to. */
+  /** Called when the process exits without a call of `stop` or `kill`. */
   onUnexpectedEnd: (how: string, logTail: string) => void = () => undefined;
   #child: Child | undefined;
   #paused = false;
@@ -35,7 +35,7 @@ export abstract class Service {
   }
 
   protected abstract launch(): Promise<Child>;
-  /** Whether it serves; a throw says why not yet. */
+  /** Whether the process accepts connections. May throw an error that explains why it does not yet. */
   protected abstract ready(): Promise<boolean>;
   protected abstract readonly stopSteps: readonly StopStep[];
 
@@ -48,7 +48,7 @@ export abstract class Service {
     return this.#child?.running === true ? this.#child.ref.pid : null;
   }
 
-  /** Starts it and waits until it serves. One that doesn't in time is left running, for its log to be looked at. */
+  /** Starts the process and waits until it is ready. After a timeout the process is left running, for diagnosis. */
   async start(timeoutMs: number, signal?: AbortSignal): Promise<void> {
     signal?.throwIfAborted();
     if (this.state !== 'stopped') throw new DevError(`${this.name} is already ${this.state}`);
@@ -68,7 +68,7 @@ export abstract class Service {
     try {
       await poll(`${this.name} serves`, probe, { timeoutMs, signal });
     } finally {
-      // From here on nobody waits for it any more, so its end has to be told.
+      // The probe no longer watches the process, so a later exit must be reported through the callback.
       if (child.running) {
         void child.ended.then((how) => {
           if (!this.#ending) this.onUnexpectedEnd(how, logTail());
@@ -77,7 +77,7 @@ export abstract class Service {
     }
   }
 
-  /** Stops it in good order; each step that takes too long is followed by a harder one. */
+  /** Shuts the process down cleanly, and escalates to the next signal whenever a step times out. */
   async stop(hurry?: AbortSignal): Promise<void> {
     const child = this.#child;
     if (child?.running !== true) return;
@@ -88,12 +88,12 @@ export abstract class Service {
       sendSignal(child.ref, signal);
       if (await endsWithin(child, hurry?.aborted === true ? 500 : waitMs, hurry)) break;
     }
-    sendSignal(child.ref, 'SIGKILL'); // nothing, if it has ended
+    sendSignal(child.ref, 'SIGKILL'); // This does nothing if the process has exited.
     await child.ended;
     await this.#buryFamily(family);
   }
 
-  /** Ends it as a crash would: without a chance to write or to say anything more. */
+  /** Simulates a crash: SIGKILL gives the process no chance to write or send anything more. */
   async kill(): Promise<void> {
     const child = this.#assertUp();
     this.#ending = true;
@@ -103,7 +103,7 @@ export abstract class Service {
     await this.#buryFamily(family);
   }
 
-  /** Freezes it and its children. The parent goes first, so that it makes no more of them. */
+  /** Suspends the process and its descendants. The parent is suspended first, so that it forks no more children. */
   async pause(): Promise<void> {
     const child = this.#assertUp();
     if (this.#paused) throw new DevError(`${this.name} is already paused`);
@@ -137,8 +137,8 @@ export abstract class Service {
   }
 
   /**
-   * Children end by themselves when their parent is gone, unless they are frozen. PostgreSQL can't be started again
-   * before the last of them has let go of its shared memory.
+   * Waits until the descendants of an exited process have exited too. They do so by themselves unless they are
+   * suspended, hence the SIGCONT. PostgreSQL cannot restart until all have detached from its shared memory.
    */
   async #buryFamily(family: readonly ProcessRef[]): Promise<void> {
     for (const member of family) sendSignal(member, 'SIGCONT');
