@@ -20,7 +20,7 @@ import { configOption } from './config-option.ts';
 
 export type { CheckResult } from './check/result.ts';
 
-/** `pgmm check`: whether this machine and the PostgreSQL server beside it can be a node, and what to do if not. */
+/** `pgmm check` tests whether this machine and its PostgreSQL server can be a node, and prints fixes. */
 export function checkCommand(print: (line: string) => void = console.log): Command {
   return new Command('check')
     .description('check the configuration and the PostgreSQL server, and print a fix for each problem')
@@ -48,7 +48,7 @@ export function checkCommand(print: (line: string) => void = console.log): Comma
     });
 }
 
-/** Everything about the PostgreSQL server: its settings, what the proxy may do there, and the coordinated databases. */
+/** Checks the PostgreSQL server: its settings, the proxy's privileges, and the replicated databases. */
 export async function checkPostgres(config: Config, spareDatabases = 0): Promise<CheckResult[]> {
   const { host, port, user, database } = config.postgres;
   let client: pg.Client;
@@ -75,14 +75,17 @@ export async function checkPostgres(config: Config, spareDatabases = 0): Promise
   }
 }
 
-/** With libpq's default sslmode, clients would lose their encryption without a word. */
+/**
+ * Warns if PostgreSQL offers TLS but the proxy does not. With libpq's default sslmode, clients would silently fall back
+ * to unencrypted connections.
+ */
 async function checkClientTls(client: pg.Client, { listen }: Config): Promise<CheckResult[]> {
   if (listen.tls !== undefined || (await client.query<{ ssl: string }>('SHOW ssl')).rows[0].ssl !== 'on') return [];
   const cure = 'Set listen.tls.cert_file and listen.tls.key_file; those of PostgreSQL will do.';
   return [warning('listen.tls', 'PostgreSQL offers TLS, but clients of the proxy are unencrypted', cure)];
 }
 
-/** Whether clients are judged as PostgreSQL would judge them. */
+/** Checks that pg_hba.conf treats clients of the proxy as it treats clients that connect directly. */
 async function checkAccess(config: Config): Promise<CheckResult[]> {
   const name = 'pg_hba.conf';
   try {
@@ -90,13 +93,13 @@ async function checkAccess(config: Config): Promise<CheckResult[]> {
     if (advice.length === 0) return [ok(name, 'clients are authenticated as by PostgreSQL itself')];
     return advice.map((one) => ({ name, ...one }));
   } catch (error) {
-    // What the role lacks is said elsewhere.
+    // `checkRole` already reports that the proxy's role lacks privileges.
     if (error instanceof PgError && error.sqlstate === '42501') return [];
     throw error;
   }
 }
 
-/** One line per check, and one more for its cure. */
+/** Formats the results as one line per check, followed by the fix if there is one. */
 export function formatResults(results: readonly CheckResult[]): string[] {
   const width = Math.max(...results.map(({ name }) => name.length));
   const marks = { ok: 'ok     ', warning: 'WARNING', failed: 'FAILED ' };

@@ -19,11 +19,11 @@ export { targetsOfConfig, targetsOfPlayground, targetsOfUris } from './verify/ta
 export type { Target, Targets } from './verify/targets.ts';
 
 export interface VerifyOptions {
-  /** How long to wait for the nodes to have committed the same, and for differences to go away. */
+  /** How long to wait for the nodes to reach the same log index, and for differences to disappear. */
   readonly waitMs: number;
-  /** How far a slot of the proxy may be behind its server, in bytes of WAL. */
+  /** The maximum lag of the proxy's replication slots, in bytes of WAL. */
   readonly maxSlotLag: number;
-  /** Differing rows to show of each table. */
+  /** The maximum number of differing rows to show for each table. */
   readonly rowLimit: number;
 }
 
@@ -42,9 +42,7 @@ interface CommandOptions {
   readonly json?: true;
 }
 
-/**
- * `pgmm verify`: whether all nodes have the same data and the same schema, asked of their PostgreSQL servers directly.
- */
+/** `pgmm verify` connects directly to each node's PostgreSQL server, and compares data and schema. */
 export function verifyCommand(print: (line: string) => void = console.log): Command {
   return new Command('verify')
     .description('compare data and schema of all nodes, connecting directly to their PostgreSQL servers')
@@ -85,8 +83,8 @@ function chooseTargets(uris: readonly string[], { config, dir }: CommandOptions,
 }
 
 /**
- * Compares all nodes. A difference counts only if it is still there after `waitMs`: commits reach the nodes one after
- * the other, and snapshots can't be taken at the same instant.
+ * Compares all nodes. A difference is reported only if it persists after `waitMs`, because commits reach the nodes at
+ * different times, and the snapshots cannot be taken at the same instant.
  */
 export async function verify(targets: Targets, options: Partial<VerifyOptions> = {}): Promise<VerifyReport> {
   const settings = { ...VERIFY_DEFAULTS, ...options };
@@ -119,7 +117,7 @@ async function compareOnce(all: Targets, options: VerifyOptions, waitMs: number)
       differences.push(...order.differences.map((one) => ({ ...one, database: name })));
       notes.push(...order.notes.map((note) => `${name}: ${note}`));
       compared.push({ name, tables: data.tables, rows: data.rows, objects: schema.objects, commits: order.commits });
-      // Prepared transactions, slots and origins are the server's, whichever database they are seen from.
+      // Prepared transactions, slots and origins are visible server-wide, so check them only once.
       if (index === databases.length - 1)
         differences.push(...(await checkState(snapshots, options.maxSlotLag, databases[0])));
     } catch (error) {

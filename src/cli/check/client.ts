@@ -5,8 +5,9 @@ import { clientConfig } from '../../postgres/client-config.ts';
 import { OWN_SEARCH_PATH, startupOptions } from '../../postgres/own-session.ts';
 
 /**
- * Connects as the proxy does, except that the check must see the server's default_transaction_read_only. It pins
- * search_path only after login, where an event trigger would otherwise fail before the check can report it.
+ * Connects as the proxy does, with two exceptions. default_transaction_read_only is not overridden, because the check
+ * must see the server's value. search_path is set only after login, because it could make a login event trigger fail
+ * before the check can report that trigger.
  */
 export async function connectToCheck({ postgres }: Config, database?: string, isWalsender = false): Promise<pg.Client> {
   const client = new LosslessClient({
@@ -14,7 +15,7 @@ export async function connectToCheck({ postgres }: Config, database?: string, is
     options: startupOptions({ search_path: undefined, default_transaction_read_only: undefined }),
     ...(isWalsender && { replication: 'database' }),
   });
-  // If an idle connection breaks, the next query fails.
+  // An error on an idle connection can be ignored here, because the next query then fails.
   client.on('error', () => undefined);
   try {
     await client.connect();

@@ -1,6 +1,6 @@
 import type { PostgresConfig } from '../../config/schema.ts';
 
-/** The line that pg_hba.conf needs for a connection of the proxy. */
+/** Returns the pg_hba.conf line that would allow the proxy to connect to `database`. */
 export function hbaLine({ host, user, ssl }: PostgresConfig, database: string): string {
   if (host.startsWith('/')) return `local  ${quoteIdentifier(database)}  ${quoteIdentifier(user)}  scram-sha-256`;
   const loopback = ['localhost', '127.0.0.1', '::1'].includes(host);
@@ -8,7 +8,7 @@ export function hbaLine({ host, user, ssl }: PostgresConfig, database: string): 
   return `${ssl === 'disable' ? 'host' : 'hostssl'}  ${quoteIdentifier(database)}  ${quoteIdentifier(user)}  ${address}  scram-sha-256`;
 }
 
-/** What to do about a connection that was not accepted. */
+/** Returns the advice for the operator after a failed connection attempt. */
 export function connectionCure(error: unknown, postgres: PostgresConfig, database: string): string {
   const { user, host, port } = postgres;
   switch ((error as { code?: string }).code) {
@@ -35,6 +35,6 @@ export function connectionCure(error: unknown, postgres: PostgresConfig, databas
   }
 }
 
-/** As SQL and pg_hba.conf both take it; bare where that is enough. */
+/** Quotes an identifier if necessary, in a form that is valid both in SQL and in pg_hba.conf. */
 export const quoteIdentifier = (name: string): string =>
   /^[a-z_][a-z0-9_]*$/.test(name) ? name : `"${name.replaceAll('"', '""')}"`;

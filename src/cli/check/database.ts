@@ -11,7 +11,7 @@ import type { CheckResult } from './result.ts';
 import { checkUnlogged } from './unlogged.ts';
 import { commandText, shellWord } from '../../runtime/command-text.ts';
 
-/** One coordinated database: that it is there, can be connected to, and can be decoded from. */
+/** Checks that a replicated database exists, accepts connections, and can be used for logical replication. */
 export async function checkDatabase(client: pg.Client, config: Config, name: string): Promise<CheckResult[]> {
   const title = `database ${name}`;
   const { rows } = await client.query<{ encoding: string; allowed: boolean; template: boolean }>(
@@ -42,7 +42,10 @@ export async function checkDatabase(client: pg.Client, config: Config, name: str
   return results;
 }
 
-/** Nothing where the database can't be connected to, as is said elsewhere. */
+/**
+ * Checks the triggers, NOTIFY statements, extensions, unlogged tables and key ranges of a database. Returns no results
+ * if the connection fails, because `checkReplication` reports that.
+ */
 async function checkTriggers(config: Config, name: string): Promise<CheckResult[]> {
   const title = `triggers of ${name}`;
   let client: pg.Client;
@@ -74,7 +77,10 @@ async function checkTriggers(config: Config, name: string): Promise<CheckResult[
   }
 }
 
-/** pg_hba.conf treats a logical replication connection as one to its database. */
+/**
+ * Tries a logical replication connection. Each database needs its own test, because pg_hba.conf matches such a
+ * connection by its database name.
+ */
 async function checkReplication(config: Config, name: string): Promise<CheckResult> {
   const title = `replication from ${name}`;
   let client: pg.Client | undefined;
@@ -85,7 +91,7 @@ async function checkReplication(config: Config, name: string): Promise<CheckResu
   } catch (error) {
     const { code, message } = error as { code?: string; message: string };
     const { user } = config.postgres;
-    // Both "no entry in pg_hba.conf" and "the role may not" come as 28000 or 42501.
+    // 42501 means that the role lacks the privilege, and 28000 that pg_hba.conf rejects the connection.
     const cure =
       code === '42501'
         ? `ALTER ROLE ${quoteIdentifier(user)} REPLICATION;`

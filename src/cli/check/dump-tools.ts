@@ -3,7 +3,7 @@ import type { Config } from '../../config/schema.ts';
 import { findTools, toolPlaces } from '../../reclone/logical-copy/tools.ts';
 import { ok, warning, type CheckResult } from './result.ts';
 
-/** Another node may ask this one for a logical copy of its data, which takes a pg_dump of this server's version. */
+/** Checks for a pg_dump of this server's version, which is needed when another node requests a logical copy. */
 export async function checkDumpTools(client: pg.Client, { reclone }: Config): Promise<CheckResult[]> {
   if (reclone.method === 'physical') return [];
   const { rows } = await client.query<{ major: number; may_look: boolean }>(
@@ -23,7 +23,7 @@ export async function checkDumpTools(client: pg.Client, { reclone }: Config): Pr
   }
 }
 
-/** Where the server's own programs are. */
+/** Returns the directory of the server's executables. */
 async function readPrograms(client: pg.Client): Promise<string> {
   const sql = `SELECT setting FROM pg_catalog.pg_config WHERE name = 'BINDIR'`;
   return (await client.query<{ setting: string }>(sql)).rows[0].setting;

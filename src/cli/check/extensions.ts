@@ -5,7 +5,7 @@ import type { CheckResult } from './result.ts';
 
 const MANUAL = 'See docs/reference/extensions.md.';
 
-/** Libraries whose background workers write to tables directly, and what to do about each. */
+/** The libraries whose background workers write to tables directly, each with the advice for the operator. */
 const WORKERS: Readonly<Partial<Record<string, string>>> = {
   pg_cron: `Let each job connect to a proxy and claim its run. ${MANUAL}`,
   pg_partman_bgw: `Remove it from shared_preload_libraries, and schedule run_maintenance_proc() instead. ${MANUAL}`,
@@ -17,7 +17,7 @@ const WORKERS: Readonly<Partial<Record<string, string>>> = {
   ),
 };
 
-/** Work that starts inside the server bypasses the proxy. */
+/** Warns of preloaded libraries whose background workers write, because those writes bypass the proxy. */
 export async function checkWorkers(client: pg.Client, { guard }: Config): Promise<CheckResult[]> {
   const { rows } = await client.query<{ setting: string }>(
     `SELECT setting FROM pg_catalog.pg_settings WHERE name = 'shared_preload_libraries'`,
@@ -32,7 +32,7 @@ export async function checkWorkers(client: pg.Client, { guard }: Config): Promis
   });
 }
 
-/** Extensions of one database that a cluster cannot run. */
+/** Warns of extensions in this database that do not work in a cluster. */
 export async function checkExtensions(client: pg.Client, database: string): Promise<CheckResult[]> {
   const { rowCount } = await client.query(`SELECT FROM pg_catalog.pg_extension WHERE extname = 'pg_repack'`);
   if (rowCount === 0) return [];

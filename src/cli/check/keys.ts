@@ -1,10 +1,16 @@
 import type pg from 'pg';
 import { warning, type CheckResult } from './result.ts';
 
-/** Reading a sequence locks it until the end of the query, and the server has room for a few thousand locks. */
+/**
+ * Sequences are read in batches, because each stays locked until the query ends, and the server's lock table has room
+ * for only a few thousand locks.
+ */
 const SEQUENCES_PER_QUERY = 500;
 
-/** A sequence that is being altered is left out, because a prepared transaction can keep its lock for a long time. */
+/**
+ * Lists the sequences to check. A sequence that is being altered is skipped, because reading it could wait a long time
+ * for the lock of a prepared transaction.
+ */
 const SEQUENCES = `
 SELECT s.seqrelid AS oid FROM pg_sequence s JOIN pg_class c ON c.oid = s.seqrelid
 WHERE NOT s.seqcycle AND c.relnamespace::regnamespace::text !~ '^pg_temp_'
@@ -15,7 +21,10 @@ WHERE NOT s.seqcycle AND c.relnamespace::regnamespace::text !~ '^pg_temp_'
       AND l.mode IN ('ShareRowExclusiveLock', 'AccessExclusiveLock'))
 ORDER BY 1`;
 
-/** The integer columns that own a sequence or name it in their default. A domain has its base type's typoutput. */
+/**
+ * Finds the integer columns that have used half of their range, among those that own a sequence in $1 or use it in
+ * their default. Types are matched by typoutput, so that domains over integers are included.
+ */
 const HALF_USED = `
 SELECT a.attrelid::regclass::text AS table, quote_ident(a.attname) AS column, s.seqrelid::regclass::text AS sequence,
   t.typlen < 8 AS "isColumnNarrow", q.typlen < 8 AND a.attidentity = '' AS "isSequenceNarrow", used.percent::float8
@@ -39,7 +48,10 @@ interface Key {
   readonly percent: number;
 }
 
-/** Warns of columns whose sequence, on this node, has passed half of the range of the column's type or of its own. */
+/**
+ * Warns of columns whose sequence has used half of its range on this node. The range is that of the column's type or of
+ * the sequence's type, whichever is smaller.
+ */
 export async function checkKeys(client: pg.Client, database: string): Promise<CheckResult[]> {
   const sequences = (await client.query<{ oid: number }>(SEQUENCES)).rows.map(({ oid }) => oid);
   const keys: Key[] = [];

@@ -9,19 +9,19 @@ import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
 
 const PEER_TIMEOUT_MS = 2000;
-/** A disk slower than this bounds commits of one client to fewer than fifty a second. */
+/** An fsync slower than this limits each client to fewer than 50 commits per second. */
 const SLOW_FSYNC_MS = 20;
 const FSYNC_ROUNDS = 5;
-/** File systems that are gone after a power failure, by statfs(2)'s type: tmpfs and ramfs. */
+/** The statfs(2) types of tmpfs and ramfs, which lose their contents in a power failure. */
 const VOLATILE = new Set([0x0102_1994, 0x8584_58f6]);
 
-/** What concerns this machine and its surroundings rather than PostgreSQL. */
+/** Runs the checks that do not involve PostgreSQL: TCP keepalive, `data_dir`, and whether the peers are reachable. */
 export async function checkMachine(config: Config): Promise<CheckResult[]> {
   const others = config.nodes.filter(({ id }) => id !== config.node);
   return [checkKeepalive(), await checkDataDir(config.dataDir), ...(await Promise.all(others.map(checkPeer)))];
 }
 
-/** Whether this installation can set what `keepalive` says. */
+/** Checks that this installation can set the socket options of the `keepalive` setting. */
 export function checkKeepalive(missing = missingOptions()): CheckResult {
   if (missing === undefined) return ok('keepalive', 'can be set');
   const found = `interval, count and user_timeout have no effect, and the system's values apply: ${missing}`;
@@ -61,7 +61,7 @@ async function nearestExisting(path: string): Promise<string> {
   }
 }
 
-/** The median of a few. Fails where the file system can't make data durable. */
+/** Returns the median duration of a few fsyncs, in milliseconds. Throws if the file system cannot fsync. */
 async function measureFsync(parent: string): Promise<number> {
   const folder = await mkdtemp(join(parent, '.pgmm-check-'));
   try {
@@ -83,7 +83,7 @@ async function measureFsync(parent: string): Promise<number> {
   }
 }
 
-/** Undefined if the address accepts connections. */
+/** Returns the reason why a TCP connection to the address fails, or undefined if it succeeds. */
 export function whyUnreachable({ host, port }: NodeConfig['peer']): Promise<string | undefined> {
   return new Promise((resolve) => {
     const socket = connect({ host, port, timeout: PEER_TIMEOUT_MS });
@@ -97,7 +97,7 @@ export function whyUnreachable({ host, port }: NodeConfig['peer']): Promise<stri
   });
 }
 
-/** Ports of the configuration that another program has, as pgbouncer has 6432 by default. */
+/** Reports configured ports that another program is using. PgBouncer, for example, also defaults to port 6432. */
 export async function checkPorts(config: Config): Promise<CheckResult[]> {
   if (lockHolder(config.dataDir) !== undefined) return [];
   const { listen, peerListen, admin } = config;
@@ -114,7 +114,7 @@ export async function checkPorts(config: Config): Promise<CheckResult[]> {
   return results;
 }
 
-/** Only a warning: the other nodes may not have been started yet. */
+/** Checks that a peer's port is reachable. A failure is only a warning, as the peer may not have been started yet. */
 async function checkPeer({ id, peer }: NodeConfig): Promise<CheckResult> {
   const title = `node ${id}`;
   const at = `${peer.host}, port ${peer.port}`;

@@ -1,31 +1,32 @@
 import { namedDatabases } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
 
-/** How much of PostgreSQL's limited resources a node needs. */
+/** The amounts of PostgreSQL's limited resources that a node requires. */
 export interface Needs {
-  /** One of every client here, and what the apply sessions have prepared. */
+  /** The minimum: one prepared transaction for each local client and for each apply session. */
   readonly preparedTransactions: number;
-  /** Every client of every node committing at once. */
+  /** The worst case, in which every client of every node commits at the same time. */
   readonly preparedTransactionsAtMost: number;
   readonly walSenders: number;
   readonly replicationSlots: number;
   readonly replicationOrigins: number;
   readonly connections: number;
-  /** What one more database takes while hardly anybody uses it, as those do that test runs create. */
+  /** The resources for each additional database that is mostly idle, such as a database that a test suite creates. */
   readonly each: { readonly slots: number; readonly origins: number; readonly connections: number };
 }
 
 /**
- * Connections for control, of each kind one per database: control, decoder, conflict checks, a spare, what transactions
- * have locked.
+ * The proxy's own connections to each database: one each for control queries, the decoder, conflict checks and reading
+ * the locks of transactions, and one spare.
  */
 const CONTROL_CONNECTIONS = 5;
-/** And for all: one asks whom PostgreSQL lets in, one which databases there are. */
+/** The proxy's connections per server: one for access checks, and one that lists the databases. */
 const SHARED_CONNECTIONS = 2;
 
 /**
- * `created`: databases that the configuration does not name. `leftOrigins`: replication origins that others use, or
- * did.
+ * Computes the resources that this configuration requires. `created` is the number of replicated databases that the
+ * configuration does not name. `leftOrigins` is the number of replication origins that other programs use, or that an
+ * earlier configuration left behind.
  */
 export function needs(config: Config, created = 0, leftOrigins = 0): Needs {
   const { nodes, session, apply, commit } = config;
@@ -33,8 +34,8 @@ export function needs(config: Config, created = 0, leftOrigins = 0): Needs {
   const sessions = apply.sessions * databases.length;
   const isStrict = commit.order === 'strict';
   const committers = databases.length * (isStrict ? 1 : commit.committers);
-  // The node's own changes, and one slot kept for every other node to return from; one more while a node copies this
-  // one's data.
+  // Each database needs one slot for this node's own changes, and one for each other node to catch up from. One more
+  // slot is in use while another node copies this node's data.
   const slots = nodes.length * (databases.length + created) + 1;
   const each = { slots: nodes.length, origins: 2, connections: 6 };
   const own = CONTROL_CONNECTIONS * databases.length + SHARED_CONNECTIONS;
@@ -43,7 +44,7 @@ export function needs(config: Config, created = 0, leftOrigins = 0): Needs {
     preparedTransactionsAtMost: session.maxConnections * nodes.length,
     walSenders: slots,
     replicationSlots: slots,
-    // Several committers have another one noted down, how far all of them are.
+    // Relaxed commit order needs one more origin per database, which records the combined progress of the committers.
     replicationOrigins:
       sessions + committers + (isStrict ? 0 : databases.length) + each.origins * created + leftOrigins,
     connections: session.maxConnections + sessions + committers + own + each.connections * created,

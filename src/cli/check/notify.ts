@@ -15,7 +15,10 @@ SELECT pg_catalog.format('rule %I of %s', r.rulename, r.ev_class::pg_catalog.reg
 FROM pg_catalog.pg_rewrite r WHERE r.ev_action::pg_catalog.text LIKE '%{NOTIFY%'
 ORDER BY 1`;
 
-/** Functions and rules with a NOTIFY statement that no proxy has seen being made. */
+/**
+ * Finds the functions and rules that contain a NOTIFY statement, which the proxy would have rewritten had they been
+ * created through it. `again` is a query that returns the definition, and `instead` is the rewritten definition.
+ */
 export async function findNotifying(client: pg.Client): Promise<{ name: string; again: string; instead: string }[]> {
   const { rows } = await client.query<{ name: string; definition: string; again: string }>(MAY_NOTIFY);
   if (rows.length > 0) await loadParser();

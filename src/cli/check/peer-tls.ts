@@ -6,10 +6,10 @@ import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
 
 const DAY = 86_400_000;
-/** Days before its end in which a certificate is to be renewed. */
+/** The check warns this many days before the certificate expires. */
 const SOON = 30;
 
-/** Whether the other nodes will take this node's certificate. */
+/** Checks that the other nodes will accept this node's certificate. */
 export async function checkPeerTls({ peerTls, node, nodes }: Config): Promise<CheckResult[]> {
   const title = 'peer_tls';
   const self = nodes.find(({ id }) => id === node);

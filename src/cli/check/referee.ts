@@ -3,7 +3,7 @@ import { nameOf, RefereeConnection, RefereeRefused } from '../../consensus/refer
 import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
 
-/** The Redis with the third vote, if there is one: whether it is there, and keeps what it is told. */
+/** Checks that the referee, a Redis server that provides the third vote, is reachable and stores votes durably. */
 export async function checkReferee({ referee }: Pick<Config, 'referee'>): Promise<CheckResult[]> {
   if (referee === undefined) return [];
   const name = nameOf(referee.url);
@@ -13,7 +13,7 @@ export async function checkReferee({ referee }: Pick<Config, 'referee'>): Promis
   } catch (error) {
     const { message } = error as Error;
     if (error instanceof RefereeRefused) return [failed('referee', `${name}: ${message}`, error.cure)];
-    // The two nodes run without it, as long as both are there.
+    // This is only a warning, because the two nodes do not need the referee while both are running.
     return [warning('referee', `${name}: ${message}`, 'Start Redis there, open its port, or correct referee.url.')];
   }
 }

@@ -1,10 +1,10 @@
-/** What one check found. */
+/** The result of one check. `pgmm check --json` prints these fields. */
 export interface CheckResult {
   readonly name: string;
-  /** A warning doesn't keep the proxy from running. */
+  /** A warning does not prevent the proxy from running. */
   readonly status: 'ok' | 'warning' | 'failed';
   readonly found: string;
-  /** What to do: a statement or a line to copy where there is one. */
+  /** The fix for the problem, if possible as a statement or line that the operator can copy. */
   readonly cure?: string;
 }
 

@@ -12,12 +12,16 @@ import type { CheckResult } from './result.ts';
 const OLDEST = 150_000;
 const RESTART = 'then restart PostgreSQL.';
 const RELOAD = 'SELECT pg_reload_conf();';
-/** Clocks decide priority only, so a difference costs fairness, not correctness. */
+/**
+ * Clock skew above this is only a warning: clocks decide conflict priority, which affects fairness, not correctness.
+ */
 const CLOCK_TOLERANCE_MS = 1000;
 
 type Settings = ReadonlyMap<string, string>;
 
-/** What holds for the server as a whole. `created`: databases of the cluster that the configuration does not name. */
+/**
+ * Runs the server-wide checks. `created` is the number of replicated databases that the configuration does not name.
+ */
 export async function checkServer(client: pg.Client, config: Config, created: number): Promise<CheckResult[]> {
   const settings = await readSettings(client);
   const version = Number(settings.get('server_version_num'));
@@ -41,14 +45,14 @@ async function readSettings(client: pg.Client): Promise<Settings> {
 }
 
 /**
- * Replication origins that take room and that this configuration does not need: subscriptions', and what another one
- * has used.
+ * Counts the replication origins that count toward the server's limit but are not used by this configuration. They
+ * belong to subscriptions, or were left by an earlier configuration.
  */
 async function countLeftOrigins(client: pg.Client, { commit }: Config): Promise<number> {
   const { rows: may } = await client.query<{ read: boolean }>(
     `SELECT pg_catalog.current_setting('is_superuser') = 'on' AS read`,
   );
-  // That the role is no superuser is said elsewhere.
+  // The view requires a superuser, and `checkRole` already reports a role that is not one.
   if (!may[0].read) return 0;
   const { rows } = await client.query<{ name: string }>(
     'SELECT external_id AS name FROM pg_catalog.pg_replication_origin_status WHERE external_id IS NOT NULL',
@@ -83,7 +87,7 @@ function checkLimits(
   ];
 }
 
-/** How many databases clients can create before PostgreSQL has no room for what each takes. */
+/** Reports how many more databases can be created before slots, WAL senders, origins or connections run out. */
 function checkRoom(settings: Settings, need: Needs, version: number, reserved: number): CheckResult {
   const { each } = need;
   const free = (name: string, taken: number): number => Number(settings.get(name)) - taken;
@@ -131,7 +135,7 @@ function checkModes(settings: Settings): CheckResult[] {
     const cure = `ALTER SYSTEM SET ${name} = on;  ${RELOAD}`;
     results.push(warning(name, 'off: acknowledged commits can be lost in a power failure', cure));
   }
-  // From 18 on. Nobody reads the history slot as long as no node is away.
+  // This setting of PostgreSQL 18 would invalidate the history slot, which is idle unless a node is catching up.
   if (!['', '0'].includes(setting('idle_replication_slot_timeout'))) {
     const cure = `ALTER SYSTEM SET idle_replication_slot_timeout = 0;  ${RELOAD}`;
     const found =
@@ -177,7 +181,10 @@ async function checkClock(client: pg.Client): Promise<CheckResult> {
   return warning('clock', found, 'Synchronize the clocks of all nodes (chrony, ntpd).');
 }
 
-/** What others left prepared holds locks and keeps slots from being created; what we left is resolved at the start. */
+/**
+ * Warns of the prepared transactions of other programs, which hold locks and block the creation of slots. The cluster's
+ * own prepared transactions are no problem, because the proxy resolves them at startup.
+ */
 async function checkPrepared(client: pg.Client, { cluster }: Config): Promise<CheckResult[]> {
   const { rows } = await client.query<{ gid: string; database: string; owner: string }>(
     'SELECT gid, database, owner FROM pg_catalog.pg_prepared_xacts ORDER BY prepared',

@@ -1,7 +1,10 @@
 import type pg from 'pg';
 import { warning, type CheckResult } from './result.ts';
 
-/** A logged table cannot refer to an unlogged one, so the parents come first. */
+/**
+ * Lists the unlogged tables in an order in which they can be made logged. Referenced tables come first, because a
+ * logged table cannot have a foreign key to an unlogged table.
+ */
 const UNLOGGED = `
 WITH RECURSIVE unlogged (oid, path) AS (
   SELECT c.oid, ARRAY[c.oid] FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace

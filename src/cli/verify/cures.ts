@@ -3,8 +3,8 @@ import type { Difference } from './report.ts';
 import { commandText } from '../../runtime/command-text.ts';
 
 /**
- * What an operator should do about the differences. `verify` does not do it: a copy throws away what only one node
- * has, and that may be the only place of a write that somebody wants.
+ * Returns advice on how to fix the differences. `verify` repairs nothing itself, because a reclone discards the rows
+ * that only one node has, and those may be the only copy of a wanted write.
  */
 export function curesFor(differences: readonly Difference[], playground?: string): string[] {
   const of = (...kinds: Difference['kind'][]): Difference[] => differences.filter(({ kind }) => kinds.includes(kind));
@@ -27,13 +27,17 @@ export function curesFor(differences: readonly Difference[], playground?: string
   return cures;
 }
 
-/** Offers every version of the data alike: a change that was lost on its way to the other nodes is on only one. */
+/**
+ * Returns the reclone commands for keeping each version of the data. The majority's version is not preferred, because a
+ * change that failed to replicate exists on only one node.
+ */
 function copyCures(differences: readonly Difference[], playground?: string): string[] {
   const all = [...new Set(differences.flatMap(({ nodes }) => Object.keys(nodes)))];
   const alike = (one: string): string[] =>
     all.filter((other) => differences.every(({ nodes }) => nodes[one] === nodes[other]));
   const groups = all.map(alike).filter(([first], i) => first === all[i]);
-  // Without its file, the command would replace the data of a node that is installed beside the playground.
+  // In a playground, the command must name the node's configuration file. With the default file, it would replace the
+  // data of a real node on the same machine.
   const reclone = (node: string, donor: string): string =>
     commandText(`reclone --from ${donor} --wait`, playground && join(playground, `node${node}`, 'pgmm.yaml'));
   const keep = (group: readonly string[]): string => {

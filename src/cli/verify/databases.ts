@@ -4,7 +4,7 @@ import type { Difference } from './report.ts';
 import { failureAt } from './targets.ts';
 import type { Target, Targets } from './targets.ts';
 
-/** The cluster's databases that all nodes have, and the difference where one has others. */
+/** Returns the replicated databases that exist on all nodes, and a difference if the nodes' lists are not equal. */
 export async function compareDatabases({
   targets,
   databases,
@@ -28,6 +28,6 @@ async function listDatabases(target: Target, databases: readonly string[]): Prom
   } catch (error) {
     throw failureAt(target, databases[0], error);
   } finally {
-    await client.end().catch(() => undefined); // it is gone already
+    await client.end().catch(() => undefined); // The connection is already closed.
   }
 }

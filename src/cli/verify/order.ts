@@ -8,39 +8,38 @@ import { logIndex, parseLsn } from '../../runtime/ids.ts';
 import type { Difference } from './report.ts';
 import type { Target } from './targets.ts';
 
-/** One commit as a node's own WAL tells it. */
+/** One commit, as recorded in a node's WAL. */
 interface Commit {
   readonly index: number;
   readonly gid: string;
-  /** Of a group: the names of its transactions. */
+  /** The gids of the group's transactions, if this is the commit of a group. */
   readonly members?: readonly string[] | undefined;
 }
 
-/** What one node's WAL tells, in its order. */
+/** The commits in one node's WAL, in WAL order unless `isSorted` is set. */
 export interface History {
   readonly name: string;
   readonly commits: readonly Commit[];
   /**
-   * Of a node that commits in the order "relaxed", sorted: at either end some may be missing that are there on the
-   * other side of it.
+   * Whether the commits were sorted by log index, because the node uses `commit.order: relaxed`. The list can then have
+   * gaps near both ends, where reordered commits fall outside the WAL that was read.
    */
   readonly isSorted?: boolean;
 }
 
 export interface OrderReport {
-  /** Commits that every node's WAL still has. */
+  /** The number of commits compared, which are those that every node's WAL still contains. */
   readonly commits: number;
   readonly differences: readonly Difference[];
   readonly notes: readonly string[];
 }
 
-/** Milliseconds for reading one node's history. */
+/** The timeout for reading one node's history, in milliseconds. */
 const TIMEOUT = 60_000;
 
 /**
- * Whether all nodes have committed the same transactions in the same order, proven from what each PostgreSQL has
- * written into its WAL: a copy of the node's history slot is read from its start, and everything that all of them still
- * have is compared.
+ * Checks from the WAL that all nodes have committed the same transactions in the same order. A copy of each node's
+ * history slot is read from its start, and the range that all nodes still retain is compared.
  */
 export async function compareOrder(targets: readonly Target[], database: string): Promise<OrderReport> {
   const histories = await Promise.all(targets.map((target) => readHistory(target, database)));
@@ -57,8 +56,9 @@ export async function compareOrder(targets: readonly Target[], database: string)
 }
 
 /**
- * A history that begins just before the last member of a group has that member's name in place of the group's. The
- * other nodes have the group's name and its members.
+ * Corrects the first commit of a history that begins in the middle of a group. If the history begins just before the
+ * group's last transaction, it shows that transaction's gid instead of the group's. The group is then taken from
+ * another node's history.
  */
 export function nameFirstGroups(histories: readonly History[]): History[] {
   return histories.map((history) => {
@@ -71,9 +71,9 @@ export function nameFirstGroups(histories: readonly History[]): History[] {
 }
 
 /**
- * What every node's WAL still tells, by log index. Each node lets go of its WAL by itself, so that histories begin at
- * different places, and one can be empty. That a node has not committed what others have shows in its committed index,
- * not here.
+ * Trims the histories to the range of log indexes that all of them cover. Each node releases its WAL independently, so
+ * histories begin at different indexes, and can be empty. A node that is behind is not detected here, but by the
+ * comparison of committed indexes.
  */
 export function commonPart(histories: readonly History[]): History[] {
   const margin = ({ isSorted }: History) => (isSorted === true ? COMMIT_WINDOW : 0);
@@ -85,7 +85,7 @@ export function commonPart(histories: readonly History[]): History[] {
   }));
 }
 
-/** The first place at which the histories differ. */
+/** Returns the first difference between the histories, if there is any. */
 export function compareLists(lists: readonly History[]): Difference[] {
   const longest = Math.max(0, ...lists.map(({ commits }) => commits.length));
   const describe = (commit: Commit | undefined) => (commit === undefined ? 'nothing' : `${commit.index} ${commit.gid}`);
@@ -100,7 +100,7 @@ export function compareLists(lists: readonly History[]): Difference[] {
 
 type Commits = Pick<History, 'commits' | 'isSorted'>;
 
-/** All commits that the slot reaches back to, in WAL order or sorted; undefined when there is no slot. */
+/** Reads all commits that a node's history slot retains. Returns undefined if the node has no usable slot. */
 async function readHistory(target: Target, database: string): Promise<Commits | undefined> {
   const config = target.connection(database);
   const client = new LosslessClient(config);

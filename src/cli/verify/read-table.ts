@@ -7,7 +7,7 @@ export interface TableSource {
   readonly name: string;
   /** pg_class.relkind. */
   readonly kind: string;
-  /** `ROW(a, b)` with the columns by name, so that their order doesn't matter. */
+  /** An expression such as `ROW(a, b)`. The columns are sorted by name, so their order in the table does not matter. */
   readonly row: string;
 }
 
@@ -18,16 +18,17 @@ export class UnsafeTableError extends Error {
 
 interface Access {
   readonly owner: string;
-  /** The owner has the privileges of the role that reads. */
+  /** Whether the owner already has the privileges of the reading role, so that the owner's functions gain nothing. */
   readonly is_trusted: boolean;
   readonly has_code: boolean;
   readonly can_ask: boolean;
 }
 
 /**
- * The planner calls the functions in a table's indexes and statistics. Objects whose ids have fewer than five digits
- * are built in. This query needs nothing of schema `multimaster`, which the server may not have. Since the
- * snapshot, a view may have got the table's name.
+ * Determines whether reading a table can run a user's code. The planner calls the functions in the table's indexes and
+ * statistics objects; OIDs with fewer than five digits are built in, and therefore safe. The relkind is checked because
+ * a view may have taken the table's name since the snapshot. The query must also work on a server without schema
+ * `multimaster`.
  */
 const ACCESS = `
 SELECT pg_get_userbyid(c.relowner) AS owner, pg_has_role(c.relowner, current_user, 'USAGE') AS is_trusted,
@@ -43,7 +44,7 @@ SELECT pg_get_userbyid(c.relowner) AS owner, pg_has_role(c.relowner, current_use
   ) AS can_ask
 FROM pg_class c WHERE c.oid = $1::regclass`;
 
-/** Has a row if this table of the proxy exists, and the role has this privilege on it. */
+/** Returns a row if the proxy's table $1 exists and the current role has privilege $2 on it. */
 const OWN_TABLE = `
 SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_roles r ON r.oid = c.relowner
 WHERE n.nspname = 'multimaster' AND c.relname = $1 AND r.rolsuper AND has_table_privilege(c.oid, $2)`;
@@ -51,11 +52,13 @@ WHERE n.nspname = 'multimaster' AND c.relname = $1 AND r.rolsuper AND has_table_
 type Rows<Column extends string> = Record<Column, string>[];
 
 /**
- * Runs a query of `source`, whose column `t` is the text of each row of the table. All result columns must be text.
+ * Runs `query`, which selects from a relation `source` whose column `t` contains each row of the table as text. All
+ * result columns must be of type text.
  *
- * The snapshot may be older than an index, so the second connection decides which role plans the query. Until it is
- * planned, ROW SHARE keeps out a new index with a user's function (catalog/sql/security/user-code.sql). A materialized
- * view cannot be locked, and is read as its owner wherever the server allows that.
+ * If planning could call a user's function, the query runs as the table's owner. The second connection checks this,
+ * because an index may be newer than the snapshot. A ROW SHARE lock prevents the creation of such an index until the
+ * query is planned (catalog/sql/user-code.ts). A materialized view cannot be locked, so it is read as its owner
+ * whenever the server allows that.
  */
 export async function queryRows<Column extends string>(
   snapshot: Snapshot,
@@ -82,7 +85,10 @@ export async function queryRows<Column extends string>(
   );
 }
 
-/** A concurrent build does not wait for ROW SHARE once it has been announced (jobs/index-build.ts). */
+/**
+ * Whether a concurrent index build on the table is registered in multimaster.index_build. A ROW SHARE lock does not
+ * block a build that is already registered (jobs/index-build.ts).
+ */
 async function isIndexAnnounced(client: pg.Client, name: string): Promise<boolean> {
   const isReadable = await client.query(OWN_TABLE, ['index_build', 'SELECT']);
   if (isReadable.rowCount === 0) return false;
@@ -90,7 +96,10 @@ async function isIndexAnnounced(client: pg.Client, name: string): Promise<boolea
   return rowCount === 1;
 }
 
-/** The transaction writes catalog rows, and is rolled back. */
+/**
+ * Runs the query as the table's owner, under the same snapshot. This writes catalog rows, so it uses a writable
+ * transaction on the second connection, which is then rolled back.
+ */
 async function askOwner<Column extends string>(
   { second, beginCopy }: Snapshot,
   name: string,

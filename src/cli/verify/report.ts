@@ -1,18 +1,18 @@
-/** One thing that is not the same on all nodes, or not as it should be on one. */
+/** An object that differs between the nodes, or a problem on a single node. */
 export interface Difference {
   readonly kind: 'data' | 'schema' | 'prepared' | 'slot' | 'commit index' | 'order' | 'connection';
   readonly database?: string;
-  /** What differs: `table public.t`, `function public.f(integer)`, `slot pgmm_1`. */
+  /** The object that differs, such as `table public.t`, `function public.f(integer)` or `slot pgmm_1`. */
   readonly object: string;
-  /** What each node has, by its name. */
+  /** The state of the object on each node, by node name. */
   readonly nodes: Readonly<Record<string, string>>;
-  /** Rows that some node has and another has not, up to the limit. */
+  /** The rows that differ between the nodes, up to the limit of --rows. */
   readonly rows?: readonly RowDifference[];
 }
 
 export interface RowDifference {
   readonly row: string;
-  /** How often each node has it. */
+  /** The number of copies of the row on each node, by node name. */
   readonly counts: Readonly<Record<string, number>>;
 }
 
@@ -24,17 +24,17 @@ export interface VerifyReport {
     readonly tables: number;
     readonly rows: number;
     readonly objects: number;
-    /** Commits that every node's WAL still has, and that were compared for their order. */
+    /** The number of commits whose order was compared, which are those that every node's WAL still contains. */
     readonly commits: number;
   }[];
   readonly differences: readonly Difference[];
-  /** What was left out, and why. */
+  /** Notes on the objects that were not compared, with the reasons. */
   readonly notes: readonly string[];
-  /** What to do about the differences, where the servers are known as nodes of a cluster. */
+  /** The suggested fixes. Empty unless the servers are known to be the nodes of a cluster. */
   readonly cures: readonly string[];
 }
 
-/** For people: one line per difference, its nodes and rows below. */
+/** Formats the report as text: one line per difference, followed by its nodes and rows. */
 export function formatReport(report: VerifyReport): string[] {
   const lines: string[] = [];
   for (const { name, tables, rows, objects, commits } of report.databases) {

@@ -1,16 +1,16 @@
 /**
- * What there is in a database and how it is defined, as pairs (object, definition). Nothing in them may depend on a
- * server: no object ids, no statistics, no positions of sequences. Run with an empty search path, so that names are
- * qualified.
+ * Queries that list the objects of a database as pairs (object, definition). The results must contain nothing that is
+ * specific to one server, such as OIDs, statistics or sequence positions. The queries must run without user schemas in
+ * search_path, so that names are printed qualified.
  */
 
 const USER_SCHEMA = `n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast', 'multimaster')
   AND n.nspname NOT LIKE 'pg\\_temp\\_%' AND n.nspname NOT LIKE 'pg\\_toast\\_temp\\_%'`;
 
-/** The order of entries tells when they were granted, and no more. */
+/** Returns SQL for an ACL with its entries sorted, because their stored order only reflects when they were granted. */
 const acl = (column: string): string => `(SELECT string_agg(x::text, ',' ORDER BY x::text) FROM unnest(${column}) x)`;
 const owner = (column: string): string => `pg_get_userbyid(${column})`;
-/** Joined by spaces; absent parts are left out. */
+/** Returns SQL that joins the parts with spaces, omitting nulls. */
 const all = (...parts: string[]): string => `concat_ws(' ', ${parts.join(', ')})`;
 const named = (label: string, value: string): string => `'${label}=' || nullif((${value})::text, '')`;
 
@@ -59,7 +59,7 @@ SELECT 'column ' || c.oid::regclass || '.' || quote_ident(a.attname) AS object, 
   named('generated', 'a.attgenerated'),
   named('storage', 'a.attstorage'),
   named('compression', 'a.attcompression'),
-  // Later minor versions keep a number of the server's own among them.
+  // Skip pg_attver, a server-specific number that later minor versions store among the options.
   named('options', `(SELECT string_agg(o, ',') FROM unnest(a.attoptions) o WHERE o NOT LIKE 'pg\\_attver=%')`),
   named('acl', acl('a.attacl')),
 )} AS definition
@@ -73,7 +73,9 @@ SELECT 'index ' || i.indexrelid::regclass AS object,
 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relpersistence <> 't' AND ${USER_SCHEMA}`;
 
-/** NOT NULL is told by the column; from 18 on it is a constraint as well. */
+/**
+ * NOT NULL constraints are omitted. They are compared with the columns, and are in pg_constraint only since version 18.
+ */
 const constraints = `
 SELECT 'constraint ' || quote_ident(k.conname) || ' on ' || CASE WHEN k.conrelid <> 0 THEN k.conrelid::regclass::text ELSE k.contypid::regtype::text END AS object,
   ${all('pg_get_constraintdef(k.oid)', named('validated', 'k.convalidated'), named('inherited', 'k.coninhcount'))} AS definition
@@ -131,8 +133,9 @@ FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace
 WHERE t.typtype IN ('e', 'd', 'r', 'b') AND t.typcategory <> 'A' AND ${USER_SCHEMA}`;
 
 /**
- * Not the position, of which every node has its own; nor INCREMENT and START, and for CYCLE the bounds, where it counts
- * in steps of its own.
+ * The definitions of sequences, without the current value, which differs on every node. A sequence in
+ * multimaster.sequence has node-specific steps, so its INCREMENT and START are omitted too, as are its bounds if it has
+ * CYCLE.
  */
 const sequences = `
 SELECT 'sequence definition ' || s.seqrelid::regclass AS object, ${all(
@@ -156,13 +159,16 @@ SELECT 'sequence definition ' || s.seqrelid::regclass AS object, ${all(
 FROM pg_sequence s JOIN pg_class c ON c.oid = s.seqrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relpersistence <> 't' AND ${USER_SCHEMA}`;
 
-/** Whether object `i` outlasts its session. A statistics object on a temporary table can be in any schema. */
+/**
+ * Returns an SQL condition that is true if the object `i`, a result of pg_identify_object(), is not temporary.
+ * Statistics objects on temporary tables need a separate test, because they can be in any schema.
+ */
 const isPermanent = (catalog: string, object: string): string => `i.identity !~ '(^| on )pg_temp_[0-9]+[.]'
   AND NOT EXISTS (
     SELECT FROM pg_statistic_ext s JOIN pg_class c ON c.oid = s.stxrelid
     WHERE s.tableoid = ${catalog} AND s.oid = ${object} AND pg_is_other_temp_schema(c.relnamespace))`;
 
-/** Kinds of object for which it is enough that they exist, have an owner and are what they are named. */
+/** Builds the query for a simple kind of object, which is compared by its identity and a few catalog columns. */
 const identified = (catalog: string, definition: string, where = 'true'): string => `
 SELECT i.type || ' ' || i.identity AS object, ${definition} AS definition
 FROM ${catalog} o, pg_identify_object('${catalog}'::regclass, o.oid, 0) i
@@ -200,7 +206,10 @@ FROM pg_description d, pg_identify_object(d.classoid, d.objoid, d.objsubid) i
 WHERE (d.objoid >= 16384 OR d.classoid = 'pg_namespace'::regclass) AND ${isPermanent('d.classoid', 'd.objoid')}
   AND i.schema IS DISTINCT FROM 'multimaster' AND i.identity <> 'multimaster' AND i.identity NOT LIKE '%multimaster.%'`;
 
-/** Of the server as a whole. A password's stored form has a salt of its own on every server. */
+/**
+ * Roles, memberships, settings and the database's own properties. Only the presence of a password is compared, because
+ * its hash has a different salt on each server.
+ */
 const globals = `
 SELECT 'role ' || quote_ident(r.rolname) AS object, ${all(
   'r.rolsuper',

@@ -3,7 +3,7 @@ import { SCHEMA_QUERIES } from './schema-queries.ts';
 import type { Snapshot } from './snapshot.ts';
 import { byNode } from './tables.ts';
 
-/** Compares every definition: what there is, and what PostgreSQL says it is. */
+/** Compares which objects exist on each node, and their definitions as PostgreSQL prints them. */
 export async function compareSchemas(
   snapshots: readonly Snapshot[],
 ): Promise<{ objects: number; differences: Difference[]; notes: string[] }> {
@@ -29,7 +29,7 @@ export async function compareSchemas(
   return { objects: objects.length, differences, notes };
 }
 
-/** `table public.t` → everything about it, as text. */
+/** Returns a map from each object, such as `table public.t`, to the text of its definition. */
 async function readSchema({ client }: Snapshot, mixed: boolean): Promise<Map<string, string>> {
   const schema = new Map<string, string>();
   const isOfExtension = mixed ? await extensionMembers(client) : (): boolean => false;
@@ -39,7 +39,7 @@ async function readSchema({ client }: Snapshot, mixed: boolean): Promise<Map<str
       if (isOfExtension(object)) continue;
       const relaxed = mixed && text !== null ? relax(text) : text;
       const definition = mixed && object.startsWith('extension ') ? 'installed' : relaxed;
-      // Two of one name, such as overloaded operators, are told apart by what they are.
+      // Objects with the same name, such as overloaded operators, share one entry that lists all their definitions.
       const before = schema.get(object);
       schema.set(object, before === undefined ? (definition ?? '') : [before, definition ?? ''].sort().join('\n'));
     }
@@ -53,11 +53,15 @@ SELECT unnest(ARRAY[(pg_identify_object(classid, objid, 0)).identity, CASE class
     WHEN 'pg_type'::regclass THEN objid::regtype::text END]) AS name
 FROM pg_depend WHERE deptype = 'e'`;
 
-/** Each major version comes with its own versions of extensions, which define their objects differently. */
+/**
+ * Returns a test for whether an object belongs to an extension. Such objects are not compared between major versions,
+ * because each major version ships different versions of the extensions.
+ */
 async function extensionMembers(client: Snapshot['client']): Promise<(object: string) => boolean> {
   const { rows } = await client.query<{ name: string | null }>(EXTENSION_MEMBERS);
   const names = new Set(rows.map(({ name }) => name));
-  // The words for the kind come before the name, and a column's name after it.
+  // `object` begins with its kind, which can be several words, so try the text after each space as the name. For a
+  // column, also try the name of its table.
   return (object) =>
     [...object.matchAll(/ /g)]
       .map(({ index }) => object.slice(index + 1))
@@ -72,8 +76,8 @@ async function majorOf({ client }: Snapshot): Promise<number> {
 }
 
 /**
- * What servers of different versions have in common: 17 added the privilege MAINTAIN (m), 16 names a view's columns
- * bare.
+ * Removes the parts of a definition that differ between major versions: the MAINTAIN privilege (m), which PostgreSQL 17
+ * added, and name qualifiers, which PostgreSQL 16 and later omit from the columns of a view.
  */
 function relax(definition: string): string {
   return definition

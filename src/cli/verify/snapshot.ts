@@ -8,21 +8,21 @@ import { positionsByLanes, toIndex } from '../../replication/commit/commit-origi
 import { failureAt } from './targets.ts';
 import type { Target } from './targets.ts';
 
-/** One node, held in a transaction whose snapshot doesn't change. */
+/** An open REPEATABLE READ transaction on one node. */
 export interface Snapshot {
   readonly name: string;
   readonly client: pg.Client;
-  /** What the origins of its committers say, of all databases. */
+  /** The log entries that the node has committed, from the committers' replication origins of all databases. */
   readonly committed: CommitProgress;
   /** A second connection, outside a transaction, which sees the catalogs as they are now. */
   readonly second: pg.Client;
-  /** Opens a writable transaction with the same snapshot. */
+  /** The SQL that opens a writable transaction with the same snapshot. */
   readonly beginCopy: string;
 }
 
 /**
- * Text forms must not depend on how a server or a role is configured. Constraint exclusion would call the functions in
- * CHECK constraints and partition keys.
+ * These settings make the text form of values independent of the configuration of the server and the role. Constraint
+ * exclusion is off because it would call users' functions in CHECK constraints and partition keys.
  */
 const SETTINGS = `
 SET LOCAL TimeZone = 'UTC'; SET LOCAL DateStyle = 'ISO, YMD';
@@ -35,14 +35,17 @@ const COMMITTED = `
 SELECT external_id AS name, remote_lsn::text AS lsn FROM pg_catalog.pg_replication_origin_status
 WHERE external_id LIKE 'pgmm\\_commit\\_%'`;
 
-/** A connection was ended, as a proxy does with one whose lock keeps a replay waiting. */
+/** A connection of `verify` was terminated. A proxy does this when the connection's lock blocks a replay. */
 export class Interrupted extends Error {
   override readonly name = 'Interrupted';
 }
 
-/** A later query of such a client fails without the SQLSTATE. */
+/**
+ * The clients that have lost their connection. They are tracked because their later queries fail without an SQLSTATE.
+ */
 const lost = new WeakSet<pg.Client>();
 
+/** Wraps the error of a terminated connection in `Interrupted`, so that `verify` retries. Returns others unchanged. */
 export function explainFailure(snapshots: readonly Snapshot[], cause: unknown): unknown {
   const isLost = snapshots.some(({ client, second }) => lost.has(client) || lost.has(second));
   if (!isLost && errorCode(cause) !== '57P01') return cause;
@@ -51,8 +54,8 @@ export function explainFailure(snapshots: readonly Snapshot[], cause: unknown): 
 }
 
 /**
- * A snapshot of every node, all at the same place of the commit order if they come to one within `waitMs`. Where nodes
- * are being written to, that takes a pause in the writing.
+ * Opens a snapshot on every node, and retries for up to `waitMs` until all are at the same log index. On a busy
+ * cluster, this succeeds only during a pause in the writes.
  */
 export async function openSnapshots(targets: readonly Target[], database: string, waitMs: number): Promise<Snapshot[]> {
   const clients: pg.Client[] = [];
@@ -84,7 +87,7 @@ export async function closeSnapshots(snapshots: readonly Snapshot[]): Promise<vo
   await Promise.all(clients.map((client) => client.end().catch(() => undefined)));
 }
 
-/** Whether all nodes have committed up to the same place. */
+/** Whether all nodes have committed up to the same log index. */
 export function agree(snapshots: readonly Snapshot[]): boolean {
   return new Set(snapshots.map(({ committed }) => describeCommitted(committed))).size <= 1;
 }

@@ -4,14 +4,14 @@ import type { Snapshot } from './snapshot.ts';
 import { byNode } from './tables.ts';
 
 /**
- * Bytes more that the slots of all databases but the first may lag, as their readers rest
- * (replication/decode/live-reader.ts).
+ * The additional lag, in bytes, that is allowed for the slots of databases other than the first. The proxy suspends
+ * reading those slots while their databases are idle (replication/decode/live-reader.ts).
  */
 const RESTING_LAG = 1024 ** 3;
 
 /**
- * What a cluster at rest has none of: prepared transactions, slots that lag, nodes that have committed less than
- * others.
+ * Reports conditions that an idle cluster should not have: prepared transactions, lagging slots, and nodes that have
+ * committed less than others.
  */
 export async function checkState(
   snapshots: readonly Snapshot[],

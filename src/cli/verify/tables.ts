@@ -14,15 +14,15 @@ export interface TableReport {
   readonly notes: readonly string[];
 }
 
-/** Rows per bucket to aim at when looking for the ones that differ, and how many buckets there are at most. */
+/** The target number of rows per hash bucket in the search for differing rows. */
 const BUCKET_ROWS = 1000;
 const MAX_BUCKETS = 65_536;
-/** Buckets read for one table until enough differing rows are found. */
+/** The maximum number of differing buckets whose rows are fetched for one table. */
 const BUCKETS_READ = 16;
 
 /**
- * Ordinary tables (so also each leaf of a partitioned one), materialized views, and large objects as two tables: what
- * is in them, and what they are.
+ * Lists the relations to compare: ordinary tables, including leaf partitions, materialized views, and the two catalogs
+ * with the contents and the metadata of large objects.
  */
 const TABLES = `
 SELECT format('%I.%I', n.nspname, c.relname) AS name, c.relpersistence = 'u' AS unlogged, c.relkind AS kind,
@@ -35,7 +35,7 @@ UNION ALL SELECT 'pg_catalog.pg_largeobject_metadata', false, 'r',
   'ROW(oid, pg_catalog.pg_get_userbyid(lomowner), lomacl, pg_catalog.obj_description(oid, ''pg_largeobject''))'
 ORDER BY 1`;
 
-/** Compares the rows of all tables, wherever they are in a table and however often they are there. */
+/** Compares the rows of all tables. The order of rows does not matter, but the number of duplicates does. */
 export async function compareTables(snapshots: readonly Snapshot[], rowLimit: number): Promise<TableReport> {
   const lists = await Promise.all(
     snapshots.map(
@@ -48,7 +48,7 @@ export async function compareTables(snapshots: readonly Snapshot[], rowLimit: nu
   let [tables, rows] = [0, 0];
   for (const name of names) {
     const found = lists.map((list) => list.get(name));
-    // A table that is missing somewhere is a difference of the schema, and found there.
+    // The schema comparison already reports a table that is missing on some node.
     if (found.some((table) => table === undefined)) continue;
     const versions = found as Table[];
     if (versions.some(({ unlogged }) => unlogged)) {
@@ -78,7 +78,10 @@ interface Digest {
   readonly text: string;
 }
 
-/** Waits for every node, also after a failure, because the next table uses the same connections. */
+/**
+ * Computes a table's digest on every node. Waits for all nodes even after a failure, because the next table uses the
+ * same connections.
+ */
 async function digestAll(
   snapshots: readonly Snapshot[],
   tables: readonly Table[],
@@ -94,8 +97,9 @@ async function digestAll(
 }
 
 /**
- * A sum doesn't depend on the order of rows, and unlike an exclusive-or it tells one row from three of the same. Two
- * sums of independent 64-bit hashes: equal by chance once in 2^128. The collation makes it the same on every server.
+ * Computes a table's digest from two sums of independent 64-bit row hashes, which collide with a probability of 2^-128.
+ * A sum does not depend on row order and, unlike XOR, distinguishes one row from three identical rows. The "C"
+ * collation of `t` makes the hashes the same on every server.
  */
 async function digest(snapshot: Snapshot, table: Table): Promise<Digest> {
   const rows = await queryRows<'rows' | 'a' | 'b'>(
@@ -108,7 +112,7 @@ async function digest(snapshot: Snapshot, table: Table): Promise<Digest> {
   return { rows: Number(count), text: `${count} rows, digest ${a}/${b}` };
 }
 
-/** Narrows down to buckets of rows by their hash, so that only few rows have to be read from any node. */
+/** Finds the rows that differ. Sums are compared per hash bucket first, so that only a few rows must be fetched. */
 async function differingRows(
   snapshots: readonly Snapshot[],
   tables: readonly Table[],
@@ -151,7 +155,7 @@ async function differingRows(
   return found;
 }
 
-/** A value of every node, by its name. */
+/** Builds an object that maps each node's name to a value. */
 export function byNode<Value>(
   snapshots: readonly Snapshot[],
   value: (snapshot: Snapshot, index: number) => Value,

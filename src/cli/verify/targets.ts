@@ -5,7 +5,7 @@ import { clientConfig } from '../../postgres/client-config.ts';
 import { startupOptions } from '../../postgres/own-session.ts';
 import { loadConfig } from '../../config/load.ts';
 
-/** A PostgreSQL server to compare, as it can be connected to without going through a proxy. */
+/** A PostgreSQL server to compare, with the settings for a direct connection that bypasses the proxy. */
 export interface Target {
   readonly name: string;
   connection(database: string): ClientConfig;
@@ -13,15 +13,15 @@ export interface Target {
 
 export interface Targets {
   readonly targets: readonly Target[];
-  /** As `databases:` has them, the first one by name. */
+  /** The databases, in the format of the `databases` setting. The first element is always a plain name. */
   readonly databases: readonly string[];
-  /** They are nodes of a cluster, which may have more databases than these. */
+  /** Whether the targets are the nodes of a cluster, which may replicate more databases than `databases` lists. */
   readonly isCluster: boolean;
-  /** The directory of the playground that they belong to. */
+  /** The playground's directory, if the targets belong to a playground. */
   readonly playground?: string;
 }
 
-/** The nodes of a configuration file. The proxy's own credentials are taken for all of them. */
+/** Returns the data nodes of a configuration file. The local proxy's credentials are used for all of them. */
 export function targetsOfConfig(file: string): Targets {
   const config = loadConfig(file);
   const targets = config.nodes
@@ -55,7 +55,7 @@ export function targetsOfPlayground(dir: string): Targets {
   return { targets, databases, isCluster: true, playground: dir };
 }
 
-/** Servers given by their addresses; the database is that of the first. */
+/** Returns the servers that the URIs name. The database name is taken from the first URI. */
 export function targetsOfUris(uris: readonly string[]): Targets {
   const urls = uris.map((uri) => new URL(uri));
   const targets = urls.map((url, index): Target => {
@@ -65,8 +65,8 @@ export function targetsOfUris(uris: readonly string[]): Targets {
 }
 
 /**
- * Why a target can't be asked. What node-postgres says when a server wants a password and there is none tells nobody
- * what to do.
+ * Returns an error that names the failed target and suggests a fix. In particular, node-postgres's own message for a
+ * missing password does not explain what to do.
  */
 export function failureAt(target: Target, database: string, error: unknown): Error {
   const { message } = error as Error;
