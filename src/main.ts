@@ -8,8 +8,7 @@ try {
     (program) => program.parseAsync(),
   );
 } catch (error) {
-  // What a command could not do is said in its message; where in the program that was is of use for a mistake of the
-  // program's only.
+  // An expected failure is explained by its message. Print the stack trace only for errors that indicate a bug.
   const isMistake = !(error instanceof Error) || error instanceof TypeError || error instanceof RangeError;
   console.error(isMistake ? error : `pgmm: ${error.message}`);
   process.exitCode = 1;

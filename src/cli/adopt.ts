@@ -9,7 +9,6 @@ interface Options {
   readonly dryRun?: true;
 }
 
-/** `pgmm adopt` */
 export function adoptCommand(print: (line: string) => void = console.log): Command {
   return new Command('adopt')
     .description("accept a manual copy of another node's data as this node's; stop the proxy first")

@@ -3,12 +3,12 @@ import { promisify } from 'node:util';
 
 /** A server that Debian's postgresql-common manages. */
 export interface DebianServer {
-  /** The arguments of pg_ctlcluster before its action. */
+  /** The first two arguments of pg_ctlcluster, which identify the server. */
   readonly names: readonly [version: string, name: string];
   readonly dataDirectory: string;
 }
 
-/** Undefined if no such server has this port. */
+/** Returns the server that pg_lsclusters lists for this port, or undefined if there is none. */
 export async function findDebianServer(port: number): Promise<DebianServer | undefined> {
   const { stdout } = await promisify(execFile)('pg_lsclusters', ['--no-header']).catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return { stdout: '' };

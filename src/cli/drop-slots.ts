@@ -14,7 +14,7 @@ export const dropSlotsOption = (): Option =>
     "do not ask before dropping the replication slots of this server's consumers and standbys",
   );
 
-/** Names the slots that a copy would drop. Throws unless the operator agrees. */
+/** Prints the replication slots that a copy of the data would drop. Throws unless the operator confirms. */
 export async function confirmDroppedSlots(config: Config, options: SlotOptions, print: Print): Promise<void> {
   const slots = await foreignSlots(config);
   if (slots instanceof Error) {

@@ -32,10 +32,10 @@ interface Options {
   readonly dryRun?: true;
 }
 
-/** More lines would not be read. The recorded decision has them all. */
+/** The printed list of transactions is cut at this length. The decision file contains the whole list. */
 const MOST_LINES = 200;
 
-/** `pgmm force-quorum`: this node founds a new cluster with its data, which supersedes the one without a majority. */
+/** `pgmm force-quorum` starts a new cluster from this node's data, superseding the cluster that lost its majority. */
 export function forceQuorumCommand(print: Print = console.log): Command {
   return new Command('force-quorum')
     .description('continue with this node alone after the majority is lost permanently, and fence the other nodes')
@@ -72,7 +72,7 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
       throw new Error('the transactions have changed meanwhile, and the proxy is stopped: run this command again');
     await recordDecision(dataDir, decision);
     await endPrepared(config, await findPrepared(config, former), decision.toCommit);
-    // Those commits would look like writes that have bypassed the proxy.
+    // Drop the slots, because the decoder would report the commits above as writes that bypassed the proxy.
     await inDatabase(config, config.postgres.database, dropOwnSlots);
     await forgetLog(config, [node]);
     const aside = await putLogAside(dataDir);
@@ -88,6 +88,7 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
   print(`take a new backup, and run this on each further machine, one after the other:\n  ${joinLine(alone)}`);
 }
 
+/** Plans the new cluster. Throws if the quorum is not lost, or if another node should continue instead. */
 async function decide(config: Config, { commit = [], pointInTime, force }: Options): Promise<Decision> {
   const running = lockHolder(config.dataDir) === undefined ? undefined : await askUnlessSilent(config);
   const others = await runningOthers(config);
@@ -103,7 +104,10 @@ async function decide(config: Config, { commit = [], pointInTime, force }: Optio
   return { former: name, cluster: `${familyOf(name)}-r${randomBytes(4).toString('hex')}`, toCommit, lines };
 }
 
-/** Of several survivors, the one with the newest data continues. The others then copy it. */
+/**
+ * Returns an objection if another surviving node may have newer data, and otherwise undefined. The survivor with the
+ * newest data must be the one to continue, because the others will copy its data.
+ */
 async function betterSurvivor(config: Config, others: Config['nodes'], own: Salvage): Promise<string | undefined> {
   for (const other of others.filter(({ witness }) => !witness)) {
     const status = await askStatus(adminOf(other), adminToken(config.cluster.secret)).catch(

@@ -17,7 +17,7 @@ import { findDatabases, pickDatabases } from '../replication/databases/known-dat
 import { configOption } from './config-option.ts';
 import type { Print } from './progress.ts';
 
-/** `pgmm import`: a database that only this node's server has becomes one of the cluster's. */
+/** `pgmm import` adds to the cluster a database that exists only on this node's server. */
 export function importCommand(print: Print = console.log): Command {
   return new Command('import')
     .description("copy a database of this node's server into the cluster; stop its applications first")
@@ -36,7 +36,7 @@ export function importCommand(print: Print = console.log): Command {
     });
 }
 
-/** The proxy's own role, as a client of the proxy. */
+/** Returns the settings for connecting to the proxy's client port as the proxy's own role. */
 function throughProxy({ postgres, listen }: Config): Pick<Config, 'postgres'> {
   const host = ['0.0.0.0', '::'].includes(listen.host) ? '127.0.0.1' : listen.host;
   const password = postgres.password ?? process.env['PGPASSWORD'] ?? '';
@@ -72,7 +72,10 @@ interface Names {
   readonly directory: string;
 }
 
-/** The rows are read after the rename, so that no write under the former name is left behind. */
+/**
+ * Renames the database, and restores a dump of it through the proxy under its original name. The rows are dumped after
+ * the rename, so that the dump misses no write by an application that uses the original name.
+ */
 async function load(config: Config, { dump, restore }: DumpTools, { name, old, directory }: Names): Promise<void> {
   const [schema, list, data] = ['schema', 'list', 'data'].map((file) => join(directory, file));
   const direct = (program: string, words: string[], database = ''): Promise<string> =>

@@ -27,7 +27,7 @@ interface Options extends MachineOptions {
   readonly nodes: string;
 }
 
-/** `pgmm init`: an existing PostgreSQL with its data becomes the first node of a cluster. */
+/** `pgmm init` makes an existing PostgreSQL server, with its data, the first node of a cluster. */
 export function initCommand(print: (line: string) => void = console.log): Command {
   const command = new Command('init')
     .description('make an existing PostgreSQL server the first node of a new cluster')

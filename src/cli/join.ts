@@ -24,7 +24,7 @@ import { retireNode } from './join/superseded.ts';
 import { forceOption, refuseToAbandonQuorum } from './quorum.ts';
 import { requireRoot } from './service.ts';
 
-/** `pgmm join`: a machine with an empty PostgreSQL becomes a further node. Called again, it shows how far that is. */
+/** `pgmm join` adds a machine with an empty PostgreSQL server as a new node. Running it again shows the progress. */
 export function joinCommand(print: Print = console.log): Command {
   const command = new Command('join')
     .description('add a machine with an empty PostgreSQL server to a running cluster')
@@ -32,7 +32,7 @@ export function joinCommand(print: Print = console.log): Command {
   return withOptions(command).action((options: JoinOptions) => enter(options, false, print));
 }
 
-/** `pgmm replace`: the same in the place of a node that the cluster has. */
+/** `pgmm replace` works like `pgmm join`, but the machine takes the ID of an existing node. */
 export function replaceCommand(print: Print = console.log): Command {
   const command = new Command('replace')
     .description('rebuild a node on an empty PostgreSQL server, which can be newer or on another machine')
@@ -50,13 +50,15 @@ function withOptions(command: Command): Command {
   return addMachineOptions(command);
 }
 
+/** Implements `join` and `replace`. A repeated run continues from the files that an earlier run has written. */
 async function enter(options: JoinOptions, replaces: boolean, print: Print): Promise<void> {
   const { config: file, node, dryRun = false, start = false } = options;
   const alterSystem = start || options.alterSystem === true;
   if (start) requireRoot();
   const hasCredentials = options.member !== undefined && (options.token ?? options.secretFile) !== undefined;
   const former = existsSync(file) ? loadConfig(file) : undefined;
-  // A join that has written its file continues if that member is down, but not if it refuses.
+  // If the configuration file already exists, the join can continue while the member is unavailable. A refusal by the
+  // member is still an error.
   const welcome =
     former === undefined || hasCredentials
       ? await askMember(options).catch((error: unknown) => {
@@ -133,7 +135,10 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
   for (const line of ['', 'Next:', ...steps.map((step, index) => `${index + 1}. ${step}`)]) print(line);
 }
 
-/** Takes back what this very call has written. An older file may have the operator's changes. */
+/**
+ * Abandons a join after the cluster's node list has changed, and returns the error to report. The files are removed
+ * only if this run wrote them, because the operator may have edited an older configuration.
+ */
 function giveWay(cause: Overtaken, { dataDir }: Config, file: string, isFirstCall: boolean): Error {
   if (isFirstCall) for (const path of [join(dataDir, REQUEST_FILE), file]) rmSync(path, { force: true });
   const cure = isFirstCall
@@ -142,7 +147,10 @@ function giveWay(cause: Overtaken, { dataDir }: Config, file: string, isFirstCal
   return new Error(`${cause.message}: ${cure}`, { cause });
 }
 
-/** The proxy fetches the data when it has been let in. A copy that is under way is not asked for again. */
+/**
+ * Writes the request file that makes the proxy copy the data once the cluster has accepted the node. Does not repeat
+ * the request if a copy is pending or in progress.
+ */
 function askForCopy(config: Config): void {
   mkdirSync(config.dataDir, { recursive: true, mode: 0o700 });
   if (!isCopying(config)) writeFileSync(join(config.dataDir, REQUEST_FILE), '');
@@ -151,7 +159,10 @@ function askForCopy(config: Config): void {
 const isCopying = ({ dataDir }: Config): boolean =>
   [REQUEST_FILE, LOGICAL_COPY_NOTE].some((name) => existsSync(join(dataDir, name)));
 
-/** Answers the step that is left to the operator, if any. Nobody else may change the entry of an existing node. */
+/**
+ * Asks the other nodes to add this node, and returns the step that the operator must still perform, if any. A
+ * replacement always needs that step, because only the operator may change the entry of an existing node.
+ */
 async function tellOthers(config: Config, file: string, replaces: boolean, print: Print): Promise<string[]> {
   const { node, nodes, admin } = config;
   const entry = entryInFile(nodes.find(({ id }) => id === node)!);

@@ -5,7 +5,6 @@ import { configOption } from './config-option.ts';
 import { refuseMissingCommits } from './leave/missing-commits.ts';
 import { refuseToAbandonQuorum, type ForceOptions } from './quorum.ts';
 
-/** `pgmm leave` */
 export function leaveCommand(print: (line: string) => void = console.log): Command {
   return new Command('leave')
     .description('make this node an ordinary PostgreSQL server, keeping its data; stop the proxy first')
@@ -15,7 +14,7 @@ export function leaveCommand(print: (line: string) => void = console.log): Comma
     .option('--force', 'continue even if this node may lack commits, or the other nodes are not a quorum')
     .action(async ({ config: file, ...options }: LeaveOptions & ForceOptions & { config: string }) => {
       const config = loadConfig(file);
-      // The last of two nodes needs no other vote after "nodes remove".
+      // Skip the check for a node that was removed from a two-node cluster: the remaining node is a quorum by itself.
       if (options.removed !== true || config.nodes.length > 2) await refuseToAbandonQuorum(config, options);
       const check = (): Promise<void> => refuseMissingCommits(config, options, print);
       for (const line of await leave(config, options, check)) print(line);

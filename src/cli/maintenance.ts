@@ -20,14 +20,10 @@ interface Options extends ForceOptions {
   readonly wait: boolean;
 }
 
-/**
- * Milliseconds in which the proxy must have seen that somebody began or ended it; and between looks at the clients that
- * are left.
- */
+/** How long to wait for the proxy to answer, or to notice that maintenance was switched on or off. */
 const NOTICED = 10_000;
 const LOOK_EVERY = 500;
 
-/** `pgmm maintenance on|off` */
 export function maintenanceCommand(print: (line: string) => void = console.log): Command {
   return new Command('maintenance')
     .description('drain the clients of this node while it keeps replicating, or admit them again')
@@ -66,7 +62,7 @@ async function begin(config: Config, { running, dryRun, wait, print }: Step): Pr
     return;
   }
   const path = join(config.dataDir, MAINTENANCE_FILE);
-  // Begun again, it would look newer than it is.
+  // Keep an existing file, because its modification time is reported as the start of maintenance.
   if (!existsSync(path)) await replaceDurably(path, '');
   if (running === undefined) {
     print(`node ${node} is in maintenance when its proxy is started, until "${commandText('maintenance off')}"`);
@@ -95,10 +91,10 @@ async function end(config: Config, { running, dryRun, wait, print }: Step): Prom
   else print(`node ${node} accepts clients again${running === undefined ? ' when its proxy is started' : ''}`);
 }
 
-/** Undefined while no proxy runs here. */
+/** Returns the status of the local proxy, or undefined if the proxy is not running. */
 async function runningNode(config: Config): Promise<ClusterStatus | undefined> {
   if (lockHolder(config.dataDir) === undefined) return undefined;
-  // A proxy that has just been started holds data_dir before it listens.
+  // Retry, because a starting proxy locks `data_dir` before it listens on the admin port.
   const status = await poll(`node ${config.node} reports its state`, () => askOwnStatus(config), {
     timeoutMs: NOTICED,
   });
@@ -123,9 +119,9 @@ async function untilAlone(config: Config, begun: ClusterStatus, print: (line: st
     told = clients;
     return clients === 0;
   };
-  // However long a transaction takes: who has waited enough ends the command, and maintenance goes on.
+  // There is no timeout. The operator can interrupt the command, and the node then stays in maintenance.
   while (!(await probe())) await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
-  // Another node may have failed meanwhile, or --force was given.
+  // Check the quorum again: another node may have failed meanwhile, or --force may have skipped the first check.
   const verdict = await refuseToBreakQuorum(config, {}).then(
     () => 'its PostgreSQL, its proxy and its machine may be stopped',
     () => 'but the other nodes are not a quorum, so all writes stop while it is down',
@@ -133,7 +129,10 @@ async function untilAlone(config: Config, begun: ClusterStatus, print: (line: st
   print(`no client is left on node ${begun.node}: ${verdict}`);
 }
 
-/** After a restart the node catches up first: clients that came back before would have their writes refused. */
+/**
+ * Waits until the node could accept writes. A restarted node must catch up first, and would refuse the writes of
+ * clients that were admitted earlier.
+ */
 async function untilFit(config: Config, print: (line: string) => void): Promise<void> {
   let told: string | undefined;
   const probe = async (): Promise<boolean> => {
@@ -145,14 +144,14 @@ async function untilFit(config: Config, print: (line: string) => void): Promise<
   while (!(await probe())) await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
 }
 
-/** Empty where only the maintenance keeps the node from taking writes. */
+/** Returns the reasons, other than maintenance, why the node does not accept writes, or '' if there are none. */
 function whyUnfit(status: ClusterStatus | undefined): string {
   if (status === undefined) return 'its proxy does not answer yet';
   const others = status.reasons.filter((reason) => !reason.startsWith(IN_MAINTENANCE)).join('; ');
   return others === '' ? '' : others + timeLeft(status.catchUp?.secondsLeft ?? null);
 }
 
-/** Who takes clients meanwhile. */
+/** Returns a message that names the members that can accept this node's clients during maintenance. */
 function whatOthersDo({ nodes, node }: ClusterStatus): string[] {
   const others = nodes
     .filter(({ id, state, reachable }) => id !== node && state === 'member' && reachable)

@@ -20,12 +20,11 @@ interface Options {
   readonly dryRun?: true;
 }
 
-/** An entry of `nodes` as in a file. The configuration's own rules judge all but its id. */
+/** An entry of `nodes` as written in the file. Only `id` is checked here; `parseConfig` validates the rest. */
 interface Entry {
   readonly id: NodeId;
 }
 
-/** Milliseconds between two questions to the proxy. */
 const ASK_EVERY = 200;
 
 /** `pgmm nodes add|remove`: changes `nodes` in this node's file and in its running proxy. */
@@ -64,14 +63,15 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
   const differs = changesBetween(config, next).length > 0;
   const isMoved = differs && next.nodes.length === config.nodes.length;
   if (isMoved && !replace) throw new Error(`${file} has another entry for node ${id}: --replace overwrites it`);
-  // Asked before the file changes, since a proxy that restarts goes by its file without asking.
+  // Get the proxy's approval before changing the file, because a proxy that restarts applies its file unchecked.
   if (differs && !isMoved) await untilAgreed(config, id, entry === undefined, options.wait, print);
   const ids = next.nodes.map((one) => one.id).join(', ');
   if (dryRun) {
     print(`node ${config.node} would continue with nodes ${ids}`);
     return;
   }
-  // Another node may have made the same change since this proxy agreed, which it has to catch up with first.
+  // Retry the reload. Another node may have applied the same change since the approval, and this proxy must first catch
+  // up with that change.
   const { applied, afterRestart } = await poll(
     `${file} is applied`,
     () => apply(config, file, before, differs ? text : undefined),
@@ -87,7 +87,7 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
     print('warning: two nodes accept writes only while both are running');
 }
 
-/** Reloads the file, with a new text if there is one. Where the proxy refuses that, the former text is put back. */
+/** Writes `text` to the file, if given, and has the proxy reload it. Restores the old text if the proxy refuses. */
 async function apply(
   { dataDir }: Config,
   file: string,

@@ -5,7 +5,7 @@ import { VERSION } from '../runtime/version.ts';
 
 type Loaders = Readonly<Record<string, () => Promise<Command>>>;
 
-/** The groups of the help. Each has its commands, with the functions that load them. */
+/** The functions that load each command, grouped under the headings of `pgmm --help`. */
 const GROUPS: Readonly<Record<string, Loaders>> = {
   'Setting up:': {
     init: async () => (await import('./init.ts')).initCommand(),
@@ -36,7 +36,7 @@ const GROUPS: Readonly<Record<string, Loaders>> = {
   'Trying out:': { dev: async () => (await import('./dev.ts')).devCommand() },
 };
 
-/** The program `pgmm`. If `name` is a command, only that one is loaded, as loading all of them takes a second. */
+/** Builds the `pgmm` program. If `name` is a command, only that command is loaded, as loading all takes a second. */
 export async function loadProgram(name = ''): Promise<Command> {
   const program = new Command('pgmm')
     .description('make ordinary PostgreSQL servers one database that is writable on every node')

@@ -1,11 +1,11 @@
 import { createInterface } from 'node:readline/promises';
 
-/** Milliseconds between two lines about one piece of work. */
+/** The minimum time between two progress lines. */
 const TELL_EVERY = 2000;
 
 export type Print = (line: string) => void;
 
-/** The operator's answer; undefined without a terminal. */
+/** Prompts the operator and returns the answer, or undefined if stdin is not a terminal. */
 export async function ask(question: string): Promise<string | undefined> {
   if (!process.stdin.isTTY) return undefined;
   const terminal = createInterface({ input: process.stdin, output: process.stdout });
@@ -16,13 +16,13 @@ export async function ask(question: string): Promise<string | undefined> {
 
 export const megabytes = (bytes: number): string => (bytes / 1e6).toFixed(0);
 
-/** Reads on after what is under way; empty while the time is not known. */
+/** Returns a suffix for a progress message, such as ", about 5 s left", or '' if the time is unknown. */
 export function timeLeft(seconds: number | null): string {
   if (seconds === null || !Number.isFinite(seconds) || seconds <= 0) return '';
   return `, about ${seconds < 120 ? `${Math.ceil(seconds)} s` : `${Math.round(seconds / 60)} min`} left`;
 }
 
-/** Tells now and then how many bytes are done, and how long the rest takes at the rate so far. */
+/** Periodically prints the number of bytes processed, and the remaining time at the average rate so far. */
 export class ByteProgress {
   readonly #what: string;
   readonly #print: Print;

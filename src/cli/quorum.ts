@@ -23,11 +23,14 @@ export async function runningOthers({ node, nodes }: Config): Promise<NodeConfig
   return others.filter((_, at) => problems[at] === undefined);
 }
 
-/** Milliseconds in which this node learns that a peer has returned, which that peer may have reported already. */
+/**
+ * How long to wait for missing votes. A peer that has just returned can report itself ready before this node has
+ * noticed its return.
+ */
 const NEWS_DELAY = 5000;
 const ASK_EVERY = 200;
 
-/** Throws if writes would stop when this node's running proxy does. */
+/** Throws if stopping this node's running proxy would leave the cluster without a quorum. */
 export async function refuseToBreakQuorum(config: Config, { force }: ForceOptions): Promise<void> {
   if (force === true || config.nodes.length === 1 || lockHolder(config.dataDir) === undefined) return;
   const deadline = performance.now() + NEWS_DELAY;
@@ -45,7 +48,7 @@ export async function refuseToBreakQuorum(config: Config, { force }: ForceOption
   }
 }
 
-/** Throws if other nodes are running that need this one, whose proxy is stopped, for their quorum. */
+/** Throws if other nodes are running but have no quorum without this node. Used while the local proxy is stopped. */
 export async function refuseToAbandonQuorum(config: Config, { force }: ForceOptions): Promise<void> {
   if (force === true) return;
   const running = (await runningOthers(config)).length;

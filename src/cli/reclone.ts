@@ -19,7 +19,7 @@ interface Options extends SlotOptions, ForceOptions {
   readonly dryRun?: true;
 }
 
-/** `pgmm reclone`: an operator's word that this node's data are to be replaced by a copy of another node's. */
+/** `pgmm reclone` asks the proxy to replace this node's data with a copy of another node's. */
 export function recloneCommand(print: (line: string) => void = console.log): Command {
   return new Command('reclone')
     .description("replace this node's data with a copy of another node's (see docs/how-to/reclone.md)")
@@ -46,7 +46,8 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
         const old = `${reclone.keepOld ? 'keep' : 'delete'} its own (reclone.keep_old)`;
         return print(`node ${node} would copy the data of node ${from ?? others.join(' or ')}, and ${old}`);
       }
-      // The proxy, which may run as somebody else, must never see the request without its donor.
+      // Create the request atomically, so that the proxy never reads it without the donor's ID. Make it readable by
+      // all, because the proxy may run as another user.
       const request = join(dataDir, REQUEST_FILE);
       writeFileSync(`${request}.new`, from ?? '');
       chmodSync(`${request}.new`, 0o644);
@@ -58,7 +59,7 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
     });
 }
 
-/** No donor has the transactions that were committed directly on this node's PostgreSQL. */
+/** Returns a warning if writes have bypassed this node's proxy. No donor has those writes, so the copy lacks them. */
 function lostWrites({ node, dataDir, reclone }: Config): string[] {
   const { count, last, unseen } = readBypasses(dataDir);
   if (last === null && unseen.length === 0) return [];

@@ -8,17 +8,17 @@ import { lockHolder } from '../runtime/directory-lock.ts';
 import { poll } from './dev/poll.ts';
 import { configOption } from './config-option.ts';
 
-/** Milliseconds that the proxy may take: it reads a file. */
+/** How long to wait for the proxy's answer. A reload only has to read a file. */
 const PATIENCE = 10_000;
 
-/** `pgmm reload`: as SIGHUP, with an answer. */
+/** `pgmm reload` sends SIGHUP to the proxy, and prints the result of the reload. */
 export function reloadCommand(print: (line: string) => void = console.log): Command {
   return new Command('reload')
     .description('reload the configuration, and list the changes that require a restart')
     .addOption(configOption())
     .option('--dry-run', 'show what would be done, but change nothing')
     .action(async ({ config: file, dryRun = false }: { config: string; dryRun?: boolean }) => {
-      // What is wrong with the file is said here, before the proxy is asked.
+      // Errors in the file are reported here, before the proxy is signalled.
       const { dataDir } = loadConfig(file);
       const { applied, afterRestart, problems } = await askToReload(dataDir, { dryRun });
       if (problems.length > 0) throw new Error(`nothing was changed:\n${problems.join('\n')}`);
@@ -28,7 +28,7 @@ export function reloadCommand(print: (line: string) => void = console.log): Comm
     });
 }
 
-/** Asks the proxy that runs with this `data_dir`. */
+/** Sends a reload request to the proxy that has locked `dataDir`, and waits for its answer. */
 export async function askToReload(dataDir: string, wanted: Omit<ReloadRequest, 'id'>): Promise<ReloadAnswer> {
   const holder = lockHolder(dataDir);
   if (holder === undefined) throw new Error(`no proxy runs with data_dir ${dataDir}, so there is nothing to reload`);
@@ -39,7 +39,7 @@ export async function askToReload(dataDir: string, wanted: Omit<ReloadRequest, '
   const request: ReloadRequest = { id: randomUUID(), ...wanted };
   const path = join(dataDir, RELOAD_REQUEST);
   writeFileSync(path, JSON.stringify(request));
-  // Root may ask a proxy that runs as somebody else.
+  // The proxy must be able to read the request even if root wrote it.
   chmodSync(path, 0o644);
   process.kill(holder.pid, 'SIGHUP');
   return await poll(`process ${holder.pid} answers`, () => answerTo(dataDir, request.id), { timeoutMs: PATIENCE });

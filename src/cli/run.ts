@@ -21,15 +21,12 @@ import { commandText } from '../runtime/command-text.ts';
 import { readServerSetup } from '../proxy/operations/server-setup.ts';
 
 /**
- * Milliseconds that a stop takes at the most. Whoever supervises a proxy kills it when it takes long, `pgmm dev` after
- * ten seconds; and what is left then is found as after a crash.
+ * The time limit for a shutdown, in milliseconds. It is just below the ten seconds after which a supervisor such as
+ * `pgmm dev` kills the proxy. The next start recovers any unfinished work, as after a crash.
  */
 export const STOP_LIMIT = 9000;
 
-/**
- * `pgmm run`: one proxy beside one PostgreSQL, or a witness, until SIGTERM or SIGINT; on SIGHUP it reads its
- * configuration anew.
- */
+/** `pgmm run` runs a proxy or a witness until SIGTERM or SIGINT. SIGHUP reloads the configuration. */
 export function runCommand(): Command {
   return new Command('run')
     .description('run a proxy or a witness')
@@ -49,15 +46,15 @@ export function runCommand(): Command {
 }
 
 /**
- * A proxy runs until it is stopped, or until what it has on disk is to be looked at anew, such as when its data are
- * replaced by a copy; then another one begins.
+ * Runs the proxy until a signal stops it. When the state on disk must be read again, for example to install a copy of
+ * the data, the proxy is stopped and a new instance is created in the same process.
  */
 async function run(config: Config, file: string, log: Logger): Promise<void> {
   tuneV8();
   let proxy: Proxy | Witness | undefined;
   const life = { isOver: false };
   const failed = (error: Error): void => {
-    // What is not known to be durable must not be acted upon: a new run begins from the disk.
+    // Exit at once, so as not to act on state that may not be durable. The next start recovers from disk.
     log.fatal({ err: error }, 'the proxy cannot continue');
     process.exit(70);
   };

@@ -4,9 +4,11 @@ import { promisify } from 'node:util';
 import { findDebianServer } from './debian-server.ts';
 
 /**
- * A command that root runs with --start needs two users. Files and connections are the service user's, and only root
- * controls services. So the command runs in a child process without root's privileges, and its parent carries out
- * these requests and nothing else.
+ * A request from the unprivileged child process to its parent, which runs as root.
+ *
+ * A command with --start needs two users: files and connections must belong to the service user, but only root can
+ * control services. The command therefore runs in a child process that drops root's privileges, and the parent does
+ * nothing but execute these requests.
  */
 type Request = { readonly action: 'start' | 'stop' } | { readonly action: 'restart-postgres'; readonly port: number };
 
@@ -15,19 +17,19 @@ interface Answer {
 }
 
 const run = promisify(execFile);
-/** Marks the child process. */
+/** The environment variable that is set in the child process. */
 const IS_CHILD = 'PGMM_HAS_ROOT_PARENT';
 
 /**
- * Runs a command. If root has started it, it runs as the user in PGMM_USER, which the Debian package sets; with --start
- * that user is postgres by default.
+ * Loads and runs a command. If started by root, the process first switches to the user in PGMM_USER, which the Debian
+ * package sets. With --start, that user defaults to postgres.
  */
 export async function asServiceUser<T>(load: () => Promise<T>, work: (loaded: T) => Promise<unknown>): Promise<void> {
   const controlsServices = process.argv.includes('--start') && process.argv[2] !== 'restore';
   const user = process.env['PGMM_USER'] ?? (controlsServices ? 'postgres' : undefined);
   const isRoot = process.getuid?.() === 0;
   if (isRoot && controlsServices && process.env[IS_CHILD] === undefined) return serveChild();
-  // The service user may be unable to read the program.
+  // Load the modules before dropping privileges, because the service user may be unable to read them.
   const loaded = await load();
   if (isRoot && user !== undefined) await become(user);
   await work(loaded);
@@ -68,12 +70,12 @@ async function carryOut(request: Request): Promise<void> {
   await run('pg_ctlcluster', [...server.names, 'restart']);
 }
 
-/** Throws unless `controlService` can work. */
+/** Throws unless this process has a parent running as root, which `controlService` requires. */
 export function requireRoot(): void {
   if (process.env[IS_CHILD] === undefined) throw new Error('--start controls services: run this command with sudo');
 }
 
-/** Has root start or stop the proxy, or restart PostgreSQL. */
+/** Asks the parent process, which runs as root, to start or stop the proxy or to restart PostgreSQL. */
 export async function controlService(request: Request): Promise<void> {
   const answered = once(process, 'message') as Promise<[Answer]>;
   process.send?.(request);

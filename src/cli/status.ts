@@ -13,9 +13,7 @@ interface Options {
   readonly json?: true;
 }
 
-/**
- * `pgmm status`: what nodes know of themselves, the others and the transactions in doubt, as their admin ports tell it.
- */
+/** `pgmm status` queries admin ports, and prints each node's view of itself, its peers and in-doubt transactions. */
 export function statusCommand(print: (line: string) => void = console.log): Command {
   return new Command('status')
     .description('show the state, members, lag and in-doubt transactions of running nodes')

@@ -5,7 +5,6 @@ import type { Print } from './progress.ts';
 import { configOption } from './config-option.ts';
 import { joinLine } from './join/token.ts';
 
-/** `pgmm token` */
 export function tokenCommand(print: Print = console.log): Command {
   return new Command('token')
     .description('print the access token for the status page and metrics')

@@ -7,7 +7,10 @@ import { commandText } from '../../runtime/command-text.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { readNoted } from '../../runtime/noted.ts';
 
-/** In `data_dir` from the confirmation on, so that an interrupted command repeats the same decisions. */
+/**
+ * This file is written to `data_dir` once the operator confirms, so that a second run after an interruption applies the
+ * same decisions.
+ */
 const FILE = 'force-quorum.json';
 
 const DECISION = z.object({
@@ -24,7 +27,7 @@ export const readDecision = (dataDir: string): Decision | undefined => readNoted
 export const recordDecision = (dataDir: string, decision: Decision): Promise<void> =>
   replaceDurably(join(dataDir, FILE), `${JSON.stringify(decision, null, 2)}\n`);
 
-/** Moves the finished decision to a directory, and returns its new path. */
+/** Moves the decision file into `directory` after the command has finished, and returns its new path. */
 export async function archiveDecision(dataDir: string, directory: string): Promise<string> {
   await rename(join(dataDir, FILE), join(directory, FILE));
   for (const one of [directory, dataDir]) await sync(one);

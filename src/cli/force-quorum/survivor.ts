@@ -13,16 +13,17 @@ import { readPostgresIdentity } from '../../replication/postgres-identity.ts';
 import { logIndex, type Gid, type LogIndex } from '../../runtime/ids.ts';
 import { readStoredLog } from '../stored-log.ts';
 
+/** The state of the surviving node, and the plan for its unfinished transactions. */
 export interface Salvage {
   /** The highest entry that PostgreSQL has committed. */
   readonly committed: LogIndex;
-  /** The last entry before the first commit that it lacks. */
+  /** The log index just before the first commit that PostgreSQL lacks. */
   readonly committedThrough: LogIndex;
   readonly lastIndex: LogIndex;
   readonly isFenced: boolean;
   /** The prepared transactions to commit. All others are rolled back. */
   readonly toCommit: readonly string[];
-  /** What becomes of each transaction, for the operator. */
+  /** The report for the operator, with the outcome of each transaction. */
   readonly lines: readonly string[];
 }
 
@@ -36,8 +37,9 @@ SELECT p.gid, p.prepared, (
 FROM pg_catalog.pg_prepared_xacts p WHERE p.database = pg_catalog.current_database()`;
 
 /**
- * Reads this node's decision log and PostgreSQL, and changes neither. `wanted`: in-doubt transactions to commit.
- * `isAtTarget`: the server was restored to a point in time, so the log's later commits are unwanted.
+ * Plans the outcome of each unfinished transaction from this node's decision log and PostgreSQL, and changes neither.
+ * `wanted` lists the in-doubt transactions that the operator chose to commit. `isAtTarget` means that the server was
+ * restored to a point in time, so the log's later commits must not be applied.
  */
 export async function examineSurvivor(
   config: Config,
@@ -114,7 +116,10 @@ function describe({ gid, action, isInDoubt, index, name }: Resolution, details =
   return `${action.toUpperCase().padEnd(9)}  ${gid}: ${decision}; ${origin}; ${details}`;
 }
 
-/** A node that was cut off cannot know whether the others have excluded it. */
+/**
+ * Returns a warning about commits that this node's log cannot show. A node that was partitioned off cannot know whether
+ * the others excluded it and kept committing.
+ */
 function describeHorizon({ node }: Config, entries: readonly LogEntry[]): string {
   const commands = entries.flatMap(({ command }) => (command !== undefined && 'time' in command ? [command] : []));
   const own = commands.findLast((one) => (one.type === 'admit' || one.type === 'exclude') && one.node === node);

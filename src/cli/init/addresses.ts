@@ -5,19 +5,19 @@ interface Address {
   readonly port: number;
 }
 
-/** Where others reach a node. */
+/** The addresses at which other machines connect to a node. */
 export interface NodeAddresses {
   readonly client: Address;
   readonly peer: Address;
   readonly admin: Address;
 }
 
-/** The ports follow each other, as the defaults do: clients, peers, status. */
+/** Assigns consecutive ports in the same order as the defaults: client, peer, admin. */
 export function addressesOf(host: string, port: number): NodeAddresses {
   return { client: { host, port }, peer: { host, port: port + 1 }, admin: { host, port: port + 2 } };
 }
 
-/** This machine's first address that others can reach. */
+/** Returns this machine's first IPv4 address that is not a loopback address. */
 export function ownAddress(): string {
   const addresses = Object.values(networkInterfaces()).flatMap((found) => found ?? []);
   const reachable = addresses.find(({ internal, family }) => !internal && family === 'IPv4');

@@ -3,7 +3,7 @@ import type { Config } from '../../config/schema.ts';
 import type { NodeAddresses } from './addresses.ts';
 import { DEFAULTS } from '../../config/defaults.ts';
 
-/** What a configuration that is written by a command says; everything else keeps its default. */
+/** The settings that `init` and `join` write to a new configuration file. All other settings keep their defaults. */
 export interface WrittenConfig {
   readonly node: number;
   readonly cluster: string;
@@ -11,25 +11,25 @@ export interface WrittenConfig {
   readonly dataDir: string;
   readonly databases: readonly string[];
   readonly own: NodeAddresses;
-  /** The server beside the proxy. */
+  /** The node's own PostgreSQL server. */
   readonly postgres: { readonly host: string; readonly port: number; readonly user: string };
-  /** How sessions reach it, if not as the proxy does. */
+  /** The `postgres.session_*` settings, if client sessions connect to the server differently than the proxy does. */
   readonly sessions?: object;
   readonly maxConnections?: number | undefined;
-  /** `listen.tls`. */
+  /** The value of `listen.tls`. */
   readonly tls?: object | undefined;
   readonly supersedes?: readonly string[] | undefined;
   readonly passwordFile: string | undefined;
   readonly peerTls: object | undefined;
   readonly admin: Pick<Config['admin'], 'access' | 'join'>;
   readonly guard: Config['guard'];
-  /** Entries of `nodes`, this one among them. */
+  /** The entries of `nodes`, including the entry of this node. */
   readonly nodes: readonly object[];
   /** Other settings that must be the same on all nodes. */
   readonly shared?: object;
 }
 
-/** The text of a configuration file, with what an operator has to know of each part. */
+/** Returns the text of a configuration file, with a comment for the operator above each section. */
 export function configText(config: WrittenConfig): string {
   const { node, cluster, secret, dataDir, databases, own, postgres, passwordFile, nodes, shared = {} } = config;
   const {
@@ -80,5 +80,5 @@ export function configText(config: WrittenConfig): string {
 
 const settingsText = (settings: object): string => (Object.keys(settings).length === 0 ? '' : stringify(settings));
 
-/** One entry of `nodes` as it stands in a file of another node. */
+/** Formats an entry of `nodes` as one line of YAML, to be added to the configuration of another node. */
 export const nodeEntry = (entry: object): string => stringify(entry, { collectionStyle: 'flow', lineWidth: 0 }).trim();

@@ -5,7 +5,10 @@ import { findNotifying } from '../check/notify.ts';
 import { findUnlogged } from '../check/unlogged.ts';
 import type { Print } from '../progress.ts';
 
-/** Changes the objects that a proxy would have created differently. Only before the first start of a cluster. */
+/**
+ * Converts unlogged tables and NOTIFY statements to the form in which a proxy would have created them. The changes
+ * bypass the proxy, so this may run only before the first start of a cluster.
+ */
 export async function convertObjects(config: Config, print: Print): Promise<void> {
   for (const database of namedDatabases(config)) {
     const client = await connectToCheck(config, database);
@@ -14,7 +17,7 @@ export async function convertObjects(config: Config, print: Print): Promise<void
         print(`database ${database}: making table ${table} logged, so that it is replicated`);
         await client.query(`ALTER TABLE ${table} SET LOGGED`);
       }
-      // The bodies name objects without their schemas.
+      // Function bodies may use unqualified names, which this connection's search_path would not resolve.
       await client.query('SET check_function_bodies = off');
       for (const { name, instead } of await findNotifying(client)) {
         print(`database ${database}: replacing NOTIFY by pg_notify() in ${name}`);

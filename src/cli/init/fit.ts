@@ -7,7 +7,8 @@ import { adviseOnAccess } from '../../proxy/doorkeeper.ts';
 import { configText, type WrittenConfig } from './config-text.ts';
 
 /**
- * Completes a configuration with the server's certificate, its number of clients, and a way for sessions to reach it.
+ * Returns the text of the configuration, completed from the server's settings: the TLS certificate, the connection
+ * limit, and the way of connecting client sessions that works best with pg_hba.conf.
  */
 export async function fitToServer(written: WrittenConfig, postgres: PostgresConfig): Promise<string> {
   const client = await connect({ postgres }, postgres.database, 'pgmm command');
@@ -19,7 +20,7 @@ export async function fitToServer(written: WrittenConfig, postgres: PostgresConf
   const clients = number('max_connections') - number('superuser_reserved_connections') - number('reserved_connections');
   const fitted = { ...written, tls: certificateOf(settings), maxConnections: written.maxConnections ?? clients };
 
-  // Debian lets only system users in at the socket. A client's password is accepted at the loopback address.
+  // Debian's pg_hba.conf uses peer authentication on the Unix socket, and accepts passwords on the loopback address.
   const loopback = { session_host: '127.0.0.1' };
   const hasLoopback =
     postgres.host.startsWith('/') &&
@@ -35,7 +36,10 @@ export async function fitToServer(written: WrittenConfig, postgres: PostgresConf
   return best.text;
 }
 
-/** Undefined if the server has none that the proxy can use, which "pgmm check" reports. */
+/**
+ * Returns the server's certificate and key files as a value for `listen.tls`. Returns undefined if the proxy cannot use
+ * them; `pgmm check` then warns that clients are unencrypted.
+ */
 function certificateOf(settings: ReadonlyMap<string, string>): object | undefined {
   if (settings.get('ssl') !== 'on' || settings.get('ssl_passphrase_command') !== '') return undefined;
   const directory = settings.get('data_directory') ?? '';

@@ -7,7 +7,7 @@ import { DEFAULTS } from '../../config/defaults.ts';
 import type { PostgresConfig } from '../../config/schema.ts';
 import { configOption } from '../config-option.ts';
 
-/** What `init` and `join` ask of the machine that they run on. */
+/** The options that `init` and `join` share, which describe the local machine. */
 export interface MachineOptions {
   readonly config: string;
   readonly address?: string;
@@ -52,7 +52,7 @@ function port(text: string): number {
   throw new InvalidArgumentError('expected a port.');
 }
 
-/** As the configuration will have it. */
+/** Builds the `postgres` section of the configuration from the command-line options. */
 export function postgresOf(options: MachineOptions): PostgresConfig {
   const { postgresHost: host, postgresPort, postgresUser: user, postgresPasswordFile: file } = options;
   return {
@@ -65,7 +65,7 @@ export function postgresOf(options: MachineOptions): PostgresConfig {
   };
 }
 
-/** `peer_tls` as the configuration will have it; undefined where no certificate is given. */
+/** Builds the `peer_tls` section from the command-line options. Returns undefined if they name no certificate. */
 export function peerTlsOf(options: MachineOptions, mode: 'prefer' | 'require'): object | undefined {
   const files = [options.peerCaFile, options.peerCertFile, options.peerKeyFile].map(absolute);
   if (files.every((file) => file === undefined)) return undefined;
@@ -76,7 +76,10 @@ export function peerTlsOf(options: MachineOptions, mode: 'prefer' | 'require'): 
 
 export const absolute = (path: string | undefined): string | undefined => (path === undefined ? path : resolve(path));
 
-/** The server's databases. Its own two, which tools such as pg_dumpall connect to, come last. */
+/**
+ * Lists the databases that accept connections. `postgres` and `template1` come after the user's databases, and are
+ * included because tools such as pg_dumpall connect to them.
+ */
 export async function ownDatabases(postgres: PostgresConfig): Promise<string[]> {
   const client = new LosslessClient(clientConfig(postgres));
   client.on('error', () => undefined);

@@ -3,7 +3,7 @@ import { clientConfig } from '../../postgres/client-config.ts';
 import type { Config } from '../../config/schema.ts';
 import { checkPostgres, type CheckResult } from '../check.ts';
 
-/** A setting of PostgreSQL that can be mended by one statement, as `pgmm check` found it. */
+/** A PostgreSQL setting that `pgmm check` objects to, with the ALTER SYSTEM statement that fixes it. */
 export interface MissingSetting {
   readonly name: string;
   readonly found: string;
@@ -13,16 +13,16 @@ export interface MissingSetting {
 
 export interface ServerState {
   readonly settings: readonly MissingSetting[];
-  /** What no setting cures. */
+  /** The problems that cannot be fixed automatically with ALTER SYSTEM. */
   readonly others: readonly CheckResult[];
 }
 
-/** For which CREATE DATABASE needs no restart of PostgreSQL. */
+/** The limits are sized so that this many more databases can be created without a restart of PostgreSQL. */
 const SPARE_DATABASES = 5;
 
 const STATEMENT = /^(ALTER SYSTEM (?:SET|RESET) [^;]+;)/;
 
-/** What this server lacks for a cluster of so many nodes. */
+/** Finds the changes that this server needs for a cluster of `planned` nodes. */
 export async function examineServer(config: Config, planned: number): Promise<ServerState> {
   const results = await checkPostgres(withNodes(config, planned), SPARE_DATABASES);
   const settings: MissingSetting[] = [];
@@ -38,7 +38,10 @@ export async function examineServer(config: Config, planned: number): Promise<Se
   return { settings, others };
 }
 
-/** Limits depend on the number of nodes, of which the configuration may have only the first. */
+/**
+ * Pads `nodes` to the planned number. The required limits depend on the number of nodes, and the configuration may list
+ * only the first node so far.
+ */
 function withNodes(config: Config, planned: number): Config {
   const missing = Math.max(0, planned - config.nodes.length);
   return { ...config, nodes: [...config.nodes, ...Array.from({ length: missing }, () => config.nodes[0])] };
@@ -49,7 +52,7 @@ export async function alterSystem(config: Config, settings: readonly MissingSett
   client.on('error', () => undefined);
   await client.connect();
   try {
-    // One by one: ALTER SYSTEM can't run in a transaction block.
+    // Send the statements separately, because ALTER SYSTEM cannot run in a transaction block.
     for (const { statement } of settings) await client.query(statement);
     await client.query('SELECT pg_catalog.pg_reload_conf()');
   } finally {

@@ -7,7 +7,9 @@ import { alterSystem, examineServer } from './server-settings.ts';
 import { checkPorts } from '../check/machine.ts';
 import { controlService } from '../service.ts';
 
-/** Further nodes should not cost the first ones a restart of PostgreSQL. */
+/**
+ * PostgreSQL's limits are sized for this many nodes, so that adding a node needs no restart of the existing servers.
+ */
 export const PLANNED_NODES = 5;
 
 export interface WriteOptions {
@@ -16,7 +18,10 @@ export interface WriteOptions {
   readonly print: (line: string) => void;
 }
 
-/** Writes the text that `create` gives, unless there is a file already, which the operator may have changed since. */
+/**
+ * Writes the configuration that `create` returns. An existing file is loaded instead of overwritten, because the
+ * operator may have edited it.
+ */
 export async function writeConfig(
   { file, dryRun, print }: WriteOptions,
   create: () => Promise<string>,
@@ -26,7 +31,7 @@ export async function writeConfig(
     return loadConfig(file);
   }
   const text = await create();
-  // What is written must load.
+  // Parse the text first, so that an invalid configuration is never written.
   const config = parseConfig(text, file);
   if (dryRun) {
     print(`would write ${file}:\n`);
@@ -39,7 +44,10 @@ export async function writeConfig(
   return config;
 }
 
-/** Names what PostgreSQL lacks for so many nodes, and sets what can be set. Whether it has yet to be restarted. */
+/**
+ * Prints the changes that PostgreSQL needs for `planned` nodes, and applies the settings if `alter` is true. Returns
+ * whether PostgreSQL still needs a restart.
+ */
 export async function prepareServer(
   config: Config,
   planned: number,
@@ -51,10 +59,10 @@ export async function prepareServer(
     print,
   }: {
     readonly alter: boolean;
-    /** Restarts it too, and throws if the proxy could not start then. */
+    /** Whether to restart PostgreSQL if necessary, and to throw on problems that would keep the proxy from starting. */
     readonly start: boolean;
     readonly dryRun: boolean;
-    /** Its databases come from another node. */
+    /** Whether the databases will be copied from another node, and therefore need not exist yet. */
     readonly awaitsCopy?: boolean;
     readonly print: (line: string) => void;
   },
@@ -64,7 +72,7 @@ export async function prepareServer(
   const ports = start ? await checkPorts(config) : [];
   for (const { name, found, cure } of ports) print(`${name}: ${found}\n  ${cure ?? ''}`);
   for (const { name, found, cure } of others) print(`PostgreSQL: ${name}: ${found}\n  ${cure ?? ''}`);
-  // Decoding needs the settings that are about to be made.
+  // Ignore failed replication checks while settings are missing, because the new settings may fix them.
   const obstacles = [...ports, ...others].filter(
     ({ name, status }) => status === 'failed' && (settings.length === 0 || !name.startsWith('replication from ')),
   );

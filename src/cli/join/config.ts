@@ -18,7 +18,7 @@ export interface JoinOptions extends MachineOptions {
   readonly dropSlots?: true;
 }
 
-/** All that a member tells a new node. */
+/** All the information that a member sends to a joining node. */
 export interface Welcome extends Handover {
   readonly invitation: Invitation;
 }
@@ -36,7 +36,10 @@ export async function askMember({ member, secretFile, token, config }: JoinOptio
   return { ...handover, invitation: await fetchInvitation(member, handover.secret) };
 }
 
-/** The configuration of this machine, from what a member knows. `replaces`: it takes the id of one of the nodes. */
+/**
+ * Builds this machine's configuration from a member's information. If `replaces` is true, the machine takes the ID of
+ * an existing node.
+ */
 export function joiningConfig(options: JoinOptions, { invitation, secret }: Welcome, replaces: boolean): WrittenConfig {
   const { certificateName } = options;
   const { cluster, nodes, databases, advisoryLocks, stride, adminAccess = 'open', guard = 'off' } = invitation;
@@ -72,7 +75,7 @@ export function joiningConfig(options: JoinOptions, { invitation, secret }: Welc
   };
 }
 
-/** A node as it stands under `nodes`. */
+/** Converts a node to its entry under `nodes` in the configuration file. */
 export const entryInFile = ({ witness, certificateName, ...one }: NodeConfig): object => ({
   ...one,
   ...(witness && { witness }),

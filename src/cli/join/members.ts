@@ -17,20 +17,23 @@ import { adminOf } from '../status/ask.ts';
 import { askForHandover, unseal, type Handover, type SealedHandover } from '../../admin/handover.ts';
 
 const TIMEOUT = 5000;
-/** The node that joined before becomes a voter a moment after it is a member. */
+/**
+ * Requests to add this node are retried for a while. They fail until the node that joined last has become a voter,
+ * which happens shortly after it becomes a member.
+ */
 const PATIENCE = { timeoutMs: 15_000, everyMs: 200 };
 
-/** The cluster has other nodes than when this machine's configuration was written. */
+/** The cluster's node list has changed since this machine's configuration was written. */
 export class Overtaken extends Error {
   override readonly name = 'Overtaken';
 }
 
-/** A member cannot answer now. It has not refused the request. */
+/** A member is unreachable or has a server error, as opposed to refusing the request. */
 export class Unavailable extends Error {
   override readonly name = 'Unavailable';
 }
 
-/** True where a node knows this one; a text says why an operator has to tell it. */
+/** The result of asking a node to add this node: true on success, or a text on why the operator must add it. */
 type Answer = true | string | Overtaken;
 
 async function get(member: string, path: string): Promise<Response> {
@@ -44,7 +47,7 @@ async function get(member: string, path: string): Promise<Response> {
   throw new Unavailable(`${member} answers ${response.status}: ${(await response.text()).trim()}`);
 }
 
-/** Undefined if the member runs an earlier version. */
+/** Fetches the cluster secret and the server setup from a member. Returns undefined if its version is too old. */
 export async function fetchHandover(member: string, token: string): Promise<Handover | undefined> {
   const response = await get(member, `/handover?${askForHandover(token)}`);
   if (response.status === 404 || response.status === 401) return undefined;
@@ -65,8 +68,9 @@ export async function fetchInvitation(member: string, secret: string): Promise<I
 }
 
 /**
- * Asks the other nodes to put this one's entry under `nodes`, and answers those where an operator has to. They are
- * asked in the order of their ids, and none behind one that can't be, so that of two new machines only one gets in.
+ * Asks the other nodes to add this node's entry to `nodes`, and returns the IDs of the nodes on which the operator must
+ * add it. The nodes are asked in order of ID, stopping at the first failure, so that only one of two machines that join
+ * concurrently succeeds.
  */
 export async function introduce(config: Config, entry: object, print: Print): Promise<NodeId[]> {
   const left = config.nodes.filter(({ id }) => id !== config.node).sort((a, b) => a.id - b.id);
@@ -74,7 +78,8 @@ export async function introduce(config: Config, entry: object, print: Print): Pr
     const isAdded = (): Promise<Answer> => introduceTo(other, config, entry);
     const answer = await poll(`node ${other.id} admits this node`, isAdded, PATIENCE);
     if (answer instanceof Overtaken)
-      // Behind the first node, one has this machine's entry already: its configuration is still needed.
+      // The caller deletes the new configuration after a NodeListChanged. Throw a plain Error instead if an earlier
+      // node has already added this machine, because the configuration is then still needed.
       throw left.length === config.nodes.length - 1 ? answer : new Error(answer.message);
     print(
       answer === true ? `node ${other.id} knows this node` : `node ${other.id} must be configured manually: ${answer}`,
@@ -85,7 +90,7 @@ export async function introduce(config: Config, entry: object, print: Print): Pr
   return left.map(({ id }) => id);
 }
 
-/** Throws what that node objects for now. */
+/** Asks one node to add this node's entry. Throws if the node has a temporary objection, so that the caller retries. */
 async function introduceTo(other: NodeConfig, config: Config, entry: object): Promise<Answer> {
   const { node, cluster } = config;
   const { id } = other;
@@ -99,7 +104,7 @@ async function introduceTo(other: NodeConfig, config: Config, entry: object): Pr
   const [theirs, ours] = [invitation, config].map(({ nodes }) =>
     nodeNames(nodes.map((one) => one.id).filter((one) => one !== node)),
   );
-  // With another list this node would never become a voter, and would hold up every later change.
+  // With a different node list, this node would never become a voter, and would block all later changes of the list.
   if (theirs !== ours) return new Overtaken(`node ${id} now has nodes ${theirs}, not ${ours}`);
   if (invitation.challenge === undefined) return 'its admin.join is "manual"';
   const url = `${admin}/nodes?${introduction(cluster.secret, invitation.challenge, entry)}`;

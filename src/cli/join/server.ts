@@ -10,14 +10,14 @@ import { escapeIdentifier, escapeLiteral } from 'pg';
 import type { Print } from '../progress.ts';
 
 export interface Permission {
-  /** May run ALTER SYSTEM. */
+  /** Whether the command may run ALTER SYSTEM. */
   readonly alters: boolean;
-  /** May change pg_hba.conf. */
+  /** Whether the command may edit pg_hba.conf. */
   readonly editsRules: boolean;
   readonly print: Print;
 }
 
-/** ALTER SYSTEM takes the elements of such a list one by one. */
+/** Formats a value for ALTER SYSTEM. search_path is a list, whose elements must be separate literals. */
 const valueOf = (name: string, value: string): string =>
   name === 'search_path'
     ? (value.match(/"(?:[^"]|"")*"|[^\s,]+/g) ?? [''])
@@ -27,7 +27,10 @@ const valueOf = (name: string, value: string): string =>
 
 const isLoopback = (line: string): boolean => / (127\.0\.0\.1 255\.255\.255\.255|::1 ffff\S+|localhost) /.test(line);
 
-/** Gives this machine's server the settings and client rules of a member's, or says how. */
+/**
+ * Copies a member's settings and pg_hba.conf host lines to the local server. Changes that `permission` does not allow
+ * are printed for the operator instead.
+ */
 export async function alignServer(postgres: PostgresConfig, member: Handover, permission: Permission): Promise<void> {
   const { alters, editsRules, print } = permission;
   const own = await readServerSetup({ postgres });
@@ -47,7 +50,7 @@ export async function alignServer(postgres: PostgresConfig, member: Handover, pe
       if (alters) await client.ask(statement);
     }
     const missing = member.hostLines.filter((line) => !own.hostLines.includes(line));
-    // Rules for other machines are the operator's own.
+    // Replace the host lines only if all are for loopback addresses. Any other line was written by the operator.
     if (missing.length > 0 && editsRules && own.hostLines.every(isLoopback))
       print(await replaceHostLines(client, member.hostLines, present.get('ssl') === 'on'));
     else if (missing.length > 0) print(`pg_hba.conf lacks these lines of the member's:\n  ${missing.join('\n  ')}`);

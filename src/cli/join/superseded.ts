@@ -8,7 +8,7 @@ import { putLogAside } from '../restore/note.ts';
 import { controlService } from '../service.ts';
 import type { JoinOptions } from './config.ts';
 
-/** Makes a node of a cluster that "pgmm force-quorum" has superseded a machine that can join the new one. */
+/** Removes this node from a cluster that `pgmm force-quorum` has superseded, so that it can join the new cluster. */
 export async function retireNode(config: Config, { config: file, start }: JoinOptions, print: Print): Promise<void> {
   if (lockHolder(config.dataDir) !== undefined) {
     if (start !== true) throw new Error('the proxy is running: stop it first, or use sudo and --start');

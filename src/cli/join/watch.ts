@@ -11,9 +11,11 @@ import { poll } from '../dev/poll.ts';
 import { controlService } from '../service.ts';
 import { commandText } from '../../runtime/command-text.ts';
 
-/** Milliseconds between looks at how far the copy is. */
 const LOOK_EVERY = 1000;
-/** Milliseconds. A healthy node passes through several states that would read like faults. */
+/**
+ * The minimum time between two status messages, except for problems with the copy. A healthy node briefly passes
+ * through several states that would look like faults if they were printed.
+ */
 const QUIET = 20_000;
 
 /** Starts the service, and waits until the node accepts writes. */
@@ -24,7 +26,10 @@ export async function startProxy(config: Config, print: Print): Promise<void> {
   await watchCopy(config, print);
 }
 
-/** Until the node is a member with the copy that was asked for. Its proxy is silent while it puts that in place. */
+/**
+ * Prints progress until the requested copy is installed and the node is a member. The proxy does not answer status
+ * requests while it installs the copy.
+ */
 export async function watchCopy(config: Config, print: Print): Promise<void> {
   const progress = new ByteProgress('copy of the data', print);
   let told = '';

@@ -16,8 +16,8 @@ import { majorityOf, runningOthers, type ForceOptions } from '../quorum.ts';
 import { readStoredLog, type StoredLog } from '../stored-log.ts';
 
 /**
- * Throws if this node's PostgreSQL may lack acknowledged commits. It only warns after `--force`, and for a removed node
- * whose cluster is running.
+ * Throws if this node's PostgreSQL may lack acknowledged commits. Prints a warning instead with `--force`, or if the
+ * node was removed from a cluster that is still running.
  */
 export async function refuseMissingCommits(
   config: Config,
@@ -47,7 +47,7 @@ async function findProblem(config: Config, isClusterRunning: boolean, print: Pri
     progress: new CommitProgress(furthest([await readCommitPositions(client)])),
     databases: await findDatabases(client),
   }));
-  // An earlier "leave", "restore" or "force-quorum" has removed the mark.
+  // An earlier `leave`, `restore` or `force-quorum` has removed the mark that ties the server to a decision log.
   if (mark === undefined) return undefined;
   const identity = new IdentityFile(dataDir).current;
   if (identity?.log !== mark.log) return `node ${node} may be behind: ${dataDir} does not contain its decision log`;
@@ -73,7 +73,7 @@ async function findProblem(config: Config, isClusterRunning: boolean, print: Pri
         `and node ${others[at].id} entry ${position}`
       );
   }
-  // Of two voters, neither can decide an entry that the other's log lacks.
+  // If the other voters are not a majority, as with two voters, they cannot decide an entry that this log lacks.
   const otherVotes = config.nodes.length - 1 + Number(config.referee !== undefined);
   if (failures.length === 0 || otherVotes < majorityOf(config)) return undefined;
   const unchecked = `could not compare with PostgreSQL on ${failures.join(', ')}`;
@@ -99,9 +99,12 @@ async function committedOn(config: Config, { id, postgres }: NodeConfig): Promis
 }
 
 /**
- * Whether the log ends with so few members that none can be excluded, as it does when the proxies stop one by one.
- * Every commit then needs this node's vote, until another node returns. That must hold with and without the undecided
- * entries, because a leader that is cut off appends exclusions that never take effect.
+ * Whether this node was a member at the end of its log, with so few members left that none could be excluded. This is
+ * the case when the proxies are stopped one by one. Every commit then needs this node's vote, until another node
+ * returns.
+ *
+ * The condition must hold both with and without the undecided entries, because a partitioned leader appends exclusions
+ * that never take effect.
  */
 function wasRequiredMember(config: Config, { snapshot, entries }: StoredLog, decided: LogIndex): boolean {
   const state = snapshot === undefined ? new LogState() : LogState.restore(snapshot);

@@ -9,15 +9,17 @@ const TIMEOUT = 3000;
 export const httpAddress = (host: string, port: number): string =>
   `http://${isIPv6(host) ? `[${host}]` : host}:${port}`;
 
-/** Where the proxy of this configuration tells its state to this machine. */
+/** Returns the URL of the local proxy's admin port, for use from this machine. */
 export function adminAddress({ admin }: Pick<Config, 'admin'>): string {
   return httpAddress(['0.0.0.0', '::'].includes(admin.host) ? '127.0.0.1' : admin.host, admin.port);
 }
 
-/** The admin address of another node, where the defaults, `init` and `join` put it. */
+/**
+ * Returns another node's admin URL. Assumes the port after its peer port, as the defaults, `init` and `join` set it.
+ */
 export const adminOf = ({ peer }: NodeConfig): string => httpAddress(peer.host, peer.port + 1);
 
-/** Rejects with a reason that reads on after the address. */
+/** Fetches a node's status. Error messages, such as "does not answer", are worded to follow the node's address. */
 export async function askStatus(url: string, token = process.env['PGMM_ADMIN_TOKEN']): Promise<ClusterStatus> {
   const headers: Record<string, string> = token === undefined ? {} : { authorization: `Bearer ${token}` };
   let response: Response;
@@ -33,7 +35,7 @@ export async function askStatus(url: string, token = process.env['PGMM_ADMIN_TOK
   return (await response.json()) as ClusterStatus;
 }
 
-/** The status of the proxy of this configuration. Rejects with a whole sentence. */
+/** Fetches the status of the local proxy. Error messages include the node and its address. */
 export async function askOwnStatus(config: Config): Promise<ClusterStatus> {
   const url = adminAddress(config);
   return askStatus(url).catch((error: unknown) => {
@@ -41,7 +43,10 @@ export async function askOwnStatus(config: Config): Promise<ClusterStatus> {
   });
 }
 
-/** The same, but undefined while the proxy runs and is silent, as when it starts or puts a copy in place. */
+/**
+ * Like `askOwnStatus`, but returns undefined if the proxy is running and does not answer. This happens while it starts
+ * or installs a copy of the data.
+ */
 export function askUnlessSilent(config: Config): Promise<ClusterStatus | undefined> {
   return askOwnStatus(config).catch((error: unknown) => {
     if (lockHolder(config.dataDir) === undefined) throw error;

@@ -2,7 +2,7 @@ import type { ClusterStatus, NodeStatus } from '../../admin/status.ts';
 import { advise } from '../../admin/advice.ts';
 import { headcount } from '../../admin/votes.ts';
 
-/** What a person wants to know of one node, as lines. */
+/** Formats the status of one node as lines of text for the operator. */
 export function formatStatus(status: ClusterStatus): string[] {
   const { cluster, node, role, term, leader, log, postgres, clients, bypasses, inDoubt, nodes } = status;
   const leads = leader === null ? 'no leader' : `node ${leader} leads`;
@@ -41,9 +41,9 @@ function describeLease(lease: ClusterStatus['lease']): string[] {
   return [`held by node ${lease.holder}; transactions here: ${waiting} waiting, ${long} long`];
 }
 
-/** More would not be read; /status has them all. */
+/** The maximum number of in-doubt transactions to print. The /status endpoint lists all of them. */
 const MOST_IN_DOUBT = 20;
-/** Milliseconds. A younger transaction is an ordinary commit in progress. */
+/** The age from which a transaction is listed as in doubt. A younger one is an ordinary commit in progress. */
 const IN_DOUBT_AFTER = 1000;
 
 function describeAllInDoubt(inDoubt: ClusterStatus['inDoubt']): string[] {
@@ -103,7 +103,10 @@ function describeVotes({ voiceless, voicelessPeers }: ClusterStatus): string[] {
 const describeWitness = ({ id, reachable }: NonNullable<ClusterStatus['witnesses']>[number]): string =>
   `  witness        node ${id}, ${reachable ? 'reachable' : 'unreachable'}`;
 
-/** What is wrong with a certificate would keep the node out once TLS is required. */
+/**
+ * Describes the encryption of the peer links. Certificate problems are listed too, because they would lock the node out
+ * once TLS is required.
+ */
 function describeLinks(links: NonNullable<ClusterStatus['links']>): string[] {
   const all = links.map(({ id, encrypted }) => `node ${id} ${encrypted ? 'encrypted' : 'unencrypted'}`).join(', ');
   return [...(links.length === 0 ? [] : [all]), ...links.flatMap(({ problem }) => problem ?? [])];
