@@ -155,7 +155,7 @@ function readUpTo(client: pg.Client, slot: string, end: bigint, database: string
         closed: (error) => finish(() => reject(error)),
       },
     });
-    const timer = setTimeout(() => finish(() => reject(new Error(`slot ${slot} was not read in time`))), TIMEOUT);
+    const timer = setTimeout(() => finish(() => reject(new Error(`timed out reading slot ${slot}`))), TIMEOUT);
     reader
       .start()
       .catch((error: unknown) => finish(() => reject(error instanceof Error ? error : new Error(String(error)))));

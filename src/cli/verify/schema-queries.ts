@@ -81,7 +81,7 @@ SELECT 'constraint ' || quote_ident(k.conname) || ' on ' || CASE WHEN k.conrelid
   ${all('pg_get_constraintdef(k.oid)', named('validated', 'k.convalidated'), named('inherited', 'k.coninhcount'))} AS definition
 FROM pg_constraint k JOIN pg_namespace n ON n.oid = k.connamespace
 WHERE k.contype <> 'n' AND (k.conrelid <> 0 OR k.contypid <> 0) AND ${USER_SCHEMA}
-  -- A foreign key has a part for each partition that it refers to, which PostgreSQL 18 names otherwise than 15.
+  -- Skip the child constraints of a foreign key to a partitioned table: PostgreSQL 15 and 18 name them differently.
   AND NOT EXISTS (SELECT FROM pg_catalog.pg_constraint p WHERE p.oid = k.conparentid AND p.conrelid = k.conrelid)`;
 
 const triggers = `
