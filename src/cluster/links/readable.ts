@@ -1,171 +1,104 @@
+import { z } from 'zod';
 import type { ErrorReport, LogCommand, Rejection } from '../../commit/core/types.ts';
 import type { Message } from '../../consensus/core/messages.ts';
 import type { Memory } from '../../consensus/core/standing.ts';
 import type { Entry, Snapshot } from '../../consensus/core/entries.ts';
 import type { TableUser } from '../../ports/migrations.ts';
 import type { HistoryPiece } from '../../replication/history/history-server.ts';
+import { count } from '../../runtime/noted.ts';
 import { SCOPE_MODES, type Scope } from '../../sql/core/scopes.ts';
 import { RULING_TYPES, STAND_IN_STATES } from '../core/claims/claim.ts';
 import type { Blocker, Claim, ClaimTimes, Ruling } from '../core/claims/claim.ts';
 import { Unreadable } from './frames.ts';
 import type { LinkKind } from './handshake.ts';
-import type { BulkMessage, Chunk, CloneMessage, HistoryMessage, PeerMessage } from '../messages.ts';
+import type { Chunk, CloneMessage, HistoryMessage, PeerMessage } from '../messages.ts';
 
-/**
- * Whether what a peer has sent has the form of a message. Its parts rely on that, and what they throw ends the process;
- * here it ends the connection. Fields that this version does not know are let through, as are kinds of messages: later
- * versions have some.
- */
-export function assertReadable(kind: LinkKind, message: unknown): void {
-  const problem = kind === 'control' ? problemOfMessage(message) : BULK(message);
-  if (problem !== undefined) throw new Unreadable(`could not read a message: it${problem}`);
+/** A schema for every field of `T`, so that a new field does not compile without one. */
+type Shape<T> = { readonly [Field in keyof Omit<T, 't' | 'type'>]-?: z.ZodType };
+/** A shape for every member of a discriminated union. */
+type Variants<Union extends Record<Tag, string>, Tag extends string> = {
+  readonly [Member in Union as Member[Tag]]: Shape<Member>;
+};
+type Shapes = Readonly<Record<string, z.ZodRawShape>>;
+
+const text = z.string();
+const flag = z.boolean();
+const number = z.number();
+/** A figure that is only displayed, and may be NaN or infinite. */
+const estimate = z.custom<number>((value) => typeof value === 'number', 'expected number');
+const bytes = z.instanceof(Uint8Array);
+
+const object = <T>(shape: Shape<T>): z.ZodType => z.object(shape);
+
+/** An object with the shape that its `type` selects. */
+function closedUnion(shapes: Shapes): z.ZodType {
+  const [first, ...rest] = Object.entries(shapes).map(([type, shape]) => z.object({ type: z.literal(type), ...shape }));
+  return z.discriminatedUnion('type', [first, ...rest]);
 }
 
-/** Undefined, or what is wrong, beginning with the field. */
-type Check = (value: unknown) => string | undefined;
-type Fields = Readonly<Record<string, unknown>>;
-/** Every field of a type: one that is added to it has to be added here. */
-type Shape<T> = { readonly [Field in keyof Omit<T, 't' | 'type'>]-?: Check };
-
-const isRecord = (value: unknown): value is Fields =>
-  typeof value === 'object' && value !== null && !Array.isArray(value);
-
-const is =
-  (what: string, test: (value: unknown) => boolean): Check =>
-  (value) =>
-    test(value) ? undefined : ` is not ${what}`;
-
-const text = is('a text', (value) => typeof value === 'string');
-const flag = is('true or false', (value) => typeof value === 'boolean');
-const number = is('a number', Number.isFinite);
-/** An index, a term, an epoch, a count. */
-const whole = is('a whole number', (value) => Number.isSafeInteger(value) && (value as number) >= 0);
-/** For show only. */
-const estimate = is('a number', (value) => typeof value === 'number');
-const bytes = is('bytes', (value) => value instanceof Uint8Array);
-
-const among = (words: readonly unknown[]): Check => is('a known word', (value) => words.includes(value));
-
-const optional =
-  (check: Check): Check =>
-  (value) =>
-    value === undefined ? undefined : check(value);
-
-const orNull =
-  (check: Check): Check =>
-  (value) =>
-    value === null ? undefined : check(value);
-
-const list =
-  (check: Check): Check =>
-  (value) => {
-    if (!Array.isArray(value)) return ' is not a list';
-    for (let i = 0; i < value.length; i++) {
-      const problem = check(value[i]);
-      if (problem !== undefined) return `[${i}]${problem}`;
-    }
-    return undefined;
-  };
-
-const pair =
-  (first: Check, second: Check): Check =>
-  (value) => {
-    if (!Array.isArray(value) || value.length !== 2) return ' is not a pair';
-    return first(value[0]) ?? second(value[1]);
-  };
-
-function record<T>(shape: Shape<T>): Check {
-  const fields = Object.entries<Check>(shape);
-  return (value) => {
-    if (!isRecord(value)) return ' is not a record';
-    for (const [name, check] of fields) {
-      const problem = check(value[name]);
-      if (problem !== undefined) return `.${name}${problem}`;
-    }
-    return undefined;
-  };
+/** Like `closedUnion`, but an object of any other `type` is valid if it has the shape `fallback`. */
+function openUnion(shapes: Shapes, fallback: z.ZodRawShape): z.ZodType {
+  const otherType = text.refine((type) => !Object.hasOwn(shapes, type), { abort: true });
+  return z.union([closedUnion(shapes), z.object({ type: otherType, ...fallback })]);
 }
 
-/** By what a field says of the kind. */
-function oneOf(field: string, kinds: Readonly<Record<string, Check>>, unknown: Check): Check {
-  const known = new Map(Object.entries(kinds));
-  return (value) => {
-    if (!isRecord(value)) return ' is not a record';
-    const kind = value[field];
-    if (typeof kind !== 'string') return `.${field} is not a string`;
-    return (known.get(kind) ?? unknown)(value);
-  };
-}
-
-/**
- * Nobody proposes what others can't read (protocol-version.ts), so a leader would write down something that nobody can.
- */
-const refused: Check = () => ' is of an unknown kind';
-const passed: Check = () => undefined;
-
-const scopes = list(
-  record<Scope>({
+const scopes = z.array(
+  object<Scope>({
     table: text,
-    mode: among(SCOPE_MODES),
-    index: optional(text),
-    equalities: list(pair(text, list(text))),
+    mode: z.enum(SCOPE_MODES),
+    index: text.optional(),
+    equalities: z.array(z.tuple([text, z.array(text)])),
     isExact: flag,
-    otherKeys: optional(list(pair(text, list(text)))),
-    policy: optional(text),
-    isWeak: optional(flag),
-    isOptional: optional(flag),
-    isDeferred: optional(flag),
+    otherKeys: z.array(z.tuple([text, z.array(text)])).optional(),
+    policy: text.optional(),
+    isWeak: flag.optional(),
+    isOptional: flag.optional(),
+    isDeferred: flag.optional(),
   }),
 );
 
-const claim = record<Claim>({
+const claim = object<Claim>({
   gid: text,
   database: text,
-  backend: whole,
+  backend: count,
   held: scopes,
-  request: whole,
-  wanted: optional(scopes),
-  running: optional(scopes),
-  standIns: among(STAND_IN_STATES),
+  request: count,
+  wanted: scopes.optional(),
+  running: scopes.optional(),
+  standIns: z.enum(STAND_IN_STATES),
   isLong: flag,
   isUrgent: flag,
 });
 
-const rulingFields = record<Ruling>({
+const ruling = z.object({
+  type: z.enum(RULING_TYPES),
   gid: text,
-  request: whole,
-  blockers: optional(list(record<Blocker>({ gid: text, backend: whole, table: text, mayDeadlock: flag }))),
-});
-const ruling = oneOf('type', Object.fromEntries(RULING_TYPES.map((type) => [type, rulingFields])), refused);
+  request: count,
+  blockers: z.array(object<Blocker>({ gid: text, backend: count, table: text, mayDeadlock: flag })).optional(),
+} satisfies Record<keyof Ruling, z.ZodType>);
 
-type Of<Union, Key extends string, Kind> = Extract<Union, Readonly<Record<Key, Kind>>>;
-type Kinds<Union extends Readonly<Record<Key, string>>, Key extends string> = {
-  readonly [Kind in Union[Key]]: Check;
-};
-
-const error = record<ErrorReport>({
+const errorReport = object<ErrorReport>({
   sqlstate: text,
   message: text,
-  detail: optional(text),
-  hint: optional(text),
-  fields: optional((value) => (isRecord(value) ? list(optional(text))(Object.values(value)) : ' is not a record')),
+  detail: text.optional(),
+  hint: text.optional(),
+  fields: z.object({}).catchall(text.optional()).optional(),
 });
 
-type Command<Kind> = Of<LogCommand, 'type', Kind>;
-const lockRequest = { node: whole, epoch: whole, session: whole, request: whole };
-const proposed = { serializable: optional(whole), attempt: optional(whole), committed: optional(whole) };
-const COMMANDS: Kinds<LogCommand, 'type'> = {
-  commit: record<Command<'commit'>>({
+const lockRequest = { node: count, epoch: count, session: count, request: count };
+const proposed = { serializable: count.optional(), attempt: count.optional(), committed: count.optional() };
+const COMMANDS: Variants<LogCommand, 'type'> = {
+  commit: {
     gid: text,
-    members: optional(list(text)),
+    members: z.array(text).optional(),
     database: text,
     time: number,
-    dependsOn: whole,
+    dependsOn: count,
     notify: flag,
-    finishedBy: optional(whole),
+    finishedBy: count.optional(),
     ...proposed,
-  }),
-  park: record<Command<'park'>>({
+  },
+  park: {
     gid: text,
     database: text,
     time: number,
@@ -173,222 +106,247 @@ const COMMANDS: Kinds<LogCommand, 'type'> = {
     owner: text,
     isSerializable: flag,
     ...proposed,
-  }),
-  rollback: record<Command<'rollback'>>({ gid: text, finishedBy: whole }),
-  admit: record<Command<'admit'>>({ node: whole, previous: whole, time: number, lost: optional(list(text)) }),
-  exclude: record<Command<'exclude'>>({
-    node: whole,
-    epoch: whole,
+  },
+  rollback: { gid: text, finishedBy: count },
+  admit: { node: count, previous: count, time: number, lost: z.array(text).optional() },
+  exclude: {
+    node: count,
+    epoch: count,
     reason: text,
     time: number,
-    slow: optional(flag),
-  }),
-  voter: record<Command<'voter'>>({ node: whole, memory: text, time: number }),
-  lock: record<Command<'lock'>>({ ...lockRequest, lock: text, shared: flag, wait: flag, attempt: optional(whole) }),
-  unlock: record<Command<'unlock'>>({
+    slow: flag.optional(),
+  },
+  voter: { node: count, memory: text, time: number },
+  lock: { ...lockRequest, lock: text, shared: flag, wait: flag, attempt: count.optional() },
+  unlock: {
     ...lockRequest,
-    locks: optional(list(pair(text, flag))),
-    attempt: optional(whole),
-  }),
-  'lock-waits': record<Command<'lock-waits'>>({ ...lockRequest, blocks: list(whole) }),
-  upgrade: record<Command<'upgrade'>>({ version: whole }),
-  'free-locks': record<Command<'free-locks'>>({ node: whole, epoch: whole }),
-  'serializable-home': record<Command<'serializable-home'>>({ node: whole, epoch: whole }),
+    locks: z.array(z.tuple([text, flag])).optional(),
+    attempt: count.optional(),
+  },
+  'lock-waits': { ...lockRequest, blocks: z.array(count) },
+  upgrade: { version: count },
+  'free-locks': { node: count, epoch: count },
+  'serializable-home': { node: count, epoch: count },
 };
-const command = oneOf('type', COMMANDS, refused);
+/** A leader must not append a command that it cannot read. No node proposes one: see protocol-version.ts. */
+const command = closedUnion(COMMANDS);
 
-const plainRejection: Check = (value) =>
-  record<Of<Rejection, 'type', 'epoch-ended'>>({})(value) ??
-  text((value as Fields)['type']) ??
-  optional(list(whole))((value as Fields)['nodes']);
-type Reason<Kind> = Of<Rejection, 'type', Kind>;
 const REJECTIONS = {
-  'origin-lacks': record<Reason<'origin-lacks'>>({ index: whole }),
-  'holders-away': record<Reason<'holders-away'>>({ name: text, nodes: list(whole) }),
-  'name-in-use': record<Reason<'name-in-use'>>({ name: text }),
-};
-const rejection = oneOf('type', REJECTIONS, plainRejection);
+  'origin-lacks': { index: count },
+  'holders-away': { name: text, nodes: z.array(count) },
+  'name-in-use': { name: text },
+} satisfies Partial<Variants<Rejection, 'type'>>;
+const rejection = openUnion(REJECTIONS, { nodes: z.array(count).optional() });
 
-const entry = record<Entry>({ index: whole, term: whole, payload: bytes });
-const snapshot = record<Snapshot>({ index: whole, term: whole, state: bytes });
+const entry = object<Entry>({ index: count, term: count, payload: bytes });
+const snapshot = object<Snapshot>({ index: count, term: count, state: bytes });
 
-type Raft<Kind> = Of<Message, 'type', Kind>;
-const ofTerm = record<{ term: number }>({ term: whole });
-const last = { term: whole, lastIndex: whole, lastTerm: whole };
-const before = { term: whole, prevIndex: whole, prevTerm: whole, commit: whole, stored: optional(whole) };
+const ofTerm = { term: count };
+const last = { term: count, lastIndex: count, lastTerm: count };
+const before = { term: count, prevIndex: count, prevTerm: count, commit: count, stored: count.optional() };
 const REPLIES = {
-  appendAccepted: record<Raft<'appendAccepted'>>({ term: whole, match: whole, infers: optional(flag) }),
-  appendRejected: record<Raft<'appendRejected'>>({ term: whole, prevIndex: whole, hintIndex: whole, hintTerm: whole }),
-  heartbeatReply: record<Raft<'heartbeatReply'>>({ term: whole, round: whole }),
+  appendAccepted: { term: count, match: count, infers: flag.optional() },
+  appendRejected: { term: count, prevIndex: count, hintIndex: count, hintTerm: count },
+  heartbeatReply: { term: count, round: count },
 };
-const RAFT: Kinds<Message, 'type'> = {
+const RAFT: Variants<Message, 'type'> = {
   ...REPLIES,
-  preVote: record<Raft<'preVote'>>(last),
-  preVoteReply: record<Raft<'preVoteReply'>>({ term: whole, forTerm: whole, granted: flag }),
-  vote: record<Raft<'vote'>>({ ...last, transfer: flag }),
-  voteReply: record<Raft<'voteReply'>>({ term: whole, granted: flag }),
-  append: record<Raft<'append'>>({ ...before, entries: list(entry) }),
-  commit: record<Raft<'commit'>>(before),
-  heartbeat: record<Raft<'heartbeat'>>({ term: whole, commit: whole, round: whole }),
-  snapshot: record<Raft<'snapshot'>>({ term: whole, snapshot }),
-  learner: record<Raft<'learner'>>({ term: whole, memory: text, reply: oneOf('type', REPLIES, refused) }),
+  preVote: last,
+  preVoteReply: { term: count, forTerm: count, granted: flag },
+  vote: { ...last, transfer: flag },
+  voteReply: { term: count, granted: flag },
+  append: { ...before, entries: z.array(entry) },
+  commit: before,
+  heartbeat: { term: count, commit: count, round: count },
+  snapshot: { term: count, snapshot },
+  learner: { term: count, memory: text, reply: closedUnion(REPLIES) },
   timeoutNow: ofTerm,
   stale: ofTerm,
 };
 
-const founders = list(pair(whole, text));
-const memory = record<Memory>({ name: text, counts: flag, founders: orNull(founders) });
+const founders = z.array(z.tuple([count, text]));
+const memory = object<Memory>({ name: text, counts: flag, founders: founders.nullable() });
 
-type Peer<Kind> = Of<PeerMessage, 't', Kind>;
-const MESSAGES: Kinds<PeerMessage, 't'> = {
-  raft: record<Peer<'raft'>>({ m: oneOf('type', RAFT, ofTerm) }),
-  beat: record<Peer<'beat'>>({
+const MESSAGES: Variants<PeerMessage, 't'> = {
+  raft: { m: openUnion(RAFT, ofTerm) },
+  beat: {
     clock: number,
-    committed: whole,
-    epoch: whole,
+    committed: count,
+    epoch: count,
     postgres: flag,
-    bypassed: optional(flag),
-    votes: optional(flag),
-    needed: optional(whole),
-    decided: optional(whole),
-    version: optional(whole),
-    nodes: optional(text),
-    voters: optional(text),
-    security: optional(whole),
-  }),
-  announce: record<Peer<'announce'>>({
+    bypassed: flag.optional(),
+    votes: flag.optional(),
+    needed: count.optional(),
+    decided: count.optional(),
+    version: count.optional(),
+    nodes: text.optional(),
+    voters: text.optional(),
+    security: count.optional(),
+  },
+  announce: {
     gid: text,
-    members: optional(list(text)),
+    members: z.array(text).optional(),
     database: text,
-    dependsOn: whole,
-    data: optional(bytes),
-  }),
-  fetch: record<Peer<'fetch'>>({ gid: text, offset: whole, limit: whole }),
-  vote: record<Peer<'vote'>>({ gid: text, epoch: whole, error: optional(error) }),
-  progress: record<Peer<'progress'>>({ gid: text, isBlocked: optional(flag) }),
-  'want-lease': record<Peer<'want-lease'>>({ term: whole, isUrgent: flag }),
-  'stand-in': record<Peer<'stand-in'>>({
+    dependsOn: count,
+    data: bytes.optional(),
+  },
+  fetch: { gid: text, offset: count, limit: count },
+  vote: { gid: text, epoch: count, error: errorReport.optional() },
+  progress: { gid: text, isBlocked: flag.optional() },
+  'want-lease': { term: count, isUrgent: flag },
+  'stand-in': {
     gid: text,
     database: text,
-    dependsOn: whole,
+    dependsOn: count,
     locks: bytes,
-    isComplete: optional(flag),
-    backend: optional(whole),
-  }),
-  'stand-in-ready': record<Peer<'stand-in-ready'>>({ gid: text, isHeld: optional(flag) }),
-  claims: record<Peer<'claims'>>({
-    term: whole,
-    serial: whole,
+    isComplete: flag.optional(),
+    backend: count.optional(),
+  },
+  'stand-in-ready': { gid: text, isHeld: flag.optional() },
+  claims: {
+    term: count,
+    serial: count,
     isComplete: flag,
-    claims: list(pair(claim, record<ClaimTimes>({ began: number, asked: number, active: number }))),
-    ended: list(text),
-  }),
-  rulings: record<Peer<'rulings'>>({ term: whole, rulings: list(ruling), wantsAll: flag }),
-  'long-transactions': record<Peer<'long-transactions'>>({ gids: list(text), waits: list(pair(text, text)) }),
-  migrations: record<Peer<'migrations'>>({ databases: list(text) }),
-  'want-table-users': record<Peer<'want-table-users'>>({ id: whole, database: text, locks: list(pair(text, text)) }),
-  'table-users': record<Peer<'table-users'>>({
-    id: whole,
-    users: list(record<TableUser>({ pid: whole, transaction: text, relation: text, age: number, isWaiting: flag })),
-  }),
-  'want-block': record<Peer<'want-block'>>({ id: whole, database: text, sequence: text }),
-  'block-answer': record<Peer<'block-answer'>>({ id: whole, isDone: flag }),
-  'want-digests': record<Peer<'want-digests'>>({
-    id: whole,
+    claims: z.array(z.tuple([claim, object<ClaimTimes>({ began: number, asked: number, active: number })])),
+    ended: z.array(text),
+  },
+  rulings: { term: count, rulings: z.array(ruling), wantsAll: flag },
+  'long-transactions': { gids: z.array(text), waits: z.array(z.tuple([text, text])) },
+  migrations: { databases: z.array(text) },
+  'want-table-users': { id: count, database: text, locks: z.array(z.tuple([text, text])) },
+  'table-users': {
+    id: count,
+    users: z.array(object<TableUser>({ pid: count, transaction: text, relation: text, age: number, isWaiting: flag })),
+  },
+  'want-block': { id: count, database: text, sequence: text },
+  'block-answer': { id: count, isDone: flag },
+  'want-digests': {
+    id: count,
     database: text,
-    table: orNull(text),
-    after: orNull(list(text)),
-    through: orNull(list(text)),
-  }),
-  digests: record<Peer<'digests'>>({ id: whole, buckets: orNull(list(pair(text, text))), error: optional(text) }),
-  report: record<Peer<'report'>>({
+    table: text.nullable(),
+    after: z.array(text).nullable(),
+    through: z.array(text).nullable(),
+  },
+  digests: { id: count, buckets: z.array(z.tuple([text, text])).nullable(), error: text.optional() },
+  report: {
     version: text,
     startedAt: text,
-    maintenance: orNull(text),
-    clients: list(pair(text, whole)),
+    maintenance: text.nullable(),
+    clients: z.array(z.tuple([text, count])),
     retainedWal: estimate,
-    profile: list(pair(text, text)),
-  }),
-  'not-active': record<Peer<'not-active'>>({ gid: text, asOf: whole }),
-  ask: record<Peer<'ask'>>({ gids: list(text) }),
-  contend: record<Peer<'contend'>>({ loser: text, winner: text, table: optional(text) }),
-  propose: record<Peer<'propose'>>({
-    term: whole,
+    profile: z.array(z.tuple([text, text])),
+  },
+  'not-active': { gid: text, asOf: count },
+  ask: { gids: z.array(text) },
+  contend: { loser: text, winner: text, table: text.optional() },
+  propose: {
+    term: count,
     command,
-    votes: list(pair(whole, whole)),
-    asOf: whole,
-    version: optional(whole),
-  }),
-  rejected: record<Peer<'rejected'>>({ term: whole, command, reason: rejection }),
-  suspect: record<Peer<'suspect'>>({ node: whole, epoch: whole, reason: text, slow: flag }),
-  committed: record<Peer<'committed'>>({ index: whole }),
-  memories: record<Peer<'memories'>>({ known: founders }),
-  memory: record<Peer<'memory'>>({ asker: text, memory, confirmed: orNull(founders) }),
-  'let-in': record<Peer<'let-in'>>({ memory: text }),
-  'read-index': record<Peer<'read-index'>>({ id: whole }),
-  'read-index-is': record<Peer<'read-index-is'>>({ id: whole, index: optional(whole) }),
-  outcome: record<Peer<'outcome'>>({ id: whole, gid: text }),
-  'outcome-is': record<Peer<'outcome-is'>>({ id: whole, outcome: optional(text) }),
-  history: record<Peer<'history'>>({
-    id: whole,
+    votes: z.array(z.tuple([count, count])),
+    asOf: count,
+    version: count.optional(),
+  },
+  rejected: { term: count, command, reason: rejection },
+  suspect: { node: count, epoch: count, reason: text, slow: flag },
+  committed: { index: count },
+  memories: { known: founders },
+  memory: { asker: text, memory, confirmed: founders.nullable() },
+  'let-in': { memory: text },
+  'read-index': { id: count },
+  'read-index-is': { id: count, index: count.optional() },
+  outcome: { id: count, gid: text },
+  'outcome-is': { id: count, outcome: text.optional() },
+  history: {
+    id: count,
     database: text,
-    after: whole,
-    limit: whole,
+    after: count,
+    limit: count,
     headersOnly: flag,
-    fresh: optional(flag),
-  }),
-  clone: record<Peer<'clone'>>({
-    id: whole,
-    from: whole,
-    limit: whole,
-    method: optional(text),
-    major: optional(whole),
-    architecture: optional(text),
-    databases: optional(list(text)),
-    all: optional(flag),
-  }),
+    fresh: flag.optional(),
+  },
+  clone: {
+    id: count,
+    from: count,
+    limit: count,
+    method: text.optional(),
+    major: count.optional(),
+    architecture: text.optional(),
+    databases: z.array(text).optional(),
+    all: flag.optional(),
+  },
 };
-const problemOfMessage = oneOf('t', MESSAGES, passed);
 
-const chunk = record<Chunk>({
+const chunk = object<Chunk>({
   gid: text,
-  offset: whole,
+  offset: count,
   bytes,
   last: flag,
-  error: optional(text),
-  sqlstate: optional(text),
+  error: text.optional(),
+  sqlstate: text.optional(),
 });
-const piece = record<HistoryPiece>({
-  index: whole,
-  offset: whole,
+const piece = object<HistoryPiece>({
+  index: count,
+  offset: count,
   bytes,
   last: flag,
-  gid: optional(text),
-  members: optional(list(text)),
-  time: optional(number),
-  after: optional(whole),
+  gid: text.optional(),
+  members: z.array(text).optional(),
+  time: number.optional(),
+  after: count.optional(),
 });
-const history = record<HistoryMessage>({
-  id: whole,
-  pieces: list(piece),
+const history = object<HistoryMessage>({
+  id: count,
+  pieces: z.array(piece),
   end: flag,
-  after: optional(whole),
-  error: optional(text),
-  gone: optional(flag),
-  dropped: optional(whole),
-  databases: optional(list(text)),
+  after: count.optional(),
+  error: text.optional(),
+  gone: flag.optional(),
+  dropped: count.optional(),
+  databases: z.array(text).optional(),
 });
-const clone = record<CloneMessage>({
-  id: whole,
+const clone = object<CloneMessage>({
+  id: count,
   clone: bytes,
   end: flag,
   total: estimate,
-  error: optional(text),
-  unlike: optional(flag),
+  error: text.optional(),
+  unlike: flag.optional(),
 });
-/** Told apart as LocalData.onBulk does. */
-const BULK: Check = (value) => {
-  if (!isRecord(value)) return ' is not a record';
-  const has = (field: keyof HistoryMessage | keyof CloneMessage): boolean => field in (value as Partial<BulkMessage>);
-  return has('pieces') ? history(value) : has('clone') ? clone(value) : chunk(value);
-};
+
+/** Each schema is compiled at its first use, so that commands which receive no messages do not start more slowly. */
+const compiled = new Map<string, z.ZodType>();
+const unknownMessage = z.object({ t: text });
+
+function controlSchema(message: unknown): z.ZodType {
+  const type = (message as Partial<PeerMessage> | null | undefined)?.t;
+  if (typeof type !== 'string' || !Object.hasOwn(MESSAGES, type)) return unknownMessage;
+  let schema = compiled.get(type);
+  if (schema === undefined) {
+    schema = z.compile(z.object(MESSAGES[type]));
+    compiled.set(type, schema);
+  }
+  return schema;
+}
+
+/** Bulk messages have no tag. This function must distinguish them as `LocalData.onBulk` does. */
+function bulkSchema(message: unknown): z.ZodType {
+  if (typeof message !== 'object' || message === null) return chunk;
+  return 'pieces' in message ? history : 'clone' in message ? clone : chunk;
+}
+
+/** Reports a failed `openUnion` by its first alternative, the known types. */
+function describeIssue(issue: z.core.$ZodIssue, parent: readonly PropertyKey[] = []): string {
+  const path = [...parent, ...issue.path];
+  const cause = issue.code === 'invalid_union' ? issue.errors.at(0)?.at(0) : undefined;
+  if (cause !== undefined) return describeIssue(cause, path);
+  return path.length === 0 ? issue.message : `${path.join('.')}: ${issue.message}`;
+}
+
+/**
+ * Throws `Unreadable` for a malformed message. That closes only its connection, whereas an error in the message's
+ * handler would end the process. Unknown fields and types of messages are valid, because newer proxies send some.
+ */
+export function assertReadable(kind: LinkKind, message: unknown): void {
+  const { error } = (kind === 'control' ? controlSchema(message) : bulkSchema(message)).safeParse(message);
+  if (error !== undefined) throw new Unreadable(`could not read a message: ${describeIssue(error.issues[0])}`);
+}

@@ -86,6 +86,16 @@ describe('messages of peers', () => {
   it('of later versions are let through, and what these add to others', () => {
     assertReadable('control', { t: 'something new' });
     assertReadable('control', { t: 'committed', index, more: {} });
+    assertReadable('control', { t: 'constructor' });
+    assertReadable('control', { t: 'raft', m: { type: 'new', term: 3 } });
+    assertReadable('control', { t: 'rejected', term: 3, command: { ...commit, more: 1 }, reason: { type: 'new' } });
+  });
+
+  it.each([
+    ['m.match', { t: 'raft', m: { type: 'appendAccepted', term: 3 } }],
+    ['command.type', { t: 'propose', term: 3, command: { type: 'new' }, votes: [], asOf: index }],
+  ])('are refused with the path of the invalid field %s', (path, message) => {
+    expect(() => assertReadable('control', message)).toThrow(path);
   });
 
   it.each(KINDS)('lack nothing that the program relies on, on a %s connection', (kind, messages) => {
