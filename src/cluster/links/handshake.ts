@@ -33,6 +33,9 @@ const START_TLS = `${JSON.stringify({ tls: true })}\n`;
 /** `control` carries messages in order; `bulk` carries the chunks of large transactions. */
 export type LinkKind = 'control' | 'bulk';
 
+/** Milliseconds that this handshake, or that of TLS, may take. */
+export const HANDSHAKE_TIMEOUT = 2000;
+
 const PROTOCOL = 1;
 const MAX_LINE = 4096;
 /** The role in the proof of an acceptor's fourth line. */

@@ -3,11 +3,10 @@ import { duplexPair, type Duplex } from 'node:stream';
 import { checkServerIdentity, connect, createServer, type Server, type TLSSocket } from 'node:tls';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Credentials, TlsFiles } from '../../runtime/tls-files.ts';
+import { HANDSHAKE_TIMEOUT } from './handshake.ts';
 
 /** Every version of this program that has TLS between nodes has this version of it. */
 export const LINK_TLS = { minVersion: 'TLSv1.3' } as const;
-/** Milliseconds that a caller's TLS handshake may take. */
-const HANDSHAKE_TIMEOUT = 2000;
 
 export interface LinkTlsOptions {
   /**
@@ -28,18 +27,20 @@ export class LinkTls {
   #served: Credentials;
   #seen: Credentials;
 
-  /** `accepted` is given the callers whose handshake is complete, `refused` where one came from and why it was not. */
-  constructor(
-    { isRequired, files, nameOf }: LinkTlsOptions,
-    accepted: (socket: TLSSocket) => void,
-    refused: (remote: string | undefined, reason: string) => void,
-  ) {
+  constructor({ isRequired, files, nameOf }: LinkTlsOptions) {
     this.isRequired = isRequired;
     this.#files = files;
     this.#nameOf = nameOf;
     this.#served = files.current;
     this.#seen = this.#served;
     this.#server = createServer({ ...this.#served.options, ...ASK_FOR_CERTIFICATE });
+  }
+
+  /** Registers callbacks for the outcome of each handshake that `accept` begins. */
+  onHandshake(
+    accepted: (socket: TLSSocket) => void,
+    refused: (remote: string | undefined, reason: string) => void,
+  ): void {
     this.#server.on('secureConnection', accepted);
     this.#server.on('tlsClientError', (error, socket) => refused(socket.remoteAddress, `TLS: ${error.message}`));
   }

@@ -1,0 +1,87 @@
+import type { Socket } from 'node:net';
+import { Packr } from 'msgpackr';
+import { DirectSocket } from '../../runtime/direct-socket.ts';
+import type { NodeId } from '../../runtime/ids.ts';
+import type { Logger } from '../../runtime/log.ts';
+import type { BulkMessage, PeerMessage } from '../messages.ts';
+import { FrameReader, Unreadable } from './frames.ts';
+import type { Hello, LinkKind } from './handshake.ts';
+import { assertReadable } from './readable.ts';
+import type { PeerTraffic } from './traffic.ts';
+
+export interface IncomingLinksOptions {
+  /** Milliseconds without a message or heartbeat after which a control connection is closed. */
+  readonly silence: number;
+  readonly log: Logger;
+  onMessage(from: NodeId, message: PeerMessage): void;
+  onBulk(from: NodeId, message: BulkMessage): void;
+}
+
+interface ControlConnection {
+  readonly socket: Socket;
+  /** The random ID of the peer's process. Older proxies send none. */
+  readonly run: string | undefined;
+  readonly remote: string;
+}
+
+/** Delivers the messages that peers send on authenticated connections. */
+export class IncomingLinks {
+  readonly #options: IncomingLinksOptions;
+  readonly #traffic: PeerTraffic;
+  readonly #control = new Map<NodeId, ControlConnection>();
+
+  constructor(options: IncomingLinksOptions, traffic: PeerTraffic) {
+    this.#options = options;
+    this.#traffic = traffic;
+  }
+
+  add(socket: Socket, { node, kind, run }: Hello): void {
+    const peer = node as NodeId;
+    if (kind === 'control') {
+      socket.setTimeout(this.#options.silence, () => socket.destroy());
+      // Messages on the previous connection must not arrive after those on the new one.
+      this.closeControl(peer);
+      this.#control.set(peer, { socket, run, remote: socket.remoteAddress ?? 'unknown' });
+    }
+    this.#read(socket, peer, kind);
+  }
+
+  /** Returns the peer's control connection, if it is open. */
+  controlOf(peer: NodeId): Omit<ControlConnection, 'socket'> | undefined {
+    const connection = this.#control.get(peer);
+    return connection?.socket.destroyed === false ? connection : undefined;
+  }
+
+  closeControl(peer: NodeId): void {
+    this.#control.get(peer)?.socket.destroy();
+  }
+
+  #read(socket: Socket, peer: NodeId, kind: LinkKind): void {
+    const unpackr = new Packr({ sequential: true });
+    const reader = new FrameReader((body) => {
+      const message = unpack(unpackr, body);
+      assertReadable(kind, message);
+      if (kind === 'control') this.#options.onMessage(peer, message as PeerMessage);
+      else this.#options.onBulk(peer, message as BulkMessage);
+    });
+    new DirectSocket(socket).give((chunk) => {
+      this.#traffic.countReceived(chunk.length);
+      try {
+        reader.push(chunk);
+      } catch (error) {
+        // An error from a message's handler, such as a failed assertion, must end the process.
+        if (!(error instanceof Unreadable)) throw error;
+        this.#options.log.warn({ peer, kind }, `peer connection ended: ${error.message}`);
+        socket.destroy();
+      }
+    });
+  }
+}
+
+function unpack(unpackr: Packr, body: Buffer): unknown {
+  try {
+    return unpackr.unpack(body);
+  } catch (error) {
+    throw new Unreadable(`could not read a message: ${(error as Error).message}`);
+  }
+}

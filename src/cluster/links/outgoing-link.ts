@@ -1,0 +1,215 @@
+import net from 'node:net';
+import { TLSSocket } from 'node:tls';
+import { Packr } from 'msgpackr';
+import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { Logger } from '../../runtime/log.ts';
+import { drained, tuneSocket, type KeepaliveSettings } from '../../runtime/sockets.ts';
+import type { ShownLog } from '../identity/peer-logs.ts';
+import type { BulkMessage, PeerMessage } from '../messages.ts';
+import { FrameWriter } from './frames.ts';
+import { greet, HANDSHAKE_TIMEOUT, objection, type Greeting, type LinkKind } from './handshake.ts';
+import type { LinkTls } from './link-tls.ts';
+import type { PeerTraffic } from './traffic.ts';
+
+export interface Address {
+  readonly host: string;
+  readonly port: number;
+}
+
+export interface LinkProtection {
+  readonly encrypted: boolean;
+  /** Why the peer's certificate is invalid. Such a link is up only while certificates are not required. */
+  readonly problem: string | null;
+}
+
+/** Shared by all outgoing links of a process. */
+export interface OutgoingLinkOptions {
+  readonly self: NodeId;
+  readonly cluster: string;
+  /** The random ID of this process. */
+  readonly run: string;
+  readonly secret: string;
+  /** Read at each connection attempt, because a reload can change an address. */
+  readonly peers: ReadonlyMap<NodeId, Address>;
+  readonly keepalive: KeepaliveSettings;
+  readonly tls: LinkTls | undefined;
+  readonly traffic: PeerTraffic;
+  readonly log: Logger;
+  readonly ownLog: () => ShownLog;
+  onWentBack(had: LogIndex, reason: string): void;
+}
+
+interface LinkEvents {
+  up(): void;
+  down(): void;
+  /** The link has been up before, and the peer's port now refuses connections. */
+  refused(): void;
+}
+
+/** Unsent bytes above which the connection is closed, so that a peer that does not read cannot exhaust memory. */
+const MAX_BACKLOG = 128 * 1024 * 1024;
+/** Milliseconds between two connection attempts. */
+const RECONNECT_INTERVAL = 100;
+/** Milliseconds from a disconnection to the next attempt, in which an exiting peer also closes its port. */
+const RECONNECT_DELAY = 5;
+
+const UNENCRYPTED: LinkProtection = { encrypted: false, problem: null };
+
+/** A connection on which this node sends to one peer. It reconnects until it is stopped. */
+export class OutgoingLink {
+  readonly #options: OutgoingLinkOptions;
+  readonly #peer: NodeId;
+  readonly #kind: LinkKind;
+  readonly #events: LinkEvents | undefined;
+  #socket: net.Socket | undefined;
+  /** Defined while the link is up. */
+  #writer: FrameWriter | undefined;
+  /** Replaced for each connection, because it sends the field names of a record only once. */
+  #packr = new Packr({ sequential: true });
+  #protection: LinkProtection = UNENCRYPTED;
+  #retry: NodeJS.Timeout | undefined;
+  #lastFailure = '';
+  #wasEverUp = false;
+  #isStopped = false;
+
+  constructor(options: OutgoingLinkOptions, peer: NodeId, kind: LinkKind, events?: LinkEvents) {
+    this.#options = options;
+    this.#peer = peer;
+    this.#kind = kind;
+    this.#events = events;
+  }
+
+  get isUp(): boolean {
+    return this.#writer !== undefined;
+  }
+
+  get protection(): LinkProtection | undefined {
+    return this.isUp ? this.#protection : undefined;
+  }
+
+  connect(): void {
+    if (this.#isStopped) return;
+    const address = this.#options.peers.get(this.#peer);
+    if (address === undefined) throw new Error(`node ${this.#peer} has no peer address`);
+    const socket = net.connect({ host: address.host, port: address.port, noDelay: true });
+    this.#socket = socket;
+    const timer = setTimeout(() => socket.destroy(new Error('handshake timed out')), HANDSHAKE_TIMEOUT);
+    const nextAttempt = performance.now() + RECONNECT_INTERVAL;
+    socket.once('close', () => {
+      clearTimeout(timer);
+      this.#onClosed(nextAttempt);
+    });
+    socket.on('error', (error) => {
+      this.#logFailure(error);
+      if (this.#wasEverUp && !this.#isStopped && isRefusal(error)) this.#events?.refused();
+    });
+    socket.once('connect', () => {
+      tuneSocket(socket, this.#options.keepalive);
+      this.#handshake(socket).then(
+        (greeting) => {
+          clearTimeout(timer);
+          this.#onAuthenticated(greeting);
+        },
+        (error: unknown) => socket.destroy(error as Error),
+      );
+    });
+  }
+
+  /** Queues the message until the end of this event-loop iteration. Returns false if the link is down. */
+  send(message: PeerMessage | BulkMessage): boolean {
+    const writer = this.#writer;
+    if (writer === undefined) return false;
+    if (writer.backlog > MAX_BACKLOG) {
+      this.reconnect('peer does not read: the send buffer is full');
+      return false;
+    }
+    const body = this.#packr.pack(message);
+    this.#options.traffic.countSent(message, body.length);
+    writer.send(body);
+    return true;
+  }
+
+  sendNow(message: PeerMessage): void {
+    if (this.send(message)) this.#writer?.flush();
+  }
+
+  /** Sends with backpressure. Resolves to false if the link is down, or goes down before the socket has drained. */
+  async sendAndDrain(message: BulkMessage): Promise<boolean> {
+    if (!this.send(message)) return false;
+    const socket = this.#socket;
+    if (socket !== undefined && this.#writer?.flush() === false && !socket.destroyed) await drained(socket);
+    return !(socket?.destroyed ?? true);
+  }
+
+  reconnect(reason: string): void {
+    this.#socket?.destroy(new Error(reason));
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    clearTimeout(this.#retry);
+    this.#writer?.flush();
+    this.#socket?.destroySoon();
+  }
+
+  #handshake(socket: net.Socket): Promise<Greeting> {
+    const { self, cluster, run, secret, ownLog, tls } = this.#options;
+    const hello = { cluster, node: self, to: this.#peer, kind: this.#kind, run };
+    const offer = tls && { isRequired: tls.isRequired, begin: (plain: net.Socket) => tls.begin(plain, this.#peer) };
+    return greet(socket, secret, hello, ownLog, offer);
+  }
+
+  #onAuthenticated(greeting: Greeting): void {
+    const { socket } = greeting;
+    if (this.#isStopped || socket.destroyed) return;
+    if (socket instanceof TLSSocket) this.#useTls(socket);
+    else this.#protection = UNENCRYPTED;
+    // This read also detects that the peer has closed the connection.
+    objection(socket, this.#options.secret, greeting).then(
+      ({ had, reason }) => {
+        socket.destroy(new Error(reason));
+        this.#options.onWentBack(had, reason);
+      },
+      (error: unknown) => socket.destroy(error as Error),
+    );
+    this.#packr = new Packr({ sequential: true });
+    this.#writer = new FrameWriter(socket);
+    this.#lastFailure = '';
+    this.#wasEverUp = true;
+    this.#events?.up();
+  }
+
+  #useTls(socket: TLSSocket): void {
+    const { tls, log } = this.#options;
+    this.#socket = socket;
+    socket.on('error', (error: Error) => this.#logFailure(error));
+    const problem = tls?.problem(socket, this.#peer) ?? null;
+    if (problem !== null && problem !== this.#protection.problem)
+      log.warn({ peer: this.#peer }, `peer link: ${problem}; it would be refused with peer_tls.mode require`);
+    this.#protection = { encrypted: true, problem };
+  }
+
+  #onClosed(nextAttempt: number): void {
+    const wasUp = this.isUp;
+    this.#writer = undefined;
+    if (wasUp) this.#events?.down();
+    const delay = Math.max(RECONNECT_DELAY, nextAttempt - performance.now());
+    if (!this.#isStopped) this.#retry = setTimeout(() => this.connect(), delay);
+  }
+
+  /** Logs a repeated failure only once, because an absent peer causes ten a second. */
+  #logFailure(error: NodeJS.ErrnoException): void {
+    const { message, code } = error;
+    if (message === this.#lastFailure) return;
+    this.#lastFailure = message;
+    // The loss of a member has its own log line, "peer link down".
+    const isExpected = isRefusal(error) || (this.isUp && (code === 'ECONNRESET' || code === 'EPIPE'));
+    this.#options.log[isExpected ? 'info' : 'warn']({ peer: this.#peer, kind: this.#kind }, `peer link: ${message}`);
+  }
+}
+
+/** A host name with several addresses has an error for each, and all of them must refuse. */
+function isRefusal(error: NodeJS.ErrnoException): boolean {
+  if (error instanceof AggregateError) return (error.errors as NodeJS.ErrnoException[]).every(isRefusal);
+  return error.code === 'ECONNREFUSED';
+}

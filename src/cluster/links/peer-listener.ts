@@ -1,0 +1,150 @@
+import { once } from 'node:events';
+import net from 'node:net';
+import { TLSSocket } from 'node:tls';
+import type { NodeId } from '../../runtime/ids.ts';
+import type { Logger } from '../../runtime/log.ts';
+import { tuneSocket, type KeepaliveSettings } from '../../runtime/sockets.ts';
+import { SUPERSEDED, type PeerLogs, type ShownLog, type WentBack } from '../identity/peer-logs.ts';
+import { HANDSHAKE_TIMEOUT, receive, type Hello } from './handshake.ts';
+import type { IncomingLinks } from './incoming-links.ts';
+import type { LinkTls } from './link-tls.ts';
+
+export interface PeerListenerOptions {
+  readonly self: NodeId;
+  readonly cluster: string;
+  /** Former names of the cluster. A node that connects under one of them is fenced. */
+  readonly supersedes?: readonly string[] | undefined;
+  readonly secret: string;
+  readonly peers: Pick<ReadonlySet<NodeId>, 'has'>;
+  readonly keepalive: KeepaliveSettings;
+  readonly log: Logger;
+  readonly peerLogs: PeerLogs;
+}
+
+/** The most reasons kept for one address. A reason can quote the handshake, so their number has no other limit. */
+const MAX_REASONS = 20;
+
+/** Listens on the peer port, and passes on the connections that authenticate as a node of this cluster. */
+export class PeerListener {
+  readonly #options: PeerListenerOptions;
+  readonly #tls: LinkTls | undefined;
+  readonly #incoming: IncomingLinks;
+  readonly #server = net.createServer({ noDelay: true }, (socket) => this.#onConnection(socket));
+  readonly #sockets = new Set<net.Socket>();
+  /** By remote address, since the last connection from it was accepted. */
+  readonly #loggedRefusals = new Map<string, Set<string>>();
+
+  constructor(options: PeerListenerOptions, tls: LinkTls | undefined, incoming: IncomingLinks) {
+    this.#options = options;
+    this.#tls = tls;
+    this.#incoming = incoming;
+    tls?.onHandshake(
+      (socket) => this.#onConnection(socket),
+      (remote, reason) => this.#logRefusal(remote, reason),
+    );
+  }
+
+  async listen(host: string, port: number): Promise<void> {
+    await once(this.#server.listen({ host, port }), 'listening');
+  }
+
+  closeConnections(): void {
+    for (const socket of this.#sockets) socket.destroy();
+  }
+
+  async stop(): Promise<void> {
+    const closed = once(this.#server, 'close');
+    this.#server.close();
+    this.closeConnections();
+    await closed;
+  }
+
+  /** Runs a second time for a connection that switches to TLS, with its TLS socket. */
+  #onConnection(socket: net.Socket): void {
+    const { log, secret, peerLogs } = this.#options;
+    this.#sockets.add(socket);
+    const timer = setTimeout(() => socket.destroy(), HANDSHAKE_TIMEOUT);
+    socket.once('close', () => {
+      clearTimeout(timer);
+      this.#sockets.delete(socket);
+    });
+    socket.on('error', (error) => log.debug({ error: error.message }, 'peer connection failed'));
+    const logCheckFor = (hello: Hello) =>
+      this.#isFenced(hello) ? () => this.#fence(hello) : peerLogs.remember(hello.node as NodeId);
+    const tls = socket instanceof TLSSocket ? undefined : this.#tls;
+    receive(socket, secret, (hello) => this.#refusal(hello, socket), logCheckFor, tls !== undefined).then(
+      (peer) => {
+        clearTimeout(timer);
+        if (peer === undefined) tls?.accept(socket);
+        else this.#onAuthenticated(socket, peer.hello, peer.log);
+      },
+      (error: unknown) => {
+        // "pgmm check" and port monitors connect and send nothing.
+        if (socket.bytesRead > 0) this.#logRefusal(socket.remoteAddress, (error as Error).message);
+        socket.destroySoon();
+      },
+    );
+  }
+
+  #onAuthenticated(socket: net.Socket, hello: Hello, peerLog: ShownLog | undefined): void {
+    const { keepalive, peerLogs } = this.#options;
+    // Another process may have connected as this node during the handshake.
+    const refusal = this.#duplicateRefusal(hello);
+    if (refusal !== undefined) {
+      this.#logRefusal(socket.remoteAddress, refusal);
+      socket.destroy();
+      return;
+    }
+    this.#loggedRefusals.delete(socket.remoteAddress ?? 'unknown');
+    tuneSocket(socket, keepalive);
+    // From now on the peer's heartbeats arrive only on this connection, so they refer to this log.
+    if (hello.kind === 'control' && peerLog !== undefined) peerLogs.met(hello.node as NodeId, peerLog);
+    this.#incoming.add(socket, hello);
+  }
+
+  #refusal(hello: Hello, socket: net.Socket): string | undefined {
+    const { cluster, self, peers } = this.#options;
+    // A fenced node is refused at the end of the handshake, with a proof that lets it act on the refusal.
+    if (this.#isFenced(hello)) return undefined;
+    if (hello.cluster !== cluster) return `this is cluster "${cluster}", not "${hello.cluster}"`;
+    if (hello.to !== self) return `this is node ${self}, not node ${hello.to}`;
+    if (hello.node === self || !peers.has(hello.node as NodeId))
+      return `node ${hello.node} is not listed under "nodes" in the configuration`;
+    return this.#tlsRefusal(hello, socket) ?? this.#duplicateRefusal(hello);
+  }
+
+  #tlsRefusal({ node }: Hello, socket: net.Socket): string | undefined {
+    if (this.#tls?.isRequired !== true) return undefined;
+    if (socket instanceof TLSSocket) return this.#tls.problem(socket, node as NodeId);
+    return `node ${this.#options.self} requires TLS (peer_tls.mode), which node ${node} does not use`;
+  }
+
+  /**
+   * After a configuration or a machine was copied, two processes can run as one node. The second is refused while the
+   * first is connected. Otherwise both would vote, or they would keep replacing each other.
+   */
+  #duplicateRefusal({ node, run }: Hello): string | undefined {
+    const current = this.#incoming.controlOf(node as NodeId);
+    if (run === undefined || current?.run === undefined || run === current.run) return undefined;
+    return `another process is already connected as node ${node} from ${current.remote}`;
+  }
+
+  #isFenced({ cluster }: Hello): boolean {
+    return cluster !== this.#options.cluster && this.#options.supersedes?.includes(cluster) === true;
+  }
+
+  #fence({ node, cluster }: Hello): WentBack {
+    const reason = `node ${node} of cluster "${cluster}" is fenced: "${this.#options.cluster}" has superseded it`;
+    return { reason, had: SUPERSEDED };
+  }
+
+  /** Logs each reason only once, because a refused peer retries ten times a second. */
+  #logRefusal(address: string | undefined, reason: string): void {
+    const remote = address ?? 'unknown';
+    const logged = this.#loggedRefusals.get(remote) ?? new Set();
+    if (logged.has(reason)) return;
+    if (logged.size >= MAX_REASONS) logged.clear();
+    this.#loggedRefusals.set(remote, logged.add(reason));
+    this.#options.log.warn({ remote }, `peer refused: ${reason}`);
+  }
+}
