@@ -1,3 +1,5 @@
+import { lruCache } from '../runtime/lru.ts';
+
 /** Conflicts that clients of this node have lost on one table. */
 export interface TableConflicts {
   readonly database: string;
@@ -14,7 +16,7 @@ const KEPT = 200;
 export class ConflictLog {
   readonly #nameOf: (database: string) => string;
   readonly #now: () => number;
-  readonly #tables = new Map<string, TableConflicts>();
+  readonly #tables = lruCache<TableConflicts>(KEPT);
 
   /** The methods take the key of a database, and the list shows its current name. */
   constructor(nameOf: (database: string) => string, now: () => number = Date.now) {
@@ -25,19 +27,17 @@ export class ConflictLog {
   add(database: string, table: string): void {
     const key = JSON.stringify([database, table]);
     const count = (this.#tables.get(key)?.count ?? 0) + 1;
-    this.#tables.delete(key);
     this.#tables.set(key, { database, table, count, last: new Date(this.#now()).toISOString() });
-    const [quiet] = this.#tables.keys();
-    if (this.#tables.size > KEPT) this.#tables.delete(quiet);
   }
 
   forgetDatabase(database: string): void {
-    for (const [key, one] of this.#tables) if (one.database === database) this.#tables.delete(key);
+    for (const [key, one] of [...this.#tables]) if (one.database === database) this.#tables.delete(key);
   }
 
   /** Most first. */
   get list(): readonly TableConflicts[] {
     return [...this.#tables.values()]
+      .reverse()
       .map((one) => ({ ...one, database: this.#nameOf(one.database) }))
       .sort((a, b) => b.count - a.count);
   }

@@ -1,4 +1,6 @@
+import type { LRUCache } from 'lru-cache';
 import type { Lsn } from '../runtime/ids.ts';
+import { lruCache } from '../runtime/lru.ts';
 import { BackgroundThread } from './background.ts';
 import type { Judged } from './background.ts';
 import { NOTHING_HIDDEN } from './advisory.ts';
@@ -9,7 +11,6 @@ import type { Charset } from './grammar.ts';
 import { isSafe } from './encodings.ts';
 import { examine } from './lexer.ts';
 import type { Verdict } from './lexer.ts';
-import { Lru } from './lru.ts';
 import { hashNames } from './names.ts';
 import type { DefersTriggers, NameHashes, SafetyNames, SessionDependence } from './names.ts';
 import { HashedReach } from './reach.ts';
@@ -42,9 +43,9 @@ export class Classifier {
   readonly #number = ++count;
   readonly #safety: () => SafetyNames;
   readonly #followLocks: boolean;
-  readonly #parsed: Lru<Classified>;
+  readonly #parsed: LRUCache<string, Classified> | undefined;
   /** Texts that looked like reads and turned out to write. */
-  readonly #writing = new Lru<true>(MAX_CACHED);
+  readonly #writing = lruCache<true>(MAX_CACHED);
   readonly #unsafeSince = new UnsafeSince();
   #hashedFrom: SafetyNames | undefined;
   #hashes: NameHashes | undefined;
@@ -55,7 +56,7 @@ export class Classifier {
    * are the cluster's.
    */
   constructor(safety: () => SafetyNames, followLocks = false, cacheSize = MAX_CACHED) {
-    this.#parsed = new Lru(cacheSize);
+    this.#parsed = cacheSize > 0 ? lruCache(cacheSize) : undefined;
     this.#safety = safety;
     this.#followLocks = followLocks;
   }
@@ -139,10 +140,10 @@ export class Classifier {
     this.#names();
     const charset = charsetOf(reading);
     const key = charset + Buffer.from(text.buffer, text.byteOffset, text.length).toString('latin1');
-    const known = this.#parsed.get(key);
+    const known = this.#parsed?.get(key);
     if (known !== undefined) return known;
     const result = this.#parse(text, charset);
-    if (text.length <= MAX_CACHED_LENGTH && result.type !== 'later') this.#parsed.set(key, result);
+    if (text.length <= MAX_CACHED_LENGTH && result.type !== 'later') this.#parsed?.set(key, result);
     return result;
   }
 
@@ -202,7 +203,7 @@ export class Classifier {
   #names(): NameHashes {
     const names = this.#safety();
     if (this.#hashes === undefined || names !== this.#hashedFrom) {
-      if (this.#hashedFrom?.hiddenAdvisory !== names.hiddenAdvisory) this.#parsed.clear();
+      if (this.#hashedFrom?.hiddenAdvisory !== names.hiddenAdvisory) this.#parsed?.clear();
       const hashes = hashNames(names, this.#followLocks);
       this.#unsafeSince.update(this.#hashes ?? hashes, hashes);
       this.#hashes = hashes;

@@ -1,4 +1,6 @@
+import type { LRUCache } from 'lru-cache';
 import type { PgError } from '../../runtime/errors.ts';
+import { lruCache } from '../../runtime/lru.ts';
 import { readDataRow } from '../../wire/backend-messages.ts';
 import { Backend } from '../../wire/codes.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
@@ -28,9 +30,8 @@ const MAX_REQUESTS = 3;
 export class StatementPipeline {
   readonly #connection: ServerConnection;
   readonly #writer = new FrontendWriter(64 * 1024);
-  readonly #limit: number;
-  /** The names of the prepared statements by `Statement.key`, least recently used first. */
-  readonly #prepared = new Map<string, string>();
+  /** Names of prepared statements by their key. Removing an entry closes its statement. */
+  readonly #prepared: LRUCache<string, string>;
   #nextName = 0;
   /**
    * The keys of the statements prepared since the last `settle`. After an error, the server may have skipped their
@@ -50,7 +51,10 @@ export class StatementPipeline {
   /** `limit` is the number of statements that stay prepared. */
   constructor(connection: ServerConnection, limit: number) {
     this.#connection = connection;
-    this.#limit = Math.max(limit, 1);
+    this.#prepared = lruCache<string>(Math.max(limit, 1), (name, _key, reason) => {
+      if (reason === 'evict' && this.#named.has(name)) this.#evicted.push(name);
+      else this.#writer.closeStatement(name);
+    });
   }
 
   get error(): PgError | undefined {
@@ -70,7 +74,7 @@ export class StatementPipeline {
   /** Adds a statement, which is prepared on first use and cached under its key. */
   prepared(statement: Statement, check?: RowCheck): void {
     const { key } = statement;
-    this.#writer.bind(this.#known(key) ?? this.#prepare(key, statement.sql), statement.parameters).execute();
+    this.#writer.bind(this.#prepared.get(key) ?? this.#prepare(key, statement.sql), statement.parameters).execute();
     this.#add(check);
   }
 
@@ -91,27 +95,12 @@ export class StatementPipeline {
 
   /** Prepares a statement without running it. The name is valid until the next call of `value` or `forget`. */
   nameOf(key: string, sql: () => string): string {
-    const name = this.#known(key) ?? this.#prepare(key, sql());
+    const name = this.#prepared.get(key) ?? this.#prepare(key, sql());
     this.#named.add(name);
     return name;
   }
 
-  #known(key: string): string | undefined {
-    const name = this.#prepared.get(key);
-    if (name !== undefined && this.#prepared.size > this.#limit / 2) {
-      this.#prepared.delete(key);
-      this.#prepared.set(key, name);
-    }
-    return name;
-  }
-
   #prepare(key: string, sql: string): string {
-    if (this.#prepared.size >= this.#limit) {
-      const [oldest] = this.#prepared;
-      this.#prepared.delete(oldest[0]);
-      if (this.#named.has(oldest[1])) this.#evicted.push(oldest[1]);
-      else this.#writer.closeStatement(oldest[1]);
-    }
     const name = `s${this.#nextName++}`;
     this.#prepared.set(key, name);
     this.#unconfirmed.push(key);
@@ -178,17 +167,11 @@ export class StatementPipeline {
     while (this.#outstanding > 0) await this.#oneAnswer();
     const error = this.#error;
     this.#error = undefined;
-    // The server skips every Parse after an error, so any of the newly prepared statements may not exist.
-    if (error !== undefined) for (const key of this.#unconfirmed) this.#drop(key);
+    // A Parse that came after the error was skipped: none of this batch's names can be relied on.
+    // Closing a statement that does not exist is not an error.
+    if (error !== undefined) for (const key of this.#unconfirmed) this.#prepared.delete(key);
     this.#unconfirmed = [];
     return error;
-  }
-
-  /** Removes a statement from the cache. The protocol allows a Close message for a statement that does not exist. */
-  #drop(key: string): void {
-    const name = this.#prepared.get(key);
-    if (name !== undefined) this.#writer.closeStatement(name);
-    this.#prepared.delete(key);
   }
 
   #oneAnswer(): Promise<void> {
@@ -202,7 +185,6 @@ export class StatementPipeline {
 
   /** Closes all prepared statements. Call this when table definitions have changed. */
   forget(): void {
-    for (const name of this.#prepared.values()) this.#writer.closeStatement(name);
     this.#prepared.clear();
   }
 }

@@ -1,8 +1,8 @@
+import { lruCache } from '../../runtime/lru.ts';
 import { WHOLE_DATABASE } from '../core/scopes.ts';
 import type { Scope } from '../core/scopes.ts';
 import { GrammarFailure } from '../grammar.ts';
 import type { Charset } from '../grammar.ts';
-import { Lru } from '../lru.ts';
 import { parseBytes } from '../parser.ts';
 import { charsetOf } from '../reading.ts';
 import type { Reading } from '../reading.ts';
@@ -37,8 +37,8 @@ export class ScopeAnalyzer {
   readonly privileges: Privileges;
   readonly #database: Database;
   readonly #kinds: ReadonlyMap<number, ValueKind>;
-  readonly #plans = new Lru<Plan>(MOST_SHAPES);
-  readonly #largePlans = new Lru<Plan>(MOST_LARGE_PLANS);
+  readonly #plans = lruCache<Plan>(MOST_SHAPES);
+  readonly #largePlans = lruCache<Plan>(MOST_LARGE_PLANS);
   /** By the memory that holds the text, so that an entry lasts no longer than its message. */
   readonly #longShapes = new WeakMap<ArrayBufferLike, { text: Buffer; reading: string; shape: Shape | undefined }>();
 
