@@ -3,7 +3,7 @@ import tseslint from 'typescript-eslint';
 export default tseslint.config(
   { ignores: ['dist/', 'node_modules/', 'coverage/', 'pgmm-dev/'] },
   {
-    files: ['**/*.ts'],
+    files: ['**/*.ts', 'src/**/*.js'],
     extends: [tseslint.configs.strictTypeChecked],
     languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
     linterOptions: { reportUnusedDisableDirectives: 'error' },
@@ -60,6 +60,12 @@ export default tseslint.config(
         { object: 'Math', property: 'random', message: 'A core takes randomness as an input.' },
       ],
     },
+  },
+  {
+    // The status page's scripts share one scope. Importing the server's types also declares Node.js's globals.
+    files: ['src/admin/page/browser/*.js'],
+    languageOptions: { sourceType: 'script' },
+    rules: { 'no-restricted-globals': ['error', 'Buffer', 'global', 'process', 'require', 'setImmediate'] },
   },
   {
     // What is printed is the purpose of a command, a test run or a benchmark.

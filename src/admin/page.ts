@@ -1,10 +1,13 @@
 import { createHash } from 'node:crypto';
+import { readFileSync } from 'node:fs';
 import { MARKUP } from './page/markup.ts';
-import { PLOT_SCRIPT } from './page/plots.ts';
-import { SHOW_SCRIPT } from './page/show.ts';
 import { STYLE } from './page/style.ts';
 
-const SCRIPT = `'use strict';\n${PLOT_SCRIPT}${SHOW_SCRIPT}`;
+/** The files share one scope. The build appends a link to a source map, which the proxy does not serve. */
+const SCRIPT = ['dom.js', 'samples.js', 'plots.js', 'show.js', 'poll.js']
+  .map((name) => readFileSync(new URL(`page/browser/${name}`, import.meta.url), 'utf8'))
+  .join('\n')
+  .replaceAll(/^\/\/# sourceMappingURL=.*/gm, '');
 
 /**
  * The status page: one file, no resources from elsewhere. Everything it shows comes from /status and is set as text.
@@ -18,7 +21,7 @@ export const STATUS_PAGE = `<!doctype html>
 <style>${STYLE}</style>
 </head>
 <body>
-${MARKUP}<script>${SCRIPT}</script>
+${MARKUP}<script type="module">${SCRIPT}</script>
 </body>
 </html>
 `;

@@ -1,6 +1,6 @@
 /**
- * What `show.ts` and `plots.ts` fill in. Plots are hidden from screen readers, which get the list of newest values
- * below each. The verdict alone is announced when it changes.
+ * The scripts in browser/ fill in these elements. Plots are hidden from screen readers, which get the list of newest
+ * values below each. Only the verdict is announced when it changes.
  */
 export const MARKUP = `<header>
 <h1 id="title">pgmm</h1>

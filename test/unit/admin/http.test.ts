@@ -86,7 +86,7 @@ describe('the admin server', () => {
     expect(text).not.toMatch(/https?:|src=/);
     const policy = page.headers.get('content-security-policy');
     for (const tag of ['style', 'script']) {
-      const inside = text.split(`<${tag}>`)[1].split(`</${tag}>`)[0];
+      const inside = text.split(new RegExp(`<${tag}[^>]*>`))[1].split(`</${tag}>`)[0];
       expect(policy).toContain(`${tag}-src 'sha256-${createHash('sha256').update(inside).digest('base64')}'`);
     }
   });

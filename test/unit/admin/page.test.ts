@@ -1,8 +1,8 @@
+import { readFileSync } from 'node:fs';
 import { runInNewContext } from 'node:vm';
 import { describe, expect, it } from 'vitest';
 import { Metrics } from '../../../src/admin/metrics.ts';
 import { STATUS_PAGE } from '../../../src/admin/page.ts';
-import { PLOT_SCRIPT } from '../../../src/admin/page/plots.ts';
 
 interface Sample {
   readonly commits: Record<string, number>;
@@ -16,7 +16,8 @@ interface Plots {
   readonly ceiling: (value: number) => number;
 }
 
-const load = () => runInNewContext(`${PLOT_SCRIPT}; ({ samples, remember, lineOf, ceiling })`) as Plots;
+const SCRIPT = readFileSync(new URL('../../../src/admin/page/browser/samples.js', import.meta.url), 'utf8');
+const load = () => runInNewContext(`${SCRIPT}; ({ samples, remember, lineOf, ceiling })`) as Plots;
 const zero = await new Metrics().totals();
 const at = (committed: number, startedAt = 'a') => ({
   startedAt,
@@ -33,9 +34,9 @@ const at = (committed: number, startedAt = 'a') => ({
 
 describe('the status page', () => {
   it('has every element that its script asks for, and sets values as text alone', () => {
-    const ids = [...STATUS_PAGE.matchAll(/(?:\$|setText|setList|getElementById)\('([a-z]+)'/g)].map(([, id]) => id);
+    const ids = [...STATUS_PAGE.matchAll(/(?:byId|setText|setList|setRows)\('([a-z]+)'/g)].map(([, id]) => id);
     expect(ids.length).toBeGreaterThan(10);
-    for (const id of ids) expect(STATUS_PAGE).toContain(`id="${id}"`);
+    for (const id of [...ids, 'plot']) expect(STATUS_PAGE).toContain(`id="${id}"`);
     expect(STATUS_PAGE).not.toMatch(/innerHTML|outerHTML|insertAdjacentHTML|document\.write|eval\(/);
   });
 
