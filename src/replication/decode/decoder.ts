@@ -1,12 +1,9 @@
-import { setTimeout as sleep } from 'node:timers/promises';
-import { decodeHeld, STREAM_FROM } from '../../catalog/held-message.ts';
+import { decodeHeld } from '../../catalog/held-message.ts';
 import type { Checksum } from '../../commit/checksum.ts';
 import { DDL_PREFIX, HELD_PREFIX } from '../../postgres/message-prefixes.ts';
 import { lsn, ZERO_LSN, type Gid, type Lsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
-import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { hasEscapes } from '../../postgres/encoding/codec.ts';
-import { asPgError, errorCode } from '../../postgres/errors.ts';
 import { isApplyOrigin } from '../commit/origins.ts';
 import {
   hasPrefix,
@@ -20,11 +17,11 @@ import {
   readStreamPrepare,
   readStreamXid,
 } from '../pgoutput/messages.ts';
-import { ReplicationStream } from './replication-stream.ts';
 import { firmLength, StreamedTransactions, type Streamed, type StreamStore } from './streamed-transactions.ts';
 import type { Subtransactions } from './subtransactions.ts';
 import { TransactionRecords } from './transaction-records.ts';
 import { isCausedByChanges, UNKNOWN_TABLES } from './undecodable.ts';
+import { Walsender, type WalsenderOptions } from './walsender.ts';
 
 interface DecoderHandlers {
   /** Whether a prepared transaction is one of this run's, whose changes are needed. */
@@ -64,18 +61,11 @@ interface DecoderHandlers {
   closed(error: PgError): void;
 }
 
-export interface DecoderOptions {
-  readonly connection: ConnectionOptions;
-  readonly slot: string;
-  readonly publication: string;
-  /** Milliseconds between reports of the confirmed position. */
-  readonly statusInterval: number;
+export interface DecoderOptions extends WalsenderOptions {
   readonly handlers: DecoderHandlers;
   /** Where `changes` puts what comes of transactions that still run. */
   readonly streams: StreamStore;
   readonly subtransactions: Subtransactions;
-  /** See undecodable.ts. */
-  readonly positionAfter: (xid: number) => Promise<Lsn | undefined>;
   /** The cluster's, by which held transactions are signed. */
   readonly secret: string;
   /** See walsender-replacement.ts. */
@@ -87,12 +77,6 @@ const LARGE = 1024 * 1024;
 
 /** Bytes of a transaction from which on its replay is worth beginning before all of it is decoded. */
 const WORTH_OFFERING = 4 * LARGE;
-
-/** Milliseconds between two checks whether streaming can be turned on again. */
-const STREAMING_CHECK = 100;
-/** The previous walsender may still have the slot, or count against max_wal_senders. */
-const WALSENDER_EXITING = new Set(['55006', '53300']);
-const RESTART = { attempts: 100, delay: 20 };
 
 const isOurs = (gid: string) => gid.startsWith('pgmm:');
 
@@ -109,7 +93,7 @@ interface Outstanding {
 export class Decoder {
   readonly #options: DecoderOptions;
   readonly #records: TransactionRecords;
-  #stream: ReplicationStream | undefined;
+  readonly #walsender: Walsender;
   readonly #outstanding: Outstanding[] = [];
   readonly #finished = new Set<Gid>();
   /** The end of what has been received and looked at. */
@@ -117,9 +101,6 @@ export class Decoder {
   #gid: Gid | undefined;
   /** The transaction in progress, unless it is streamed. A walsender that starts at `end` skips it. */
   #current: { readonly xid: number; readonly end: Lsn } | undefined;
-  /** False while a transaction is in progress whose changes PostgreSQL could not stream. */
-  #isStreaming = true;
-  #mayHaveEscapes = false;
   /** Bytes of the transaction in progress since `decoding` was called. */
   #bytes = 0;
   /** The prepared transaction in progress, if it is not this program's, nor replicated by other means. */
@@ -135,20 +116,33 @@ export class Decoder {
   #postponed: Buffer[] | undefined;
   /** The error that has followed those messages. */
   #postponedError: PgError | undefined;
-  #isOver = false;
 
   constructor(options: DecoderOptions) {
     this.#options = options;
+    this.#walsender = new Walsender(options, {
+      message: (bytes, at, end) => this.#onMessage(bytes, at, end),
+      keepalive: (position) => this.#onKeepalive(position),
+      closed: (error) => this.#onError(error),
+      confirmed: () => (this.#outstanding.length > 0 ? this.#outstanding[0].before : this.#received),
+      received: () => this.#received,
+      isInTransaction: () => this.#current !== undefined,
+      restarting: () => {
+        this.#streamed.close();
+        this.#records.forgetRelations();
+      },
+      notStreaming: (xid) => options.handlers.notStreaming(xid),
+      restartFailed: (error) => this.#close(error),
+    });
     this.#streamed = new StreamedTransactions(
       options.streams,
       (name, records) => {
-        if (!options.handlers.changes(name, records)) this.#stream?.pause();
+        if (!options.handlers.changes(name, records)) this.#walsender.pause();
       },
       options.subtransactions,
     );
     this.#records = new TransactionRecords(
       (records) => {
-        if (this.#gid !== undefined && !options.handlers.changes(this.#gid, records)) this.#stream?.pause();
+        if (this.#gid !== undefined && !options.handlers.changes(this.#gid, records)) this.#walsender.pause();
       },
       () => {
         if (this.#gid !== undefined) options.handlers.nestedDdl(this.#gid);
@@ -157,42 +151,8 @@ export class Decoder {
   }
 
   /** Connects and starts streaming. Rejects with the server's error, 55006 when another reader has the slot. */
-  async start(): Promise<void> {
-    const { connection, slot, publication, statusInterval } = this.#options;
-    const server = await ServerConnection.connect({
-      ...connection,
-      replication: true,
-      settings: { ...connection.settings, logical_decoding_work_mem: `${STREAM_FROM}B` },
-    });
-    if (this.#isOver) {
-      server.end();
-      return;
-    }
-    this.#mayHaveEscapes = server.codec !== undefined;
-    const stream = new ReplicationStream(server, {
-      message: (bytes, at, end) => this.#onMessage(bytes, at, end),
-      keepalive: (position) => this.#onKeepalive(position),
-      confirmed: () => (this.#outstanding.length > 0 ? this.#outstanding[0].before : this.#received),
-      closed: (error) => this.#onError(error),
-    });
-    this.#stream = stream;
-    const since16 = server.serverVersion >= 160_000;
-    const options = {
-      proto_version: since16 ? '4' : '3',
-      publication_names: publication,
-      two_phase: 'on',
-      messages: 'true',
-      streaming: this.#isStreaming ? 'on' : 'off',
-      // Rows that apply sessions wrote carry an origin: from 16 on the server leaves them out by itself.
-      ...(since16 && { origin: 'none' }),
-    };
-    try {
-      await stream.start(slot, options, statusInterval, this.#received);
-    } catch (error) {
-      this.#stream = undefined;
-      server.destroy();
-      throw error;
-    }
+  start(): Promise<void> {
+    return this.#walsender.start();
   }
 
   #onKeepalive(position: Lsn): void {
@@ -200,12 +160,11 @@ export class Decoder {
     this.#advance(position);
     const isBetweenTransactions = this.#current === undefined && this.#streamed.isEmpty;
     if (isBetweenTransactions && this.#options.needsReplacement(this.#records.relationCount, this.#received))
-      void this.#restart();
+      this.#walsender.restart();
   }
 
   /** A walsender would fail at the same change again, so the next one must get past its transaction. */
   #onError(error: PgError): void {
-    this.#stream = undefined;
     if (!isCausedByChanges(error)) return this.#close(error);
     if (this.#postponed !== undefined) {
       this.#postponedError = error;
@@ -216,11 +175,11 @@ export class Decoder {
     if (streamed !== undefined) {
       // Its end is not known yet. Without streaming, PostgreSQL decodes it only there, if at all.
       handlers.undecodable(error, streamed.xid, streamed.hasGid ? streamed.name : undefined);
-      this.#isStreaming = false;
-      this.#streamAfter(streamed.xid).catch((failure: unknown) => this.#close(asPgError(failure)));
-    } else if (this.#current !== undefined) this.#skip(this.#current.xid, this.#current.end, error);
-    else return this.#close(error);
-    void this.#restart();
+      this.#walsender.restartWithoutStreaming(streamed.xid);
+    } else if (this.#current !== undefined) {
+      this.#skip(this.#current.xid, this.#current.end, error);
+      this.#walsender.restart();
+    } else this.#close(error);
   }
 
   #skip(xid: number, end: Lsn, error: PgError): void {
@@ -233,42 +192,8 @@ export class Decoder {
     this.#advance(end);
   }
 
-  async #streamAfter(xid: number): Promise<void> {
-    let end: Lsn | undefined;
-    do {
-      end ??= await this.#options.positionAfter(xid);
-      await sleep(STREAMING_CHECK);
-      if (this.#isOver) return;
-      this.#options.handlers.notStreaming(xid);
-    } while (
-      end === undefined ||
-      this.#received < end ||
-      this.#current !== undefined ||
-      this.#stream?.hasBegun !== true
-    );
-    this.#isStreaming = true;
-    await this.#restart();
-  }
-
-  /** Continues with another walsender, which sends the transactions in progress from their beginning. */
-  async #restart(): Promise<void> {
-    this.#stream?.stop();
-    this.#stream = undefined;
-    this.#streamed.close();
-    this.#records.forgetRelations();
-    for (let attempt = 1; !this.#isOver; attempt++) {
-      try {
-        await this.start();
-        return;
-      } catch (error) {
-        if (attempt === RESTART.attempts || !WALSENDER_EXITING.has(errorCode(error))) this.#close(asPgError(error));
-      }
-      await sleep(RESTART.delay);
-    }
-  }
-
   #close(error: PgError): void {
-    if (this.#isOver) return;
+    if (this.#walsender.isStopped) return;
     this.stop();
     this.#options.handlers.closed(error);
   }
@@ -290,7 +215,7 @@ export class Decoder {
 
   /** Goes on after `changes` said false. */
   resume(): void {
-    if (this.#postponed === undefined) this.#stream?.resume();
+    if (this.#postponed === undefined) this.#walsender.resume();
   }
 
   /** All that the WAL has before this has been looked at. */
@@ -305,9 +230,8 @@ export class Decoder {
   }
 
   stop(): void {
-    this.#isOver = true;
+    this.#walsender.stop();
     this.#streamed.close();
-    this.#stream?.stop();
   }
 
   #advance(position: Lsn): void {
@@ -317,7 +241,7 @@ export class Decoder {
   #onMessage(bytes: Buffer, at: number, end: number): void {
     if (this.#postponed !== undefined) return void this.#postponed.push(Buffer.from(bytes.subarray(at, end)));
     const { current } = this.#streamed;
-    if (this.#mayHaveEscapes) this.#noteEscapes(current?.name ?? this.#gid, bytes.subarray(at, end));
+    if (this.#walsender.mayHaveEscapes) this.#noteEscapes(current?.name ?? this.#gid, bytes.subarray(at, end));
     if (current !== undefined) return this.#onStreamedMessage(current, bytes, at, end);
     switch (bytes[at]) {
       case Message.streamStart:
@@ -415,12 +339,12 @@ export class Decoder {
 
   #postponeUntil(asked: Promise<void>, postponed: Buffer[]): void {
     this.#postponed = postponed;
-    this.#stream?.pause();
+    this.#walsender.pause();
     asked
       .then(() => {
-        if (this.#isOver) return;
+        if (this.#walsender.isStopped) return;
         this.#postponed = undefined;
-        this.#stream?.resume();
+        this.#walsender.resume();
         for (const message of postponed) this.#onMessage(message, 0, message.length);
         const error = this.#postponedError;
         this.#postponedError = undefined;

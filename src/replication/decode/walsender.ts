@@ -1,0 +1,158 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { STREAM_FROM } from '../../catalog/held-message.ts';
+import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
+import { asPgError, errorCode } from '../../postgres/errors.ts';
+import type { PgError } from '../../runtime/errors.ts';
+import type { Lsn } from '../../runtime/ids.ts';
+import { ReplicationStream, type StreamHandlers } from './replication-stream.ts';
+
+export interface WalsenderOptions {
+  readonly connection: ConnectionOptions;
+  readonly slot: string;
+  readonly publication: string;
+  /** Milliseconds between reports of the confirmed position. */
+  readonly statusInterval: number;
+  /** See undecodable.ts. */
+  readonly positionAfter: (xid: number) => Promise<Lsn | undefined>;
+}
+
+/** After `closed`, the reader must restart or stop the walsender. */
+interface WalReader extends StreamHandlers {
+  /** The position at which a new walsender starts. */
+  received(): Lsn;
+  /** Whether a transaction that is not streamed has been received in part. */
+  isInTransaction(): boolean;
+  /** The next walsender describes all relations again, and sends the transactions in progress from their beginning. */
+  restarting(): void;
+  /** Called repeatedly while streaming is off because of this transaction. */
+  notStreaming(xid: number): void;
+  restartFailed(error: PgError): void;
+}
+
+/** Milliseconds between two checks whether streaming can be turned on again. */
+const STREAMING_CHECK = 100;
+/** The previous walsender may still have the slot, or count against max_wal_senders. */
+const WALSENDER_EXITING = new Set(['55006', '53300']);
+const RESTART = { attempts: 100, delay: 20 };
+
+/** Starts the walsender of a live slot, and replaces it on request. */
+export class Walsender {
+  readonly #options: WalsenderOptions;
+  readonly #reader: WalReader;
+  #stream: ReplicationStream | undefined;
+  /** Whether pgoutput sends large transactions while they are in progress. */
+  #isStreaming = true;
+  #mayHaveEscapes = false;
+  #isStopped = false;
+
+  constructor(options: WalsenderOptions, reader: WalReader) {
+    this.#options = options;
+    this.#reader = reader;
+  }
+
+  /** Whether messages can contain the escapes of postgres/encoding/codec.ts. */
+  get mayHaveEscapes(): boolean {
+    return this.#mayHaveEscapes;
+  }
+
+  get isStopped(): boolean {
+    return this.#isStopped;
+  }
+
+  async start(): Promise<void> {
+    const { connection, slot, statusInterval } = this.#options;
+    const server = await ServerConnection.connect({
+      ...connection,
+      replication: true,
+      settings: { ...connection.settings, logical_decoding_work_mem: `${STREAM_FROM}B` },
+    });
+    if (this.#isStopped) {
+      server.end();
+      return;
+    }
+    this.#mayHaveEscapes = server.codec !== undefined;
+    const stream = new ReplicationStream(server, {
+      ...this.#reader,
+      closed: (error) => {
+        this.#stream = undefined;
+        this.#reader.closed(error);
+      },
+    });
+    this.#stream = stream;
+    try {
+      await stream.start(slot, this.#pgoutputOptions(server), statusInterval, this.#reader.received());
+    } catch (error) {
+      this.#stream = undefined;
+      server.destroy();
+      throw error;
+    }
+  }
+
+  restart(): void {
+    this.#stream?.stop();
+    this.#stream = undefined;
+    this.#reader.restarting();
+    this.#startWithRetries().catch((error: unknown) => this.#reader.restartFailed(asPgError(error)));
+  }
+
+  /** Restarts with streaming off, and again with streaming on when the reader has passed the end of `xid`. */
+  restartWithoutStreaming(xid: number): void {
+    this.#isStreaming = false;
+    this.#streamAfter(xid).catch((error: unknown) => this.#reader.restartFailed(asPgError(error)));
+    this.restart();
+  }
+
+  pause(): void {
+    this.#stream?.pause();
+  }
+
+  resume(): void {
+    this.#stream?.resume();
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#stream?.stop();
+  }
+
+  #pgoutputOptions({ serverVersion }: ServerConnection): Record<string, string> {
+    const since16 = serverVersion >= 160_000;
+    return {
+      proto_version: since16 ? '4' : '3',
+      publication_names: this.#options.publication,
+      two_phase: 'on',
+      messages: 'true',
+      streaming: this.#isStreaming ? 'on' : 'off',
+      // The server then omits the rows of apply sessions, which have a replication origin.
+      ...(since16 && { origin: 'none' }),
+    };
+  }
+
+  async #startWithRetries(): Promise<void> {
+    for (let attempt = 1; !this.#isStopped; attempt++) {
+      try {
+        await this.start();
+        return;
+      } catch (error) {
+        if (attempt === RESTART.attempts || !WALSENDER_EXITING.has(errorCode(error))) throw error;
+      }
+      await sleep(RESTART.delay);
+    }
+  }
+
+  async #streamAfter(xid: number): Promise<void> {
+    let end: Lsn | undefined;
+    do {
+      end ??= await this.#options.positionAfter(xid);
+      await sleep(STREAMING_CHECK);
+      if (this.#isStopped) return;
+      this.#reader.notStreaming(xid);
+    } while (end === undefined || !this.#canRestartAfter(end));
+    this.#isStreaming = true;
+    this.restart();
+  }
+
+  #canRestartAfter(position: Lsn): boolean {
+    return this.#reader.received() >= position && !this.#reader.isInTransaction() && this.#stream?.hasBegun === true;
+  }
+}
