@@ -50,6 +50,7 @@ describe('the note of what a history slot has', () => {
       name: 'history',
       file: join(directory, 'history.json'),
       committed: () => Promise.resolve(logIndex(5)),
+      log: { warn: vi.fn() },
     };
     return { done, server, options };
   }
@@ -63,6 +64,20 @@ describe('the note of what a history slot has', () => {
     await slot.advance(() => logIndex(8), options.committed, logIndex(9), RETENTION);
     expect(done).toEqual(['note', 'moved on']);
     expect((await HistorySlot.open(options)).from).toBe(8);
+  });
+
+  it.each([
+    ['{"from":3,"samples":[[1,4,"0/10"]]}', 3, 0],
+    ['{"from":3}', 3, 0],
+    ['{"from":3,"samples":[[1,4,"x"]]}', 3, 1],
+    ['{"from":-3}', 5, 1],
+    ['{"from":', 5, 1],
+  ])('with the text %s promises history from %i, and causes %i warnings', async (text, from, warnings) => {
+    const { server, options } = await setUp();
+    server.hasSlot = true;
+    await writeFile(options.file, text);
+    expect((await HistorySlot.open(options)).from).toBe(from);
+    expect(options.log.warn).toHaveBeenCalledTimes(warnings);
   });
 
   it('moves past what a transaction has written only when that has ended', async () => {

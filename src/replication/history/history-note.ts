@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { z } from 'zod';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, logIndex, parseLsn, type LogIndex } from '../../runtime/ids.ts';
+import type { Logger } from '../../runtime/log.ts';
 import { count } from '../../runtime/noted.ts';
 import type { Sample } from './wal-samples.ts';
 
@@ -17,7 +18,9 @@ export interface HistoryNote {
  * cluster was stopped, would discard the history before the other nodes could ask for it.
  */
 const SAMPLE = z.tuple([count, count, z.string().regex(/^[\dA-F]{1,8}\/[\dA-F]{1,8}$/i)]);
-const NOTE = z.object({ from: count, samples: z.array(SAMPLE).catch([]) });
+/** Older proxies store no samples. */
+const SAMPLES = z.array(SAMPLE).default([]);
+const NOTE = z.looseObject({ from: count });
 
 export function writeNote(file: string, { from, samples }: HistoryNote): Promise<void> {
   const now = performance.now();
@@ -26,20 +29,25 @@ export function writeNote(file: string, { from, samples }: HistoryNote): Promise
 }
 
 /** Returns undefined if the note is missing or damaged. Then only later commits can be promised. */
-export function readNote(file: string): HistoryNote | undefined {
+export function readNote(file: string, log: Pick<Logger, 'warn'>): HistoryNote | undefined {
+  let note: z.infer<typeof NOTE>;
   try {
-    const { data } = NOTE.safeParse(JSON.parse(readFileSync(file, 'utf8')));
-    if (data === undefined) return undefined;
-    const now = performance.now();
-    const samples = data.samples.map(([age, index, position]): Sample => ({
-      at: now - age,
-      index: logIndex(index),
-      position: parseLsn(position),
-      nextXid: 0n,
-    }));
-    return { from: logIndex(data.from), samples };
+    note = NOTE.parse(JSON.parse(readFileSync(file, 'utf8')));
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT' || error instanceof SyntaxError) return undefined;
-    throw error;
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
+    if (!(error instanceof SyntaxError || error instanceof z.ZodError)) throw error;
+    log.warn({ file }, 'could not read the damaged state file of a history slot: its history begins now');
+    return undefined;
   }
+  const { success, data = [] } = SAMPLES.safeParse(note['samples']);
+  if (!success)
+    log.warn({ file }, 'could not read the damaged WAL samples of a history slot: retention counts from now');
+  const now = performance.now();
+  const samples = data.map(([age, index, position]): Sample => ({
+    at: now - age,
+    index: logIndex(index),
+    position: parseLsn(position),
+    nextXid: 0n,
+  }));
+  return { from: logIndex(note.from), samples };
 }

@@ -2,6 +2,7 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import { removeDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, parseLsn, ZERO_LSN, type LogIndex, type Lsn } from '../../runtime/ids.ts';
 import { findSlot, isUsable } from '../slots/slots.ts';
+import type { Logger } from '../../runtime/log.ts';
 import { readNote, writeNote } from './history-note.ts';
 import { addSample, type Sample } from './wal-samples.ts';
 
@@ -33,6 +34,7 @@ export interface HistorySlotOptions {
   readonly file: string;
   /** The highest index that is committed, or whose COMMIT PREPARED may have been sent. */
   readonly committed: () => Promise<LogIndex>;
+  readonly log: Pick<Logger, 'warn'>;
 }
 
 /** Milliseconds between two recordings of the samples while a node is behind. */
@@ -100,7 +102,7 @@ export class HistorySlot {
     const { control, name, file, committed } = options;
     const found = await findSlot(control, name);
     if (isUsable(found)) {
-      const note = readNote(file);
+      const note = readNote(file, options.log);
       const kept = new HistorySlot(options, name, file, note?.from ?? (await committed()), found.confirmed);
       kept.#restored = note?.samples ?? [];
       return kept;

@@ -160,7 +160,7 @@ export class DatabaseSlots {
   }
 
   async #read(committed = this.#options.committed): Promise<void> {
-    const { keeper, read, isNew } = this.#options;
+    const { keeper, read, isNew, log } = this.#options;
     this.#history ??= await HistorySlot.open({
       control: keeper,
       make: (name) =>
@@ -170,6 +170,7 @@ export class DatabaseSlots {
       name: this.#historyName,
       file: this.#historyNote,
       committed,
+      log,
     });
     await read(this.live);
   }

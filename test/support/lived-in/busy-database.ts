@@ -40,6 +40,9 @@ export class BusyDatabase {
     const session = this.#session(node);
     for (let i = 0; i < 4; i++) await session.transact((client) => client.query(temporaryTables(10)));
     await session.end();
+    // Tests check the failures of `sessions`.
+    const { failures } = this.sessions[node - 1];
+    for (const [code, count] of Object.entries(session.failures)) failures[code] = (failures[code] ?? 0) + count;
   }
 
   async stop(): Promise<void> {
