@@ -1,4 +1,5 @@
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import pg from 'pg';
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 
 let c: ReplayCluster;
@@ -20,4 +21,36 @@ it.each([
   const marked = `SELECT relname FROM pg_class c JOIN pg_index ON indexrelid = c.oid
     WHERE indisclustered AND relnamespace = 'public'::regnamespace`;
   expect(await c.rows(marked)).toEqual([[index]]);
+});
+
+it("the other nodes mark the index without running a user's function as a superuser", async () => {
+  const uri = new URL(c.cluster.node(1).uri);
+  uri.username = 'postgres';
+  const admin = new pg.Client(uri.href);
+  await admin.connect();
+  onTestFinished(async () => {
+    await admin.query('DROP EVENT TRIGGER IF EXISTS watch');
+    await admin.end();
+  });
+  const check = `IF rolsuper FROM pg_roles WHERE rolname = current_user THEN RAISE 'runs as %', current_user; END IF`;
+  const index = pg.escapeIdentifier(`i"'$$; RAISE 'not quoted`);
+  await c.on(
+    1,
+    'CREATE SCHEMA own',
+    `CREATE FUNCTION own.f(x int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN ${check}; RETURN x; END$$`,
+    `CREATE FUNCTION own.watch() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN ${check}; END$$`,
+    'CREATE TABLE own.t (k int PRIMARY KEY CHECK (own.f(k) > own.f(0)))',
+    'INSERT INTO own.t VALUES (1)',
+    // PostgreSQL evaluates the constant call whenever it loads the index's expression.
+    `CREATE INDEX ${index} ON own.t ((own.f(k) + own.f(1)))`,
+  );
+  await admin.query(`CREATE EVENT TRIGGER watch ON ddl_command_start WHEN TAG IN ('ALTER TABLE')
+    EXECUTE FUNCTION own.watch()`);
+  await admin.query('ALTER EVENT TRIGGER watch ENABLE ALWAYS');
+  for (const sql of ['SELECT own.f(1)', `ALTER TABLE own.t CLUSTER ON ${index}`])
+    await expect(admin.query(sql)).rejects.toThrow('runs as postgres');
+
+  await c.on(1, `DO $body$BEGIN CLUSTER own.t USING ${index}; PERFORM multimaster.send_clustered_indexes(); END$body$`);
+  const marked = `SELECT indisclustered FROM pg_index WHERE indrelid = 'own.t'::regclass AND NOT indisprimary`;
+  expect(await c.rows(marked)).toEqual([['t']]);
 });

@@ -18,6 +18,9 @@ const OLD_OBJECTS = [
   'CREATE TABLE parent (id int PRIMARY KEY) PARTITION BY LIST (id)',
   'CREATE TABLE first PARTITION OF parent FOR VALUES IN (0)',
   `SELECT lo_from_bytea(1, repeat('a', 10000)::bytea), lo_from_bytea(2, 'old')`,
+  'CREATE TABLE secret (id int PRIMARY KEY)',
+  'INSERT INTO secret VALUES (1)',
+  'CREATE ROLE ordinary',
 ];
 
 /** Subtransactions take all IDs up to 1000 beyond the wraparound, and so the `xmin` of every frozen row. */
@@ -110,7 +113,35 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
     // The bootstrap rows have xmin 1, which is also among the IDs that the transaction spans.
     const own = await c.on(1, `SELECT proname FROM pg_proc p WHERE ${isOwnRow('p')}`);
     expect(own.rows).toEqual([{ proname: 'own' }]);
+    // Every role may call is_own_row(), so it must not reveal that a user's table has a frozen row in some place.
+    const secret = await c.on(
+      1,
+      `SELECT multimaster.is_frozen_row(xmin, tableoid, ctid) AS frozen,
+        multimaster.is_own_row(xmin, tableoid, ctid) AS present,
+        multimaster.is_own_row(xmin, tableoid, '(0,2)') AS absent FROM secret`,
+    );
+    expect(secret.rows).toEqual([{ frozen: true, present: true, absent: true }]);
     await expectChangesArrive(1);
+  });
+
+  it.each([
+    `'pg_authid'::regclass`,
+    `'pg_authid_oid_index'::regclass`,
+    `'pg_shadow'::regclass`,
+    `'secret'::regclass`,
+    '0',
+    '4294967295',
+    'NULL',
+  ])('is_own_row() gives an ordinary role the same answer for every place in %s', async (relation) => {
+    const places = `'{"(0,0)", "(0,1)", "(0,65535)", "(131072,1)", "(4294967295,65535)", NULL}'::tid[]`;
+    // The function reads files only after 2^32 transactions.
+    const { rows } = await c.on(
+      1,
+      'SET LOCAL ROLE ordinary',
+      `SELECT DISTINCT xid >= '4294967296' AS old, multimaster.is_own_row(xid::xid, ${relation}, place) AS own
+       FROM pg_current_xact_id() xid, unnest(${places}) place`,
+    );
+    expect(rows).toEqual([{ old: true, own: true }]);
   });
 
   it('a new role with a lower OID takes the name of a renamed one', async () => {

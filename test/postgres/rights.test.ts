@@ -74,6 +74,14 @@ describe.each(BOTH_VERSIONS)('an ordinary role, on $name', ({ postgresBin: bin }
       expect(await column(app, `SELECT has_schema_privilege('multimaster', 'CREATE')`)).toEqual([false]);
     });
 
+    it('gets false from is_own_row() for a transaction ID that is invalid, past or in the future', async () => {
+      const answers = `SELECT DISTINCT multimaster.is_own_row(writer, 'pg_authid'::regclass, '(0,1)')
+        FROM unnest('{NULL, 0, 1, 2, 3, 2147483648, 4294967295}'::xid[]) writer`;
+      expect(await column(app, answers)).toEqual([false]);
+      await app.query('BEGIN; SELECT pg_current_xact_id()');
+      expect(await column(app, answers)).toEqual([false]);
+    });
+
     it('reads and writes no row as a member of pg_read_all_data and pg_write_all_data', async () => {
       const unprotected = `SELECT relname FROM pg_class
         WHERE relnamespace = ${IN_SCHEMA} AND relkind = 'r' AND NOT row_security_active(oid)`;
