@@ -2,21 +2,21 @@ import type { InvalidIndex } from './core/next-step.ts';
 import type { JobCommand, JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
-/** How a node does one kind of job, so that it can be cut off anywhere and begun again. */
+/** The local implementation of one kind of job. Every step must be safe to interrupt at any point and to run again. */
 export interface Action {
-  /** What is to be known of before the first attempt. */
+  /** Reads the state before the first attempt. The result is persisted, and passed to the other methods. */
   note(session: WorkSession, command: JobCommand): Promise<JobNote>;
-  /** `again`: an earlier attempt was cut off, or gave way. */
+  /** Does the job, or its first phase. `isRetry` is true if an earlier attempt failed or was interrupted. */
   run(session: WorkSession, command: JobCommand, note: JobNote, again: boolean): Promise<void>;
   /**
-   * What is done when every node has run it, where the command `finishes`. May be called again, and after `run` was
-   * not.
+   * Runs the second phase of a command with `finishes`, after every member has completed `run`. It may be called
+   * repeatedly, and on a node that never called `run`.
    */
   finish?(session: WorkSession, command: JobCommand, note: JobNote): Promise<void>;
-  /** Removes what an attempt has made, done or half done; but for the indexes named in `kept`. */
+  /** Reverts a complete or partial attempt. The indexes named in `kept` are not dropped. */
   undo(session: WorkSession, command: JobCommand, note: JobNote, kept: readonly string[]): Promise<void>;
-  /** What an attempt that has just failed would leave behind on one server. */
+  /** Returns the invalid indexes that the attempt that just failed would leave on a standalone server. */
   left?(session: WorkSession, note: JobNote): Promise<InvalidIndex[]>;
-  /** A table that nobody may change until all nodes have come as far. */
+  /** Returns the table to lock against schema changes until all nodes have done the job. */
   readonly holds?: (note: JobNote) => string | undefined;
 }

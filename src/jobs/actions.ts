@@ -17,7 +17,7 @@ interface Found {
   readonly name: string;
 }
 
-/** The relation that a name means for the client. The client's search_path applies, so operators are qualified. */
+/** Resolves a relation name under the client's search_path, which is why the query qualifies its operators. */
 async function find(session: WorkSession, name: string): Promise<Found | undefined> {
   const rows = await session.runAsClient<Found>(
     `SELECT pg_catalog.quote_ident(n.nspname) AS schema, pg_catalog.quote_ident(c.relname) AS name
@@ -47,7 +47,7 @@ const createIndex: Action = {
     const table = await find(session, job.target ?? '');
     if (table === undefined) return { table: null, index: null };
     const index = `${table.schema}.${quote(job.name ?? '')}`;
-    // What is there already is not this job's, whatever comes of it.
+    // A relation that already has the index's name does not belong to this job, so `undo` must never drop it.
     return { table: full(table), index: (await session.has(index)) ? null : index };
   },
   async run(session, command, note, again) {
@@ -75,7 +75,10 @@ const createIndex: Action = {
   holds: (note) => textOf(note, 'table'),
 };
 
-/** With quotes only where they are needed, so that names can be compared. Undefined where there is no such relation. */
+/**
+ * Returns a relation's qualified name, quoted only where necessary so that names can be compared. Returns undefined if
+ * the relation does not exist.
+ */
 async function asCatalogSays(session: WorkSession, relation: string | undefined): Promise<string | undefined> {
   const rows = await session.run<{ name: string }>(
     `SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name
@@ -135,13 +138,13 @@ const detachPartition: Action = {
   holds: (note) => textOf(note, 'table'),
 };
 
-/** What REINDEX CONCURRENTLY leaves behind where it is cut off. */
+/** Finds the invalid indexes that an interrupted REINDEX CONCURRENTLY leaves behind. */
 const LEFTOVERS = `
 SELECT i.indexrelid::pg_catalog.text AS oid, pg_catalog.quote_ident(n.nspname) || '.' || pg_catalog.quote_ident(c.relname) AS name
 FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE NOT i.indisvalid AND c.relname ~ '_cc(new|old)[0-9]*$' AND c.relkind = 'i'`;
 
-/** Those of this job. */
+/** Returns the names of the leftover indexes that did not exist before this job. */
 async function leftovers(session: WorkSession, note: JobNote): Promise<string[]> {
   const rows = await session.run<{ oid: string; name: string }>(LEFTOVERS);
   return rows.filter(({ oid }) => !listIn(note, 'before').includes(oid)).map(({ name }) => name);
@@ -158,8 +161,7 @@ const reindex: Action = {
   },
   async undo(session, _command, note, kept) {
     for (const name of await leftovers(session, note)) {
-      // Those of a table's TOAST can't be dropped CONCURRENTLY by name before they are known by it: PostgreSQL takes
-      // them like others.
+      // Leftover indexes of TOAST tables are dropped by name like any other index.
       if (!kept.includes(name)) await session.run(`DROP INDEX CONCURRENTLY IF EXISTS ${name}`);
     }
     await invalidateAgain(session, note);

@@ -10,21 +10,22 @@ import type { ServerObjects } from './server-objects.ts';
 
 export interface CoordinatedWriterOptions {
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
-  /** The name that a database has now, by what the log calls it. */
+  /** Returns the current name of a database, given its key in the decision log. */
   readonly nameOf: (database: string) => string;
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
   readonly messages: DdlMessages;
   readonly objects: Pick<ServerObjects, 'ownWrite'>;
 }
 
-/** Attempts of a transaction that loses conflicts; each keeps the priority of the first. */
+/** Maximum attempts of a transaction that loses conflicts. Retries keep the conflict priority of the first attempt. */
 const TRIES = 50;
-/** Milliseconds for which a connection is kept when there is nothing to write. */
+/** Milliseconds after which an idle connection is closed. */
 const IDLE = 5000;
 
 /**
- * Runs a statement of the proxy's own in a transaction that is committed on every node like a client's. It travels like
- * a schema statement, signed, but is run as whom the proxy is on each node. It must do the same wherever it runs.
+ * Runs one of the proxy's own statements in a transaction that commits on every node, as a client's transaction does.
+ * The statement is replicated as signed text, like a schema statement, but each node runs it under its proxy's role. It
+ * must have the same effect on every node.
  */
 export class CoordinatedWriter {
   readonly #options: CoordinatedWriterOptions;
@@ -38,7 +39,10 @@ export class CoordinatedWriter {
     this.#options = options;
   }
 
-  /** One after the other. Resolves when it is committed here; 08007 where that is not known. */
+  /**
+   * Runs `sql` after all earlier writes, and resolves when it is committed on this node. Rejects with SQLSTATE 08007 if
+   * the outcome is unknown.
+   */
   write(sql: string): Promise<void> {
     const written = this.#last.then(() => this.#options.objects.ownWrite(this.#database, () => this.#write(sql)));
     this.#last = written.catch(() => undefined);
@@ -72,7 +76,7 @@ export class CoordinatedWriter {
     try {
       await connection.query(`BEGIN; ${emit}; ${sql}; ${name}`);
     } catch (error) {
-      await connection.query('ROLLBACK').catch(() => undefined); // a lost connection is known by the next attempt
+      await connection.query('ROLLBACK').catch(() => undefined); // the next attempt detects a lost connection
       return error as PgError;
     }
     return await prepareAndCommit(connection, commits, gid, this.#database);

@@ -9,9 +9,10 @@ import type { JobCommand, JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
 /**
- * Databases are created, dropped, renamed and moved in two steps where clients may be in one: first it is closed to
- * them on every node, so that what all nodes have of it belongs to one point of the log; then each node does it.
- * `ServerObjects.hold` keeps new clients waiting from the first step to the job's end.
+ * A job that copies, drops, renames or moves a database has two phases, because clients may be connected to it. In
+ * `run`, every node closes the database to clients, so that its contents correspond to the same log index everywhere.
+ * In `finish`, each node executes the statement. `ServerObjects.blockClients` makes new clients wait from the first
+ * phase until the job ends.
  */
 export const sharedOf = ({ job }: JobCommand): SharedObject => {
   if (job.shared === undefined) throw new Error(`a job of type "${job.action}" does not name its object`);
@@ -22,7 +23,7 @@ async function exists(session: WorkSession, database: string): Promise<boolean> 
   return (await session.run('SELECT FROM pg_catalog.pg_database WHERE datname = $1', [database])).length > 0;
 }
 
-/** What an attempt has made, or left half made. */
+/** Drops a database that an earlier attempt has created, completely or in part. */
 async function remove(session: WorkSession, database: string): Promise<void> {
   if (!(await exists(session, database))) return;
   await session.server.stepAside(database);
@@ -33,7 +34,7 @@ async function remove(session: WorkSession, database: string): Promise<void> {
 
 async function make(session: WorkSession, command: JobCommand, note: JobNote): Promise<void> {
   const { name, key } = sharedOf(command);
-  // What was there before is not this job's: PostgreSQL says so.
+  // A database that existed before the job must stay. CREATE DATABASE then fails with PostgreSQL's own error.
   if (note['existed'] !== true) await remove(session, name);
   await session.runAsClient(command.statement, session.limits);
   await session.server.take(name, key ?? name, () => session.isStopped);
@@ -76,7 +77,7 @@ export const dropDatabase: Action = {
   note: async (session, command) => ({ existed: await exists(session, sharedOf(command).name) }),
   async run(session, command, note) {
     const { name, force = false } = sharedOf(command);
-    // PostgreSQL says that it is not there, as an error or a notice.
+    // Let PostgreSQL report the missing database: as an error, or with IF EXISTS as a notice.
     if (note['existed'] !== true) {
       await session.runAsClient(command.statement);
       return;
@@ -100,7 +101,7 @@ async function resume(session: WorkSession, formerName: string | undefined, name
   await session.server.comeBack(name);
 }
 
-/** RENAME TO and SET TABLESPACE. */
+/** Implements ALTER DATABASE with RENAME TO or SET TABLESPACE. */
 export const changeDatabase: Action = {
   async note(session, command) {
     const { name, newName = '' } = sharedOf(command);
@@ -113,7 +114,7 @@ export const changeDatabase: Action = {
   },
   async run(session, command, note) {
     const { name, newName } = sharedOf(command);
-    // PostgreSQL says that it is not there.
+    // The database does not exist. Run the statement to get PostgreSQL's own error.
     if (note['tablespace'] === null) {
       await session.runAsClient(command.statement);
       return;
@@ -130,7 +131,8 @@ export const changeDatabase: Action = {
     }
     await vacate(session, name);
     try {
-      // A recorded key overrides `databases:`, so a rename that PostgreSQL will refuse records none.
+      // A recorded key makes a database part of the cluster regardless of the setting `databases`. So do not record the
+      // key if the new name is taken and the rename is going to fail.
       if (newName !== undefined && !(await exists(session, newName))) await session.server.recordKey(name);
       await session.runAsClient(command.statement);
       faultPoint('job.database-altered');

@@ -3,7 +3,10 @@ import { plainLiteral } from '../runtime/sql-text.ts';
 import { rolesIn } from './database-sessions.ts';
 import type { WorkSession } from './work-session.ts';
 
-/** What PostgreSQL would refuse is refused before the proxy closes a database or ends its sessions. */
+/**
+ * These checks repeat PostgreSQL's own, so that a statement that PostgreSQL would refuse fails before the proxy closes
+ * a database or terminates its sessions.
+ */
 
 interface Rights {
   readonly isOwner: boolean;

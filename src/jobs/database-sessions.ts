@@ -1,7 +1,7 @@
 import { PgError } from '../runtime/errors.ts';
 import type { WorkSession } from './work-session.ts';
 
-/** As long as PostgreSQL itself waits for others to leave a database; milliseconds. */
+/** Milliseconds to wait for other sessions to leave a database. PostgreSQL itself waits equally long. */
 const PATIENCE = 5000;
 const LOOK_EVERY = 50;
 
@@ -12,11 +12,14 @@ interface Users {
   readonly undecided: number;
 }
 
-/** Of this program's own connections only those count that do a client's work. Autovacuum gives way. */
+/**
+ * Matches the sessions that keep database $1 in use. The proxy's own connections do not count, except those that run a
+ * client's job. Autovacuum workers do not count either, because PostgreSQL terminates them itself.
+ */
 const IS_USER = `datname = $1 AND pid <> pg_catalog.pg_backend_pid() AND backend_type <> 'autovacuum worker'
   AND (application_name NOT LIKE 'pgmm%' OR application_name = 'pgmm job')`;
 
-/** The roles of the sessions that FORCE would end. */
+/** Returns the role OIDs of the sessions that DROP DATABASE WITH (FORCE) would terminate. */
 export async function rolesIn(session: WorkSession, database: string): Promise<number[]> {
   const rows = await session.run<{ role: number }>(
     `SELECT DISTINCT usesysid AS role FROM pg_catalog.pg_stat_activity WHERE ${IS_USER} AND usesysid IS NOT NULL`,
@@ -38,7 +41,7 @@ async function pause(session: WorkSession): Promise<void> {
 
 const count = (number: number, what: string): string => `${number} ${what}${number === 1 ? '' : 's'}`;
 
-/** As PostgreSQL says it. */
+/** Builds the error for a database in use, with the same DETAIL as PostgreSQL. */
 function inUse(message: string, { sessions, prepared }: Users): PgError {
   const who = [
     ...(sessions > 0 ? [count(sessions, 'other session')] : []),
@@ -49,8 +52,9 @@ function inUse(message: string, { sessions, prepared }: Users): PgError {
 }
 
 /**
- * Waits until no client of this node is in the database, nor has anything under way there. New ones are held already
- * (ServerObjects.hold). Rejects with `message` when somebody stays; `force` ends their sessions.
+ * Waits until no client of this node has a session or an unfinished transaction in the database. New clients are
+ * already blocked (`ServerObjects.blockClients`). Rejects with `message` if the database is still in use after the
+ * timeout. With `force`, the sessions are terminated.
  */
 export async function whenUnused(
   session: WorkSession,
@@ -61,7 +65,8 @@ export async function whenUnused(
   const began = performance.now();
   for (;;) {
     if (force) await endSessions(session, database);
-    // Counted first: one that ends with an unknown outcome is among the undecided from then on.
+    // Count the proxy's own writes before the query. A write that ends with an unknown outcome stays prepared, so in
+    // this order it appears in at least one of the two counts.
     const ownWrites = session.server.ownWritesIn(database);
     const [found] = await session.run<Users>(USERS, [database, String(node)]);
     const users = { ...found, prepared: found.prepared + session.server.parkedIn(database) };
@@ -78,8 +83,8 @@ async function endSessions(session: WorkSession, database: string): Promise<void
 }
 
 /**
- * All nodes have agreed: this program steps aside, and who is still there has to go. What is prepared in the database
- * is settled first, for which it takes the connections that go then.
+ * Disconnects all clients and the proxy from a database, once all nodes have agreed to the job. The proxy disconnects
+ * only when no prepared transaction is left, because it needs its connections to finish them.
  */
 export async function vacate(session: WorkSession, database: string): Promise<void> {
   const PREPARED = 'SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = $1 LIMIT 1';
@@ -91,8 +96,8 @@ export async function vacate(session: WorkSession, database: string): Promise<vo
 }
 
 /**
- * Ends every session in a database, this program's too, and waits for it: one that waits for a slot does not notice
- * that it was given up, and keeps PostgreSQL from dropping the database.
+ * Terminates every session in a database, including the proxy's, and waits until they have exited. A backend that waits
+ * for a replication slot does not notice that the proxy has closed its connection, and would block DROP DATABASE.
  */
 export async function endAll(session: WorkSession, database: string): Promise<void> {
   const END = 'SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE datname = $1';

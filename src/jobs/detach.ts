@@ -17,9 +17,10 @@ export async function checkDetach(run: Run, job: JobStatement, client: JobClient
 }
 
 /**
- * Detaches the partition under a guard (catalog/sql/jobs/job-guard.sql). The job cannot be taken back, and other nodes
- * may have done it. So if the guard finds user code after all, this node runs the statement without CONCURRENTLY, which
- * `run_as` allows. PostgreSQL reports a missing table that way, too.
+ * Detaches the partition under a job guard (catalog/sql/job-guard.ts), which refuses to run user code. The job cannot
+ * be undone, and other nodes may have completed it. So if the guard finds user code that `checkDetach` did not, this
+ * node omits CONCURRENTLY and runs the statement safely through `run_as`. It does the same if a table is missing, to
+ * get PostgreSQL's own error.
  */
 export async function detach(
   session: WorkSession,

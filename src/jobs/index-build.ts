@@ -7,16 +7,17 @@ import type { JobCommand } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
 /**
- * CREATE INDEX CONCURRENTLY, without giving a user's function the proxy's rights (catalog/sql/jobs/job-guard.sql).
+ * Runs CREATE INDEX CONCURRENTLY without giving a user's function the proxy's privileges (catalog/sql/job-guard.ts).
  *
- * PostgreSQL builds the index in a security-restricted operation. Only parse analysis runs outside, and it runs a
- * user's function only to read a string constant whose type contains a domain. A statement with string constants is
- * therefore replaced by its definition, which names the type of each.
+ * PostgreSQL builds the index in a security-restricted operation. Only parse analysis runs outside that operation, and
+ * it calls a user's function only to read a string constant whose type contains a domain. A statement with string
+ * constants is therefore replaced by the output of pg_get_indexdef(), which names the type of each constant so that the
+ * guard can check it.
  */
 
 const POLL_INTERVAL = 20;
 
-/** The settings that the constants of a definition depend on. */
+/** The settings that determine how the constants in an index definition are parsed. */
 const OF_CONSTANTS = Object.fromEntries(
   (['standard_conforming_strings', 'array_nulls', 'IntervalStyle', 'lc_monetary', 'xmloption'] as const).map((name) => [
     name,
@@ -28,7 +29,7 @@ const UNTYPED = new PgError('0A000', 'CREATE INDEX CONCURRENTLY is not supported
   hint: 'Cast the constant to a type, or omit CONCURRENTLY.',
 });
 
-/** Runs a client's statement. `table` is the relation that it names, if there is one. */
+/** Runs a client's CREATE INDEX CONCURRENTLY. `table` is the indexed relation, or undefined if it does not exist. */
 export async function buildIndex(
   session: WorkSession,
   command: JobCommand,
@@ -66,7 +67,7 @@ export async function buildIndex(
   );
 }
 
-/** Builds an index by the definition that another node has reported, with the proxy's role. */
+/** Builds an index under the proxy's role, from the definition that another node has reported. */
 export async function buildDefinition(session: WorkSession, definition: string): Promise<void> {
   const statement = definition.replace('INDEX', 'INDEX CONCURRENTLY');
   await announced(session, guardOf(statement), () => session.run(statement));
@@ -93,8 +94,9 @@ async function hasOrdinaryOwner(session: WorkSession, table: Relation | undefine
 }
 
 /**
- * A transaction that has found no user code in the table goes on with the proxy's role, and PostgreSQL would show it
- * the new index. So the table counts as having user code first, and the build starts when those have ended.
+ * Runs `build` after announcing the index, which marks the table as having user code. A transaction of the proxy that
+ * found no user code in the table continues under the proxy's role, and would evaluate the new index's expressions with
+ * that role. The build therefore waits for the transactions that locked the table before the announcement.
  */
 async function announced(session: WorkSession, guard: IndexGuard, build: () => Promise<unknown>): Promise<void> {
   try {
@@ -111,19 +113,25 @@ async function announced(session: WorkSession, guard: IndexGuard, build: () => P
   }
 }
 
-/** The jobs of a database run one at a time. An index that was created now counts as user code itself, if it is. */
+/**
+ * Removes the mark that `withAnnouncement` set. The jobs of a database run one at a time, so no other mark exists. If
+ * the new index contains user code, that is now visible in the catalogs.
+ */
 export async function endAnnouncement(session: WorkSession): Promise<void> {
   await session.run('DELETE FROM multimaster.index_build');
 }
 
-/** A prepared transaction runs no more statements, and the stronger locks have conflicted with the announcement. */
+/**
+ * Finds the transactions that write or lock rows of table $1, optionally only among $2. Prepared transactions are
+ * ignored, because they run no more statements. The announcement has already waited for holders of stronger locks.
+ */
 const LOCKERS = `
 SELECT DISTINCT l.virtualtransaction AS id FROM pg_locks l
 WHERE l.relation = $1 AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
   AND l.mode IN ('RowShareLock', 'RowExclusiveLock') AND l.granted AND l.pid IS NOT NULL
   AND ($2::text[] IS NULL OR l.virtualtransaction = ANY ($2))`;
 
-/** Polls, because waiting for a lock would block new writers. */
+/** Waits for the table's current writers to end. It polls, because a queued lock request would block new writers. */
 async function waitForLockers(session: WorkSession, relation: number): Promise<void> {
   const began = performance.now();
   const limit = await session.lockTimeout();
@@ -139,7 +147,10 @@ async function waitForLockers(session: WorkSession, relation: number): Promise<v
   }
 }
 
-/** The positions of errors lie behind the table's name. */
+/**
+ * Maps an error's position back to the client's text. The executed statement differs only in the table's name, and
+ * errors point behind that name, so a constant offset is enough.
+ */
 function shifted(error: unknown, by: number): unknown {
   if (!(error instanceof PgError) || error.position === undefined) return error;
   const { sqlstate, message, detail, hint, position, fields } = error;

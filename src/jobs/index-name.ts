@@ -5,7 +5,7 @@ import { noSuchRelation, qualify, tryIndex, type JobClient, type Relation, type 
 /** PostgreSQL's limit for names, in bytes. */
 const LONGEST = 63;
 
-/** Returns the relation that a name means under the client's search_path, before the job is ordered. */
+/** Resolves a relation name under the client's search_path, before the job is submitted. */
 export async function findForClient(run: Run, client: JobClient, target: string): Promise<Relation | undefined> {
   const rows = await run<Relation>(
     `SELECT n.nspname AS schema, c.relname AS name FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -16,8 +16,8 @@ export async function findForClient(run: Run, client: JobClient, target: string)
 }
 
 /**
- * Gives an index a name that the client left to PostgreSQL, as each node might choose another one. PostgreSQL is asked
- * for it with an empty table of the same name and columns, which nobody else ever sees.
+ * Adds a name to a CREATE INDEX that has none, because each node might otherwise choose a different name. To learn the
+ * name that PostgreSQL would choose, the index is created on an empty copy of the table and rolled back.
  */
 export async function nameIndex(
   run: Run,
@@ -35,7 +35,7 @@ export async function nameIndex(
   }
 }
 
-/** As PostgreSQL does where a name is taken: t_a_idx, t_a_idx1, t_a_idx2. */
+/** Numbers an index name as PostgreSQL does when the name is taken: t_a_idx, t_a_idx1, t_a_idx2. */
 function numbered(name: string, number: number): string {
   if (number === 0) return name;
   const suffix = `_idx${number}`;

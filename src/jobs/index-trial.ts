@@ -22,12 +22,18 @@ export const qualify = ({ schema, name }: Relation): string => `${quote(schema)}
 export const noSuchRelation = (name: string): PgError =>
   new PgError('42P01', `relation "${name.replaceAll('"', '')}" does not exist`);
 
-/** A superuser's statement may run any function with its rights on one server, too. */
+/**
+ * Whether the client's role or session user is a superuser. Such a client needs no guard, because its statements can
+ * run any function as a superuser on a standalone server too.
+ */
 export async function isSuperuser(run: Run, { role, sessionRole }: JobClient): Promise<boolean> {
   return (await run('SELECT FROM pg_roles WHERE rolsuper AND rolname IN ($1, $2)', [role, sessionRole])).length > 0;
 }
 
-/** Settings that `run_as` takes separately, or that only a superuser may change. */
+/**
+ * Whether a client's setting is applied inside `run_as`. The exceptions are search_path, which is a separate argument,
+ * the timeouts, the proxy's own setting for sequences, and the `allow_` settings, which only a superuser may change.
+ */
 const isSetInside = (name: string): boolean =>
   !(name in NO_TIMEOUTS) && !name.startsWith('allow_') && name !== 'search_path' && name !== SEQUENCES;
 
@@ -45,7 +51,7 @@ export async function runRestricted(run: Run, client: JobClient, statement: stri
       path,
     ]);
   } catch (error) {
-    // The CONTEXT would show the proxy's functions.
+    // Drop the error's CONTEXT field (W), which would show the proxy's functions.
     const { sqlstate, message, detail, hint, fields } = asPgError(error);
     const others = Object.entries(fields).filter(([code]) => code !== 'W');
     throw new PgError(sqlstate, message, { detail, hint, fields: Object.fromEntries(others) });
@@ -54,7 +60,7 @@ export async function runRestricted(run: Run, client: JobClient, statement: stri
 
 export interface TriedIndex {
   readonly name: string;
-  /** As `pg_get_indexdef` writes it, for the copy of the table. */
+  /** The output of pg_get_indexdef(). It names the copy of the table, not the original. */
   readonly definition: string;
   /** Empty for the database's default. */
   readonly tablespace: string;
@@ -82,7 +88,7 @@ export async function tryIndex(run: Run, client: JobClient, table: Relation, sta
     ]);
     await runRestricted(run, client, onOtherTable(statement, copy));
     const tried = (await run<TriedIndex>(TRIED, [copy])).at(0);
-    // IF NOT EXISTS has found the copy.
+    // IF NOT EXISTS skipped the index, because its name is that of the table's copy.
     if (tried === undefined) throw new PgError('42P07', `relation "${table.name}" already exists`);
     return tried;
   } finally {

@@ -6,11 +6,12 @@ import { listIn, type JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
 /**
- * An index whose concurrent build fails stays behind as invalid, to be dropped or built again by REINDEX. Later
- * statements name it on every node, so all must have it, and alike: in use by no query, and kept up by no write.
+ * A failed concurrent build leaves an invalid index, which the user later drops or rebuilds with REINDEX. Those
+ * statements run on every node, so every node must have the index in the same state: not used by queries (`indisvalid`
+ * is false) and not maintained by writes (`indisready` is false).
  */
 
-/** Not those of TOAST tables and temporary ones, whose names are each node's own. */
+/** Finds invalid indexes, except those of TOAST tables and temporary tables, whose names differ between nodes. */
 const INVALID = `
 SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name, pg_catalog.pg_get_indexdef(i.indexrelid) AS definition,
   coalesce((SELECT s.spcname FROM pg_catalog.pg_tablespace s WHERE s.oid = c.reltablespace), '') AS tablespace
@@ -21,13 +22,16 @@ export async function invalidIndexes(session: WorkSession): Promise<InvalidIndex
   return await session.run<InvalidIndex>(INVALID);
 }
 
-/** This node's build may have failed as well, may have come to its end, or was never begun. */
+/** Ensures that the index exists here and is invalid, whether the local build failed, succeeded or never began. */
 export async function leaveInvalid(session: WorkSession, index: InvalidIndex): Promise<void> {
   if (!(await session.has(index.name))) await create(session, index);
   await invalidate(session, index.name);
 }
 
-/** For a job's note: REINDEX makes these valid, which may succeed on some nodes only. */
+/**
+ * Returns a job note that lists the currently invalid indexes. REINDEX makes them valid but may succeed on only some
+ * nodes, so undoing the job has to invalidate them again.
+ */
 export async function noteInvalid(session: WorkSession): Promise<JobNote> {
   return { invalid: (await invalidIndexes(session)).map(({ name }) => name) };
 }
@@ -36,7 +40,7 @@ export async function invalidateAgain(session: WorkSession, note: JobNote): Prom
   for (const name of listIn(note, 'invalid')) await invalidate(session, name);
 }
 
-/** Where there is such an index. */
+/** Marks an index as neither valid nor ready. Does nothing if the index does not exist. */
 export async function invalidate(session: WorkSession, name: string): Promise<void> {
   const rows = await session.run<{ table: string; isValid: boolean; isTable: boolean }>(
     `SELECT i.indrelid::pg_catalog.regclass::pg_catalog.text AS table, i.indisvalid AS "isValid", t.relkind = 'r' AS "isTable"
@@ -45,21 +49,28 @@ export async function invalidate(session: WorkSession, name: string): Promise<vo
     [name],
   );
   for (const { table, isValid, isTable } of rows) {
-    // Queries that use it must be over before writes pass it by; those behind the lock do not wait for long.
+    // Lock the table, because queries that use the index must end before writes stop maintaining it. The short timeout
+    // limits how long other sessions queue behind the lock request.
     const lock = isValid && isTable ? `SET LOCAL lock_timeout = '200ms'; LOCK TABLE ONLY ${table};` : '';
-    // A change of the table's own row makes every session plan anew.
+    // The no-op update of the table's pg_class row invalidates the cached plans of every session.
     await session.run(`${lock}
       UPDATE pg_catalog.pg_index SET indisvalid = false, indisready = false WHERE indexrelid = ${literal(name)}::pg_catalog.regclass;
       UPDATE pg_catalog.pg_class SET relname = relname WHERE oid = ${literal(table)}::pg_catalog.regclass`);
   }
 }
 
-/** The table, a column or a function was dropped since the build failed, and the index with it where it was. */
+/**
+ * SQLSTATEs that mean that the index's table, column or function was dropped after the build failed. The nodes that had
+ * the index have then dropped it too.
+ */
 const GONE = /^(?:42P01|3F000|42703|42883|42704)$/;
-/** The guard does not let this node read the definition, or the client does not own the table. */
+/** SQLSTATEs that mean that the job guard refuses the index definition, or that the client does not own the table. */
 const REFUSED = /^(?:0A000|42501)$/;
 
-/** As a rule the build fails here as it did elsewhere, and leaves what is wanted. */
+/**
+ * Builds an index that has failed on another node. The build usually fails here too, which leaves the invalid index
+ * that the caller wants.
+ */
 async function create(session: WorkSession, { name, definition, tablespace }: InvalidIndex): Promise<void> {
   await session.run(`SET default_tablespace = ${literal(tablespace)}`);
   try {

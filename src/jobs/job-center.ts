@@ -26,36 +26,36 @@ export interface JobCenterOptions {
   readonly self: NodeId;
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
   readonly objects: ServerObjects;
-  /** The database that keeps what concerns no single one. */
+  /** The key of the first database, which stores the jobs that concern the whole server. */
   readonly home: string;
-  /** The name that a database has now, by what the log calls it. */
+  /** Returns the current name of a database, given its key in the decision log. */
   readonly nameOf: (database: string) => string;
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
   readonly messages: DdlMessages;
   readonly registry: VictimRegistry;
   readonly members: () => ReadonlySet<NodeId>;
-  /** Of the protocol, as all nodes can read it. */
+  /** Returns the protocol version that all nodes support. */
   readonly version: () => number;
   readonly log: Logger;
 }
 
-/** How far one node is with a job. */
+/** The progress of an unfinished job, as this node knows it. */
 export interface JobStatus {
   readonly database: string;
   readonly number: number;
   readonly statement: string;
-  /** Of the client that waits for it. */
+  /** The node on which the client ran the statement. */
   readonly origin: number;
-  /** What the nodes are at: `do`, `finish`, or `undo` after a failure. */
+  /** The current phase: `do`, `finish`, or `undo` after a failure. */
   readonly goal: string;
-  /** Nodes that have come to it, and why one has failed. */
+  /** The nodes that have completed the current phase, each with its error if it failed. */
   readonly nodes: readonly { readonly node: number; readonly error: string | null }[];
 }
 
-/** The queue of jobs that concern no single database; no database has an empty name. */
+/** The name of the queue for server-wide jobs. It cannot collide with a database, whose name is never empty. */
 const OF_SERVER = '';
 
-/** Nodes of earlier versions would take no notice of a job. */
+/** The first protocol version with jobs. An older proxy would ignore a job. */
 const SINCE = 2;
 
 const TOO_EARLY = new PgError('0A000', 'this statement is not supported until all nodes are upgraded', {
@@ -64,7 +64,7 @@ const TOO_EARLY = new PgError('0A000', 'this statement is not supported until al
 });
 const CANCELLED: JobFailure = { sqlstate: '57014', message: 'canceling statement due to user request' };
 
-/** One session's waiting. */
+/** The handle through which a client's session receives a job's notices and result, or cancels the job. */
 export class Waiting implements JobWait {
   readonly #wake: () => void;
   readonly #cancel: () => void;
@@ -95,7 +95,10 @@ export class Waiting implements JobWait {
   }
 }
 
-/** All jobs of this node: orders them for sessions, and has a queue for each database. */
+/**
+ * Submits jobs for this node's sessions, and owns a job queue for each database. A job is a statement that cannot run
+ * in a transaction block, such as CREATE INDEX CONCURRENTLY, and that every node therefore executes itself.
+ */
 export class JobCenter implements ClusterJobs {
   readonly #options: JobCenterOptions;
   readonly #queues = new Map<string, JobQueue>();
@@ -110,13 +113,13 @@ export class JobCenter implements ClusterJobs {
     this.#options = options;
   }
 
-  /** Something about jobs was committed in this database, or it has just been opened. */
+  /** Checks a database for jobs. Called when the database is opened, and after a commit that changed its jobs. */
   look(database: string): void {
     this.#queue(database).look();
     if (database === this.#options.home) this.#queue(OF_SERVER).look();
   }
 
-  /** Nothing of this database's jobs may be connected to it any more, until the next look. */
+  /** Stops the database's queue and closes its connections. The next `poll` starts the queue again. */
   async leave(database: string): Promise<void> {
     const queue = this.#queues.get(database);
     this.#queues.delete(database);
@@ -135,7 +138,10 @@ export class JobCenter implements ClusterJobs {
     return wait;
   }
 
-  /** What is to be known of a job before it is ordered, where it concerns the whole server. */
+  /**
+   * Determines the properties of a job that are fixed at submission. If a job on a database or tablespace is refused,
+   * `wait` is finished with the error.
+   */
   #prepare(
     database: string,
     id: Gid,
@@ -151,13 +157,14 @@ export class JobCenter implements ClusterJobs {
     return { job: { ...job, shared: { ...job.shared, key: newKey(job.shared.name, id) } }, finishes, undoable };
   }
 
-  /** Where the jobs of a queue are written down. */
+  /** Returns the key of the database that stores the jobs of a queue. */
   #placeOf(queue: string): string {
     return queue === OF_SERVER ? this.#options.home : queue;
   }
 
   /**
-   * Of what keeps a tablespace from being dropped, PostgreSQL names only the objects of the database it is asked in.
+   * Returns the key of the database in which to run a job. On its origin, DROP TABLESPACE runs in the client's
+   * database, because PostgreSQL's error names only the dependent objects of the current database.
    */
   #workplaceOf(queue: string, job: Job | undefined): string {
     const drops = job?.goal === 'do' && job.command.job.action === 'drop-tablespace';
@@ -191,11 +198,11 @@ export class JobCenter implements ClusterJobs {
       await client.connect();
       return await work(async (sql, values) => (await client.ask<never>(sql, values)).rows);
     } finally {
-      await client.end().catch(() => undefined); // it is gone already
+      await client.end().catch(() => undefined); // the connection is already closed
     }
   }
 
-  /** What can't be taken back goes on without its client. */
+  /** Handles a client's cancel request. A submitted job that cannot be undone continues without its client. */
   async #cancel(database: string, id: string, job: JobStatement): Promise<void> {
     const waiting = this.#waiting.get(id);
     if (waiting === undefined) return;
@@ -307,5 +314,5 @@ function toError({ sqlstate, message, detail, hint, fields, position, node }: Jo
   });
 }
 
-/** Its client may have given up meanwhile. */
+/** Whether the client already has a result, for example because it has cancelled the statement. */
 const isOver = ({ result }: JobWait): boolean => result !== undefined;

@@ -21,28 +21,29 @@ export interface JobQueueOptions {
   readonly writer: CoordinatedWriter;
   readonly registry: VictimRegistry;
   readonly members: () => ReadonlySet<NodeId>;
-  /** Jobs that sessions of this node wait for. */
+  /** Returns the IDs of the jobs that sessions of this node wait for. */
   readonly awaited: () => readonly string[];
-  /** What there is; jobs that sessions wait for are there when they have ended, too. */
+  /** Called after each poll with the unfinished jobs, and with the ended jobs that sessions still wait for. */
   readonly looked: (jobs: readonly Job[]) => void;
   readonly notice: (job: string, notice: PgError) => void;
   readonly log: Logger;
 }
 
-/** Milliseconds after which it looks again though nothing was heard; members come and go, and a client may cancel. */
+/** Milliseconds between polls while a job is unfinished: the membership may change, and a client may cancel. */
 const LOOK_EVERY = 1000;
-/** Milliseconds for which the connection is kept when there is no job. */
+/** Milliseconds for which the connection stays open when there is no job. */
 const IDLE = 2000;
 /**
- * Milliseconds before a node that is no member tries again what failed: its data are not up to date, which may be why.
+ * Milliseconds before retrying a job that was interrupted, or that failed while this node was not a member. A
+ * non-member's data is not up to date, which may have caused the failure.
  */
 const RETRY = 1000;
-/** Milliseconds for which a failure is not put to the test again. */
+/** Milliseconds after which a member retries a job that failed locally and has still not ended. */
 const FAILURE_STANDS = 30_000;
 
 /**
- * Works off one database's jobs, one after the other, in the order that they have on all nodes. Costs nothing while
- * there are none: it is woken when one is ordered, and once at the start.
+ * Runs the jobs of one database one at a time, in the same order on all nodes. An empty queue does not poll: it is
+ * woken once at startup, and whenever a job is submitted.
  */
 export class JobQueue {
   readonly #options: JobQueueOptions;
@@ -61,7 +62,7 @@ export class JobQueue {
     this.#options = options;
   }
 
-  /** Something about jobs was committed here, or may have been. */
+  /** Makes the queue read its jobs again. Called when a commit may have changed them. */
   look(): void {
     this.#again = true;
     clearTimeout(this.#idle);
@@ -82,7 +83,7 @@ export class JobQueue {
         if (job === undefined) break;
         if (!isMoving) await this.#pause();
       } catch (error) {
-        // PostgreSQL is gone, or this node takes no writes now.
+        // PostgreSQL is unreachable, or this node currently accepts no writes.
         this.#options.log.debug(
           { err: error, database: this.#options.database },
           'could not run the pending jobs; retrying',
@@ -91,12 +92,12 @@ export class JobQueue {
         await this.#pause();
       }
     }
-    // The next look often comes soon, with what follows from this one.
+    // Keep the connection open for a while, because another poll often follows soon.
     if (this.#stopped) await this.#disconnect();
     else this.#idle = setTimeout(() => void this.#disconnect(), IDLE);
   }
 
-  /** Asked anew after each step: the compiler takes the field for what it was before. */
+  /** A getter, because TypeScript would keep its narrowing of the field across an `await`. */
   get #isStopped(): boolean {
     return this.#stopped;
   }
@@ -120,7 +121,7 @@ export class JobQueue {
     if (this.#hold !== undefined && (this.#hold.job !== job?.id || job.goal === 'undo')) this.#letGo();
     if (this.#work !== undefined && (this.#work.job !== job?.id || this.#work.goal !== job.goal)) {
       this.#work.stop();
-      await this.#work.done.catch(() => undefined); // looked at anew either way
+      await this.#work.done.catch(() => undefined); // the job's state is read again in any case
       this.#work = undefined;
     }
     if (job === undefined) {
@@ -136,9 +137,10 @@ export class JobQueue {
   }
 
   /**
-   * A failure counts where this node has a say. One that was no member when the others came to the end must get there
-   * as well, as their log goes on only behind that; it can't be told from one whose failure is still to be judged, so
-   * the latter tries again, too, now and then.
+   * Whether this node has completed the job's current goal. A failure counts as completion only on a member, which can
+   * report it. If the other nodes ended the job without this node, it must succeed here before later commits can be
+   * replayed. A member cannot tell that case from a failure that is still to be evaluated, so it also retries
+   * periodically.
    */
   #hasReached({ state, goal }: Job): boolean {
     if (state.goal !== goal) return false;
@@ -161,7 +163,7 @@ export class JobQueue {
   async #disconnect(): Promise<void> {
     const client = this.#client;
     this.#client = undefined;
-    // It is gone already, or never was there.
+    // An error means that the connection is already closed, or was never established.
     await client?.then((one) => one.end()).catch(() => undefined);
   }
 
@@ -206,7 +208,10 @@ export class JobQueue {
     }
   }
 
-  /** The connection from the beginning may have been lost meanwhile: what took hours is not done again for that. */
+  /**
+   * Records this node's result for the job's current goal. The connection may have been lost while the job ran, so this
+   * reconnects once rather than repeat work that may have taken hours.
+   */
   async #noteDown({ id, goal }: Job, failure: JobFailure | undefined): Promise<void> {
     try {
       await (await this.#table()).reached(id, goal, failure);
@@ -230,7 +235,10 @@ export class JobQueue {
     this.#hold = undefined;
   }
 
-  /** Says what this node has come to, and where it is this node's to do, what follows. True: something was written. */
+  /**
+   * Reports this node's result to all nodes. If that is done and this node drives the job, records the job's next step
+   * instead. Returns whether it committed anything.
+   */
   async #lead(job: Job): Promise<boolean> {
     const { members, self, writer } = this.#options;
     const now = members();
@@ -256,7 +264,7 @@ export class JobQueue {
     this.#wake?.();
     this.#letGo();
     this.#work?.stop();
-    await this.#work?.done.catch(() => undefined); // what is left of it is cleared away when the proxy runs again
+    await this.#work?.done.catch(() => undefined); // the proxy cleans up the partial work at its next start
     await this.#disconnect();
   }
 }

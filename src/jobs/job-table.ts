@@ -25,7 +25,7 @@ FROM multimaster.job j LEFT JOIN multimaster.job_state s ON s.job = j.id`;
 
 const read = (text: string | null): unknown => (text === null ? undefined : JSON.parse(text));
 
-/** The jobs of one database as they stand in schema multimaster of this node. */
+/** Reads the jobs of one queue from the local schema multimaster, and records this node's progress there. */
 export class JobTable {
   readonly #client: ControlClient;
   readonly #queue: string;
@@ -35,7 +35,7 @@ export class JobTable {
     this.#queue = queue;
   }
 
-  /** Those that have not ended, and these, in the order in which they were ordered. */
+  /** Returns the unfinished jobs and the jobs listed in `alsoIds`, in order of submission. */
   async open(and: readonly string[]): Promise<Job[]> {
     const { rows } = await this.#client.ask<Row>(
       `${JOBS} WHERE j.queue = $1 AND (NOT j.ended OR j.id = ANY ($2)) ORDER BY j.number`,
@@ -62,7 +62,7 @@ export class JobTable {
     }));
   }
 
-  /** Before anything is done: what must be known to go on after a crash. */
+  /** Persists the job's note before any work begins, so that the job can be resumed or undone after a crash. */
   async begin(id: string, note: JobNote): Promise<void> {
     await this.#client.ask(
       `INSERT INTO multimaster.job_state (job, note) VALUES ($1, $2) ON CONFLICT (job) DO UPDATE SET note = excluded.note`,
@@ -78,7 +78,7 @@ export class JobTable {
     );
   }
 
-  /** What is long over tells nobody anything any more. Each node's own affair. */
+  /** Deletes ended jobs, except the most recent ones. The deletion is not replicated: each node does its own. */
   async forgetOld(): Promise<void> {
     await this.#client.ask(
       `WITH old AS (DELETE FROM multimaster.job WHERE ended AND number < (SELECT last - 100 FROM multimaster.job_count) RETURNING id)
@@ -90,7 +90,7 @@ export class JobTable {
 const orNull = (failure: JobFailure | undefined): string =>
   failure === undefined ? 'NULL' : literal(JSON.stringify(failure));
 
-/** Statements for all nodes; see catalog/sql/jobs/jobs.sql. */
+/** Builds the statements that change a job on all nodes through `CoordinatedWriter`; see catalog/sql/jobs.ts. */
 export const changes = {
   order: (id: string, queue: string, origin: number, command: JobCommand): string =>
     `SELECT multimaster.order_job(${literal(id)}, ${literal(queue)}, ${origin}, ${literal(JSON.stringify(command))})`,

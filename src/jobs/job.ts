@@ -3,44 +3,47 @@ import type { NodeId } from '../runtime/ids.ts';
 import type { JobStatement } from '../sql/jobs.ts';
 import type { JobFailure, JobGoal, JobReport } from './core/next-step.ts';
 
-/** What every node is to run, as it stands in multimaster.job: an older proxy may have written it. */
+/** The command that every node runs. It is stored as JSON in multimaster.job, possibly by an older proxy. */
 export interface JobCommand {
   readonly job: JobStatement;
-  /** As the client wrote it, but for a name that PostgreSQL would have chosen. */
+  /** The client's text, with an index name added if the client gave none. */
   readonly statement: string;
   readonly role: string;
   readonly sessionRole: string;
   readonly settings: Readonly<Record<string, string>>;
   readonly finishes: boolean;
   readonly undoable: boolean;
-  /** All nodes know how to keep an index whose build fails. */
+  /** Whether a failed build leaves an invalid index, as in PostgreSQL. Set only if all nodes support that. */
   readonly keepsInvalid?: boolean;
 }
 
-/** A job as this node has it. */
+/** A job as read from this node's tables. */
 export interface Job {
   readonly id: string;
   readonly number: number;
   readonly origin: NodeId;
   readonly command: JobCommand;
   readonly goal: JobGoal;
-  /** Why it ended, or will end, without success. */
+  /** The error with which the job has ended or will end; undefined unless it has failed. */
   readonly outcome: JobFailure | undefined;
   readonly ended: boolean;
   readonly reports: readonly JobReport[];
   readonly state: JobState;
 }
 
-/** How far this node is with it. */
+/** This node's own progress with a job, which is not replicated. */
 interface JobState {
-  /** What was there before it began; undefined: it has not begun. */
+  /** The state before the first attempt; undefined if the job has not begun on this node. */
   readonly note: JobNote | undefined;
-  /** What it has come to, and how. */
+  /** The last goal that this node has completed. `failure` is its error, if any. */
   readonly goal: JobGoal | undefined;
   readonly failure: JobFailure | undefined;
 }
 
-/** What an action must know of before its first attempt, to go on after a crash or to take it back. */
+/**
+ * The state that an action persists before its first attempt, such as whether the object already existed. The action
+ * needs it to resume after a crash, and to undo the job.
+ */
 export type JobNote = Readonly<Record<string, string | boolean | readonly string[] | null>>;
 
 export function listIn(note: JobNote, key: string): readonly string[] {

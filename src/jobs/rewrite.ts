@@ -4,8 +4,8 @@ import { invalidateAgain, noteInvalid } from './invalid-indexes.ts';
 import { sweptTables } from './sweep.ts';
 
 /**
- * Milliseconds for which it stands in the queue for a table's lock, and then lets others by: a random time between the
- * two, each time.
+ * Bounds in milliseconds for the random lock_timeout of each attempt. The timeout releases the sessions that are queued
+ * behind the lock request.
  */
 const SHORTEST_WAIT = 200;
 const LONGEST_WAIT = 1000;
@@ -14,9 +14,9 @@ const between = (from: number, to: number): number => Math.round(from + Math.ran
 const pause = (milliseconds: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, milliseconds));
 
 /**
- * VACUUM FULL and its relatives, table by table. A node that stands in the queue for a table holds up the replays
- * behind it, and with them commits that another node's rewrite may wait for: so nobody waits for long, and each tries
- * again at another time.
+ * Runs VACUUM FULL, CLUSTER or REINDEX one table at a time. A queued lock request blocks the replays behind it, and
+ * another node's rewrite may be waiting for the commit of those transactions. To avoid that deadlock, each attempt
+ * waits only briefly and is retried after a random delay.
  */
 export const rewrite: Action = {
   note: noteInvalid,
@@ -31,7 +31,7 @@ export const rewrite: Action = {
           await session.runAsClient(`${each} ${target}`, { ...session.limits, lock: `${wait}ms` });
           break;
         } catch (error) {
-          // Dropped since the tables were looked up.
+          // Skip a table that was dropped after the list was read.
           if (error instanceof PgError && error.sqlstate === '42P01' && sweep !== undefined) break;
           const isLate = patience > 0 && performance.now() - began >= patience;
           if (!(error instanceof PgError) || error.sqlstate !== '55P03' || isLate) throw error;

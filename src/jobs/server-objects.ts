@@ -1,46 +1,48 @@
 /**
- * What a job may do about the databases of this node beside what PostgreSQL does: they have connections, slots and
- * sessions of this program, which have to go and to come. Databases are called by the names that they have now.
+ * The proxy's part of a job on a database. The proxy has its own connections, slots and sessions in each database,
+ * which a job must close and reopen. `name` is always a database's current name, and `key` is its permanent identifier
+ * in the decision log.
  */
 export interface ServerObjects {
-  /** Of this node, as the names of its transactions have it. */
+  /** This node's ID, as it appears in gids. */
   readonly node: number;
-  /** What the log calls a database of the cluster; undefined where it is none. */
+  /** Returns the key of a database, or undefined if the database is not part of the cluster. */
   keyOf(name: string): string | undefined;
-  /** How many transactions clients have prepared in a database, through whichever node. */
+  /** Returns the number of client-prepared transactions in a database, whichever node they were prepared through. */
   parkedIn(name: string): number;
-  /** It keeps what concerns no single database, these jobs among it. */
+  /** Whether this is the first database, which stores the server-wide state, including jobs on databases. */
   isHome(name: string): boolean;
   /**
-   * Whether a copy of this database would lack something that the other nodes have in theirs. It can only be made when
-   * the copy was dropped there, too; `key` is what the log calls it.
+   * Whether a local copy of `template` would lack changes that the other nodes' copies have. `key` identifies the copy.
+   * Returns false if the other nodes have since dropped the copy, because its contents then no longer matter.
    */
   isIncomplete(template: string, key: string): Promise<boolean>;
   /**
-   * A database that was just created belongs to the cluster from now on. Waits for transactions that write, unless it
-   * is unwanted meanwhile. Rejects where there is no room for what that takes.
+   * Starts replicating a database that was just created. This waits for running write transactions, unless `isUnwanted`
+   * becomes true. Rejects if the server lacks the resources, such as replication slots or connections.
    */
   take(name: string, key: string, isUnwanted: () => boolean): Promise<void>;
-  /** Nothing of this program is connected to the database any more, nor will be until `comeBack`. */
+  /** Closes all of the proxy's connections to a database, and opens none until `reconnectTo`. */
   stepAside(name: string): Promise<void>;
   comeBack(name: string): Promise<void>;
-  /** It is about to be dropped. `stepAside` came before. */
+  /** Unregisters a database that is about to be dropped. Call `disconnectFrom` first. */
   forget(name: string): Promise<void>;
   /** Stores the key of a database under its OID, so that the key survives a crash during a rename. */
   recordKey(name: string): Promise<void>;
-  /** It has another name now. `stepAside` came before, under the former one. */
+  /** Records the new name of a database. Call `disconnectFrom` first, with the old name. */
   renamed(name: string, newName: string): Promise<void>;
-  /** Where a tablespace of this name goes on this node, if the configuration says so. */
+  /** Returns the directory that this node's configuration sets for a tablespace, if any. */
   locationOf(tablespace: string): string | undefined;
-  /** Makes replays and sessions notice a job's change to the database that the log calls `key`. */
+  /** Notifies replays and sessions that a job has changed the schema of a database. */
   schemaChanged(key: string): Promise<void>;
-  /** Clients that ask for these wait, until this is called without them. */
+  /** Makes new clients of these databases wait. Each call replaces the previous list. */
   hold(names: readonly string[]): void;
   /**
-   * Runs a transaction of the proxy's own in the database that the log calls `key`. Like a client it waits while the
-   * database is held, and it rejects where that is gone or left then: a node that has stepped aside could not end it.
+   * Runs one of the proxy's own transactions in a database. Like a new client, it waits while `blockClients` lists the
+   * database. It rejects if the database was dropped or disconnected meanwhile, because a disconnected node could not
+   * finish the transaction.
    */
   ownWrite<T>(key: string, write: () => Promise<T>): Promise<T>;
-  /** How many of those are under way in a database. */
+  /** Returns the number of `ownWrite` calls in progress in a database. */
   ownWritesIn(name: string): number;
 }

@@ -4,9 +4,9 @@ import type { Job } from './job.ts';
 import type { ServerObjects } from './server-objects.ts';
 
 /**
- * What is known of a job about a database or a tablespace before it is ordered: why it can't be done, or whether it
- * takes a second step when all nodes have done the first (database-actions.ts). `current`: the database that the client
- * is connected to.
+ * Validates a job on a database or tablespace before it is submitted. Returns the error if the job is refused, and
+ * whether the job has a `finish` phase (database-actions.ts). `current` is the database that the client is connected
+ * to.
  */
 export function prepareSharedJob(
   { action, shared }: JobStatement,
@@ -44,7 +44,7 @@ const keepsAll = (name: string, doing: string): PgError =>
     detail: "It is the first database in the configuration, and stores the cluster's state for all others.",
   });
 
-/** The databases that clients have to wait for while a job is under way. */
+/** Returns the databases whose new clients must wait while a job is in progress. */
 export function concernedBy(job: Job | undefined): string[] {
   const { action, shared } = job?.command.job ?? {};
   if (action === undefined || shared === undefined || action.endsWith('-tablespace')) return [];

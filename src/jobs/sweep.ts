@@ -6,14 +6,14 @@ import type { WorkSession } from './work-session.ts';
 const VERSION = `pg_catalog.current_setting('server_version_num')::pg_catalog.int4`;
 const OWNS_DATABASE = `pg_catalog.pg_has_role(
   (SELECT d.datdba FROM pg_catalog.pg_database d WHERE d.datname = pg_catalog.current_database()), 'USAGE')`;
-/** Role and privilege came with PostgreSQL 17. */
+/** The role pg_maintain and the MAINTAIN privilege exist only from PostgreSQL 17 on. */
 const MAINTAINS_ALL = `CASE WHEN ${VERSION} >= 170000 THEN pg_catalog.pg_has_role('pg_maintain', 'USAGE') ELSE false END`;
 const MAINTAINS = `CASE WHEN ${VERSION} >= 170000 THEN pg_catalog.has_table_privilege(c.oid, 'MAINTAIN')
   ELSE pg_catalog.pg_has_role(c.relowner, 'USAGE') END`;
 
 /**
- * The tables that VACUUM FULL, CLUSTER or REINDEX stands for where it names none. What the client may not do is left
- * out.
+ * Returns the tables that VACUUM FULL, CLUSTER or REINDEX processes when the statement names no table. Tables for which
+ * the client lacks the privilege are omitted.
  */
 export async function sweptTables(session: WorkSession, tag: string, sweep: Sweep): Promise<string[]> {
   const { over, schema } = sweep;
@@ -24,7 +24,7 @@ export async function sweptTables(session: WorkSession, tag: string, sweep: Swee
     conditions.push('EXISTS (SELECT FROM pg_catalog.pg_index i WHERE i.indrelid = c.oid AND i.indisclustered)');
   if (tag === 'REINDEX') {
     await refuseReindex(session, sweep);
-    // Of a table without any, REINDEX TABLE would tell the client.
+    // Skip tables without indexes, for which REINDEX TABLE would send the client a notice.
     conditions.push('EXISTS (SELECT FROM pg_catalog.pg_index i WHERE i.indrelid IN (c.oid, c.reltoastrelid))');
     // From PostgreSQL 16 on, REINDEX DATABASE leaves the catalogs to REINDEX SYSTEM.
     if (over === 'tables' && schema === undefined)
@@ -40,7 +40,7 @@ export async function sweptTables(session: WorkSession, tag: string, sweep: Swee
   return rows.map(({ name }) => name);
 }
 
-/** What PostgreSQL asks before it looks at any table. */
+/** Repeats the checks that PostgreSQL makes for REINDEX SCHEMA, DATABASE or SYSTEM before it processes any table. */
 async function refuseReindex(session: WorkSession, { schema, database }: Sweep): Promise<void> {
   const owns =
     schema === undefined

@@ -3,9 +3,9 @@ import type { Logger } from '../runtime/log.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 
 /**
- * Keeps schema changes away from a table, as the job did that is done here, until the other nodes are done as well: a
- * client that drops the new index would otherwise find it missing on one of them. Gives way to replays, and to nobody
- * else.
+ * Locks a table against schema changes from the local end of a job until the other nodes have done the job too.
+ * Otherwise a client could, for example, drop the new index before every node has it. The lock is released early only
+ * if it blocks a replay.
  */
 export class TableHold implements ConflictVictim {
   readonly precedence = undefined;
@@ -18,7 +18,7 @@ export class TableHold implements ConflictVictim {
     this.#client = connect();
     this.#registry = registry;
     this.#hold(table).catch((error: unknown) => {
-      // The table is gone, or a replay needs it: nothing is left to be kept away.
+      // The table was dropped or a replay needs it, so the lock has nothing left to protect.
       if (!this.#ended) log.debug({ err: error, table }, 'could not lock a table for a job');
       this.end();
     });
@@ -45,6 +45,6 @@ export class TableHold implements ConflictVictim {
     if (this.#ended) return;
     this.#ended = true;
     if (this.#pid !== undefined) this.#registry.remove(this.#pid);
-    void this.#client.end().catch(() => undefined); // it is gone already
+    void this.#client.end().catch(() => undefined); // the connection is already closed
   }
 }

@@ -21,7 +21,7 @@ async function find(session: WorkSession, name: string): Promise<Tablespace | un
   return rows.at(0);
 }
 
-/** The directory is another one on this node, if its configuration says so. */
+/** Replaces the LOCATION of a CREATE TABLESPACE with the directory that is configured for this node. */
 function elsewhere(statement: string, location: string): string {
   const tokens = scan(statement);
   const word = tokens.findIndex(({ text }) => text.toLowerCase() === 'location');
@@ -51,7 +51,7 @@ export const dropTablespace: Action = {
     const isDone = again && note['found'] !== null && (await find(session, sharedOf(command).name)) === undefined;
     if (!isDone) await session.runAsClient(command.statement);
   },
-  /** Nothing was in it, or PostgreSQL would not have dropped it. */
+  /** Creates the tablespace again. No data is lost, because PostgreSQL drops only empty tablespaces. */
   async undo(session, command, note) {
     const { name } = sharedOf(command);
     if (typeof note['found'] !== 'string' || (await find(session, name)) !== undefined) return;

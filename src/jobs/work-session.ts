@@ -14,11 +14,11 @@ export interface WorkSessionOptions {
   readonly registry: VictimRegistry;
   readonly command: JobCommand;
   readonly server: ServerObjects;
-  /** What PostgreSQL says beside its answer. */
+  /** Receives the notices that PostgreSQL sends during a statement under the client's role. */
   readonly notice: (notice: PgError) => void;
 }
 
-/** As PostgreSQL writes lock_timeout and statement_timeout. */
+/** Values for lock_timeout and statement_timeout, in PostgreSQL's syntax. */
 export interface Limits {
   readonly lock?: string;
   readonly statement?: string;
@@ -35,8 +35,9 @@ FROM pg_catalog.jsonb_each_text($1::pg_catalog.jsonb) s (name, value)`;
 const BE_ONESELF = 'SET statement_timeout = 0; SET lock_timeout = 0; RESET SESSION AUTHORIZATION';
 
 /**
- * Divides the client's settings. Those that the proxy's own statements depend on, such as search_path, apply only to
- * statements under the client's role. Its timeouts are passed with each statement.
+ * Splits the client's settings by when they apply. `ofClient` has those that would affect the proxy's own statements,
+ * such as search_path, and applies only to statements under the client's role. `ofSession` applies to the whole
+ * connection. Timeouts are in neither, because they are passed with each statement.
  */
 function divide(settings: JobCommand['settings']): Record<'ofSession' | 'ofClient', JobCommand['settings']> {
   const entries = Object.entries(settings).filter(([name]) => !(name in NO_TIMEOUTS));
@@ -47,9 +48,9 @@ function divide(settings: JobCommand['settings']): Record<'ofSession' | 'ofClien
 }
 
 /**
- * The connection that a job's statement runs on: as the client's role and with the settings that the client had, but
- * without triggers, as in a replay. Who replays on this node and waits for it makes it give way, unless it is a rewrite
- * of a table, which others wait for.
+ * The connection that runs a job's statement, with the client's role and settings. As in a replay, triggers do not
+ * fire. If the statement blocks a replay, the statement is cancelled. The exception is a table rewrite, for which the
+ * replay waits.
  */
 export class WorkSession implements ConflictVictim {
   readonly precedence = undefined;
@@ -57,9 +58,9 @@ export class WorkSession implements ConflictVictim {
   readonly pid: number;
   readonly #client: ControlClient;
   readonly #options: WorkSessionOptions;
-  /** A replay needs what it has locked. */
+  /** Whether the statement was cancelled because it blocked a replay. */
   gaveWay = false;
-  /** What it does is not wanted any more: to be looked at by whoever waits for something. */
+  /** Whether the work was stopped. Polling loops must check this, because a cancel request does not end them. */
   isStopped = false;
   #isClient = false;
 
@@ -98,7 +99,7 @@ export class WorkSession implements ConflictVictim {
     return this.#options.command.role;
   }
 
-  /** As the proxy. */
+  /** Runs a statement under the proxy's role. */
   readonly run = async <Row extends pg.QueryResultRow>(sql: string, values?: unknown[]): Promise<Row[]> =>
     (await this.#client.ask<Row>(sql, values)).rows;
 
@@ -110,14 +111,14 @@ export class WorkSession implements ConflictVictim {
         return;
       } catch (error) {
         if (asPgError(error).sqlstate === CANCELED) continue;
-        // Nothing more may run in the state that remains. The next statement reports the lost connection.
+        // The session's state is unknown, so close it. The next statement then reports the lost connection.
         await end(this.#client);
         return;
       }
     }
   }
 
-  /** Runs a statement whose event trigger checks the guard (catalog/sql/jobs/job-guard.sql). */
+  /** Runs a statement with `guard` set, so that an event trigger checks it (catalog/sql/job-guard.ts). */
   async guarded(guard: Guard, statement: () => Promise<unknown>): Promise<void> {
     try {
       await this.run(SET_GUARD_SQL, [JSON.stringify({ ...guard, role: this.role })]);
@@ -132,14 +133,14 @@ export class WorkSession implements ConflictVictim {
     return (await this.run('SELECT WHERE pg_catalog.to_regclass($1) IS NOT NULL', [relation])).length === 1;
   }
 
-  /** Runs a query of the proxy's under the client's role, without the client's search_path. */
+  /** Runs one of the proxy's own queries under the client's role, but without the client's search_path. */
   askAsClient<Row extends pg.QueryResultRow>(sql: string): Promise<Row[]> {
     return this.runAsClient(sql, {}, { search_path: OWN_SEARCH_PATH });
   }
 
   /**
-   * As the client's role, for as long as `limits` let it. The statement must call no function of a user's outside a
-   * security-restricted operation, because that function could reset the session user.
+   * Runs a statement under the client's role, with the timeouts in `limits`. The statement must not call a user's
+   * function outside a security-restricted operation, because that function could reset the session user.
    */
   async runAsClient<Row extends pg.QueryResultRow>(
     sql: string,
@@ -162,7 +163,7 @@ export class WorkSession implements ConflictVictim {
     }
   }
 
-  /** What the client has set for itself. */
+  /** The timeouts that the client had set in its own session. */
   get limits(): Limits {
     const { lock_timeout: lock = '0', statement_timeout: statement = '0' } = this.#options.command.settings;
     return { lock, statement };
@@ -185,14 +186,14 @@ export class WorkSession implements ConflictVictim {
     return isNews;
   }
 
-  /** Ends what runs now, over a connection of its own. */
+  /** Cancels the running statement through a separate connection. */
   async cancel(): Promise<void> {
     const client = this.#options.connect();
     try {
       await client.connect();
       await client.ask('SELECT pg_catalog.pg_cancel_backend($1)', [this.pid]);
     } catch {
-      // PostgreSQL is not to be reached: then nothing runs there for long either, and whoever waits asks again.
+      // PostgreSQL is unreachable, so the statement will not run much longer. A blocked replay cancels it again.
     } finally {
       await end(client);
     }
@@ -205,5 +206,5 @@ export class WorkSession implements ConflictVictim {
 }
 
 async function end(client: ControlClient): Promise<void> {
-  await client.end().catch(() => undefined); // it is gone already
+  await client.end().catch(() => undefined); // the connection is already closed
 }

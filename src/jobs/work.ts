@@ -20,35 +20,38 @@ export interface WorkOptions {
   readonly log: Logger;
 }
 
-/** Milliseconds before it is tried again after it gave way or lost a deadlock. */
+/** Milliseconds between attempts, for example after a conflict with a replay or a deadlock. */
 const PAUSE = 100;
-/** Deadlocks with clients of this node that it loses before it gives up. */
+/** How many deadlocks with local clients are retried before the job fails. */
 const DEADLOCKS = 20;
 
 const DUPLICATE = '42P07';
 
 const pause = (milliseconds: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, milliseconds));
 
-/** What a job that can't be taken back is tried again after: nothing but its moment was wrong. */
+/**
+ * SQLSTATEs of transient errors: deadlock, lock timeout, cancellation and insufficient resources. A job that cannot be
+ * undone is always retried after these.
+ */
 const PASSES = /^(?:40P01|55P03|57014|53)/;
-/** The connection, or the whole server, is gone. */
+/** Whether the error means that the connection was lost or the server has shut down. */
 const isLost = ({ sqlstate }: PgError): boolean => /^(?:08|57P)/.test(sqlstate);
 
 const namesOf = (indexes: readonly InvalidIndex[]): string[] => indexes.map(({ name }) => name);
 
-/** One node's work for one goal of a job, until that is reached. */
+/** Executes one goal of a job on this node, and retries until the goal is reached or has failed for good. */
 export class Work {
   readonly job: string;
   readonly goal: JobGoal;
-  /** Resolves when it is over; rejects when PostgreSQL is gone. Undefined: stopped. */
+  /** Resolves with the result, or with undefined after `stop`. Rejects if the connection to PostgreSQL is lost. */
   readonly done: Promise<{ readonly failure: JobFailure | undefined } | undefined>;
   readonly #options: WorkOptions;
   #session: WorkSession | undefined;
   #note: JobNote | undefined;
   #stopped = false;
-  /** The last attempt ended as a replay needed what it had locked. */
+  /** Whether the last attempt was cancelled because it blocked a replay. */
   #gaveWay = false;
-  /** What the last attempt has left behind. */
+  /** The invalid indexes that the last attempt has left behind. */
   #left: readonly InvalidIndex[] = [];
 
   constructor(job: Job, options: WorkOptions) {
@@ -59,12 +62,12 @@ export class Work {
     this.done = this.#run(job);
   }
 
-  /** Its backend, while a statement runs. */
+  /** The process ID of the backend, while an attempt runs. */
   get pid(): number | undefined {
     return this.#session?.pid;
   }
 
-  /** Another goal has taken the place of this one. */
+  /** Cancels the work, because the job's goal has changed or the queue is stopping. */
   stop(): void {
     this.#stopped = true;
     if (this.#session !== undefined) this.#session.isStopped = true;
@@ -79,7 +82,7 @@ export class Work {
       if (isLost(error)) throw error;
       if (error.sqlstate === '40P01') deadlocks += 1;
       const mustBeDone = job.goal === 'undo' || (!job.command.undoable && PASSES.test(error.sqlstate));
-      // Cancelled by `stop`: the loop ends.
+      // An error that `stop` has caused is not reported as a failure. The loop condition then ends the work.
       if (!this.#stopped && !mustBeDone && !this.#gaveWay && (error.sqlstate !== '40P01' || deadlocks > DEADLOCKS))
         return { failure: { ...toFailure(error), ...(this.#left.length > 0 && { left: this.#left }) } };
       this.#options.log.info({ job: job.number, reason: error.message }, 'retrying a job');
@@ -88,7 +91,7 @@ export class Work {
     return undefined;
   }
 
-  /** Asked anew after each step: the compiler takes the field for what it was before. */
+  /** A getter, because TypeScript would keep its narrowing of the field across an `await`. */
   get #isStopped(): boolean {
     return this.#stopped;
   }
@@ -107,7 +110,7 @@ export class Work {
     try {
       if (job.goal !== 'undo') return await this.#do(session, job, again);
       const left = job.outcome?.left ?? [];
-      // Without a note it was never begun here.
+      // Without a note, the job never began on this node and there is nothing to undo.
       if (this.#note !== undefined) await actionOf(command).undo(session, command, this.#note, namesOf(left));
       for (const index of left) await leaveInvalid(session, index);
       return undefined;
@@ -135,13 +138,13 @@ export class Work {
     } catch (error) {
       const failure = asPgError(error);
       if (isLost(failure)) return failure;
-      // Somebody else was quicker: what bears the name is theirs.
+      // Another session took the name first. Remove it from the note, so that `undo` does not drop that index.
       if (failure.sqlstate === DUPLICATE) await table.begin(id, (this.#note = { ...this.#note, index: null }));
-      // What failed by its moment is best run again as it is, which a leftover would be in the way of.
+      // Keep no invalid index after a transient error, because it would make a retry of the statement fail.
       const keeps = command.keepsInvalid === true && !PASSES.test(failure.sqlstate);
       const left = (keeps ? await action.left?.(session, this.#note) : undefined) ?? [];
       await action.undo(session, command, this.#note, namesOf(left));
-      // At once: a unique one might refuse rows that the other nodes take.
+      // Invalidate immediately, because a unique index could still reject rows that the other nodes accept.
       for (const name of namesOf(left)) await invalidate(session, name);
       this.#left = left;
       return failure;

@@ -2,25 +2,28 @@ import type { ErrorReport } from '../../commit/core/types.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 
 /**
- * What the nodes are at with a job. `do`: the statement itself, or what goes before it where it could not be taken
- * back. `finish`: the statement, once every node has said that it can. `undo`: nothing may be left of it.
+ * The phase of a job that all nodes have to complete next.
+ *
+ * - `do`: run the statement or, for a job with two phases, only prepare for it.
+ * - `finish`: run the statement of a two-phase job, after every member has reported that it is ready.
+ * - `undo`: revert the job.
  */
 export type JobGoal = 'do' | 'finish' | 'undo';
 
 export interface InvalidIndex {
-  /** Quoted, with its schema. */
+  /** The quoted, schema-qualified name. */
   readonly name: string;
-  /** As pg_get_indexdef() has it. */
+  /** The output of pg_get_indexdef(). */
   readonly definition: string;
-  /** Empty for that of the database. */
+  /** Empty for the database's default tablespace. */
   readonly tablespace: string;
 }
 
-/** What the client is told, and which node said so; undefined where all of them did. */
+/** The error that the client receives. `node` is the node that reported it, or undefined if all nodes did. */
 export interface JobFailure extends ErrorReport {
   readonly node?: NodeId | undefined;
   readonly position?: number | undefined;
-  /** What stays on every node when the job is taken back. */
+  /** The invalid indexes that remain on every node after the job is undone. */
   readonly left?: readonly InvalidIndex[];
 }
 
@@ -34,9 +37,9 @@ export interface JobProgress {
   readonly goal: JobGoal;
   readonly origin: NodeId;
   readonly reports: readonly JobReport[];
-  /** It has a part that runs only when all nodes are ready. */
+  /** Whether the job has a `finish` phase, which runs only when all members are ready. */
   readonly finishes: boolean;
-  /** What it has done can be taken back. */
+  /** Whether the job can be undone after a failure. */
   readonly undoable: boolean;
 }
 
@@ -46,9 +49,9 @@ export type JobStep =
   | { readonly type: 'end'; readonly outcome: JobFailure | undefined };
 
 /**
- * What follows from what the members have reported. A node that is away is not waited for: it does the job when it
- * returns, before anything that came after the end. Whoever looks, and whenever, comes to the same or waits, and the
- * first who writes it down counts.
+ * Decides from the members' reports whether a job waits, advances to another goal (`lead`), or ends. An absent node is
+ * not waited for: it does the job when it returns, before any commit that followed the job's end. Any node may evaluate
+ * this at any time, and either gets the same step or waits. The first step to be recorded takes effect.
  */
 export function nextStep(job: JobProgress, members: ReadonlySet<NodeId>): JobStep {
   const reports = job.reports.filter(({ node, goal }) => goal === job.goal && members.has(node));
@@ -59,7 +62,7 @@ export function nextStep(job: JobProgress, members: ReadonlySet<NodeId>): JobSte
   return { type: 'end', outcome };
 }
 
-/** Of the node that the client is connected to, if that one failed. */
+/** Chooses the failure to report to the client: the origin's if it failed, otherwise that of the lowest node ID. */
 function firstFailure(reports: readonly JobReport[], origin: NodeId): JobFailure | undefined {
   const failed = reports.filter(({ failure }) => failure !== undefined);
   const first = failed.find(({ node }) => node === origin) ?? failed.toSorted((a, b) => a.node - b.node).at(0);
@@ -71,7 +74,10 @@ function firstFailure(reports: readonly JobReport[], origin: NodeId): JobFailure
   return saidByAll ? first.failure : { ...first.failure, node: first.node };
 }
 
-/** Who writes down what follows: the node that the client waits at, or else one that all agree on. */
+/**
+ * Whether this node records the job's next step. The origin does while it is a member, because the client waits there.
+ * Otherwise the member with the lowest ID does.
+ */
 export function leads(self: NodeId, origin: NodeId, members: ReadonlySet<NodeId>): boolean {
   return self === (members.has(origin) ? origin : Math.min(...members));
 }
