@@ -5,11 +5,11 @@ import type { CloneMessage, CopyRequest, PeerMessage } from '../cluster/messages
 export interface ClonePiece {
   readonly bytes: Buffer;
   readonly end: boolean;
-  /** Bytes of the donor's data directory, as it estimates. */
+  /** The donor's estimate of the size of the whole copy, in bytes. */
   readonly total: number;
 }
 
-/** The donor's server is too different for a copy of the kind that was asked for. */
+/** The donor's server is incompatible with the requested copy method, for example because of its major version. */
 export class UnlikeDonor extends Error {
   override readonly name = 'UnlikeDonor';
 }
@@ -22,12 +22,12 @@ interface Pending {
   readonly timer: NodeJS.Timeout;
 }
 
-/** Bytes of one answer. */
+/** Bytes to request at a time. */
 const PIECE = 1024 * 1024;
-/** Milliseconds for an answer: the first one waits for a checkpoint. */
+/** Milliseconds to wait for a piece. The timeout is long because the first piece waits for a checkpoint. */
 const TIMEOUT = 120_000;
 
-/** Asks a donor for a copy of its PostgreSQL, one piece at a time. */
+/** Fetches a copy of a donor's data over the peer link, one piece at a time. */
 export class CloneClient implements CloneReceiver {
   readonly #send: (to: NodeId, message: PeerMessage) => boolean;
   #pending: Pending | undefined;
@@ -38,7 +38,7 @@ export class CloneClient implements CloneReceiver {
     this.#send = send;
   }
 
-  /** Rejects with the donor's reason, or when it can't be asked or does not answer. */
+  /** Requests the piece at byte offset `from`. Rejects on the donor's error, a broken link or a timeout. */
   read(donor: NodeId, from: number, request: CopyRequest): Promise<ClonePiece> {
     return new Promise((resolve, reject) => {
       const id = ++this.#id;
@@ -55,16 +55,16 @@ export class CloneClient implements CloneReceiver {
     if (error !== undefined) return this.#fail(error, unlike === true ? UnlikeDonor : Error);
     clearTimeout(pending.timer);
     this.#pending = undefined;
-    // A view into what was received, which goes on to be used.
+    // Copy the bytes, because `clone` is a view into a receive buffer that is reused.
     pending.resolve({ bytes: Buffer.from(clone), end, total });
   }
 
-  /** The link to a node is down: what it was asked for will not come. */
+  /** Fails the pending request if the link to its donor has gone down. */
   onDown(node: NodeId): void {
     if (this.#pending?.donor === node) this.#fail('the link broke');
   }
 
-  /** Nothing is asked any more. */
+  /** Fails the pending request and all later requests. */
   stop(): void {
     this.#stopped = true;
     this.#fail('stopped');

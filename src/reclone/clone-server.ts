@@ -3,7 +3,7 @@ import type { NodeId } from '../runtime/ids.ts';
 import type { CopyPiece, CopySource } from './copy-source.ts';
 import type { CopyRequest } from '../cluster/messages.ts';
 
-/** Milliseconds that a reader may be silent before its copy is given up. */
+/** Milliseconds without a request after which a copy is abandoned. */
 const IDLE = 60_000;
 
 interface Reading {
@@ -12,7 +12,7 @@ interface Reading {
   idle: NodeJS.Timeout | undefined;
 }
 
-/** The donor's side: one copy of its PostgreSQL for each node that asks, given out as it is asked for. */
+/** The donor's side of a reclone. Keeps one copy in progress for each requesting node, and sends pieces on demand. */
 export class CloneServer implements CloneSender {
   readonly #begin: (request: Partial<CopyRequest>) => Promise<CopySource>;
   readonly #readings = new Map<NodeId, Reading>();
@@ -21,7 +21,10 @@ export class CloneServer implements CloneSender {
     this.#begin = begin;
   }
 
-  /** Rejects with the reason when this node can't give a copy, or not from there. */
+  /**
+   * Returns the piece at byte offset `from`; offset 0 starts a new copy. Rejects if this node cannot supply a copy, or
+   * if `from` is not where the previous piece ended.
+   */
   async read(reader: NodeId, { from, limit, copy }: CloneRequest): Promise<CopyPiece> {
     let reading = this.#readings.get(reader);
     if (from === 0) {

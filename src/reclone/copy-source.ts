@@ -1,19 +1,19 @@
-/** A copy of a server's data as a stream of bytes, given out as it is asked for. */
+/** A copy of a server's data as a stream of bytes, which is produced on demand. */
 export interface CopySource {
-  /** About `limit` bytes. Rejects with what went wrong, and then always. */
+  /** Returns the next piece, of about `limit` bytes. After a failure, every call rejects with that error. */
   take(limit: number): Promise<CopyPiece>;
-  /** Nobody takes it any more. */
+  /** Ends the copy and closes its connections. */
   stop(): void;
 }
 
 export interface CopyPiece {
   readonly bytes: Buffer;
   readonly end: boolean;
-  /** Bytes of the whole, as the server estimates. */
+  /** The server's estimate of the size of the whole copy, in bytes. */
   readonly total: number;
 }
 
-/** The server is too different from the one that the copy is for; a copy of another kind may be possible. */
+/** This server is incompatible with the receiving server for the requested copy method. Another method may work. */
 export class UnlikeServer extends Error {
   override readonly name = 'UnlikeServer';
 }

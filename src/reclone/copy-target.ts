@@ -4,51 +4,50 @@ import type { CopyRequest } from '../cluster/messages.ts';
 export type CopyMethod = CopyRequest['method'];
 
 /**
- * A place where a copy of another node's data grows beside this node's, and which takes their place at the next start.
+ * The staging area for a copy of another node's data. A complete copy replaces this node's data when the proxy next
+ * starts.
  */
 export interface CopyTarget {
   readonly method: CopyMethod;
-  /** For messages: where it grows. */
+  /** A description of the staging area, for log messages. */
   readonly place: string;
-  /** A complete copy is to be put in place, or has been and is not this node's yet. */
+  /** Whether there is a complete copy whose installation has not begun or not finished. */
   isDue(): Promise<boolean>;
-  /** Whether it can be put in place now. */
+  /** Whether the copy can be installed now. */
   isReady(): Promise<boolean>;
-  /** What is to be asked for. Rejects with the reason when no copy can be taken here now. */
+  /** Builds the request for the donor. Rejects if this node cannot receive a copy now. */
   request(): Promise<CopyRequest>;
-  /**
-   * Makes room for a new one, in the place of what is left of an earlier one. `total`: bytes, as the donor estimates.
-   */
+  /** Starts a new copy, and removes the remains of an earlier copy. `total` is the donor's size estimate in bytes. */
   begin(total: number): Promise<CopyReceiver>;
-  /** Removes what is there of one that is not complete. */
+  /** Removes an incomplete copy. */
   discard(): Promise<void>;
 }
 
-/** Takes a copy in. */
+/** Writes the bytes of one copy to the staging area. */
 export interface CopyReceiver {
-  /** Resolves when more can be taken. */
+  /** Writes the next bytes, and resolves when the receiver is ready for more. */
   push(bytes: Buffer): Promise<void>;
   /**
-   * All was pushed: verifies it, and does what can be done before it is put in place. Rejects when something is
-   * missing.
+   * Verifies the copy after the last `push`, and does the work that can precede its installation. Rejects if the copy
+   * is incomplete.
    */
   finish(): Promise<void>;
-  /** From now on, whatever happens, the copy takes the place of the data. */
+  /** Durably marks the copy as complete. From then on it will replace this node's data, even after a crash. */
   complete(): Promise<void>;
-  /** It is not to be finished: what is under way is cut short. */
+  /** Aborts the work in progress. */
   abandon(): void;
 }
 
-/** A way to get a copy. */
+/** A method and a donor with which to attempt a copy. */
 export interface Choice {
   readonly method: CopyMethod;
   readonly donor: NodeId;
 }
 
 /**
- * The next one to try: the first of the methods for which some donor is not known to be too different, and of those
- * donors the first that has not failed since all of them had. Undefined where every donor is too different for every
- * method.
+ * Chooses the method and donor for the next attempt. It takes the first method that has a donor not known to be
+ * incompatible, and the first such donor that is not in `failed`. If all of them have failed, they are removed from
+ * `failed` and tried again. Returns undefined if every donor is incompatible with every method.
  */
 export function chooseCopy(
   methods: readonly CopyMethod[],

@@ -10,10 +10,10 @@ import type { Tablespace } from './base-backup/tablespaces.ts';
 import { checkFile, exists, filesBelow, forEachFile, sync } from './files.ts';
 import { discardStaged, removeFormer, stagedFiles, stageTablespaces, swapTablespaces } from './tablespace-files.ts';
 
-/** What PostgreSQL itself keeps at the top of a data directory; everything else there is the operator's. */
+/** Matches the top-level entries of a data directory that PostgreSQL manages. All others belong to the operator. */
 const OF_POSTGRES =
   /^(base|global|pg_(?!hba\.conf$|ident\.conf$).*|PG_VERSION|postmaster\..*|backup_(label|manifest).*|tablespace_map.*|current_logfiles|(standby|recovery)\.signal|logs?)$/;
-/** Milliseconds for a shutdown, and for a start with its recovery. */
+/** Milliseconds that PostgreSQL may take to stop, or to start including recovery. */
 const COMMAND_TIMEOUT = 120_000;
 
 export interface Commands {
@@ -22,11 +22,13 @@ export interface Commands {
 }
 
 /**
- * A data directory, and beside it the copy that is to take its place: `<path>.pgmm-copy`, and
- * `<path>.pgmm-copy.complete` once it is whole and on disk. That file goes last, so after a crash at any point the next
- * run finds either an unfinished copy, which it throws away, or a complete one, which it goes on to put in place. The
- * copies of tablespaces grow in their locations in the same way (tablespace-files.ts); the links in the copy tell where
- * those are.
+ * A data directory, and the copy in `<path>.pgmm-copy` that is to replace it. The marker file
+ * `<path>.pgmm-copy.complete` is created when the copy is verified and flushed, and is removed as the last step of the
+ * installation. After a crash at any point, the next run therefore either discards an unfinished copy or resumes
+ * installing a complete copy.
+ *
+ * Tablespaces are staged in their own locations in the same way (tablespace-files.ts). The symbolic links in the copy's
+ * pg_tblspc record those locations.
  */
 export class DataDirectory {
   readonly path: string;
@@ -39,18 +41,18 @@ export class DataDirectory {
     this.#complete = `${this.copy}.complete`;
   }
 
-  /** A copy is to be put in place, or has been and is not this node's yet. */
+  /** Whether there is a complete copy whose installation has not begun or not finished. */
   async isDue(): Promise<boolean> {
     return exists(this.#complete);
   }
 
-  /** Makes an empty directory for the copy, in the place of what is left of an earlier one. */
+  /** Removes the remains of an earlier copy, and creates an empty directory for the new copy. */
   async beginCopy(): Promise<void> {
     await this.discardCopy();
     await mkdir(this.copy, { mode: 0o700 });
   }
 
-  /** Makes room for tablespaces, after `beginCopy`. Gives the directories that they are to be unpacked in, by OID. */
+  /** Creates the directories in which to unpack tablespaces, and returns them by OID. Call `beginCopy` first. */
   async beginTablespaces(places: readonly Tablespace[]): Promise<ReadonlyMap<string, string>> {
     return stageTablespaces(this, places);
   }
@@ -62,9 +64,9 @@ export class DataDirectory {
   }
 
   /**
-   * Holds the copy against its manifest, file by file as they are on disk, and gives it what is this node's own:
-   * configuration, certificates, and the owner. Everything is durable afterwards. Throws when something is missing or
-   * differs. `amend` may change the copy once it has been found whole.
+   * Verifies each file on disk against the manifest, and throws if a file is missing or differs. Then gives the copy
+   * this node's configuration files, certificates and file owner, flushes it, and marks it as complete. `amend` may
+   * change the copy after the verification.
    */
   async completeCopy(manifest: Manifest, amend?: () => Promise<void>): Promise<void> {
     const expected = new Set(manifest.map(({ path }) => path));
@@ -108,9 +110,9 @@ export class DataDirectory {
   }
 
   /**
-   * Stops PostgreSQL, puts the complete copy in the place of the data, and starts it again. Gives where the former data
-   * is, if it still is. While the tablespaces change places there is no data directory, so that no PostgreSQL can be
-   * started which has others' files there.
+   * Stops PostgreSQL, replaces its data with the complete copy, and starts it again. Returns the path of the old data
+   * if that is kept. No data directory exists while the tablespaces are swapped, so that PostgreSQL cannot be started
+   * on a mix of old and new files.
    */
   async install(commands: Commands, keepOld: boolean, now: Date): Promise<string | undefined> {
     const suffix = await this.#suffix(now);
@@ -131,7 +133,10 @@ export class DataDirectory {
     return undefined;
   }
 
-  /** What the names of the former data end in: the time of the first attempt, also when it is not the last. */
+  /**
+   * Returns the timestamp that is appended to the names of the old directories. The first attempt stores it in the
+   * marker file, so that later attempts use the same names.
+   */
   async #suffix(now: Date): Promise<string> {
     const noted = await readFile(this.#complete, 'utf8');
     if (noted !== '') return noted;
@@ -145,13 +150,13 @@ export class DataDirectory {
     return suffix;
   }
 
-  /** The copy is this node's data now. */
+  /** Ends the installation by removing the marker file. */
   async settle(): Promise<void> {
     await rm(this.#complete);
     await sync(dirname(this.path));
   }
 
-  /** Whether a PostgreSQL runs in the directory. */
+  /** Whether a PostgreSQL server is running in the data directory. */
   async isServed(): Promise<boolean> {
     return (await this.#postmaster()) !== undefined;
   }
@@ -171,7 +176,7 @@ export class DataDirectory {
     }
   }
 
-  /** The process that serves the directory, as postmaster.pid says, if it lives. */
+  /** Returns the process ID from postmaster.pid, or undefined if that server is not running. */
   async #postmaster(): Promise<number | undefined> {
     const file = join(this.path, 'postmaster.pid');
     if (!(await exists(file))) return undefined;
@@ -181,8 +186,9 @@ export class DataDirectory {
 }
 
 /**
- * True if a power failure has left the file, and another program has the process ID now. Neither sign is enough alone:
- * the clock may have jumped, and the server may run in a container with process IDs of its own.
+ * Whether postmaster.pid was left by a power failure and another program now has its process ID. That requires both a
+ * file from before the last boot and a process with another name. Neither is enough alone: the clock may have jumped,
+ * and the server may run in a container with its own process IDs.
  */
 async function isReused(pid: number, file: string): Promise<boolean> {
   const program = readProc(`${pid}/comm`);

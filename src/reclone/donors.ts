@@ -2,19 +2,19 @@ import type { NodeId } from '../runtime/ids.ts';
 import type { Beat } from '../cluster/messages.ts';
 import type { Donor } from './recloner.ts';
 
-/** What this node knows of the others. */
+/** This node's view of the other nodes. */
 export interface Cluster {
   readonly leader: NodeId | null;
-  /** Whether the log names it as a member. */
+  /** Whether the decision log lists the node as a member. */
   readonly isMember: (node: NodeId) => boolean;
   readonly isUp: (node: NodeId) => boolean;
   readonly heardOf: (node: NodeId) => Beat | undefined;
 }
 
 /**
- * The nodes that a copy can be taken of, the best one first: whoever leads the log has enough to do. One that is still
- * named as a member but does not take part just now may itself lack what nobody else has, and without a leader it is
- * not known who is a member.
+ * Returns the possible donors in order of preference. The leader comes last, because it already has extra work. A
+ * member whose heartbeat shows no PostgreSQL or no epoch is omitted, because it may itself be unable to catch up.
+ * Without a leader the membership is unknown, so there is no donor.
  */
 export function donorsAmong(others: readonly NodeId[], { leader, isMember, isUp, heardOf }: Cluster): readonly Donor[] {
   if (leader === null) return [];

@@ -14,7 +14,7 @@ export async function exists(path: string): Promise<boolean> {
   }
 }
 
-/** Symbolic links are not followed. `directories` has the directory itself. */
+/** Lists a directory recursively, without following symbolic links. `directories` includes the directory itself. */
 export async function filesBelow(directory: string): Promise<{ files: string[]; directories: string[] }> {
   const entries = await readdir(directory, { recursive: true, withFileTypes: true });
   const path = (entry: Dirent): string => join(entry.parentPath, entry.name);
@@ -31,14 +31,14 @@ async function hashOf(path: string): Promise<string> {
   return hash.digest('hex');
 }
 
-/** Throws unless `file` is what the manifest of its backup says. */
+/** Throws unless `file` has the size and checksum of its manifest entry. */
 export async function checkFile(file: string, { path, size, sha256 }: ManifestFile): Promise<void> {
   const { size: actual } = await stat(file);
   if (actual !== size) throw new Error(`the copy of ${path} has ${actual} bytes instead of ${size}`);
   if ((await hashOf(file)) !== sha256) throw new Error(`the copy of ${path} is damaged`);
 }
 
-/** Makes a file durable, or what a directory lists. */
+/** Flushes a file, or the entries of a directory, to disk. */
 export async function sync(path: string): Promise<void> {
   const handle = await open(path, 'r');
   try {
@@ -48,10 +48,13 @@ export async function sync(path: string): Promise<void> {
   }
 }
 
-/** Files that are worked on at a time: a database has thousands of small ones, and their syncs share the disk's. */
+/** Files to process concurrently. A database has thousands of small files, and concurrent fsyncs share a disk flush. */
 const AT_A_TIME = 16;
 
-/** Nothing is under way any more when it rejects, so the files can be removed then. */
+/**
+ * Runs `work` on the files in concurrent batches. It rejects only after the whole batch has settled, so the caller can
+ * then remove the files safely.
+ */
 export async function forEachFile<File>(files: readonly File[], work: (file: File) => Promise<void>): Promise<void> {
   for (let at = 0; at < files.length; at += AT_A_TIME)
     for (const result of await Promise.allSettled(files.slice(at, at + AT_A_TIME).map(work)))

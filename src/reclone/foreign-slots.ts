@@ -5,8 +5,8 @@ const SLOTS = `SELECT slot_name AS name FROM pg_catalog.pg_replication_slots
   WHERE NOT temporary AND NOT pg_catalog.starts_with(slot_name, 'pgmm_') ORDER BY 1`;
 
 /**
- * The replication slots of consumers and standbys on this node's server, which a copy of another node's data does not
- * have. Returns the error if the server cannot be asked, as when its data is lost.
+ * Returns the replication slots of external consumers and standbys on this node's server, which a reclone would lose.
+ * Returns the error if the server cannot be queried, for example because its data is lost.
  */
 export async function foreignSlots(config: Pick<Config, 'postgres'>): Promise<readonly string[] | Error> {
   try {

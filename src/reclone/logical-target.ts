@@ -13,9 +13,11 @@ import type { CopyReceiver, CopyTarget } from './copy-target.ts';
 import type { TargetServer } from './logical-copy/target-server.ts';
 
 /**
- * What is known of a logical copy, in `data_dir`. While it says that the copy is loading, there may be databases that
- * are to be dropped; from when it says that it is complete they are to take the place of the former ones. When they
- * have, that must not be done again: roles may have changed since.
+ * The state of a logical copy, persisted in `data_dir` for crash recovery.
+ *
+ * - `loading`: staging databases may exist, and must be dropped.
+ * - `complete`: the staging databases must replace the old databases.
+ * - `placed`: the replacement is done. It must not be repeated, because roles may have changed since.
  */
 export type LogicalCopyNote =
   | { readonly state: 'loading' }
@@ -26,23 +28,23 @@ const NOTED = z.union([
   z.looseObject({ state: z.enum(['complete', 'placed']), header: z.looseObject({ index: count }), time: z.string() }),
 ]);
 
-/** Its file. */
+/** The file in `data_dir` that stores the `LogicalCopyState`. */
 export const LOGICAL_COPY_NOTE = 'logical-copy.json';
 
-/** Databases that are loaded from a donor's contents, in this node's running PostgreSQL. */
+/** Receives a logical copy into staging databases on this node's running server. */
 export class LogicalTarget implements CopyTarget {
   readonly method = 'logical';
   readonly place = 'databases named …_pgmm_copy';
   readonly server: TargetServer;
   readonly #path: string;
 
-  /** `directory`: `data_dir` of the proxy. */
+  /** `directory` is the proxy's `data_dir`. */
   constructor(server: TargetServer, directory: string) {
     this.server = server;
     this.#path = join(directory, LOGICAL_COPY_NOTE);
   }
 
-  /** Undefined while there is no copy. Throws on a file that can't be understood. */
+  /** Reads the persisted state, or undefined if there is no copy. Rejects if the file is malformed. */
   note(): Promise<LogicalCopyNote | undefined> {
     return Promise.resolve().then(() => readNoted(this.#path, NOTED) as LogicalCopyNote | undefined);
   }
@@ -52,7 +54,7 @@ export class LogicalTarget implements CopyTarget {
     return note !== undefined && note.state !== 'loading';
   }
 
-  /** PostgreSQL itself puts it in place. */
+  /** Whether PostgreSQL is reachable, because a logical copy is installed through SQL. */
   async isReady(): Promise<boolean> {
     return this.request().then(
       () => true,
@@ -74,7 +76,7 @@ export class LogicalTarget implements CopyTarget {
     }
   }
 
-  /** Does nothing where no copy was begun, so that PostgreSQL need not be up. */
+  /** Removes an incomplete copy. If no copy was begun, PostgreSQL is not contacted and need not be running. */
   async discard(): Promise<void> {
     if ((await this.note()) === undefined) return;
     await dropCopies(this.server);
@@ -99,12 +101,12 @@ export class LogicalTarget implements CopyTarget {
     };
   }
 
-  /** The databases are where they belong, and have to be made this node's own. */
+  /** Records that the databases have been replaced. They have yet to be given this node's identity. */
   placed(note: Extract<LogicalCopyNote, { header: CopyHeader }>): Promise<void> {
     return this.#write({ ...note, state: 'placed' });
   }
 
-  /** The copy is this node's data now. */
+  /** Ends the installation by removing the state file. */
   settle(): Promise<void> {
     return removeDurably(this.#path);
   }

@@ -10,16 +10,14 @@ import { checkRoom } from './room.ts';
 
 type PlaceTablespaces = (donors: readonly Tablespace[]) => Promise<readonly Tablespace[]>;
 
-/** A copy of the donor's data directory, beside this node's. */
+/** Receives a copy of the donor's data directory beside this node's data directory. */
 export class PhysicalTarget implements CopyTarget {
   readonly method = 'physical';
   readonly #data: DataDirectory;
   readonly #databases: readonly string[];
   readonly #placeTablespaces: PlaceTablespaces;
 
-  /**
-   * `placeTablespaces` tells where the donor's tablespaces go on this node. Rejects with the reason where one can't.
-   */
+  /** `placeTablespaces` maps the donor's tablespaces to local directories, and rejects if it cannot. */
   constructor(data: DataDirectory, databases: readonly string[], placeTablespaces: PlaceTablespaces) {
     this.#data = data;
     this.#databases = databases;
@@ -34,12 +32,12 @@ export class PhysicalTarget implements CopyTarget {
     return this.#data.isDue();
   }
 
-  /** PostgreSQL is stopped for it in any case. */
+  /** Always true, because installing a physical copy does not need a running server. */
   isReady(): Promise<boolean> {
     return Promise.resolve(true);
   }
 
-  /** From the disk: PostgreSQL may not run. */
+  /** Reads the major version from the data directory, because PostgreSQL may be down. */
   async request(): Promise<CopyRequest> {
     const version = await readFile(join(this.#data.path, 'PG_VERSION'), 'utf8');
     const major = Number.parseInt(version, 10);

@@ -10,20 +10,21 @@ import { describeSlots } from './foreign-slots.ts';
 import { commandText } from '../runtime/command-text.ts';
 
 /**
- * Written by `pgmm reclone` into `data_dir`: empty, or with the id of the only node that may be the donor. It stays
- * until the copy is in place, as it also keeps an empty server from being used (proxy/admission.ts).
+ * The file in `data_dir` by which `pgmm reclone` requests a copy. It is empty, or contains the ID of the required
+ * donor. It stays until the copy is installed, because it also keeps an empty server from being used
+ * (proxy/admission.ts).
  */
 export const REQUEST_FILE = 'reclone-request';
 
 export interface RecloneStatus {
   /**
-   * `held`: a copy is needed and is not made, for the reason in `problem`. `finishing`: all has come, and is verified;
-   * of a logical copy indexes and constraints are made.
+   * `held` means that a copy is needed but blocked, for the reason in `problem`. `finishing` means that all data has
+   * arrived and is being verified; a logical copy also builds its indexes and constraints then.
    */
   readonly state: 'held' | 'copying' | 'finishing' | 'complete' | 'failed';
   readonly method: CopyMethod | null;
   readonly donor: number | null;
-  /** Bytes that have come, and that are to come as the donor estimates. */
+  /** The bytes received so far. `total` is the donor's estimate for the whole copy. */
   readonly bytes: number;
   readonly total: number;
   readonly problem: string | null;
@@ -31,9 +32,9 @@ export interface RecloneStatus {
 
 export interface Donor {
   readonly node: NodeId;
-  /** What it has committed at least. */
+  /** A lower bound for the log index that the donor has committed. */
   readonly committed: LogIndex;
-  /** Its data have writes that no other node has: a copy of them would have them, too. */
+  /** Whether the donor may have writes that bypassed its proxy, which a copy would contain too. */
   readonly bypassed: boolean;
 }
 
@@ -46,25 +47,25 @@ interface Need {
 
 export interface RecloneOptions {
   readonly automatic: boolean;
-  /** The ways in which a copy can be had, the best one first. */
+  /** One target for each available copy method, in order of preference. */
   readonly targets: readonly CopyTarget[];
-  /** Why there are none. */
+  /** The explanation to log if `targets` is empty. */
   readonly unusable: string;
   readonly wait: number;
-  /** `data_dir` of the proxy. */
+  /** The proxy's `data_dir`. */
   readonly directory: string;
   /** The other nodes with data. */
   readonly others: readonly NodeId[];
   readonly client: CloneClient;
   readonly hopeless: () => Hopeless | undefined;
-  /** Members that can be reached, the best donor first. */
+  /** Returns the reachable members, the preferred donor first. */
   readonly donors: () => readonly Donor[];
-  /** Why this node's data must not be thrown away before somebody has said so; undefined when nothing would be lost. */
+  /** Returns the reason why only an operator may discard this node's data, or undefined if nothing would be lost. */
   readonly worthKeeping: () => string | undefined;
-  /** See foreign-slots.ts. Only an operator may drop them. */
+  /** Lists the replication slots that a copy would drop (foreign-slots.ts). Any such slot blocks an automatic copy. */
   readonly slots?: () => Promise<readonly string[] | Error>;
   readonly isMember: () => boolean;
-  /** A copy is complete: the proxy is to stop, so that it can be put in place. */
+  /** Called when a copy is complete. The proxy must then stop, so that the copy can be installed. */
   readonly complete: () => void;
   readonly log: Logger;
 }
@@ -72,14 +73,14 @@ export interface RecloneOptions {
 const ASKED = 'a copy of the data was requested';
 const HOPELESS = 'no other node still has the history that this node lacks';
 const byHand = (): string => `copy another node's data with "${commandText('reclone')}" (docs/how-to/reclone.md)`;
-/** Milliseconds between looks, and after a failure. */
+/** Milliseconds between checks whether a copy is needed, and before a retry after a failure. */
 const INTERVAL = 1000;
 const RETRY_DELAY = 5000;
 
 /**
- * Fetches a copy of another node's data when this node's can't be brought up to date any more, or when an operator asks
- * for it. The copy lies beside the data until it is complete and on disk. Putting it in place is for the time in which
- * no proxy runs (proxy/operations/install-copy.ts).
+ * Fetches a copy of another node's data when this node can no longer catch up, or when an operator requests it. The
+ * copy is staged beside the current data until it is complete and flushed. It is installed later, while the proxy is
+ * stopped (proxy/operations/install-copy.ts).
  */
 export class Recloner {
   readonly #options: RecloneOptions;
@@ -90,7 +91,7 @@ export class Recloner {
   #again: NodeJS.Timeout | undefined;
   #notBefore = 0;
   readonly #failed = new Set<NodeId>();
-  /** Which donors are too different for which kind of copy, and what the last of them has said. */
+  /** The pairs of method and donor that have proved incompatible. `#lastIncompatibility` has the latest error. */
   readonly #unlike = new Set<string>();
   #difference = '';
   #receiver: CopyReceiver | undefined;
@@ -105,8 +106,8 @@ export class Recloner {
   }
 
   /**
-   * A copy has at least all up to this log entry. Until it is in place, what comes after must stay in the others'
-   * histories, though this node may have committed it already. Undefined while none is taken.
+   * A lower bound for the log index of the copy in progress; undefined if there is no copy. Until the copy is
+   * installed, the other nodes must retain their history after this index, even if this node has already committed it.
    */
   get standsAt(): LogIndex | undefined {
     return this.#standsAt;
@@ -117,7 +118,7 @@ export class Recloner {
     this.#stopLooking = periodically(INTERVAL, () => this.#look());
   }
 
-  /** A complete copy that could not be put in place is tried again. */
+  /** Schedules another attempt to install a complete copy that an earlier run could not install. */
   async #resume(): Promise<void> {
     const { targets, log } = this.#options;
     for (const target of targets) {
@@ -173,7 +174,7 @@ export class Recloner {
     this.#running = this.#copy(target, choice.donor, need).finally(() => (this.#running = undefined));
   }
 
-  /** Why a copy is needed; undefined when it is not. */
+  /** Returns why a copy is needed, or undefined if it is not. */
   #need(now: number): Need | undefined {
     const { hopeless, others, wait, isMember, directory } = this.#options;
     const request = join(directory, REQUEST_FILE);
@@ -188,7 +189,7 @@ export class Recloner {
     return nobodyLeft || now - lost.since >= wait ? { asked: false, reason: HOPELESS } : undefined;
   }
 
-  /** Why a copy that nobody has asked for is not made by itself; undefined when it is. */
+  /** Returns the reason why the copy must wait for an operator's request, or undefined if it may proceed. */
   #objection({ asked, reason }: Need): string | undefined {
     const { automatic, worthKeeping } = this.#options;
     if (asked) return undefined;
@@ -198,8 +199,8 @@ export class Recloner {
   }
 
   /**
-   * Those that have failed come last; those whose data have writes that no other node has, only where somebody has
-   * asked for a copy and there is no other. Then a kind of copy for which it is not too different.
+   * Chooses a donor and a method that is compatible with it. Donors that have failed come last. A donor with writes
+   * that bypassed its proxy is used only if an operator has requested the copy and there is no other donor.
    */
   #choice({ asked, reason, from }: Need): Choice | undefined {
     const donors = this.#options.donors().filter(({ node }) => from === undefined || node === from);
@@ -224,7 +225,7 @@ export class Recloner {
     const choice = chooseCopy(methods, nodes, this.#failed, (one) => this.#unlike.has(nameOf(one)));
     if (choice === undefined) {
       this.#hold(`${reason}, but no member has data that can be copied here: ${this.#difference}`);
-      // It may have been replaced by one that can.
+      // Try all donors again later, because a server may have been replaced by a compatible one.
       this.#unlike.clear();
       this.#notBefore = performance.now() + RETRY_DELAY;
     } else if (usable.some(({ node, bypassed }) => node === choice.donor && bypassed))
@@ -232,7 +233,7 @@ export class Recloner {
     return choice;
   }
 
-  /** A copy is needed, and something stands in the way: told once. */
+  /** Shows in the status that a needed copy is blocked. The problem is logged only when it changes. */
   #hold(problem: string): void {
     if (this.#status?.problem !== problem) this.#options.log.error(problem);
     this.#status = { ...NOTHING, state: 'held', problem };
@@ -279,7 +280,7 @@ export class Recloner {
     const request = await target.request();
     const { method } = target;
     let bytes = 0;
-    // Asked before room is made: the donor may not be of any use.
+    // Fetch the first piece before preparing the target, because the donor may be unable to supply a copy.
     let piece = await this.#options.client.read(donor, bytes, request);
     const receiver = await target.begin(piece.total);
     this.#receiver = receiver;

@@ -2,14 +2,14 @@ import { stat, statfs } from 'node:fs/promises';
 
 const MIB = 1024 * 1024;
 /**
- * Bytes for the WAL that comes with a copy, which donors don't count, and for what this node itself writes in the
- * meantime.
+ * Extra bytes required for the copy's WAL, which the donor's estimate omits, and for this node's own writes during the
+ * copy.
  */
 const RESERVE = 64 * MIB;
 
 /**
- * Rejects where `bytes` have no room in these directories together. A copy that fills the disk takes what this node's
- * PostgreSQL and decision log need to go on, and is of no use afterwards.
+ * Rejects unless the file systems of these directories together have `bytes` free, plus a reserve. A copy that filled
+ * the disk would be useless, and would also stop this node's PostgreSQL and decision log.
  */
 export async function checkRoom(bytes: number, directories: readonly string[]): Promise<void> {
   const free = new Map<number, number>();

@@ -4,13 +4,13 @@ import type { Tablespace } from './base-backup/tablespaces.ts';
 import { exists, filesBelow, sync } from './files.ts';
 
 /**
- * In a tablespace's location, beside PostgreSQL's own PG_<version> directory: a copy that is to take its place, and
- * what was there before.
+ * The names of two directories in a tablespace's location, beside PostgreSQL's own PG_<version> directory: one for the
+ * staged copy, and one for the replaced files.
  */
 const COPY = 'pgmm-copy';
 const oldName = (suffix: string): string => `pgmm-old-${suffix}`;
 
-/** Where the tablespaces of a data directory are, by OID: pg_tblspc has a symbolic link to each. */
+/** Returns the locations of a data directory's tablespaces by OID, from the symbolic links in pg_tblspc. */
 async function linksOf(directory: string): Promise<ReadonlyMap<string, string>> {
   const links = join(directory, 'pg_tblspc');
   const found = new Map<string, string>();
@@ -21,9 +21,8 @@ async function linksOf(directory: string): Promise<ReadonlyMap<string, string>> 
 }
 
 /**
- * Makes room for the copies of tablespaces in their locations, and notes the latter down as the links that the copy of
- * the data directory will have. Gives the directories that the copies go to, by OID. Throws where a location can't be
- * used.
+ * Creates a staging directory in each tablespace's location, and links the location from the copy's pg_tblspc. Returns
+ * the staging directories by OID. Throws if a location cannot be used.
  */
 export async function stageTablespaces(
   data: { readonly path: string; readonly copy: string },
@@ -52,7 +51,7 @@ export async function stageTablespaces(
   return staged;
 }
 
-/** The directory need not be there, but the one that it is in. */
+/** Creates a tablespace's location if it is missing, and returns its real path. The parent directory must exist. */
 async function makeLocation(location: string, name: string, data: string): Promise<string> {
   if (!(await exists(location))) {
     if (!(await exists(dirname(location))))
@@ -71,21 +70,21 @@ const realPath = async (path: string): Promise<string> => ((await exists(path)) 
 const isWithin = (path: string, directory: string): boolean => path === directory || path.startsWith(directory + sep);
 
 /**
- * How the names of the directories begin that PostgreSQL of this major version has in tablespaces; of any, where there
- * are no data to say which.
+ * Returns the name prefix of the directories that this major version creates in tablespaces. Without a PG_VERSION file,
+ * the prefix matches every version.
  */
 async function versionPrefix(directory: string): Promise<string> {
   if (!(await exists(join(directory, 'PG_VERSION')))) return 'PG_';
   return `PG_${(await readFile(join(directory, 'PG_VERSION'), 'utf8')).trim()}_`;
 }
 
-/** Removes what has come of copies of tablespaces. */
+/** Removes the staged copies of tablespaces. */
 export async function discardStaged(copy: string): Promise<void> {
   for (const location of (await linksOf(copy)).values())
     await rm(join(location, COPY), { recursive: true, force: true, maxRetries: 3 });
 }
 
-/** What copies of tablespaces consist of: the path of each file, and in a manifest. */
+/** Lists the staged copies of tablespaces. `files` maps each path in the manifest to the path on disk. */
 export async function stagedFiles(
   copy: string,
 ): Promise<{ files: ReadonlyMap<string, string>; directories: readonly string[] }> {
@@ -100,9 +99,8 @@ export async function stagedFiles(
 }
 
 /**
- * Puts the copies of tablespaces in the place of what their locations have, which is kept under the suffix. May be
- * called again after it was interrupted at any point. No server that has one of the locations may run, or be started,
- * meanwhile.
+ * Replaces the files of each tablespace with its staged copy, and moves the old files to `pgmm-old-<suffix>`. It can be
+ * called again after an interruption at any point. No server that uses these locations may run or start meanwhile.
  */
 export async function swapTablespaces(copy: string, suffix: string): Promise<void> {
   for (const location of (await linksOf(copy)).values()) {
@@ -123,8 +121,8 @@ export async function swapTablespaces(copy: string, suffix: string): Promise<voi
 }
 
 /**
- * Removes what a former data directory had in tablespaces: from under the suffix, and from where the present one, of
- * the same major version, has nothing. The former may be half gone already.
+ * Removes the tablespace files of the replaced data directory `former`, which may already be partly deleted. These are
+ * the `pgmm-old-<suffix>` directories, and this major version's files in locations that `present` does not use.
  */
 export async function removeFormer(former: string, present: string, suffix: string): Promise<void> {
   const inUse = new Set((await linksOf(present)).values());

@@ -1,22 +1,23 @@
 import { isAbsolute } from 'node:path';
 import type { Tablespace } from './base-backup/tablespaces.ts';
 
-/** Where a tablespace goes, or is. */
+/** The configured or actual location of a tablespace. */
 interface Place {
   readonly name: string;
   readonly location: string;
 }
 
 export interface OwnPlaces {
-  /** As `reclone.tablespaces` says. */
+  /** The locations that `reclone.tablespaces` sets. */
   readonly set: readonly Place[];
-  /** What this node's PostgreSQL has now; or why that is not known. */
+  /** The current tablespaces of this node's server, or the reason why they could not be read. */
   readonly present: readonly Place[] | { readonly problem: string };
 }
 
 /**
- * Where each of the donor's tablespaces goes on this node: where the configuration says; else where this node has one
- * of the same name; else to the donor's own path. Throws if that is not known, or not possible.
+ * Chooses a local directory for each of the donor's tablespaces. In order of preference, that is the configured
+ * location, the location of a local tablespace of the same name, or the donor's path. Throws if a location cannot be
+ * determined or used.
  */
 export function placeTablespaces(donors: readonly Tablespace[], own: OwnPlaces): readonly Tablespace[] {
   const placed = donors.map((tablespace) => ({ ...tablespace, location: locate(tablespace, own) }));

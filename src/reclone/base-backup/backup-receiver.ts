@@ -3,18 +3,22 @@ import { drained } from '../../runtime/sockets.ts';
 import { manifestReader, type Manifest } from './manifest.ts';
 import { readTablespaces, type Tablespace } from './tablespaces.ts';
 
-/** `tablespaces` is `BaseBackup`'s own. */
+/** The type bytes of BASE_BACKUP's CopyData messages. `tablespaces` is not PostgreSQL's: `BaseBackup` adds it. */
 const CHUNK = { archive: 0x6e, data: 0x64, manifest: 0x6d, progress: 0x70, tablespaces: 0x74 } as const;
 const MAIN_ARCHIVE = 'base.tar';
-/** Where the donor has its tablespaces is of no use here. PostgreSQL gives such names a slash at the end. */
+/**
+ * Matches the symbolic links to the donor's tablespaces, which are not unpacked because their targets are paths on the
+ * donor. PostgreSQL archives these names with a trailing slash.
+ */
 const TABLESPACE_LINK = /^pg_tblspc\/\d+\/?$/;
 
-/** Gives the directory that each tablespace is to be unpacked in, by OID. */
+/** Returns the directory in which to unpack each tablespace, by OID. */
 export type PlaceTablespaces = (tablespaces: readonly Tablespace[]) => Promise<ReadonlyMap<string, string>>;
 
 /**
- * Takes what BASE_BACKUP sends ("Streaming Replication Protocol"), framed as `BaseBackup` does, and unpacks it into a
- * directory. The directory is not to be used before `finish` has given the manifest and what it says has been verified.
+ * Unpacks the frames that `BaseBackup` produces into a directory. PostgreSQL's manual describes their contents under
+ * "Streaming Replication Protocol". The directory must not be used until it has been verified against the manifest that
+ * `finish` returns.
  */
 export class BackupReceiver {
   readonly #directory: string;
@@ -25,13 +29,13 @@ export class BackupReceiver {
   #held = Buffer.alloc(0);
   #inManifest = false;
 
-  /** `directory` exists and is empty. `place` is asked before anything is unpacked. */
+  /** `directory` must exist and be empty. `place` is called before anything is unpacked. */
   constructor(directory: string, place: PlaceTablespaces) {
     this.#directory = directory;
     this.#place = place;
   }
 
-  /** Resolves when more can be taken. */
+  /** Unpacks the next bytes, and resolves when the receiver is ready for more. */
   async push(bytes: Buffer): Promise<void> {
     let rest = this.#held.length === 0 ? bytes : Buffer.concat([this.#held, bytes]);
     while (rest.length >= 4 && rest.length - 4 >= rest.readUInt32BE()) {
@@ -73,25 +77,25 @@ export class BackupReceiver {
     return directory;
   }
 
-  /** All was pushed: resolves when everything is unpacked, with what should be there. */
+  /** Waits until everything is unpacked, and returns the manifest. Call it after the last `push`. */
   async finish(): Promise<Manifest> {
     if (this.#held.length > 0) throw new Error('the copy ended in the middle of a message');
     await this.#archive?.finish();
     return this.#manifest.read();
   }
 
-  /** It is not to be finished. */
+  /** Aborts the unpacking. */
   abandon(): void {
     this.#archive?.abandon();
   }
 }
 
-/** One of the archives that a backup consists of, while it is unpacked. */
+/** Unpacks one tar archive of a base backup. */
 class Archive {
   readonly #unpack: Unpack;
   #failed: Error | undefined;
   #isOver = false;
-  /** Nothing more comes of it: it is unpacked, or can't be. */
+  /** Resolves when the unpacking has finished or failed. */
   readonly #ended: Promise<void>;
 
   constructor(directory: string) {
@@ -118,7 +122,7 @@ class Archive {
 
   async write(data: Buffer): Promise<void> {
     if (this.#failed !== undefined) throw this.#failed;
-    // A chunk is a view into what was received, and the files are written later.
+    // Copy the data, because it is a view into the receive buffer and the files are written asynchronously.
     if (!this.#unpack.write(Buffer.from(data)) && !this.#isOver) await drained(this.#unpack);
   }
 

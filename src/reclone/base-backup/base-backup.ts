@@ -7,18 +7,20 @@ import { FrontendWriter } from '../../wire/frontend.ts';
 import { UnlikeServer, type CopyPiece, type CopySource } from '../copy-source.ts';
 import { TABLESPACES } from './tablespaces.ts';
 
-/** Bytes read ahead of whoever takes them. */
+/** Bytes that are buffered before reading from the server pauses. */
 const READ_AHEAD = 4 * 1024 * 1024;
 const SLOT_PREFIX = 'pgmm_copy_';
-/** Of the second result set, which has the tablespaces and the data directory: kB. */
+/** The column with the size in kB in BASE_BACKUP's second result set, which lists tablespaces and data directory. */
 const SIZE = 2;
 
 /**
- * A running PostgreSQL's data directory as a stream of bytes ("Streaming Replication Protocol": BASE_BACKUP), with the
- * WAL that makes it consistent and a manifest with checksums. As slow as it is taken: PostgreSQL waits, and nobody else
- * does. That WAL comes last, and a slot keeps it until then: a temporary one, which goes with the connection, however
- * that ends. The bytes are frames `[u32 length][CopyData of BASE_BACKUP]`; where there are tablespaces the first frame
- * is `t` and a JSON array of their OIDs, names and locations, as BASE_BACKUP itself does not tell names.
+ * Streams the data directory of a running server through BASE_BACKUP ("Streaming Replication Protocol" in PostgreSQL's
+ * manual), with the WAL that makes it consistent and a manifest with checksums. A slow consumer delays only the
+ * walsender. The WAL is sent last, so a slot retains it until then. The slot is temporary, and is dropped however the
+ * connection ends.
+ *
+ * The stream consists of frames `[u32 length][CopyData of BASE_BACKUP]`. BASE_BACKUP does not send the names of
+ * tablespaces. If there are any, an extra first frame has `t` and a JSON array of their OIDs, names and locations.
  */
 export class BaseBackup implements CopySource {
   readonly #server: ServerConnection;
@@ -26,15 +28,15 @@ export class BaseBackup implements CopySource {
   #bytes = 0;
   #resultSets = 0;
   #total = 0;
-  /** The first frame, which waits for the others: with them comes the size of everything. */
+  /** The frame that lists the tablespaces. It is queued only with the first data, when the total size is known. */
   #first: Buffer | undefined;
   #ended = false;
   #error: Error | undefined;
   #wake: (() => void) | undefined;
 
   /**
-   * `rate`: bytes per second at most. `forMajor`: the major version of the server that the copy is for, where that is
-   * known. Rejects with the server's error, or UnlikeServer.
+   * Starts a backup at no more than `rate` bytes per second. `forMajor` is the major version of the receiving server,
+   * if known. Rejects with the server's error, or with `IncompatibleServer` if the versions differ.
    */
   static async begin(options: ConnectionOptions, rate: number, forMajor?: number): Promise<BaseBackup> {
     const server = await ServerConnection.connect({ ...options, replication: true });
@@ -42,7 +44,8 @@ export class BaseBackup implements CopySource {
       const major = Math.floor(server.serverVersion / 10_000);
       if (forMajor !== undefined && forMajor !== major)
         throw new UnlikeServer(`it runs PostgreSQL ${major}, and a physical copy for PostgreSQL ${forMajor} is needed`);
-      // The slot retains WAL from the latest checkpoint on, all of which counts towards max_slot_wal_keep_size.
+      // Checkpoint first: the slot retains all WAL since the latest checkpoint, and that WAL counts towards
+      // max_slot_wal_keep_size.
       await server.query('CHECKPOINT');
       const slot = `${SLOT_PREFIX}${randomBytes(8).toString('hex')}`;
       await server.query(`CREATE_REPLICATION_SLOT ${slot} TEMPORARY PHYSICAL (RESERVE_WAL true)`);
@@ -101,7 +104,7 @@ export class BaseBackup implements CopySource {
     this.#wake?.();
   }
 
-  /** About `limit` bytes. Rejects with what went wrong, and then always. */
+  /** Returns the next piece, of about `limit` bytes. After a failure, every call rejects with that error. */
   async take(limit: number): Promise<CopyPiece> {
     while (this.#queue.length === 0 && !this.#ended && this.#error === undefined) {
       await new Promise<void>((resolve) => (this.#wake = resolve));

@@ -23,10 +23,10 @@ const format = z.object({
   'Manifest-Checksum': z.string(),
 });
 
-/** The last line of the file, and the only one that its own checksum does not cover. */
+/** The start of the manifest's last line, which is the only line that the manifest's checksum does not cover. */
 const LAST_LINE = '"Manifest-Checksum"';
 
-/** Puts a backup manifest together ("Backup Manifest Format") and reads it. */
+/** Collects the pieces of a backup manifest and parses it ("Backup Manifest Format" in PostgreSQL's manual). */
 export function manifestReader(): { push: (data: Buffer) => void; read: () => Manifest } {
   const pieces: Buffer[] = [];
   return {
@@ -35,7 +35,7 @@ export function manifestReader(): { push: (data: Buffer) => void; read: () => Ma
   };
 }
 
-/** Throws when it is not a manifest, or not as it was written. */
+/** Parses a manifest. Throws if it is malformed or its checksum does not match. */
 function parseManifest(bytes: Buffer): Manifest {
   const at = bytes.lastIndexOf(LAST_LINE);
   if (at === -1) throw new Error('the copy has no manifest');

@@ -1,14 +1,14 @@
 import { z } from 'zod';
 
-/** A tablespace of one server; pg_default and pg_global, which lie in the data directory, are none of these. */
+/** A user-defined tablespace. pg_default and pg_global are excluded, because they are in the data directory. */
 export interface Tablespace {
   readonly oid: string;
   readonly name: string;
-  /** An absolute path there. */
+  /** The absolute path on the server that has the tablespace. */
   readonly location: string;
 }
 
-/** Rows of `Tablespace`. */
+/** Lists the user-defined tablespaces, as the rows that `readTablespaces` expects. */
 export const TABLESPACES =
   "SELECT oid::pg_catalog.text, spcname, pg_catalog.pg_tablespace_location(oid) FROM pg_catalog.pg_tablespace WHERE spcname NOT IN ('pg_default', 'pg_global') ORDER BY 1";
 

@@ -3,12 +3,12 @@ import { Backend } from '../../wire/codes.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 
-/** Bytes that travel together, and that are read ahead of whoever takes them. */
+/** The size of a chunk, and the bytes that are buffered before reading from the server pauses. */
 const CHUNK = 64 * 1024;
 const READ_AHEAD = 1024 * 1024;
 
 /**
- * What a COPY … TO STDOUT sends, in pieces of some size, as slowly as it is taken. Gives the number of rows at the end;
+ * Yields the output of COPY … TO STDOUT in chunks of whole rows, with backpressure. Returns the number of rows, or
  * throws the server's error.
  */
 export async function* copyOut(connection: ServerConnection, statement: string): AsyncGenerator<Buffer, number> {
@@ -50,14 +50,14 @@ export async function* copyOut(connection: ServerConnection, statement: string):
   }
 }
 
-/** Of a command tag: `COPY 5`. */
+/** Returns the row count of a command tag such as `COPY 5`. */
 const rowsOf = (tag: string): number => Number(/^COPY (\d+)$/.exec(tag)?.[1] ?? 0);
 
-/** A COPY … FROM STDIN that is under way. */
+/** A COPY … FROM STDIN in progress. */
 export interface CopyIn {
-  /** Resolves when more can be taken; a failure is told at the end. */
+  /** Sends data, and resolves when the connection is ready for more. The server's error is reported by `finish`. */
   write(bytes: Buffer): Promise<void>;
-  /** The number of rows. Rejects with the server's error. */
+  /** Ends the COPY and returns the number of rows. Rejects with the server's error. */
   finish(): Promise<number>;
 }
 
@@ -71,7 +71,7 @@ export function copyIn(connection: ServerConnection, statement: string): CopyIn 
       done: (error) => (error === undefined ? resolve(rows) : reject(error)),
     });
   });
-  // Whoever finishes it is told.
+  // Avoid an unhandled rejection. The caller receives the error from `finish`.
   done.catch(() => undefined);
   return {
     write: async (bytes) => {

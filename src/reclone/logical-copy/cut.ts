@@ -6,20 +6,19 @@ import type { HeldLook } from '../../replication/commit/commit-holds.ts';
 import { readEmptyTables, readTables, type SourceTable } from './contents.ts';
 
 export interface CutOptions {
-  /** Without database and application name. */
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
   readonly databases: readonly string[];
-  /** See LocalReplica.holdCommits. */
+  /** Pauses this node's commits for at most `limit` milliseconds while the callback runs. */
   readonly hold: <T>(limit: number, look: () => Promise<T>) => Promise<HeldLook<T>>;
 }
 
-/** A database as it was in the moment of the cut. */
+/** One database's snapshot within a cut, which is a set of snapshots taken at the same log index. */
 export interface CutDatabase {
   readonly name: string;
-  /** In a transaction with that snapshot. */
+  /** The connection whose open transaction has exported `snapshot`. */
   readonly reader: ServerConnection;
   readonly snapshot: string;
-  /** In the order in which they are to be read. */
+  /** The tables to copy, in the order in which they must be read. */
   readonly tables: readonly SourceTable[];
 }
 
@@ -28,16 +27,16 @@ export interface Cut {
   readonly databases: readonly CutDatabase[];
 }
 
-/** Milliseconds for which clients' commits may be held back, and for which a lock may be waited for within them. */
+/** Milliseconds for which commits may be paused, and for which a lock may be awaited during that pause. */
 const HOLD_LIMIT = 1000;
 const LOCK_TIMEOUT = 300;
 const ATTEMPTS = 20;
 const PAUSE = 500;
 
 /**
- * One snapshot of each database, all of the same moment, between two commits. A snapshot does not tell what became of a
- * table that was truncated or rewritten since, so every table is locked within that moment, against nothing but such
- * changes. Tried again where it takes too long; rejects with the last reason.
+ * Takes a _cut_: a snapshot of each database at the same log index, while commits are paused. A snapshot does not
+ * protect against a later TRUNCATE or table rewrite, so every table is also locked in ACCESS SHARE mode during the
+ * pause. An attempt that takes too long is retried. Rejects with the last attempt's error.
  */
 export async function takeCut(options: CutOptions): Promise<Cut> {
   for (let left = ATTEMPTS; ; left--) {
@@ -57,7 +56,7 @@ export async function takeCut(options: CutOptions): Promise<Cut> {
   }
 }
 
-/** A reader waits for whoever takes the copy, for as long as that may be. */
+/** Opens a connection that reads for a copy. Only its lock waits time out, because the receiver may be slow. */
 export function connectReader(server: CutOptions['server'], database: string): Promise<ServerConnection> {
   return ServerConnection.connect({
     ...server,
@@ -76,8 +75,9 @@ async function begin(reader: ServerConnection, name: string): Promise<CutDatabas
 }
 
 /**
- * Each lock behind a savepoint, so that it can be given back when the table was read: the one that is read last comes
- * first. Tables that are copied without rows come at the end, since they are needed only until the schema is dumped.
+ * Returns statements that lock each table after its own savepoint, so that ROLLBACK TO can release the lock once the
+ * table has been read. Savepoints nest, so the tables are locked in reverse reading order. Tables that are copied
+ * without rows are locked last, because they are needed only until the schema is dumped.
  */
 export function lockStatements(tables: readonly SourceTable[], empty: readonly string[]): string[] {
   const lock = (table: string) => `LOCK TABLE ONLY ${table} IN ACCESS SHARE MODE`;
@@ -91,12 +91,12 @@ export function lockStatements(tables: readonly SourceTable[], empty: readonly s
 const SCHEMA = 'schema';
 const savepoint = (at: number): string => `table_${at}`;
 
-/** The schema is dumped: what is not read need not stay as it is. */
+/** Unlocks the tables that are copied without rows. Call it when the schema has been dumped. */
 export async function releaseSchema({ reader }: CutDatabase): Promise<void> {
   await reader.query(`ROLLBACK TO ${SCHEMA}`);
 }
 
-/** The table is read, and may be changed in any way. Tables must be released in their order. */
+/** Unlocks a table that has been read. Tables must be released in reading order. */
 export async function releaseTable({ reader }: CutDatabase, at: number): Promise<void> {
   await reader.query(`ROLLBACK TO ${savepoint(at)}`);
 }

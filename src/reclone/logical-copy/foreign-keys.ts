@@ -1,12 +1,12 @@
 import { literal } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 
-/** The statement by which a dump makes constraint `k`. */
+/** Returns an SQL expression for the statement with which pg_dump adds constraint `k`. */
 const adds = (k: string): string => `pg_catalog.format(E'ALTER TABLE %s%s\\n    ADD CONSTRAINT %I %s',
     (SELECT 'ONLY ' FROM pg_catalog.pg_class WHERE oid = ${k}.conrelid AND relkind = 'r'), ${k}.conrelid::pg_catalog.regclass,
     ${k}.conname, pg_catalog.pg_get_constraintdef(${k}.oid))`;
 
-/** Each valid key with the tables that have its rows: its own, or the partitions of that. */
+/** Lists each validated foreign key once for every table that stores its rows: its own table or each leaf partition. */
 const VALID_KEYS = `
 WITH RECURSIVE part (root, id) AS (
   SELECT k.oid, k.oid FROM pg_catalog.pg_constraint k WHERE k.contype = 'f' AND k.convalidated AND k.conparentid = 0
@@ -18,7 +18,10 @@ WHERE k.confrelid = r.confrelid AND c.relkind = 'r' AND c.relpersistence = 'p'`;
 
 const ADDS_CONSTRAINT = /^(ALTER TABLE (ONLY )?.+\n {4}ADD CONSTRAINT .+);$/gm;
 
-/** A key that refers to a partitioned table has a part for each partition. */
+/**
+ * Returns a statement that marks a foreign key as validated, including its child constraints. A key that references a
+ * partitioned table has a child for each partition.
+ */
 const markValid = (table: string, name: string): string => `
 WITH RECURSIVE part (id) AS (
   SELECT k.oid FROM pg_catalog.pg_constraint k WHERE k.conrelid = ${literal(table)}::pg_catalog.regclass AND k.conname = ${literal(name)}
@@ -26,8 +29,8 @@ WITH RECURSIVE part (id) AS (
 UPDATE pg_catalog.pg_constraint SET convalidated = true WHERE oid IN (SELECT id FROM part);`;
 
 /**
- * The statements of a dump that follow its data, so that they make foreign keys without checking the rows: those that
- * were written while the checks were switched off may have no parents.
+ * Rewrites a dump's post-data section so that it creates foreign keys without checking the rows. Rows that were written
+ * while the checks were disabled may have no referenced row, and must be copied all the same.
  */
 export async function withoutKeyChecks(connection: ServerConnection, script: string): Promise<string> {
   const keys = (await connection.query(VALID_KEYS)) as [whole: string, part: string, table: string, name: string][];
@@ -37,8 +40,8 @@ export async function withoutKeyChecks(connection: ServerConnection, script: str
   return script.replaceAll(ADDS_CONSTRAINT, (statement, whole: string, only: string | undefined) => {
     const parts = unchecked.get(whole);
     if (parts === undefined) return statement;
-    // The key of a partitioned table can't be NOT VALID before PostgreSQL 18, but takes its partitions' without a
-    // check.
+    // Before PostgreSQL 18, a partitioned table's foreign key cannot be NOT VALID. So create the keys on the partitions
+    // first; the original statement then attaches them without a check.
     return only === undefined ? parts + statement : parts;
   });
 }

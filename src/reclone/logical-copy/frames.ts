@@ -2,36 +2,39 @@ import type { LogIndex } from '../../runtime/ids.ts';
 import type { Acl, CopiedRole, Membership, RoleSetting } from './roles.ts';
 
 /**
- * A logical copy as a stream of frames, `[u32 length][u8 kind][payload]`, in the order in which they are needed: the
- * header; for each database its definition, its schema without indexes, constraints and triggers, then its tables one
- * by one; then for each database what was left out of its schema; and the end. A frame is either JSON or a piece of
- * what COPY sends.
+ * A logical copy is a stream of frames, `[u32 length][u8 kind][payload]`. The payload is JSON or a piece of COPY data.
+ * The frames come in the order in which they are loaded:
+ *
+ * 1. The header.
+ * 2. For each database: its definition, its schema without indexes, constraints and triggers, and then its tables.
+ * 3. For each database: the rest of its schema.
+ * 4. The end marker.
  */
 export type CopyFrame =
   | { readonly type: 'header'; readonly header: CopyHeader }
   | { readonly type: 'database'; readonly database: DatabaseDefinition }
-  /** Statements for the database that was named last. */
+  /** Statements to run in the database of the latest `database` frame. */
   | { readonly type: 'sql'; readonly sql: string }
   | { readonly type: 'table'; readonly table: CopiedTable }
   | { readonly type: 'data'; readonly bytes: Buffer }
-  /** `rows`: as many as COPY says that it has sent. */
+  /** `rows` is the row count that COPY reported on the donor. */
   | { readonly type: 'table-end'; readonly rows: number }
-  /** What is to be run in the database once all data are there. */
+  /** The post-data statements of a database, to run when all rows are loaded. */
   | { readonly type: 'rest'; readonly database: string; readonly sql: string }
   | { readonly type: 'end' };
 
-/** What is known before anything is copied, and what a node needs to judge whether it can take the copy. */
+/** The first frame of a logical copy. The receiver uses it to check whether it can load the copy. */
 export interface CopyHeader {
   readonly format: typeof COPY_FORMAT;
-  /** The donor's. */
+  /** The donor's node ID. */
   readonly node: number;
   readonly major: number;
-  /** The copy has all that is committed up to this entry of the log, in all databases, and nothing beyond. */
+  /** The copy contains exactly the commits up to this log index, in all databases. */
   readonly index: LogIndex;
   readonly databases: readonly string[];
-  /** What the log calls them, in the same order; their names where it is not said. */
+  /** The keys of `databases` in the decision log, in the same order. If absent, the keys equal the names. */
   readonly keys?: readonly string[];
-  /** See FoundDatabases. */
+  /** Databases that the configuration may still list, but that are no longer part of the cluster. */
   readonly former?: readonly string[];
   readonly extensions: readonly { readonly name: string; readonly version: string }[];
   readonly roles: readonly CopiedRole[];
@@ -52,19 +55,19 @@ export interface DatabaseDefinition {
 export interface CopiedTable {
   readonly schema: string;
   readonly name: string;
-  /** A materialized view is written as a table for a moment. */
+  /** The loader temporarily turns a materialized view into a table, so that COPY can write to it. */
   readonly kind: 'table' | 'materialized view';
-  /** Without generated ones. */
+  /** The columns whose values are sent. A generated column is included only if it calls a user's function. */
   readonly columns: readonly string[];
 }
 
 export const COPY_FORMAT = 1;
 
 const KIND = { json: 0, data: 1 } as const;
-/** Statements come in one frame, and a schema has no more. */
+/** Maximum frame size in bytes. It is large because the statements of a whole schema are sent in one frame. */
 const MAX_FRAME = 1024 * 1024 * 1024;
 
-/** A frame of JSON; data go through `encodeData`. */
+/** Encodes a JSON frame. Use `encodeData` for COPY data. */
 export function encodeFrame(frame: Exclude<CopyFrame, { type: 'data' }>): Buffer {
   return encode(KIND.json, Buffer.from(JSON.stringify(frame)));
 }
@@ -81,18 +84,21 @@ function encode(kind: number, payload: Uint8Array): Buffer {
   return frame;
 }
 
-/** Puts frames together again from pieces that were cut anywhere. */
+/** Reassembles frames from a byte stream that may be split at any position. */
 export class FrameSplitter {
   #held: Buffer[] = [];
   #heldLength = 0;
   #needed = 4;
 
-  /** Nothing of a frame is held. */
+  /** Whether no partial frame is buffered. */
   get isEmpty(): boolean {
     return this.#heldLength === 0;
   }
 
-  /** The frames that are complete now. Data are views into the bytes. Throws on what is no logical copy. */
+  /**
+   * Adds bytes, and returns the frames that they complete. Data frames may be views into `bytes`. Throws if the stream
+   * is not a logical copy.
+   */
   push(bytes: Buffer): CopyFrame[] {
     this.#held.push(bytes);
     this.#heldLength += bytes.length;

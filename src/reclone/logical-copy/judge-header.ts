@@ -1,7 +1,7 @@
 import { COPY_FORMAT, type CopyHeader } from './frames.ts';
 import { copyName } from './names.ts';
 
-/** What there is where a copy is to be loaded. */
+/** The properties of the receiving server that a copy's header is checked against. */
 export interface Surroundings {
   readonly major: number;
   readonly databases: readonly string[];
@@ -9,7 +9,7 @@ export interface Surroundings {
   readonly extensions: ReadonlySet<string>;
 }
 
-/** Why a copy can't be loaded, as far as that can be told before any of it is there; undefined when it can. */
+/** Returns the reason why a copy with this header cannot be loaded, or undefined if the header is acceptable. */
 export function judgeHeader(header: CopyHeader, { major, databases, extensions }: Surroundings): string | undefined {
   if ((header.format as number) !== COPY_FORMAT)
     return `the donor sent a logical copy of format ${header.format}, but this version supports ${COPY_FORMAT}`;

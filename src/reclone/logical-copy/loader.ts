@@ -19,8 +19,8 @@ import type { TargetServer } from './target-server.ts';
 const PURPOSE = `${APPLICATION_NAME} copy`;
 
 /**
- * Loads a logical copy into databases of their own beside those that it is to replace (names.ts). They are of no use
- * before `finish`, and after a failure at any point must be dropped.
+ * Loads a logical copy into staging databases (names.ts), beside the databases that it will replace. The staging
+ * databases are unusable until `finish` has succeeded, and the caller must drop them after any failure.
  */
 export class CopyLoader {
   readonly #target: TargetServer;
@@ -28,10 +28,10 @@ export class CopyLoader {
   #header: CopyHeader | undefined;
   readonly #definitions: DatabaseDefinition[] = [];
   readonly #rest = new Map<string, string>();
-  /** Of the database that is being loaded. */
+  /** The connection that loads rows into the current database. */
   #data: ServerConnection | undefined;
   #loading: { readonly table: CopiedTable; readonly copy: CopyIn } | undefined;
-  /** Whatever is open now: to be cut off when the copy is given up. */
+  /** All open connections, so that `abandon` can destroy them. */
   readonly #open = new Set<{ destroy(): void }>();
   #ended = false;
   #abandoned = false;
@@ -40,7 +40,7 @@ export class CopyLoader {
     this.#target = target;
   }
 
-  /** Resolves when more can be taken. Rejects with the reason why the copy can't be loaded. */
+  /** Loads the next bytes, and resolves when the loader is ready for more. Rejects if the copy cannot be loaded. */
   async push(bytes: Buffer): Promise<void> {
     try {
       for (const frame of this.#splitter.push(bytes)) await this.#take(frame);
@@ -107,7 +107,10 @@ export class CopyLoader {
     this.#data = await this.#connect(name);
   }
 
-  /** As the replay does, nothing fires; and nothing is lost by a crash, which ends the copy as a whole. */
+  /**
+   * Connects to a staging database. As in a replay, triggers do not fire. Asynchronous commit is safe, because a crash
+   * discards the whole copy anyway.
+   */
   async #connect(database: string): Promise<ServerConnection> {
     const { server } = this.#target;
     const connection = await ServerConnection.connect({
@@ -132,7 +135,7 @@ export class CopyLoader {
     this.#open.add(connection);
   }
 
-  /** In one transaction, in a session of its own: a dump changes settings. */
+  /** Runs a script as one transaction. It gets its own session, because a dump changes session settings. */
   async #run(database: string, sql: string): Promise<void> {
     const connection = await this.#connect(database);
     try {
@@ -172,8 +175,8 @@ export class CopyLoader {
   }
 
   /**
-   * All has come: makes what is made after the data, and the databases this node's. Gives what is to be known of the
-   * copy; it is on disk then. Rejects when it is not complete.
+   * Completes the copy after the last `push`: runs the post-data statements, and installs this node's catalog in each
+   * database. Returns the header once everything is on disk. Rejects if the copy is incomplete.
    */
   async finish(): Promise<CopyHeader> {
     this.#closeData();
@@ -199,7 +202,8 @@ export class CopyLoader {
       for (const statement of grantStatements(object, owner, acl)) await client.ask(statement);
       if (comment !== null) await client.ask(`COMMENT ON ${object} IS ${literal(comment)}`);
       await installCatalog(client, { nodeId: self, stride });
-      // As a copy of the data directory would have it; and this commit makes all before it durable.
+      // Mark the first database with the donor's identity, as a physical copy would be. In each database, this
+      // synchronous commit also flushes all earlier commits.
       await client.ask('SET session_replication_role = replica');
       if (name === databases[0]) await markPostgres(client, { cluster, node, log: 'copy' });
       else await client.ask('SELECT pg_catalog.pg_current_xact_id()');
@@ -227,7 +231,7 @@ export class CopyLoader {
     this.#data = undefined;
   }
 
-  /** It is not to be finished: what is under way fails. */
+  /** Aborts the load, which makes the operations in progress fail. */
   abandon(): void {
     this.#abandoned = true;
     for (const connection of this.#open) connection.destroy();
@@ -235,24 +239,31 @@ export class CopyLoader {
 }
 
 const PAGE_COLUMNS = 'loid pg_catalog.oid, pageno pg_catalog.int4, data pg_catalog.bytea';
-/** A page holds a quarter of a block. */
+/** Writes the staged pages into their large objects. A large-object page is a quarter of a block. */
 const PUT_PAGES = `SELECT pg_catalog.count(pg_catalog.lo_put(loid,
   pageno * pg_catalog.current_setting('block_size')::pg_catalog.int8 / 4, data)) FROM multimaster.copied_page`;
 
 const isPages = ({ schema, name }: CopiedTable): boolean =>
   schema === LARGE_OBJECT_PAGES.schema && name === LARGE_OBJECT_PAGES.name;
 
-/** The rows have passed their CHECK constraints when they were written, by that session and at that time. */
+/**
+ * Returns a statement that disables or restores a table's CHECK constraints. The rows passed them when they were
+ * written, and the result may depend on the session or the time.
+ */
 const checks = (how: 'waive' | 'restore', relation: string): string =>
   `SELECT multimaster.${how}_checks(${literal(relation)})`;
 
-/** COPY into a partition would evaluate the partition key, which the rows have satisfied on the donor. */
+/**
+ * Returns a statement that clears or restores a partition's `relispartition`. COPY into a partition would otherwise
+ * evaluate the partition key, which the rows have already satisfied on the donor.
+ */
 const markPartition = (relation: string, isPartition: boolean): string =>
   `UPDATE pg_catalog.pg_class SET relispartition = ${isPartition}
     WHERE oid = ${literal(relation)}::pg_catalog.regclass AND relpartbound IS NOT NULL`;
 
 /**
- * The rows of a materialized view are not to be computed anew: on the other nodes they are as old as its last refresh.
+ * Returns a statement that changes `relkind`, so that COPY can fill a materialized view. A refresh would be wrong,
+ * because the other nodes have the rows of the view's last refresh.
  */
 function changeKind(relation: string, from: string, to: string): string {
   return `UPDATE pg_catalog.pg_class SET relkind = ${literal(to)}, relispopulated = true

@@ -34,27 +34,27 @@ import { findTools, toolPlaces, type DumpTools } from './tools.ts';
 
 export interface LogicalCopyOptions extends CutOptions {
   readonly node: NodeId;
-  /** See CopyHeader. */
+  /** `keys` and `former` are sent unchanged in the `CopyHeader`. */
   readonly keys: readonly string[];
   readonly former: readonly string[];
-  /** Where pg_dump is, if the configuration says so; and how it reaches the server. */
+  /** The directory of pg_dump and pg_restore, if it is configured. */
   readonly toolsDirectory: string | undefined;
   readonly environment: LibpqEnvironment;
-  /** The major version of the server that is copied to. */
+  /** The major version of the receiving server. */
   readonly forMajor: number;
-  /** Bytes per second at most. */
+  /** Maximum transfer rate in bytes per second. */
   readonly rate: number;
 }
 
-/** Milliseconds between looks whether somebody waits for what is being copied. */
+/** Milliseconds between checks whether the copy's locks block another session. */
 const WATCH_INTERVAL = 500;
 const WAITS = `SELECT EXISTS (SELECT FROM pg_catalog.pg_locks
   WHERE NOT granted AND pg_catalog.pg_blocking_pids(pid) && $1::pg_catalog.int4[]) AS waits`;
 
 /**
- * The contents of a running PostgreSQL's databases as they are at one index of the log, for a server of the same major
- * version or a later one (frames.ts). A donor's work comes first: as soon as anything waits for a table that is still
- * to be read, the copy fails.
+ * Streams the contents of a running server's databases as of one log index (frames.ts), for a server of the same or a
+ * later major version. The donor's own work has priority: the copy fails as soon as its lock on an unread table blocks
+ * another session.
  */
 export class LogicalCopy implements CopySource {
   readonly #options: LogicalCopyOptions;
@@ -65,19 +65,19 @@ export class LogicalCopy implements CopySource {
   readonly #stopping = new AbortController();
   readonly #watch: NodeJS.Timeout;
   readonly #began = performance.now();
-  /** A second connection to the database that is being read, for what needs a writable transaction. */
+  /** A second connection to the database that is being read, for steps that need a read-write transaction. */
   #writable: ServerConnection | undefined;
   #total = 0;
   #sent = 0;
   #rest = Buffer.alloc(0);
   #error: Error | undefined;
 
-  /** Rejects with the reason when no such copy can be made. */
+  /** Takes the snapshots and starts a copy. Rejects if this server cannot supply a copy for the receiver. */
   static async begin(options: LogicalCopyOptions): Promise<LogicalCopy> {
     const { server, databases, toolsDirectory, forMajor } = options;
     const applicationName = `${APPLICATION_NAME} logical copy`;
     const control = new ControlClient({ ...server, database: databases[0], applicationName });
-    // A connection that breaks shows in the next question.
+    // The next query reports a broken connection.
     control.on('error', () => undefined);
     try {
       await control.connect();
@@ -189,7 +189,10 @@ export class LogicalCopy implements CopySource {
     this.#writable = undefined;
   }
 
-  /** COPY of a table plans nothing, and so runs no user's function. */
+  /**
+   * Yields a table's rows in COPY format, and returns their number. A user's table is read by plain COPY if possible,
+   * because that plans no query and so runs no user's function.
+   */
   async *#rows({ name, reader, snapshot }: CutDatabase, table: SourceTable): AsyncGenerator<Buffer, number> {
     const { relation, columns, query } = table;
     if (relation === undefined) return yield* copyOut(reader, `COPY (${query}) TO STDOUT`);
@@ -232,7 +235,7 @@ export class LogicalCopy implements CopySource {
     this.#sent += bytes.length;
     await this.#keepPace();
     if (this.#error !== undefined) throw this.#error;
-    // What is left over is for the next piece, which ends then.
+    // If bytes are left over, the stream ends only with a later piece.
     const isLast = end && this.#rest.length === 0;
     if (isLast) this.#close();
     return { bytes, end: isLast, total: this.#total };
@@ -257,7 +260,7 @@ export class LogicalCopy implements CopySource {
     this.#fail(new Error('the receiver of the copy is gone'));
   }
 
-  /** The first reason counts: why it was given up tells more than that a connection is gone then. */
+  /** Ends the copy and returns its first error. Later errors are usually just the result of closing the connections. */
   #fail(error: Error): Error {
     this.#error ??= error;
     this.#close();
@@ -269,7 +272,7 @@ export class LogicalCopy implements CopySource {
     this.#stopping.abort();
     for (const { reader } of this.#cut.databases) reader.destroy();
     this.#closeWritable();
-    // It may be broken, which is no news.
+    // The connection may already be broken, which no longer matters.
     this.#control.end().catch(() => undefined);
   }
 }

@@ -1,17 +1,17 @@
 import { createHash } from 'node:crypto';
 
-/** PostgreSQL's NAMEDATALEN less one: bytes of a name. */
+/** Maximum length of a name in bytes: PostgreSQL's NAMEDATALEN - 1. */
 const MAX_NAME = 63;
 const HASH_DIGITS = 16;
 
-/** Under which name a database is loaded until it is complete. Throws when there is no room for it. */
+/** Returns the name of the staging database into which a copy is loaded. Throws if that name would be too long. */
 export function copyName(database: string): string {
   return named(database, '_pgmm_copy');
 }
 
 /**
- * Under which name a former database or role is kept. `time`: from `timeOf`. If the result would be too long, a hash
- * of the name replaces its end.
+ * Returns the name under which a replaced database or role is kept. `time` comes from `timeOf`. If the result would be
+ * too long, the original name is truncated and its hash is appended.
  */
 export function oldName(database: string, time: string): string {
   const suffix = `_pgmm_old_${time}`;
@@ -21,7 +21,7 @@ export function oldName(database: string, time: string): string {
   return database.slice(0, read) + end;
 }
 
-/** As names of former databases and directories have it: 20260102T030405Z. */
+/** Formats a time for the names of replaced databases and directories: 20260102T030405Z. */
 export function timeOf(now: Date): string {
   return now.toISOString().replaceAll(/[-:]|\.\d+/g, '');
 }
@@ -33,7 +33,10 @@ function named(database: string, suffix: string): string {
   return name;
 }
 
-/** The database in which others are created and renamed: if possible one that is not replaced, and never the first. */
+/**
+ * Chooses the database to connect to while creating and renaming others. It prefers a database that the copy does not
+ * replace, and never chooses the first database.
+ */
 export function maintenanceDatabase(databases: readonly string[], preferred: string): string {
   const found = [preferred, 'postgres', 'template1'].find((name) => !databases.includes(name));
   return found ?? (databases[0] === 'postgres' ? 'template1' : 'postgres');

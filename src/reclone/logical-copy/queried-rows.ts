@@ -4,7 +4,7 @@ import { literal, quote } from '../../runtime/sql-text.ts';
 import type { SourceTable } from './contents.ts';
 import { copyOut } from './copy-stream.ts';
 
-/** Bytes after which a call returns the rows that it has. */
+/** Approximate size in bytes of the rows that one `FETCH_BATCH` collects. */
 const BATCH = 1024 * 1024;
 
 /** An expression for a row of `columns` in the text format of COPY. */
@@ -35,10 +35,10 @@ END $do$`;
 const BATCH_TEXT = `SELECT encode(textsend(current_setting('multimaster.copied_rows')), 'base64')`;
 
 /**
- * Reads the rows that COPY cannot read from the relation itself, and returns their number. Planning a query can run the
- * functions of indexes and statistics, so it runs as the relation's owner. It reads a view of the proxy's, which needs
- * none of the owner's privileges and keeps its relation whatever is renamed. The caller closes `connection`, which
- * rolls everything back.
+ * Yields the rows of a relation that COPY cannot read directly, and returns their number. Planning a query can run the
+ * functions of indexes and statistics, so the query runs as the relation's owner. It reads through a view that the
+ * proxy creates, which does not depend on the owner's privileges and is unaffected by renames. The caller closes
+ * `connection`, which rolls everything back.
  */
 export async function* queriedRows(
   connection: ServerConnection,

@@ -4,9 +4,9 @@ import { literal, quote } from '../../runtime/sql-text.ts';
 import { child, descendants, flag, list, parseBytes, text, type Node, type RawStatement } from '../../sql/parser.ts';
 
 /**
- * A copy is restored with the proxy's role, so no ordinary role's code may run meanwhile, except where PostgreSQL runs
- * it as the table's owner in a security-restricted operation: in index builds and ANALYZE. Nobody else uses the new
- * database yet, so the guard changes its catalogs:
+ * A copy is restored under the proxy's role, so the code of ordinary roles must not run meanwhile. The exceptions are
+ * index builds and ANALYZE, where PostgreSQL runs it as the table's owner in a security-restricted operation. No other
+ * session uses the new database yet, so the guard can change its catalogs:
  *
  * - Each function of an ordinary role has an invalid SET clause, which makes every call fail. It is taken off only
  *   for index builds and ANALYZE.
@@ -23,7 +23,7 @@ const BLOCK = 'SELECT multimaster.copy_block();';
 
 export const REMOVE_GUARD = fragment('remove_restore_guard');
 
-/** Replaces the error of a blocked function with one that says how to go on. */
+/** Replaces the error of a blocked function with an error that names the operator's options. */
 export function explained(error: unknown): unknown {
   const name = new RegExp(`"statement_timeout": "${COPY_BLOCKED}(.*)"$`, 's').exec((error as Error).message)?.[1];
   if (name === undefined) return error;
@@ -34,7 +34,10 @@ export function explained(error: unknown): unknown {
   );
 }
 
-/** Adapts the statements that follow the rows: index builds may call functions, and no row is checked. */
+/**
+ * Rewrites a dump's post-data section so that functions are unblocked only for index builds, and CHECK constraints are
+ * added without checking the rows.
+ */
 export function guarded(script: string): string {
   const bytes = Buffer.from(script);
   const statements = parseBytes(bytes, 'utf8');
@@ -50,17 +53,20 @@ export function guarded(script: string): string {
   return [...parts, BLOCK].join('\n');
 }
 
-/** Returns undefined for a statement that calls no function either way. */
+/** Whether users' functions must be blocked during a statement; undefined if the statement calls no function. */
 function mustBlock({ name, node }: RawStatement): boolean | undefined {
   if (name === 'CommentStmt' || name === 'VariableSetStmt') return undefined;
   if (name === 'IndexStmt') return false;
   return !(name === 'AlterTableStmt' && text(constraintOf(node), 'contype') === 'CONSTR_EXCLUSION');
 }
 
-/** A statement of a dump adds at most one. */
+/** Returns the constraint that a statement adds, or an empty node. pg_dump adds at most one in each statement. */
 const constraintOf = (node: Node): Node => [...descendants(node, 'Constraint')].at(0) ?? {};
 
-/** Returns what to append to a statement that adds a CHECK constraint, as a dump does for a dependency cycle. */
+/**
+ * If the statement adds a CHECK constraint, returns a suffix that marks the constraint as validated without checking
+ * rows. pg_dump writes such a separate statement to break a dependency cycle.
+ */
 function withoutCheck({ name, node }: RawStatement): string {
   const constraint = constraintOf(node);
   if (text(constraint, 'contype') !== 'CONSTR_CHECK' || flag(constraint, 'skip_validation')) return '';

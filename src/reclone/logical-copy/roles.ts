@@ -1,9 +1,9 @@
 import { literal, quote } from '../../runtime/sql-text.ts';
 
-/** A role as the donor has it. `password`: as it is stored, never in the clear. */
+/** A role of the donor. `password` is the stored hash, never the plain text. */
 export interface CopiedRole {
   readonly name: string;
-  /** The one that initdb made: every server has its own, and its attributes are not copied. */
+  /** Whether initdb created the role. Every server has its own such role, whose attributes are not copied. */
   readonly isBootstrap: boolean;
   readonly attributes: string;
   readonly password: string | null;
@@ -11,7 +11,7 @@ export interface CopiedRole {
   readonly comment: string | null;
 }
 
-/** `options`: as SQL after WITH; on a server before 16 there is only ADMIN. */
+/** A role membership with its options. `inherit` and `set` are null before PostgreSQL 16, which added them. */
 export interface Membership {
   readonly role: string;
   readonly member: string;
@@ -20,9 +20,7 @@ export interface Membership {
   readonly set: boolean | null;
 }
 
-/**
- * One entry of pg_db_role_setting; without a role it goes for all roles in the database, without a database everywhere.
- */
+/** One setting from pg_db_role_setting. A null `role` means all roles, and a null `database` means all databases. */
 export interface RoleSetting {
   readonly role: string | null;
   readonly database: string | null;
@@ -30,7 +28,7 @@ export interface RoleSetting {
   readonly value: string;
 }
 
-/** What the server has that is copied to. */
+/** The roles that exist on the receiving server. */
 export interface FoundRoles {
   readonly roles: readonly { readonly name: string; readonly isBootstrap: boolean }[];
   readonly memberships: readonly { readonly role: string; readonly member: string }[];
@@ -39,11 +37,11 @@ export interface FoundRoles {
   readonly own: string;
 }
 
-/** Privileges on an object; null while it has those that it was made with. Without a grantee: everybody's. */
+/** The privileges on an object; null if it has the default privileges. A null grantee means PUBLIC. */
 export type Acl =
   readonly { readonly grantee: string | null; readonly privilege: string; readonly grantable: boolean }[] | null;
 
-/** Statements that give an object these privileges, and no others. */
+/** Returns statements that give an object exactly these privileges. */
 export function grantStatements(object: string, owner: string, acl: Acl): string[] {
   if (acl === null) return [];
   return [
@@ -56,18 +54,21 @@ export function grantStatements(object: string, owner: string, acl: Acl): string
 }
 
 /**
- * Settings whose value is a list of names, which ALTER ROLE takes one by one ("GUC_LIST_QUOTE" in PostgreSQL's
- * sources).
+ * Settings whose value is a list of names (GUC_LIST_QUOTE in PostgreSQL's source). ALTER ROLE needs each name as a
+ * separate literal.
  */
 const NAME_LISTS = new Set([
   ...['search_path', 'temp_tablespaces', 'local_preload_libraries', 'session_preload_libraries'],
   ...['shared_preload_libraries', 'unix_socket_directories'],
 ]);
 
-/** Says of a role that it was made for a copy that is not complete. */
+/** The comment that marks a role as created for an incomplete copy, so that the role is dropped with that copy. */
 export const UNFINISHED = 'pgmm: made for a copy that is not complete';
 
-/** Statements that make the roles which are missing, for objects to belong to: without login, privileges or members. */
+/**
+ * Returns statements that create the missing roles, so that they can own the copied objects. The roles get no login,
+ * privileges or members yet.
+ */
 export function missingRoles(wanted: readonly CopiedRole[], found: FoundRoles): string[] {
   const known = new Set(found.roles.map(({ name }) => name));
   return wanted
@@ -78,7 +79,7 @@ export function missingRoles(wanted: readonly CopiedRole[], found: FoundRoles): 
     ]);
 }
 
-/** Statements after which the roles, all of which are there, are as the donor has them. */
+/** Returns statements that give the roles the donor's attributes, memberships and settings. All roles must exist. */
 export function alignRoles(
   roles: readonly CopiedRole[],
   memberships: readonly Membership[],
@@ -97,7 +98,7 @@ export function alignRoles(
   ];
 }
 
-/** A role without a password gets the donor's. The proxy may depend on a password that the role already has. */
+/** Gives a role the donor's password only if it has none, because the proxy may depend on an existing password. */
 function addPassword({ name, password }: CopiedRole): string[] {
   if (password === null) return [];
   const role = `rolname = ${literal(name)} AND rolpassword IS NULL`;
@@ -108,7 +109,7 @@ function alterRole({ name, attributes, password, validUntil, comment }: CopiedRo
   const secret = password === null ? 'NULL' : literal(password);
   return [
     `ALTER ROLE ${quote(name)} WITH ${attributes} PASSWORD ${secret}`,
-    // There is no statement that takes the time limit away.
+    // ALTER ROLE cannot reset VALID UNTIL to null, so update the catalog.
     validUntil === null
       ? `UPDATE pg_catalog.pg_authid SET rolvaliduntil = NULL WHERE rolname = ${literal(name)} AND rolvaliduntil IS NOT NULL`
       : `ALTER ROLE ${quote(name)} VALID UNTIL ${literal(validUntil)}`,
@@ -138,7 +139,7 @@ function grant({ role, member, admin, inherit, set }: Membership, major: number)
   return `${words} WITH ${options.join(', ')}`;
 }
 
-/** `database`: the name under which the database is now. */
+/** Returns the statement that applies a setting. `database` must be the database's current name. */
 export function alterSetting({ role, database, name, value }: RoleSetting): string {
   const inDatabase = database === null ? '' : `IN DATABASE ${quote(database)}`;
   const whose =
@@ -146,13 +147,13 @@ export function alterSetting({ role, database, name, value }: RoleSetting): stri
       ? `DATABASE ${quote(database)}`
       : `ROLE ${role === null ? 'ALL' : quote(role)} ${inDatabase}`;
   const values = NAME_LISTS.has(name) ? splitNames(value).map(literal).join(', ') : literal(value);
-  // Names of settings of extensions have a dot, which is not a part of an identifier.
+  // An extension's setting has a dotted name, whose parts are quoted separately.
   const setting = name.split('.').map(quote).join('.');
   return `ALTER ${whose} SET ${setting} TO ${values}`;
 }
 
 /**
- * The names of a list as PostgreSQL keeps it: separated by commas, quoted where they must be. An empty list is one
+ * Splits a list as PostgreSQL stores it: separated by commas, and quoted where necessary. An empty list yields one
  * empty name.
  */
 export function splitNames(list: string): string[] {
@@ -162,7 +163,7 @@ export function splitNames(list: string): string[] {
   return names.length === 0 ? [''] : names;
 }
 
-/** Roles that the donor does not have, which are to go: but for the proxy's own and the server's first. */
+/** Returns the local roles to drop because the donor lacks them. The proxy's role and the bootstrap role stay. */
 export function surplusRoles(wanted: readonly CopiedRole[], found: FoundRoles): string[] {
   const names = new Set(wanted.map(({ name }) => name));
   return found.roles

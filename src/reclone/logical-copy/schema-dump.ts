@@ -6,24 +6,24 @@ import { promisify } from 'node:util';
 import type { Codec } from '../../postgres/encoding/codec.ts';
 import type { DumpTools } from './tools.ts';
 
-/** How the tools reach the server: environment variables of libpq. */
+/** The libpq environment variables with which pg_dump connects to the server. */
 export type LibpqEnvironment = Readonly<Record<string, string>>;
 
-/** The statements that make a database's objects: those before its data, and those after it. */
+/** The statements that create a database's objects, split into those to run before and after loading its rows. */
 export interface SchemaDump {
   readonly before: string;
   readonly after: string;
 }
 
-/** Bytes of a dump that can be taken; and milliseconds that pg_dump waits for a lock. */
+/** The maximum size of a dump in bytes, and the milliseconds that pg_dump waits for a lock. */
 const MAX_OUTPUT = 512 * 1024 * 1024;
 const LOCK_WAIT = 5000;
-/** What is every node's own. */
+/** Tablespace assignments are not copied, because each node has its own tablespaces. */
 const LEFT_OUT = ['--no-tablespaces'];
 
 /**
- * Dumps the schema of a database as it is in a snapshot, which must be held open meanwhile. `signal` ends it. Rejects
- * with what the tools say.
+ * Dumps the schema of a database as of an exported snapshot, whose transaction must stay open meanwhile. `signal`
+ * aborts the dump. Rejects with the error output of pg_dump or pg_restore.
  */
 export async function dumpSchema(
   tools: DumpTools,
@@ -78,9 +78,9 @@ async function runTool(
 }
 
 /**
- * The entries of an archive's list that a copy wants: not the proxy's event triggers and its publication, nor the
- * internal triggers of partitions, which pg_dump names with the donor's object ids where the proxy has made them fire
- * on replay.
+ * Filters the output of `pg_restore --list`. It removes the proxy's event triggers and publication, and the internal
+ * constraint triggers of partitions. pg_dump lists those triggers if the proxy has enabled them for replay, but their
+ * names contain the donor's OIDs.
  */
 export function wantedEntries(list: string): string {
   const unwanted =
@@ -91,7 +91,7 @@ export function wantedEntries(list: string): string {
     .join('\n');
 }
 
-/** Without the two commands for psql that newer tools put around their output. */
+/** Removes the psql commands `\restrict` and `\unrestrict`, which newer releases put around a dump. */
 export function withoutRestriction(script: string): string {
   const key = /^\\restrict (\S+)$/m.exec(script)?.[1];
   if (key === undefined) return script;

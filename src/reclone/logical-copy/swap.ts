@@ -14,7 +14,7 @@ import { copyName, oldName } from './names.ts';
 import { alignRoles, surplusRoles, UNFINISHED } from './roles.ts';
 import type { TargetServer } from './target-server.ts';
 
-/** Milliseconds for sessions of a database to end, and between looks. */
+/** The timeout and the polling interval, in milliseconds, for terminating the sessions of a database. */
 const END_TIMEOUT = 30_000;
 const LOOK_EVERY = 100;
 const DEPENDENT_OBJECTS = '2BP01';
@@ -31,7 +31,7 @@ async function within(server: TargetServer, database: string, work: (client: Con
   }
 }
 
-/** Databases whose names end so. */
+/** Returns the databases whose names end in `suffix`. */
 async function named(client: ControlClient, suffix: string): Promise<string[]> {
   const { rows } = await client.ask<{ name: string }>(
     'SELECT datname AS name FROM pg_catalog.pg_database WHERE pg_catalog.right(datname, $2) = $1',
@@ -41,7 +41,8 @@ async function named(client: ControlClient, suffix: string): Promise<string[]> {
 }
 
 /**
- * PostgreSQL drops no database that has some, and DROP SUBSCRIPTION would take the publisher's slot from the cluster.
+ * Deletes the disabled subscriptions of database $1 directly from the catalogs. PostgreSQL refuses to drop a database
+ * with subscriptions, and DROP SUBSCRIPTION would drop the publisher's slot, which the cluster still uses.
  */
 const FORGET_SUBSCRIPTIONS = `
 WITH gone AS (
@@ -53,7 +54,7 @@ WITH gone AS (
 )
 SELECT pg_catalog.pg_replication_origin_drop(o.roname) FROM gone JOIN pg_catalog.pg_replication_origin o ON o.roname = 'pg_' || gone.oid`;
 
-/** Removes what is left of a copy that is not complete: its databases, and the roles that were made for them. */
+/** Drops the staging databases of an incomplete copy, and the roles that were created for them. */
 export async function dropCopies(server: TargetServer): Promise<void> {
   await within(server, server.maintenance, async (client) => {
     for (const name of await named(client, copyName(''))) {
@@ -70,9 +71,9 @@ export async function dropCopies(server: TargetServer): Promise<void> {
 }
 
 /**
- * Puts the databases of a complete copy in the place of the former ones, and makes the roles those of the donor. No
- * proxy must run. May be called again after it failed or was interrupted at any point, and goes on. The first database
- * comes first: until all are in place its mark keeps a proxy from using them.
+ * Replaces the local databases with those of a complete copy, and makes the roles match the donor's. The proxy must not
+ * be running. After a failure or interruption at any point, another call resumes the work. The first database is
+ * replaced first: it carries the donor's identity, which keeps a proxy from using a partly replaced server.
  */
 export async function putInPlace(server: TargetServer, header: CopyHeader, time: string): Promise<void> {
   const { index, roles, memberships, settings, databases, keys = databases, former = [] } = header;
@@ -91,7 +92,7 @@ export async function putInPlace(server: TargetServer, header: CopyHeader, time:
       faultPoint('copy.first-replaced');
     }
   });
-  // In one transaction, because the next attempt begins by connecting to that database.
+  // Swap the maintenance database in one transaction, because a later attempt must be able to connect to it.
   if (databases.includes(maintenance))
     await within(server, databases[0], async (client) => {
       await client.ask('BEGIN');
@@ -110,15 +111,16 @@ export async function putInPlace(server: TargetServer, header: CopyHeader, time:
   });
 }
 
-/** Only a database that the proxy has replicated has a committer's origin. */
+/** Selects the databases among $1 that the proxy has replicated. Only those have a committer's replication origin. */
 const REPLICATED = `
 SELECT d.datname AS name FROM pg_catalog.pg_database d WHERE d.datname = ANY ($1) AND EXISTS (
   SELECT FROM pg_catalog.pg_replication_origin o
   WHERE pg_catalog.starts_with(o.roname, 'pgmm_commit_' || d.oid || '_'))`;
 
 /**
- * Returns the databases that the cluster has dropped or renamed while this node was away. One that is older than the
- * cluster has no recorded key, and must not be confused with a local database that has taken its name.
+ * Returns the databases that the cluster has dropped or renamed while this node was absent. A database that is older
+ * than the cluster has no recorded key. Its replication origin distinguishes it from an unreplicated local database
+ * that has taken its name.
  */
 async function findObsolete(
   client: ControlClient,
@@ -142,7 +144,10 @@ async function find(client: ControlClient, name: string): Promise<Database | und
   return rows.at(0);
 }
 
-/** Where its node goes on from. The origin belongs to the database's object id, which stays when it is renamed. */
+/**
+ * Records the copy's log index in the database's replication origin, so that the node catches up from there. The origin
+ * is named after the database's OID, so it survives the rename.
+ */
 async function noteIndex(client: ControlClient, name: string, index: LogIndex): Promise<void> {
   const database = (await find(client, copyName(name))) ?? (await find(client, name));
   if (database === undefined) throw new Error(`database "${name}" and the copy of it are gone`);
@@ -160,7 +165,7 @@ async function replace(server: TargetServer, client: ControlClient, name: string
 
 const HAS_OBJECTS = `SELECT FROM pg_catalog.pg_depend WHERE objid >= 16384
   UNION ALL SELECT FROM pg_catalog.pg_largeobject_metadata LIMIT 1`;
-/** The comment of a former database that is not worth keeping. */
+/** The comment that marks a replaced database as empty, so that it is dropped even if old data is to be kept. */
 const EMPTY = 'pgmm: was empty';
 const WAS_EMPTY = `SELECT FROM pg_catalog.pg_database
   WHERE datname = $1 AND pg_catalog.shobj_description(oid, 'pg_database') = ${literal(EMPTY)}`;
@@ -182,8 +187,8 @@ async function retire(server: TargetServer, client: ControlClient, name: string,
 }
 
 /**
- * Rejects when somebody else has prepared a transaction in one of the databases: it could not be renamed, and what
- * becomes of it is not this program's affair.
+ * Rejects if one of the databases has a transaction that was prepared directly on PostgreSQL. Such a transaction
+ * prevents renaming the database, and the proxy must not decide its outcome.
  */
 export async function refuseForeignPrepared(client: ControlClient, databases: readonly string[]): Promise<void> {
   const { rows } = await client.ask<{ gid: string; database: string }>(
@@ -195,7 +200,10 @@ export async function refuseForeignPrepared(client: ControlClient, databases: re
     throw new Error(`transaction "${foreign.gid}" is prepared in database "${foreign.database}": finish it first`);
 }
 
-/** Of this program's own the log knows what is committed; this database is not asked any more. */
+/**
+ * Rolls back the cluster's prepared transactions in a database that is being replaced. That is safe, because their
+ * outcomes are in the decision log and this database is no longer used.
+ */
 async function rollBackPrepared(client: ControlClient): Promise<void> {
   const { rows } = await client.ask<{ gid: string }>(
     'SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database()',
@@ -203,7 +211,7 @@ async function rollBackPrepared(client: ControlClient): Promise<void> {
   for (const { gid } of rows) await client.ask(`ROLLBACK PREPARED ${literal(gid)}`);
 }
 
-/** Nobody reads them any more, and they would keep WAL for ever. */
+/** Drops the proxy's replication slots in a replaced database, which would otherwise retain WAL forever. */
 async function dropSlots(client: ControlClient, database: string): Promise<void> {
   await client.ask(
     `SELECT pg_catalog.pg_drop_replication_slot(slot_name) FROM pg_catalog.pg_replication_slots
@@ -223,7 +231,10 @@ async function endSessions(client: ControlClient, database: string): Promise<voi
   }
 }
 
-/** Origins of databases that are not the cluster's any more: they would say that more is committed than is. */
+/**
+ * Drops the replication origins of databases that are no longer part of the cluster. Their positions could overstate
+ * what this node has committed.
+ */
 async function forgetFormer(client: ControlClient): Promise<void> {
   await client.ask(
     `SELECT pg_catalog.pg_replication_origin_drop(o.roname) FROM pg_catalog.pg_replication_origin o
@@ -232,7 +243,10 @@ async function forgetFormer(client: ControlClient): Promise<void> {
   );
 }
 
-/** Drops what the copy has replaced, as far as it is not to be kept. Gives what is left, in lines for the log. */
+/**
+ * Drops the replaced databases and the roles that the donor lacks. With `keepOld`, databases that were not empty stay.
+ * Returns a log message for each object that remains.
+ */
 export async function dropFormer(
   server: TargetServer,
   { roles, databases }: CopyHeader,
@@ -255,8 +269,8 @@ export async function dropFormer(
 }
 
 /**
- * A role that something on this server still belongs to gives up its name and its login: the cluster may make another
- * one.
+ * Drops a role. If local objects still depend on the role, it loses its login and is renamed instead, because the
+ * cluster may later create a role of that name. Returns the messages to log.
  */
 async function dropRole(client: ControlClient, role: string, time: string): Promise<string[]> {
   if (role.includes('_pgmm_old_')) return [];

@@ -9,16 +9,17 @@ export interface DumpTools {
   readonly major: number;
 }
 
-/** What was found where it was looked. */
+/** A possible location of pg_dump and pg_restore, with the version that was found there. */
 export interface Candidate {
   readonly tools: { readonly dump: string; readonly restore: string };
-  /** Undefined where there is no pg_dump, or none that runs. */
+  /** Undefined if pg_dump is missing or does not run. */
   readonly major: number | undefined;
 }
 
 /**
- * The first that can dump a server of version `from` for one of version `to`: pg_dump knows servers up to its own
- * version, and what it writes is for servers from its own version on. Throws with what was found instead.
+ * Returns the first candidate that can dump a server of version `from` for a server of version `to`. pg_dump reads
+ * servers up to its own version, and its output needs at least its own version. If none fits, the error lists the
+ * candidates.
  */
 export function chooseTools(candidates: readonly Candidate[], from: number, to: number): DumpTools {
   for (const { tools, major } of candidates)
@@ -30,14 +31,17 @@ export function chooseTools(candidates: readonly Candidate[], from: number, to: 
   throw new Error(`a logical copy needs a pg_dump ${wanted}, set reclone.tools_directory: ${found.join(', ')}`);
 }
 
-/** Where to look: where the setting says, and only there; else beside the server's own programs, and on the PATH. */
+/**
+ * Returns the paths at which to search for the tools. A configured directory is the only choice. Without one, the
+ * server's own program directory comes first, and then the PATH.
+ */
 export function toolPlaces(setting: string | undefined, serverPrograms: string | null): Candidate['tools'][] {
   const inside = (directory: string) => ({ dump: join(directory, 'pg_dump'), restore: join(directory, 'pg_restore') });
   if (setting !== undefined) return [inside(setting)];
   return [...(serverPrograms === null ? [] : [inside(serverPrograms)]), { dump: 'pg_dump', restore: 'pg_restore' }];
 }
 
-/** Rejects with the reason when there are none that can be used. */
+/** Checks the version of pg_dump at each path, and returns the first usable tools. Rejects if there are none. */
 export async function findTools(places: readonly Candidate['tools'][], from: number, to: number): Promise<DumpTools> {
   const candidates = await Promise.all(places.map(async (tools) => ({ tools, major: await majorOf(tools.dump) })));
   return chooseTools(candidates, from, to);
