@@ -16,7 +16,7 @@ const PROGRESS: z.ZodType<Progress> = z.union([
   z.object({ pausedAt: z.number() }),
 ]);
 
-/** Keeps the progress of the comparison in `data_dir`. The comparison goes on if the file cannot be used. */
+/** Persists the progress of the comparison in `data_dir`. If the file cannot be used, the comparison still runs. */
 export class Bookmark {
   readonly #file: string;
   readonly #log: Logger;

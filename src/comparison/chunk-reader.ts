@@ -9,14 +9,17 @@ export interface ChunkReaderOptions {
   readonly reads: Pick<Reads, 'wait'>;
 }
 
-/** Milliseconds for which a reading may keep a schema statement waiting. */
+/** Statement timeout in milliseconds. It limits how long a read can block a schema statement. */
 const READ_TIMEOUT = 2000;
 
 const BEGIN = `BEGIN; SET LOCAL statement_timeout = ${READ_TIMEOUT}; SET LOCAL lock_timeout = '100ms'`;
 const ROWS = 'SELECT multimaster.digest_rows($4, $1, $2, $3) AS chunk';
 const SCHEMA = 'SELECT multimaster.digest_schema($1, $2, $3) AS chunk';
 
-/** Reads this node's data for its own comparison and for those of others. It keeps no connection between readings. */
+/**
+ * Computes digests of this node's data, for the comparison on this node and on its peers. No connection stays open
+ * between reads.
+ */
 export class ChunkReader {
   readonly #options: ChunkReaderOptions;
   #last: Promise<unknown> = Promise.resolve();
@@ -31,7 +34,10 @@ export class ChunkReader {
     return rows.map(({ name }) => name);
   }
 
-  /** Shows every commit that any node had made before the call. With `most`, the range ends after so many rows. */
+  /**
+   * Returns the digests of a range. They reflect every commit that any node had made before the call. If `maxRows` is
+   * given, the range ends after that many rows.
+   */
   async read({ database, table, after, through }: Range, most: number | null = null): Promise<Chunk | null> {
     await this.#awaitCommits();
     const values = [after, through, most, ...(table === null ? [] : [table])];
@@ -50,7 +56,7 @@ export class ChunkReader {
     if (wait.result instanceof Error) throw wait.result;
   }
 
-  /** One connection at a time. Its end rolls back the transaction. */
+  /** Runs `work` on a new connection, after all earlier calls. Closing the connection rolls back its transaction. */
   #inTurn<Result>(database: string, work: (client: ControlClient) => Promise<Result>): Promise<Result> {
     const { objects, connect } = this.#options;
     const run = async (): Promise<Result> => {

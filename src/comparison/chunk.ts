@@ -1,20 +1,23 @@
-/** A part of a table by its primary key, or of the schema by name; see catalog/sql/monitoring/row-digests.sql. */
+/** A range of a table's rows by primary key, or of schema objects by name; see catalog/sql/row-digests.ts. */
 export interface Range {
   /** The key of the database. */
   readonly database: string;
-  /** Null for the schema. */
+  /** Null for a range of schema objects. */
   readonly table: string | null;
   readonly after: readonly string[] | null;
   readonly through: readonly string[] | null;
 }
 
-/** By bucket, the digest of its rows. An empty bucket is left out. */
+/** The digest of the rows in each hash bucket. Empty buckets are omitted. */
 export type Digests = Readonly<Partial<Record<string, string>>>;
 
-/** What one node has in a range. */
+/** The digests that one node has computed for a range. */
 export interface Chunk {
   readonly through: Range['through'];
-  /** `version` changes whenever a row of the bucket is written, and means nothing on another node. */
+  /**
+   * Two digests for each hash bucket. `content` can be compared between nodes. `version` changes whenever a row of the
+   * bucket is written, and can be compared only on the same node.
+   */
   readonly buckets: Readonly<Partial<Record<string, readonly [content: string, version: string]>>>;
 }
 
@@ -26,6 +29,6 @@ export function differingBuckets(own: Chunk, other: Digests): string[] {
   return [...all].filter((bucket) => own.buckets[bucket]?.[0] !== other[bucket]);
 }
 
-/** True if nobody has written to the bucket between two readings on one node. */
+/** Whether no row of the bucket was written between two reads on the same node. */
 export const isUnchanged = (before: Chunk, after: Chunk, bucket: string): boolean =>
   before.buckets[bucket]?.join() === after.buckets[bucket]?.join();

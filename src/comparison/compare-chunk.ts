@@ -1,19 +1,22 @@
 import type { NodeId } from '../runtime/ids.ts';
 import { differingBuckets, isUnchanged, type Chunk, type Digests, type Range } from './chunk.ts';
 
-/** Each reading shows every commit that was made anywhere before it began. */
+/** Reads a range on this node or a peer. Each read sees every commit that any node made before the read began. */
 export interface Readings {
   readonly own: (range: Range) => Promise<Chunk | null>;
   readonly other: (node: NodeId, range: Range) => Promise<Digests | null>;
 }
 
-/** A row can be inserted and deleted again between two readings, but hardly in the same bucket every time. */
+/**
+ * How many times in a row a bucket must differ to be reported. A row that is inserted and deleted between the two local
+ * reads causes a false difference, but that is unlikely to hit the same bucket in every attempt.
+ */
 const ATTEMPTS = 4;
 
 /**
- * Returns the buckets in which another node differs from this one, without stopping any writer. The other node reads
- * between two readings of this one. If nobody has written to a bucket between those, both nodes must have had the same
- * rows in it. A bucket that is being written waits for the next pass.
+ * Returns the buckets in which another node differs from this one, without stopping any writer. This node reads the
+ * range before and after the other node does. If a bucket was not written between those two reads, both nodes should
+ * have had the same rows in it. A bucket that was written is left for the next pass.
  */
 export async function compareChunk(readings: Readings, node: NodeId, range: Range, first: Chunk): Promise<string[]> {
   let before = first;

@@ -11,17 +11,17 @@ import type { PeerDigests } from './peer-digests.ts';
 /** An object in which another node differs from this one. */
 export interface Difference {
   readonly database: string;
-  /** Such as `table public.t` or `function public.f()`. */
+  /** The object's type and name, such as `table public.t` or `function public.f()`. */
   readonly object: string;
   readonly node: number;
-  /** Of a table: the first range of keys that differs. */
+  /** The first range of primary keys whose rows differ; null for a difference in the schema. */
   readonly keys: Pick<Range, 'after' | 'through'> | null;
   readonly at: string;
 }
 
 export interface ComparisonStatus {
   readonly differences: readonly Difference[];
-  /** What the last pass could not read, and why. */
+  /** The objects that the last pass could not read, with the reasons. */
   readonly skipped: readonly { readonly database: string; readonly object: string; readonly reason: string }[];
   /** When the last pass over all databases ended; null before the first. */
   readonly completedAt: string | null;
@@ -31,7 +31,7 @@ export interface ComparisonOptions {
   readonly settings: () => Config['comparison'];
   readonly databases: () => readonly string[];
   readonly nameOf: (database: string) => string;
-  /** The other members; none while this node is no member, or while a proxy is too old to answer. */
+  /** Returns the other members. Empty while this node is not a member, or while a proxy is too old to send digests. */
   readonly peers: () => readonly NodeId[];
   readonly reader: Pick<ChunkReader, 'tables' | 'read'>;
   readonly digests: Pick<PeerDigests, 'ask'>;
@@ -39,11 +39,11 @@ export interface ComparisonOptions {
   readonly log: Logger;
 }
 
-/** Rows or definitions in a chunk, and by how much a chunk that takes too long is divided. */
+/** The size of a chunk in rows or in schema definitions, and the factor by which it shrinks after a failed read. */
 const [ROWS, DEFINITIONS, DIVISOR] = [5000, 500, 16];
 /** Milliseconds between two checks of the settings while nothing is compared. */
 const POLL = 1000;
-/** Entries of each list in the status. */
+/** Maximum length of each list in the status. */
 const MOST_SHOWN = 100;
 
 /** Compares this node's data and schema with those of the other members, a chunk at a time and with long pauses. */
@@ -51,10 +51,10 @@ export class Comparison {
   readonly #options: ComparisonOptions;
   readonly #readings: Readings;
   readonly #stop = new AbortController();
-  /** By database and table: what its last complete comparison has found. */
+  /** The known differences, by database and table. */
   readonly #found = new Map<string, readonly Difference[]>();
   #last: Omit<ComparisonStatus, 'differences'> = { skipped: [], completedAt: null };
-  /** When the work since the last pause began. */
+  /** When the last pause ended, as `performance.now()`. */
   #resumed = 0;
 
   constructor(options: ComparisonOptions) {
@@ -98,7 +98,10 @@ export class Comparison {
     await this.#waitUntil(() => performance.now() - since >= settings().interval);
   }
 
-  /** Databases and tables are compared in sorted order, so `from` may name one that has been dropped. */
+  /**
+   * Compares all databases once, optionally starting at `from`. Databases and tables are visited in sorted order, so
+   * the pass can resume even if `from` names a dropped table or database.
+   */
   async #pass(from?: Place): Promise<Omit<ComparisonStatus, 'differences'>> {
     const { databases, reader, nameOf } = this.#options;
     const skipped: ComparisonStatus['skipped'][number][] = [];
@@ -126,7 +129,10 @@ export class Comparison {
     return { skipped: skipped.slice(0, MOST_SHOWN), completedAt: new Date().toISOString() };
   }
 
-  /** A difference is shown at once, and forgotten only when all of the table has been compared with that node again. */
+  /**
+   * Compares one table, or the schema, with all peers. A new difference appears in the status at once. A known
+   * difference is removed only after the whole table has been compared with the same node again.
+   */
   async #compare(key: string, whole: Range): Promise<void> {
     const known = this.#found.get(key) ?? [];
     const found: Difference[] = [];
@@ -170,7 +176,10 @@ export class Comparison {
     return differences;
   }
 
-  /** Wide rows, a lock or a lost connection may get in the way of one reading. */
+  /**
+   * Reads the next chunk. A read can fail because of wide rows, a lock or a lost connection, so it is retried with ever
+   * smaller chunks.
+   */
   async #readNext(range: Range): Promise<Chunk | null> {
     for (let most = range.table === null ? DEFINITIONS : ROWS; ; most = Math.ceil(most / DIVISOR)) {
       try {
@@ -182,7 +191,7 @@ export class Comparison {
     }
   }
 
-  /** Rests for so long that the work since the last pause has had its share of the time. */
+  /** Sleeps long enough to limit the comparison to `comparison.share` percent of the elapsed time. */
   async #pause(): Promise<void> {
     const [worked, since] = [performance.now() - this.#resumed, performance.now()];
     await this.#waitUntil(() => performance.now() - since >= worked * (100 / this.#options.settings().share - 1));

@@ -3,10 +3,10 @@ import type { NodeId } from '../runtime/ids.ts';
 import { digestsOf, type Digests, type Range } from './chunk.ts';
 import type { ChunkReader } from './chunk-reader.ts';
 
-/** Milliseconds. The peer may first wait for commits, and for its other readings. */
+/** Milliseconds to wait for a peer's digests. The peer may first have to wait for commits and for its other reads. */
 const ANSWER_TIMEOUT = 20_000;
 
-/** Asks other nodes for the digests of a range, and answers their questions. */
+/** Requests the digests of a range from other nodes, and answers their requests. */
 export class PeerDigests {
   readonly #reader: Pick<ChunkReader, 'read'>;
   readonly #send: (to: NodeId, message: ComparisonMessage) => void;
@@ -18,7 +18,10 @@ export class PeerDigests {
     this.#send = send;
   }
 
-  /** Null if the node has nothing to compare, as when the table was just dropped. Rejects if it could not read. */
+  /**
+   * Requests a node's digests of a range. Returns null if the node has nothing to compare, for example because the
+   * table was just dropped. Rejects if the node could not read the range.
+   */
   ask(node: NodeId, range: Range): Promise<Digests | null> {
     const id = ++this.#lastId;
     const answer = new Promise<Digests | null>((resolve, reject) => {

@@ -2,14 +2,15 @@ import type { Commits } from '../ports/commits.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { Scope } from '../sql/core/scopes.ts';
 
-/** Milliseconds after which an allocation goes on without its turn. */
+/** Milliseconds after which an allocation proceeds without the grant. */
 const LONGEST_WAIT = 2000;
 
 const BLOCKS: Scope = { table: 'sequence_block', mode: 'update', equalities: [], isExact: true };
 
 /**
- * Runs an allocation while no other node runs one in the database. Under even load all nodes need new blocks at once,
- * and one that lost such a conflict could run past its block.
+ * Runs an allocation under a scope of the write lease, so that no other node allocates in the database meanwhile. Under
+ * even load all nodes need new sequence blocks at once. Their allocations would conflict, and the loser could run past
+ * the end of its block.
  */
 export async function inTurn<Result>(
   { commits, log }: { readonly commits: Pick<Commits, 'lease' | 'allocate'>; readonly log: Logger },
@@ -18,7 +19,8 @@ export async function inTurn<Result>(
 ): Promise<Result> {
   const { claims } = commits.lease;
   if (claims === undefined) return await allocate();
-  // A client that has claimed the whole database may be waiting for these values.
+  // Claim the scope under a pseudo-database, because a client that has claimed the whole real database may be waiting
+  // for this allocation.
   const request = { gid: commits.allocate(database), database: `${database}\0sequences`, backend: 0 };
   let begin!: () => void;
   const turn = new Promise<void>((resolve) => (begin = resolve));
@@ -26,7 +28,7 @@ export async function inTurn<Result>(
     log.info({ database }, 'allocating values of a sequence although another node may be doing the same');
     begin();
   }, LONGEST_WAIT);
-  // The first notice is the grant. A recall gets no answer, so the scope lasts.
+  // The first callback signals the grant. Recalls are ignored, so the scope is kept until `claim.end()`.
   const claim = claims.open(request, begin);
   try {
     claim.step({ type: 'ask', request: 1, scopes: [BLOCKS] });

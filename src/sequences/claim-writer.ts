@@ -9,12 +9,12 @@ import type { Gid } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { inTurn } from './allocation-turn.ts';
 
-/** Milliseconds for which `keep` keeps a connection open. */
+/** Milliseconds for which `keepOpen` keeps a connection open. */
 const KEPT_FOR = 60_000;
-/** Another node may share out values of the same sequence at the same moment. */
+/** Attempts of an allocation, which conflicts if another node allocates from the same sequence at the same time. */
 const ATTEMPTS = 5;
 
-/** Conflicts, lock timeouts, a dropped sequence, and the loss of the server or the cluster. */
+/** SQLSTATEs of expected errors: conflicts, lock timeouts, a dropped sequence, and loss of the server or cluster. */
 const PASSES = /^(?:40|55P03|42P01|57|08|25006)/;
 
 const NO_CLAIMS: SequenceClaims = { told: undefined, lost: undefined, due: [], apart: [] };
@@ -27,13 +27,13 @@ export interface ClaimWriterOptions {
   readonly log: Logger;
 }
 
-/** A call of a function that returns claims like multimaster.claim_values(). */
+/** A call of an SQL function that returns allocations in the format of multimaster.claim_values(). */
 export interface ClaimCall {
   readonly sql: string;
   readonly values: unknown[];
 }
 
-/** The proxy's own transactions about sequences: one connection for each database, and one task at a time. */
+/** Runs the proxy's own transactions on sequences. Each database has one connection, and runs one task at a time. */
 export class ClaimWriter {
   readonly #options: ClaimWriterOptions;
   readonly #clients = new Map<string, Promise<ControlClient>>();
@@ -50,7 +50,7 @@ export class ClaimWriter {
     for (const database of [...this.#last.keys()]) await this.leave(database);
   }
 
-  /** Waits for all tasks, and disconnects. */
+  /** Waits for all tasks of a database, and disconnects from it. */
   async leave(database: string): Promise<void> {
     for (let last; last !== this.#last.get(database); await last) last = this.#last.get(database);
     clearTimeout(this.#kept.get(database));
@@ -60,18 +60,18 @@ export class ClaimWriter {
     await (await client?.catch(() => undefined))?.end();
   }
 
-  /** More tasks are likely to follow soon. */
+  /** Keeps the database's connection open for a while, because more tasks are likely to follow. */
   keep(database: string): void {
     clearTimeout(this.#kept.get(database));
     this.#kept.set(database, setTimeout(() => void this.leave(database), KEPT_FOR).unref());
   }
 
-  /** Disconnects, unless the connection is kept. */
+  /** Disconnects from a database, unless `keepOpen` was called recently. */
   release(database: string): void {
     if (!this.#kept.has(database)) void this.leave(database);
   }
 
-  /** Runs a task after the earlier ones. Undefined if it has failed, or if this node accepts no writes. */
+  /** Runs a task after the database's earlier tasks. Returns undefined if it fails or this node accepts no writes. */
   run<Result>(database: string, task: (client: ControlClient) => Promise<Result>): Promise<Result | undefined> {
     const { commits, objects, log } = this.#options;
     const done = (this.#last.get(database) ?? Promise.resolve()).then(async () => {
@@ -88,7 +88,9 @@ export class ClaimWriter {
     return done;
   }
 
-  /** Commits the call's claims on all nodes, and tries again after a conflict. Undefined if that has failed. */
+  /**
+   * Commits the call's allocations on all nodes, and retries after a failure. Returns undefined if all attempts fail.
+   */
   async write(database: string, call: ClaimCall): Promise<SequenceClaims | undefined> {
     for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
       const claims = await this.run(database, (client) => this.commit(client, database, call));
@@ -97,7 +99,7 @@ export class ClaimWriter {
     return undefined;
   }
 
-  /** One attempt of `write`, inside a task. Rejects if it fails. */
+  /** Makes one attempt to commit the call's allocations, and rejects if it fails. Call it from a task of `run`. */
   commit(client: ControlClient, database: string, call: ClaimCall): Promise<SequenceClaims> {
     return inTurn(this.#options, database, () => this.#commit(client, database, call));
   }
@@ -113,9 +115,10 @@ export class ClaimWriter {
       const emit = 'SELECT pg_catalog.pg_logical_emit_message(true, $1, $2::pg_catalog.bytea)';
       await client.ask(emit, [SEQUENCES_PREFIX, Buffer.from(carry(gid, claims.told))]);
       await client.ask(emit, [GID_PREFIX, Buffer.from(gid)]);
-      // The outcome can precede the answer to PREPARE, and `ask` keeps the next statement behind that answer.
+      // The outcome can be known before the server has replied to PREPARE. `ask` queues the next statement behind that
+      // reply.
       const connection = { query: (text: string) => client.ask(text) };
-      // A request for a block may follow at once, and the other nodes must know who has it.
+      // Wait for all members to commit: a request for the block may follow at once, and they must know its owner.
       const error = await prepareAndCommit(connection, commits, gid, database, 'remote_apply');
       if (error !== undefined) throw error;
       return claims;

@@ -5,45 +5,55 @@ import type { NodeId } from '../runtime/ids.ts';
 import { TokenBucket } from '../runtime/token-bucket.ts';
 import type { ClaimWriter } from './claim-writer.ts';
 
-/** Milliseconds after which a statement runs with the node's reserve instead. */
+/** Milliseconds that a statement waits for a handover. It then takes values from the node's reserve block instead. */
 export const PATIENCE = 2000;
-/** The front may have passed its block on to a third node. */
+/** Attempts to obtain a block. The node that is asked may already have handed the block to a third node. */
 const ATTEMPTS = 3;
-/** Milliseconds for a statement that has just been allowed to run to reach nextval(). */
+/** Milliseconds by which a handover is delayed, so that a statement that has just started can reach nextval(). */
 const HEAD_START = 3;
-/** Milliseconds for which a node stays in its used block after a failure, because the nodes' attempts conflict. */
+/**
+ * Milliseconds after a failed handover during which a node keeps the block that it is using and does not ask again.
+ * Concurrent attempts of several nodes conflict.
+ */
 const BACKOFF = 2000;
-/** How many blocks a node asks for at once, and then per second. Each takes a commit. */
+/** The rate limit for a node's handover requests, each of which costs a commit. */
 const [BURST, PER_SECOND] = [50, 5];
 
 export interface HandoversOptions {
   readonly writer: Pick<ClaimWriter, 'run' | 'commit' | 'keep'>;
   readonly isMember: (node: NodeId) => boolean;
   readonly send: (to: NodeId, message: HandoverMessage) => void;
-  /** This node is about to lose a block. */
+  /** Called before this node hands a block to another node. */
   readonly changing: () => void;
 }
 
 interface Front {
   readonly sequence: string;
   readonly node: NodeId;
-  /** True if this node has used its own block, and so has no reserve to give in exchange. */
+  /** Whether this node has taken values from its own block, and so has no unused block to give in exchange. */
   readonly used: boolean;
 }
 
 const FRONTS = `SELECT f.sequence, f.node, b.used FROM multimaster.find_fronts($1) f JOIN multimaster.sequence_block b
   ON b.sequence = pg_catalog.to_regclass(f.sequence) AND b.node = multimaster.own_node()`;
 
-/** Asks the front of a sequence for its block, and answers such requests (catalog/sql/sequences/order.sql). */
+/**
+ * Hands sequence blocks between nodes, so that values stay in time order (catalog/sql/sequence-order.ts). The _front_
+ * of a sequence is the node with the highest used block. This class asks the front for the rest of that block, in
+ * exchange for an unused _reserve_ block, and answers such requests.
+ */
 export class Handovers {
   readonly #options: HandoversOptions;
   readonly #requests = new TokenBucket(BURST, PER_SECOND);
-  /** By database and target. */
+  /** The `fetch` calls in progress, by database and target. */
   readonly #fetching = new Map<string, Promise<boolean>>();
-  /** By database and sequence: resolves when the statement that has asked has had its head start. */
+  /**
+   * This node's recent requests, by database and sequence. Each promise resolves when the requesting statement has had
+   * time to call nextval(). The block is not handed on before that.
+   */
   readonly #awaited = new Map<string, Promise<unknown>>();
   readonly #answers = new Map<number, (isDone: boolean) => void>();
-  /** By database and sequence: those whose handover has failed within BACKOFF. */
+  /** The sequences, with their databases, whose handover failed within the last BACKOFF milliseconds. */
   readonly #contended = new Set<string>();
   #lastId = 0;
 
@@ -51,7 +61,10 @@ export class Handovers {
     this.#options = options;
   }
 
-  /** Tries to make this node the front of the sequences of a table, or of a sequence. False if that has failed. */
+  /**
+   * Tries to obtain the highest used block of `target`, which is a sequence or a table with sequences. Returns whether
+   * it succeeded.
+   */
   fetch(database: string, target: string): Promise<boolean> {
     const key = JSON.stringify([database, target]);
     const known = this.#fetching.get(key);

@@ -6,10 +6,9 @@ import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
 import { readNoted } from '../runtime/noted.ts';
 
 /**
- * How far this node has come with its sequences, for data that are replaced by a copy of another node's: nothing in
- * those tells it. What a sequence hands out is not replicated, and the values that it holds
- * (catalog/sql/sequences/blocks.sql) are nobody else's. Noted before the old data go, and held against the copy before
- * that becomes this node's own.
+ * Preserves this node's sequence positions across a reclone. Positions are not replicated, and each node takes values
+ * from its own blocks (catalog/sql/sequence-blocks.ts), so the donor's data does not show how far this node had got.
+ * The positions are saved before the old data is replaced, and applied to the copy before the node uses it.
  */
 export class OwnSequences {
   readonly #file: string;
@@ -17,7 +16,7 @@ export class OwnSequences {
   readonly #node: number;
   readonly #connect: (database: string) => Promise<ControlClient>;
 
-  /** `connect` gives a connection to this node's PostgreSQL as it is then. */
+  /** `connect` connects to this node's server, which has either the old data or the copy at the time. */
   constructor(
     { dataDir, databases, node }: { dataDir: string; databases: readonly KnownDatabase[]; node: number },
     connect: (database: string) => Promise<ControlClient>,
@@ -29,8 +28,8 @@ export class OwnSequences {
   }
 
   /**
-   * To be called while no proxy runs. An earlier note counts as well: this may be another attempt, with the copy in
-   * place already.
+   * Saves the current positions. The proxy must not be running. They are merged with any positions saved earlier,
+   * because this may be a retry after the copy was installed.
    */
   async note(): Promise<void> {
     const noted = this.#read();
@@ -41,12 +40,12 @@ export class OwnSequences {
         const { rows } = await client.ask<Reached & { name: string }>(REACHED);
         for (const { name, last, ascending } of rows) reached[name] = further({ last, ascending }, reached[name]);
       });
-      // One by one: another one may not be to be asked.
+      // Save after each database, because the next database may be unreachable.
       await replaceDurably(this.#file, `${JSON.stringify(noted)}\n`);
     }
   }
 
-  /** Lets the sequences of a copy go on beyond what was noted. May be called again. */
+  /** Advances the copy's sequences to the saved positions. It is idempotent. */
   async goBeyond(): Promise<void> {
     const noted = this.#read();
     for (const { key, name: database } of this.#databases) {
@@ -55,7 +54,7 @@ export class OwnSequences {
       await this.#within(database, async (client) => {
         await client.ask('SET session_replication_role = replica');
         await client.ask('SET synchronous_commit = on');
-        // Else the node's start sees to it: the whole database is another node's.
+        // If the database still has the donor's node ID, the proxy aligns all its sequences at startup instead.
         const isAligned = await this.#isOwn(client);
         const { rows } = await client.ask<{ found: boolean }>(
           `SELECT pg_catalog.to_regclass('multimaster.sequence_block') IS NOT NULL AS found`,
@@ -69,8 +68,8 @@ export class OwnSequences {
   }
 
   /**
-   * The copy tells which values this node holds: it goes on where it was, if that is among them. False for a sequence
-   * that counts in steps.
+   * Restores the position of a sequence that is allocated in blocks, if the copy shows that the position is in this
+   * node's used block. Returns false for a sequence that counts in steps (interleaved values) instead.
    */
   async #goOn(client: ControlClient, name: string, { last, ascending }: Reached): Promise<boolean> {
     const { rows } = await client.ask<{ own: boolean }>(
@@ -87,7 +86,7 @@ export class OwnSequences {
     await removeDurably(this.#file);
   }
 
-  /** False also where it has not been one of a cluster yet. */
+  /** Whether the database's catalog was installed for this node. False if it has never been part of a cluster. */
   async #isOwn(client: ControlClient): Promise<boolean> {
     const found = await client.ask(`SELECT WHERE pg_catalog.to_regclass('multimaster.installation') IS NOT NULL`);
     if (found.rowCount === 0) return false;
@@ -112,10 +111,10 @@ export class OwnSequences {
 const REACHED_SCHEMA = z.object({ last: z.string().regex(/^-?\d+$/), ascending: z.boolean() });
 const NOTED = z.record(z.string(), z.record(z.string(), REACHED_SCHEMA));
 type Reached = z.infer<typeof REACHED_SCHEMA>;
-/** By the database's key and the name. */
+/** The saved positions, by database key and sequence name. */
 type Noted = z.infer<typeof NOTED>;
 
-/** What has been used at all. One that begins again when it has come to its end hands out values twice anyway. */
+/** Reads the positions of the sequences that have been used. CYCLE sequences are omitted: they repeat values anyway. */
 const REACHED = `
 SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name, p.last::pg_catalog.text AS last, s.seqincrement > 0 AS ascending
 FROM pg_catalog.pg_sequence s
@@ -143,7 +142,7 @@ async function advance(client: ControlClient, name: string, { last, ascending }:
   ).rows[0];
   const ahead = sign * (BigInt(last) - BigInt(current.last));
   if (ahead < 0n || (ahead === 0n && current.used)) return;
-  // Beyond its end nothing is left of the node's values, and the next nextval() says so.
+  // Clamp the position to the sequence's bounds. If it was beyond the end, the next nextval() reports exhaustion.
   const [low, high] = [BigInt(found.low), BigInt(found.high)];
   const value = BigInt(last) < low ? low : BigInt(last) > high ? high : BigInt(last);
   await client.ask('SELECT pg_catalog.setval($1::pg_catalog.regclass, $2, true)', [name, value.toString()]);

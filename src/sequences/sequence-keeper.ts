@@ -6,27 +6,29 @@ import { literal } from '../runtime/sql-text.ts';
 import { ClaimWriter, type ClaimWriterOptions } from './claim-writer.ts';
 
 /**
- * Milliseconds between two scans for sequences that count in steps, and after a scan that found none. Only sessions
- * from before the upgrade create more.
+ * Milliseconds between scans for sequences that must be converted from steps to blocks, and after a scan that found
+ * none. Only sessions that began before the upgrade to blocks can create more such sequences.
  */
 const INTERVAL = 1000;
 const IDLE_INTERVAL = 60_000;
 const NODES = '$1::pg_catalog.int4[]';
 
 export interface SequenceKeeperOptions extends ClaimWriterOptions {
-  /** By what the log calls them. */
+  /** Returns the keys of the databases. */
   readonly databases: () => readonly string[];
-  /** All that hold data. */
+  /** Returns all nodes that store data. */
   readonly nodes: () => readonly NodeId[];
-  /** Every node can read of blocks. */
+  /** Whether every node's protocol version supports sequence blocks. */
   readonly isDue: () => boolean;
 }
 
 /**
- * Allocates new values for this node's sequences (catalog/sql/sequences/blocks.sql) before they run out, in
- * transactions like those of clients. Once all nodes are upgraded, it also restores the declared increment of sequences
- * that count in steps (sequences.ts): each node records how far its steps go, and one of them restarts the sequence
- * beyond that.
+ * Allocates new blocks for this node's sequences (catalog/sql/sequence-blocks.ts) before their values run out, in
+ * transactions that commit on all nodes.
+ *
+ * Older versions made sequences count in _steps_: a larger increment interleaves the nodes' values
+ * (catalog/sql/sequences.ts). Once all nodes are upgraded, this class converts such sequences. Each node records how
+ * far its steps go, and one node restarts the sequence beyond that, with its declared increment.
  */
 export class SequenceKeeper implements Sequences {
   readonly writer: ClaimWriter;
@@ -49,14 +51,14 @@ export class SequenceKeeper implements Sequences {
     await this.writer.stop();
   }
 
-  /** Nothing of this is connected to the database any more, until somebody uses a sequence there. */
+  /** Disconnects from a database. The next allocation there connects again. */
   async leave(database: string): Promise<void> {
     await this.writer.leave(database);
     this.#nextScan.delete(database);
   }
 
   forgetDatabase(database: string): void {
-    // A scan may have run since `leave`.
+    // A scan may have added the entry again since `leave` deleted it.
     this.#nextScan.delete(database);
   }
 
@@ -77,7 +79,10 @@ export class SequenceKeeper implements Sequences {
     return this.#once(database, `multimaster.extend_values(${relation}::pg_catalog.oid, ${NODES})`);
   }
 
-  /** Not shared with a claim in progress, which may have read the sequence before the caller took its values. */
+  /**
+   * Allocates the values that this node has already taken from a sequence, and returns whether it could. Unlike
+   * `extend`, it never joins a call in progress, which may have read the sequence before the caller took its values.
+   */
   async claim(database: string, relation: number, wasSet: boolean): Promise<boolean> {
     const sql = `multimaster.claim_apart(${relation}::pg_catalog.oid, ${wasSet}, ${NODES})`;
     const claims = await this.writer.write(database, { sql, values: [this.nodes] });
@@ -91,7 +96,7 @@ export class SequenceKeeper implements Sequences {
     return this.#once(database, `multimaster.extend_owned(${name}, ${NODES})`);
   }
 
-  /** Shares a call that is in progress. Returns true if it has committed claims. */
+  /** Runs an allocation, or joins an identical call in progress. Returns whether any allocation was committed. */
   #once(database: string, sql: string): Promise<boolean> {
     const key = `${database} ${sql}`;
     const known = this.#extending.get(key);
@@ -107,7 +112,8 @@ export class SequenceKeeper implements Sequences {
   #scan(): void {
     const now = performance.now();
     for (const database of this.#options.databases()) {
-      // What is created now has sequences in blocks, unless its template has not.
+      // Delay the first scan of a database that was created through a proxy. Its sequences already use blocks, unless
+      // those of its template did not.
       const first = isCreated(database) ? now + IDLE_INTERVAL : 0;
       if (!this.#nextScan.has(database)) this.#nextScan.set(database, first);
       if (!this.#options.isDue() || now < (this.#nextScan.get(database) ?? 0)) continue;
@@ -122,7 +128,7 @@ export class SequenceKeeper implements Sequences {
     const claims = await writer.run(database, (client) => writer.commit(client, database, call));
     if (claims?.told !== undefined) this.#options.log.info({ database }, 'converting sequences from steps to blocks');
     const isDone = claims !== undefined && claims.told === undefined;
-    // No session from before the upgrade is in a database that was created since.
+    // A database that was created after the upgrade has no sessions from before it, so it needs no more scans.
     const idle = isCreated(database) ? Infinity : IDLE_INTERVAL;
     this.#nextScan.set(database, performance.now() + (isDone ? idle : INTERVAL));
     if (isDone) writer.release(database);

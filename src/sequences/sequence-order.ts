@@ -5,13 +5,13 @@ import type { NodeId } from '../runtime/ids.ts';
 import type { ClaimWriter } from './claim-writer.ts';
 import { Handovers, PATIENCE, type HandoversOptions } from './handovers.ts';
 
-/** Milliseconds from a change of blocks until this node checks whether it should move ahead. */
+/** Milliseconds from another node's change of blocks until this node checks whether to move to a higher block. */
 const DELAY = 350;
-/** The nodes move one after the other, because simultaneous moves conflict. */
+/** Milliseconds by which the nodes' checks are staggered, because simultaneous moves to new blocks conflict. */
 const STAGGER = 80;
-/** Milliseconds between rounds while the node cannot write. */
+/** Maximum milliseconds between checks for lagging sequences while this node cannot write. */
 const LONGEST_DELAY = 10_000;
-/** Milliseconds after a failed handover for which statements do not ask again. */
+/** Milliseconds after a failed handover until statements may request a handover again. */
 const RETRY_DELAY = 1000;
 
 export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' | 'send'> {
@@ -20,7 +20,7 @@ export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' 
   readonly databases: () => readonly string[];
   /** True if `sequences.ordered` is on, and every node can replay a handover. */
   readonly isAvailable: () => boolean;
-  /** `edition` has changed. */
+  /** Called when `edition`, the counter of changes to sequence blocks, has increased. */
   readonly editionChanged: () => void;
 }
 
@@ -30,7 +30,7 @@ export class SequenceOrder implements SequenceFronts {
   edition = 0;
   readonly #options: SequenceOrderOptions;
   readonly #timers = new Map<string, { readonly at: number; readonly timer: NodeJS.Timeout }>();
-  /** The databases whose last round has succeeded. */
+  /** The databases whose last check for lagging sequences succeeded. */
   readonly #current = new Set<string>();
   #retry: NodeJS.Timeout | undefined;
 
@@ -55,18 +55,19 @@ export class SequenceOrder implements SequenceFronts {
   async #fetch(database: string, targets: readonly string[]): Promise<void> {
     if (!this.#options.isAvailable()) return;
     this.#options.writer.keep(database);
-    // A node that has been away is still in its old blocks.
+    // Move lagging sequences first, because a node that was absent still uses its old, low blocks.
     if (!this.#current.has(database)) await this.#round(database, 0);
     const fetched = await Promise.all(targets.map((target) => this.handovers.fetch(database, target)));
     if (fetched.every(Boolean)) return;
-    // Sessions ask once in each edition, and this node may stay below the front without any change of blocks.
+    // A session requests a handover only once for each value of `edition`. The blocks may not change again by
+    // themselves, so increase the counter later to make the sessions retry.
     this.#retry ??= setTimeout(() => {
       this.#retry = undefined;
       this.#newEdition();
     }, RETRY_DELAY).unref();
   }
 
-  /** Another node's transaction has changed blocks, or may have. */
+  /** Called when another node's transaction may have changed the sequence blocks of a database. */
   changed(database: string): void {
     this.#newEdition();
     this.#schedule(database, DELAY + (this.#options.self % 4) * STAGGER);
@@ -101,7 +102,10 @@ export class SequenceOrder implements SequenceFronts {
     if (left !== 'none') this.#schedule(database, DELAY);
   }
 
-  /** Moves the lagging sequences ahead, and returns which are left. */
+  /**
+   * Moves the sequences that lag behind other nodes to higher blocks. Returns `none` if no lagging sequence is left,
+   * and `in use` otherwise.
+   */
   async #move(client: ControlClient, database: string): Promise<'none' | 'in use'> {
     const { writer } = this.#options;
     const find = async (): Promise<number[]> =>

@@ -19,29 +19,29 @@ export interface ApplyRunOptions {
   readonly definition: Definition;
   readonly session: SubscriberSession;
   readonly publisher: Publisher;
-  /** Transactions up to here are committed one by one, to find the one that has failed among several. */
+  /** Transactions up to this LSN are committed individually, to find out which transaction of a batch has failed. */
   readonly aloneUntil: Lsn;
   readonly signal: AbortSignal;
   readonly log: Logger;
 }
 
-/** The part of the progress that concerns all tables. */
+/** The `part` in multimaster.subscription_progress for the change stream. Each initial table copy has its own part. */
 const ALL = '';
 
 const slotOf = (name: string): string => createHash('sha256').update(name).digest('hex').slice(0, 8);
 
 /**
- * One connection's work for a subscription: copies the tables that are new to it, then applies changes until something
- * fails. How far it has come is committed with the rows, so whichever node goes on brings each of them exactly once.
+ * Runs a subscription over one connection: copies newly subscribed tables, and then applies changes until an error
+ * occurs. The progress is committed with the rows, so each change is applied exactly once, whichever node resumes.
  */
 export class ApplyRun {
-  /** Where the last of the publisher's transactions commits that are being written; undefined while there is none. */
+  /** The commit LSN of the latest publisher transaction in the open local transaction; undefined if none is open. */
   underWay: Lsn | undefined;
   readonly #options: ApplyRunOptions;
   readonly #rows: SubscribedRows;
   readonly #relations = new Map<number, { readonly relation: Relation; readonly since: Lsn | undefined }>();
   readonly #progress = new Map<string, Lsn>();
-  /** Where the transaction commits whose changes are coming in. */
+  /** The commit LSN of the publisher transaction that is being received; undefined between transactions. */
   #commitLsn: Lsn | undefined;
   #isSkipped = false;
 
@@ -82,7 +82,10 @@ export class ApplyRun {
     log.info({ table: name, rows }, 'a subscription has copied a table');
   }
 
-  /** The transactions that have come meanwhile are committed as one: the further behind, the fewer commits. */
+  /**
+   * Applies all messages received so far. Their transactions are committed together, so a subscription that lags
+   * further needs fewer commits.
+   */
   async #apply(changes: PublishedChanges): Promise<void> {
     const received = await changes.take();
     const last = received.findLast((one) => Buffer.isBuffer(one) && one[0] === Message.commit);
@@ -95,7 +98,7 @@ export class ApplyRun {
     }
   }
 
-  /** Answers where a transaction ends, if the message ends one. */
+  /** Handles one pgoutput message. Returns the transaction's end LSN if the message is a Commit. */
   async #onMessage(message: Buffer): Promise<Lsn | undefined> {
     switch (message[0]) {
       case Message.begin:
@@ -133,7 +136,10 @@ export class ApplyRun {
     this.#relations.set(relation.id, { relation, since });
   }
 
-  /** PostgreSQL skips the changes of a table that was not subscribed to, but stops if there is no such table. */
+  /**
+   * Checks a published table that is not subscribed to. As in PostgreSQL, its changes are skipped, but the subscription
+   * fails if the table does not exist locally.
+   */
   async #checkSkipped(relation: Relation): Promise<void> {
     await this.#rows.settle();
     const exists = `SELECT WHERE pg_catalog.to_regclass(${plainLiteral(tableName(relation))}) IS NOT NULL`;
@@ -151,7 +157,8 @@ export class ApplyRun {
   }
 
   /**
-   * Those of these tables that are the subscription's, and whose copy lacks the change. Begins a transaction for them.
+   * Returns the relations among `ids` that need the current change: those that are subscribed to, and whose initial
+   * copy does not already contain it. If there are any, ensures that a local transaction is open.
    */
   async #open(ids: readonly number[]): Promise<Relation[]> {
     const at = this.#commitLsn;

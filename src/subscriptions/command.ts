@@ -12,17 +12,18 @@ export interface CommandOptions {
   readonly node: SubscriberNode;
   readonly database: string;
   readonly statement: SubscriptionStatement;
-  /** The client's role, and a session that can act as it. */
+  /** The client's role. `session` can run statements under it. */
   readonly role: string;
   readonly session: WorkSession;
   readonly notice: (notice: PgError) => void;
-  /** Aborted when the client cancels, and at the end. */
+  /** Aborted when the client cancels the statement, and when the statement has ended. */
   readonly signal: AbortSignal;
 }
 
 /**
- * One statement about a subscription. PostgreSQL judges it first, as the client's, in a transaction that is rolled
- * back. Then the publisher does its part, and at last all nodes commit theirs.
+ * Executes one CREATE, ALTER or DROP SUBSCRIPTION. PostgreSQL first validates the statement under the client's role, in
+ * a transaction that is rolled back. The proxy then does the work on the publisher, such as creating the slot, and
+ * finally commits the change on all nodes.
  */
 export class SubscriptionCommand {
   readonly #options: CommandOptions;
@@ -57,7 +58,8 @@ export class SubscriptionCommand {
     if (slot === null) return this.#commit(statements);
     await publisher.createSlot(slot, hasFailover);
     await this.#commit(statements).catch(async (error: unknown) => {
-      // A slot that nobody reads fills the publisher's disk. Where the outcome is unknown, it may be read.
+      // Drop the slot, because an unread slot fills the publisher's disk. Keep it if the commit's outcome is unknown
+      // (08007), because the subscription may exist.
       if (asPgError(error).sqlstate !== '08007') await publisher.dropSlot(slot);
       throw error;
     });
@@ -101,7 +103,7 @@ export class SubscriptionCommand {
     this.#tell('NOTICE', `dropped replication slot "${slot}" on publisher`);
   }
 
-  /** Answers what the subscription would be afterwards. */
+  /** Runs `sql` under the client's role and rolls it back. Returns the definition that would have resulted. */
   async #rehearse(sql: string): Promise<Definition | null> {
     const { session } = this.#options;
     await session.run(`BEGIN; ${this.#take('NULL')}`);
@@ -120,7 +122,7 @@ export class SubscriptionCommand {
     return Publisher.connect(definition, this.#options.node.server.keepalive, this.#options.signal);
   }
 
-  /** The statement that makes the published tables the subscription's. Rejects where one of them is not here. */
+  /** Returns the statement that subscribes to the published tables. Rejects if a table does not exist locally. */
   async #takeTables(publisher: Publisher): Promise<string> {
     const { session, statement } = this.#options;
     for (const name of await publisher.missingPublications())
@@ -144,7 +146,7 @@ export class SubscriptionCommand {
   }
 }
 
-/** Statements that every node runs for itself, as one transaction. */
+/** Commits one transaction in which every node executes `sql` itself. */
 export function commitEverywhere(node: SubscriberNode, database: string, sql: string): Promise<void> {
   return SubscriberSession.run(node, database, new AbortController(), async (session) => {
     await session.begin();

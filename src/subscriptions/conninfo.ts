@@ -9,12 +9,12 @@ const URI = /^postgres(?:ql)?:\/\/(?:([^:@/]*)(?::([^@/]*))?@)?([^/?]*)(?:\/([^?
 const ADDRESS = /^\[?(.*?)\]?(?::(\d*))?$/s;
 
 const KNOWN = /^(host(addr)?|port|user|password|dbname|application_name|connect_timeout|ssl(mode|rootcert|cert|key))$/;
-/** The proxy's own setting `keepalive` counts instead. */
+/** Connection parameters that are ignored, because the proxy's setting `keepalive` applies instead. */
 const IGNORED = /^(keepalives.*|tcp_user_timeout)$/;
 
 /**
- * The ways to connect that a connection string of libpq's stands for, to be tried in turn. PostgreSQL has checked its
- * syntax. What can't be followed is refused, since it may be what keeps a password safe.
+ * Translates a libpq connection string into the connection options to try, in order. PostgreSQL has already checked its
+ * syntax. An unsupported parameter is refused rather than ignored, because it may be there to protect the password.
  */
 export function readConninfo(conninfo: string, applicationName: string): ConnectionOptions[] {
   const given = Object.entries(parse(conninfo)).filter(([, value = '']) => value !== '');
@@ -35,7 +35,7 @@ export function readConninfo(conninfo: string, applicationName: string): Connect
   return (host.startsWith('/') ? [false] : tlsChoices(parameters, host)).map((ssl) => ({ ...server, ssl }));
 }
 
-/** The port of a connection string, where it is no number that libpq takes. */
+/** Returns the first port of a connection string that libpq would reject, if any. */
 export function invalidPort(conninfo: string): string | undefined {
   const ports = (parse(conninfo)['port'] ?? '').split(',').filter((port) => port !== '');
   return ports.find((port) => !/^\d+$/.test(port) || Number(port) < 1 || Number(port) > 65_535);

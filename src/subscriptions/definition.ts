@@ -1,36 +1,42 @@
 import { PgError } from '../runtime/errors.ts';
 import { plainLiteral } from '../runtime/sql-text.ts';
 
-/** What multimaster.subscription_definition() answers (catalog/sql/streams/subscriptions.sql). */
+/** The result of multimaster.subscription_definition() (catalog/sql/subscriptions.ts). */
 export interface Definition {
   readonly name: string;
   readonly conninfo: string;
   readonly slot: string | null;
   readonly publications: readonly string[];
-  /** Of ALTER SUBSCRIPTION … SKIP; 0/0 for none. */
+  /** The LSN set by ALTER SUBSCRIPTION … SKIP, or 0/0 for none. */
   readonly skip: string;
   readonly disablesOnError: boolean;
   readonly origin: string;
   readonly isOfSuperuser: boolean;
-  /** Of this node's PostgreSQL. */
+  /** The version number of this node's PostgreSQL. */
   readonly serverVersion: number;
-  /** Stays when it is renamed; null where it has never been started. */
+  /** The subscription's permanent identifier, which survives a rename; null if it has never been started. */
   readonly key: string | null;
   readonly enabled: boolean;
-  /** By their quoted names: the part of the progress under which each one's copy is noted; null without copy_data. */
+  /**
+   * The subscribed tables by quoted name. Each value is the `part` under which multimaster.subscription_progress
+   * records the table's initial copy, or null without copy_data.
+   */
   readonly tables: Readonly<Partial<Record<string, string | null>>>;
 }
 
 export const definitionSql = (name: string): string =>
   `SELECT multimaster.subscription_definition(${plainLiteral(name)}) AS definition`;
 
-/** In the words of this node's PostgreSQL. */
+/** Builds the error for an unreachable publisher, worded as in this node's version of PostgreSQL. */
 export function cannotConnect({ name, serverVersion }: Definition, reason: string): PgError {
   const subject = serverVersion >= 180_000 ? `subscription "${name}" ` : '';
   return new PgError('08006', `${subject}could not connect to the publisher: ${reason}`);
 }
 
-/** The proxy connects, reads files and writes rows for it with a superuser's rights. */
+/**
+ * Throws unless a superuser owns the subscription. The proxy connects, reads files and writes rows for a subscription
+ * with a superuser's privileges.
+ */
 export function requireSuperuser({ name, isOfSuperuser }: Definition): void {
   if (isOfSuperuser) return;
   throw new PgError('0A000', `subscription "${name}" cannot run because its owner is not a superuser`, {

@@ -4,13 +4,13 @@ import { quote } from '../runtime/sql-text.ts';
 import type { ServerConnection } from '../postgres/connection.ts';
 import type { Definition } from './definition.ts';
 
-/** Bytes that are read ahead of whoever applies them. */
+/** Bytes that are buffered before reading from the publisher pauses. */
 const READ_AHEAD = 1024 * 1024;
 const STATUS_INTERVAL = 1000;
 
-/** A subscription's slot, read as slowly as its changes are applied. */
+/** Reads a subscription's replication slot on the publisher, with backpressure. */
 export class PublishedChanges {
-  /** The publisher may forget what lies before. */
+  /** The LSN to acknowledge to the publisher, which may then discard the changes before it. */
   confirmed: Lsn = ZERO_LSN;
   readonly #stream: ReplicationStream;
   readonly #received: (Buffer | Lsn)[] = [];
@@ -35,7 +35,10 @@ export class PublishedChanges {
     });
   }
 
-  /** Whole transactions, as text and at their commit: the options binary, streaming and two_phase change no result. */
+  /**
+   * Starts the stream, which sends each transaction whole, in text format and at its commit. The subscription's options
+   * binary, streaming and two_phase are ignored, because they do not affect the resulting data.
+   */
   start({ slot, publications, origin }: Definition): Promise<void> {
     const options = {
       proto_version: '1',
@@ -45,7 +48,10 @@ export class PublishedChanges {
     return this.#stream.start(slot ?? '', options, STATUS_INTERVAL);
   }
 
-  /** All that has come since the last call: messages of pgoutput, and positions before which nothing more comes. */
+  /**
+   * Waits for input, and returns everything received since the last call: pgoutput messages, and the LSNs of keepalive
+   * messages. The publisher has sent all changes before such an LSN.
+   */
   async take(): Promise<(Buffer | Lsn)[]> {
     if (this.#received.length === 0 && this.#failure === undefined)
       await new Promise<void>((resolve) => (this.#wake = resolve));

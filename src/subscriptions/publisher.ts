@@ -8,16 +8,17 @@ import { invalidPort, readConninfo } from './conninfo.ts';
 import { cannotConnect, requireSuperuser, type Definition } from './definition.ts';
 
 export interface PublishedTable {
-  /** Quoted, with its schema. */
+  /** The quoted, schema-qualified name. */
   readonly name: string;
   readonly relation: Relation;
-  /** Reads the rows and columns that are published. */
+  /** The query that returns the published rows and columns. */
   readonly query: string;
 }
 
 /**
- * By way of JSON, as column lists and row filters came with PostgreSQL 15. Generated columns are published from 18 on.
- * A partition comes with its root where another of the publications has that.
+ * Returns a query for the published tables. It reads column lists and row filters through JSON, because
+ * pg_publication_tables lacks them before PostgreSQL 15. Generated columns are published from 18 on. A partition is
+ * omitted if another of the publications has its ancestor, which includes its rows.
  */
 const tablesSql = (publications: string, version: number): string => `
 WITH published AS MATERIALIZED (
@@ -33,10 +34,10 @@ FROM published p
 WHERE NOT EXISTS (SELECT FROM pg_partition_ancestors(p.oid) a WHERE a.relid <> p.oid AND a.relid IN (SELECT oid FROM published))
 GROUP BY 1, 2, 3`;
 
-/** The publisher's administrator decides under which role a subscriber reads. */
+/** Leaves `role` unset, because the publisher's administrator decides under which role a subscriber reads. */
 const SETTINGS = { role: undefined };
 
-/** A walsender of the server that a subscription receives from. */
+/** A replication connection to a subscription's publisher. */
 export class Publisher {
   readonly connection: ServerConnection;
   readonly #definition: Definition;
@@ -46,7 +47,7 @@ export class Publisher {
     this.#definition = definition;
   }
 
-  /** The connection lasts until `signal` ends it. */
+  /** Connects to the publisher. The connection is closed when `signal` is aborted. */
   static async connect(
     definition: Definition,
     keepalive: KeepaliveSettings | undefined,
@@ -91,7 +92,7 @@ export class Publisher {
     await this.connection.query(`CREATE_REPLICATION_SLOT ${quote(slot)} LOGICAL pgoutput ${options}`);
   }
 
-  /** Takes it from the node that reads it. */
+  /** Drops a replication slot, after terminating the walsender through which a node may still be reading it. */
   async dropSlot(slot: string): Promise<void> {
     await this.connection.query(
       `SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = ${plainLiteral(slot)}`,
@@ -99,7 +100,7 @@ export class Publisher {
     await this.connection.query(`DROP_REPLICATION_SLOT ${quote(slot)} WAIT`);
   }
 
-  /** `read` sees exactly the transactions that were committed before the position that it is given. */
+  /** Calls `read` with an LSN, in a snapshot that sees exactly the transactions committed before that LSN. */
   async inSnapshot(read: (position: Lsn) => Promise<void>): Promise<void> {
     const { connection } = this;
     const slot = `pg_sync_${connection.pid}`;

@@ -16,7 +16,7 @@ import { plainLiteral, quote } from '../runtime/sql-text.ts';
 
 const STATEMENT_CACHE = 200;
 
-/** The columns of a table's replica identity index, or else of its primary key. */
+/** Returns a query for the columns of a table's replica identity index, or else of its primary key. */
 const keySql = (table: string): string => `
 SELECT a.attname FROM (
   SELECT * FROM pg_catalog.pg_index
@@ -26,7 +26,7 @@ SELECT a.attname FROM (
 
 /** Writes a publisher's changes to the tables of the same names. */
 export class SubscribedRows {
-  /** Rows to update or delete that were not here. PostgreSQL's own subscriptions pass over them too. */
+  /** The number of rows that an UPDATE or DELETE did not find. PostgreSQL's apply worker skips such changes too. */
   missing = 0;
   readonly #connection: ServerConnection;
   readonly #pipeline: RolePipeline;
@@ -85,7 +85,10 @@ export class SubscribedRows {
     return rows;
   }
 
-  /** Never with CASCADE: the publisher names all that it has emptied, and other tables are not its business. */
+  /**
+   * Truncates tables without CASCADE. The publisher lists every table that it has truncated, and other local tables
+   * must not be affected.
+   */
   async truncate(relations: readonly Relation[], restartIdentity: boolean): Promise<void> {
     const tables: TableStatements[] = [];
     for (const relation of relations) tables.push(await this.#table(relation));
@@ -94,7 +97,7 @@ export class SubscribedRows {
       ${truncate(tables, { restartIdentity, cascade: false, ignoresReferences: false })}; SET CONSTRAINTS ALL DEFERRED`);
   }
 
-  /** Waits until all is written. Statements are prepared anew afterwards, as the types of columns may change. */
+  /** Waits until all changes are written. Statements are prepared again afterwards, because column types may change. */
   async settle(): Promise<void> {
     this.#inserts.flush();
     this.#identity.close();
@@ -122,7 +125,10 @@ export class SubscribedRows {
     return table;
   }
 
-  /** As PostgreSQL's apply worker does, finds rows by the subscriber's key if the publisher sends all its columns. */
+  /**
+   * Returns the relation with the local table's key, if the publisher sends all columns of that key. PostgreSQL's apply
+   * worker finds rows in the same way.
+   */
   async #withLocalKey(relation: Relation): Promise<Relation> {
     const key = (await this.#connection.query(keySql(tableName(relation)))).map(([name]) => name);
     const isSent = (name: string | null): boolean => relation.columns.some((one) => one.key && one.name === name);

@@ -14,10 +14,10 @@ import { valuesLost } from '../session/features/sequences.ts';
 import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
 import { definitionSql, type Definition } from './definition.ts';
 
-/** What subscriptions need of the node that they run on. */
+/** The services of the local node that subscriptions use. */
 export interface SubscriberNode {
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
-  /** The name that a database has now, by what the log calls it. */
+  /** Returns the current name of a database, given its key in the decision log. */
   readonly nameOf: (database: string) => string;
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
   readonly sequences: Pick<Sequences, 'nodes' | 'carry' | 'extend'>;
@@ -26,11 +26,12 @@ export interface SubscriberNode {
   readonly log: Logger;
 }
 
-/** A backend that waits for a lock has to notice that its connection was given up. */
+/** The check interval lets a backend that waits for a lock notice that the proxy has closed its connection. */
 const SETTINGS = { ...APPLY_SETTINGS, client_connection_check_interval: '100ms' };
 
 /**
- * Where it has written to a table with generated columns that are compared (catalog/sql/replay/generated-columns.sql).
+ * Sends the checksums of generated columns to the other nodes, if the transaction has written to a table whose
+ * generated columns are compared (catalog/sql/generated-columns.ts).
  */
 const TELL_CHECKSUMS = `SELECT multimaster.tell_checksums() WHERE current_setting('multimaster.checksums', true) <> ''`;
 
@@ -38,8 +39,9 @@ const emit = (prefix: string, content: string): string =>
   `SELECT pg_logical_emit_message(true, '${prefix}', multimaster.to_utf8(${plainLiteral(content)}))`;
 
 /**
- * Writes as PostgreSQL's apply worker does, without triggers and foreign keys, and commits on all nodes as a client
- * does. Like a client it gives way to what other nodes have prepared.
+ * The local session in which a subscription writes. Like PostgreSQL's apply worker, it skips triggers and foreign key
+ * checks. Like a client's session, it commits on all nodes, and is aborted if it blocks the replay of another node's
+ * transaction.
  */
 export class SubscriberSession implements ConflictVictim {
   readonly precedence = undefined;
@@ -56,7 +58,10 @@ export class SubscriberSession implements ConflictVictim {
     this.#end = end;
   }
 
-  /** Runs `work` in a session of its own. `end` cuts it off, and is aborted when it is over. */
+  /**
+   * Runs `work` in a new session. Aborting `end` interrupts the work, except during a commit. `end` is always aborted
+   * when the work has ended.
+   */
   static async run<T>(
     node: SubscriberNode,
     database: string,
@@ -97,13 +102,16 @@ export class SubscriberSession implements ConflictVictim {
     return JSON.parse(json ?? 'null') as Definition | null;
   }
 
-  /** What was one statement at the publisher comes row by row: keys may be there twice in between. */
+  /**
+   * Begins a transaction with deferred constraints. A statement of the publisher arrives row by row, so keys may be
+   * duplicated temporarily.
+   */
   async begin(): Promise<void> {
     this.#end.signal.throwIfAborted();
     await this.connection.query(`BEGIN; SET CONSTRAINTS ALL DEFERRED; ${emit(SUBSCRIBED_PREFIX, '')}`);
   }
 
-  /** Commits what was written, with `statement` at its end, which every node runs for itself. */
+  /** Commits the open transaction on all nodes. Every node executes `statement` itself as the last step. */
   commit(statement: string): Promise<void> {
     return this.#node.objects.ownWrite(this.#database, () => this.#commit(statement));
   }

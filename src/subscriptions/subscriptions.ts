@@ -17,22 +17,25 @@ import { SubscriptionWorker } from './worker.ts';
 /** A row of pg_subscription. */
 export interface FoundSubscription {
   readonly oid: number;
-  /** What the log calls it. */
+  /** The key of the subscription's database. */
   readonly database: string;
   readonly name: string;
-  /** Changes with every statement about it. */
+  /** The row's xmin, which changes whenever the subscription is altered. */
   readonly xmin: string;
 }
 
 export interface SubscriptionsOptions extends SubscriberNode {
-  /** Takes all statements that concern no subscription. */
+  /** Receives the jobs that are not about subscriptions. */
   readonly jobs: ClusterJobs;
   readonly objects: ServerObjects;
-  /** Those in the databases that are in use. */
+  /** Lists the subscriptions in the databases that this node has open. */
   readonly find: () => Promise<readonly FoundSubscription[]>;
-  /** Whether this is the node that runs them. Two that think so do no harm: see ApplyRun. */
+  /**
+   * Whether this node should run the subscriptions. It is harmless if two nodes do, because the progress is committed
+   * with the rows; see `ApplyRun`.
+   */
   readonly isSubscriber: () => boolean;
-  /** Of the protocol, as all nodes can read it. */
+  /** Returns the protocol version that all nodes support. */
   readonly version: () => number;
 }
 
@@ -42,8 +45,8 @@ const TOO_EARLY = new PgError('0A000', 'this statement is not supported until al
 const CANCELLED = new PgError('57014', 'canceling statement due to user request');
 
 /**
- * The cluster as a subscriber (docs/how-to/subscriptions.md): takes clients' statements, and has a worker for each that
- * is enabled.
+ * Makes the cluster a logical replication subscriber (docs/how-to/subscriptions.md). It executes clients' subscription
+ * statements, and runs a worker for each enabled subscription.
  */
 export class Subscriptions implements ClusterJobs {
   readonly #options: SubscriptionsOptions;
@@ -64,7 +67,7 @@ export class Subscriptions implements ClusterJobs {
       .then(() => wait.finish(undefined))
       .catch((error: unknown) => {
         const failure = asPgError(error);
-        // A cancel request ends the connection to the publisher.
+        // A cancel request closes the connection to the publisher, so report that connection error as a cancellation.
         wait.finish(end.signal.aborted && failure.sqlstate === '08006' ? CANCELLED : failure);
       })
       .finally(() => end.abort());
@@ -81,7 +84,7 @@ export class Subscriptions implements ClusterJobs {
       registry: node.registry,
       server: node.objects,
       connect: () => new ControlClient({ ...node.server, database, applicationName }),
-      // PostgreSQL warns that it has not connected, which the proxy does in its place.
+      // Suppress PostgreSQL's warning that the subscription is not connected: the proxy connects instead.
       notice: () => undefined,
     });
     try {
@@ -91,7 +94,7 @@ export class Subscriptions implements ClusterJobs {
     }
   }
 
-  /** Starts and stops workers. To be called now and then. */
+  /** Starts and stops workers to match the current subscriptions. Call it periodically. */
   look(): void {
     this.#looking ??= this.#look()
       .catch((error: unknown) => this.#options.log.warn({ err: error }, 'could not read the subscriptions'))
@@ -123,7 +126,7 @@ export class Subscriptions implements ClusterJobs {
     }
   }
 
-  /** Nothing of this is connected to the database any more, until it is in use again. */
+  /** Stops the workers of a database, which closes their connections. `poll` restarts them once it is open again. */
   async leave(database: string): Promise<void> {
     await this.#looking;
     await this.#forget((one) => one.database === database);

@@ -8,15 +8,16 @@ import type { Definition } from './definition.ts';
 import { Publisher } from './publisher.ts';
 import { SubscriberSession, type SubscriberNode } from './subscriber-session.ts';
 
-/** Milliseconds after a failure, as wal_retrieve_retry_interval has it; and after a lost conflict. */
+/** Milliseconds before a retry: after an error (the default of wal_retrieve_retry_interval), and after a conflict. */
 const RETRY = 5000;
 const SOON = 100;
 /**
- * Classes of errors that say nothing against the data: connections, resources, a slot in use, nodes that come and go.
+ * SQLSTATE classes of errors that the replicated data did not cause: lost connections, insufficient resources, a slot
+ * in use, and nodes that start or stop.
  */
 const PASSES = /^(08|53|55|57|58)/;
 
-/** Keeps one subscription running on this node, by one definition. */
+/** Runs one subscription on this node, and restarts it after errors. A changed definition needs a new worker. */
 export class SubscriptionWorker {
   readonly definition: Definition;
   readonly #node: SubscriberNode;
@@ -60,7 +61,7 @@ export class SubscriptionWorker {
     }
   }
 
-  /** Answers how long to wait. */
+  /** Handles a failed run, and returns the milliseconds to wait before the retry. */
   async #onFailure(error: unknown, underWay: Lsn | undefined): Promise<number> {
     const { sqlstate, message, detail } = asPgError(error);
     const isAmongSeveral = underWay !== undefined && underWay > this.#aloneUntil && !PASSES.test(sqlstate);
