@@ -170,7 +170,7 @@ export class JobQueue {
   #begin(job: Job, table: JobTable): void {
     if (this.#work !== undefined || performance.now() < this.#retryAt) return;
     const { connect, registry, server, log, notice, self } = this.#options;
-    log.info({ job: job.number, statement: job.command.statement, goal: job.goal }, 'a job begins');
+    log.info({ job: job.number, statement: job.command.statement, goal: job.goal }, 'starting a job');
     const work = new Work(job, {
       registry,
       server,
@@ -216,7 +216,7 @@ export class JobQueue {
     try {
       await (await this.#table()).reached(id, goal, failure);
     } catch (error) {
-      this.#options.log.debug({ err: error }, 'recording the end of a job over another connection');
+      this.#options.log.debug({ err: error }, 'could not record the result of a job; reconnecting');
       await this.#disconnect();
       await (await this.#table()).reached(id, goal, failure);
     }

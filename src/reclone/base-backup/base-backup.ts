@@ -123,6 +123,6 @@ export class BaseBackup implements CopySource {
   }
 
   stop(): void {
-    this.#fail(new Error('the receiver of the copy is gone'));
+    this.#fail(new Error('the copy was abandoned'));
   }
 }

@@ -257,7 +257,7 @@ export class LogicalCopy implements CopySource {
   }
 
   stop(): void {
-    this.#fail(new Error('the receiver of the copy is gone'));
+    this.#fail(new Error('the copy was abandoned'));
   }
 
   /** Ends the copy and returns its first error. Later errors are usually just the result of closing the connections. */

@@ -150,7 +150,7 @@ async function find(client: ControlClient, name: string): Promise<Database | und
  */
 async function noteIndex(client: ControlClient, name: string, index: LogIndex): Promise<void> {
   const database = (await find(client, copyName(name))) ?? (await find(client, name));
-  if (database === undefined) throw new Error(`database "${name}" and the copy of it are gone`);
+  if (database === undefined) throw new Error(`could not find database "${name}" or its copy`);
   const { highest } = new CommitProgress([...(await readCommitPositions(client, database.oid)).values()]);
   if (index > highest) await noteCommitted(client, database.oid, index);
 }
