@@ -1,10 +1,10 @@
 import type { ClusterStatus } from './status.ts';
 import { commandText, FENCED } from '../runtime/command-text.ts';
 
-/** Milliseconds: what is under way for longer is held up by something. */
+/** A transaction that is in doubt for this many milliseconds is considered stuck. */
 const LONG_IN_DOUBT = 30_000;
 
-/** What an operator should do now, the most urgent first; empty when there is nothing to do. */
+/** Returns the actions that an operator should take, the most urgent first. The list is empty if all is well. */
 export function advise(status: ClusterStatus): string[] {
   if (status.reasons.some((reason) => reason.includes(FENCED))) return [`T${FENCED.slice(1)}.`];
   const isWitness = status.postgres.address === 'none';
@@ -46,7 +46,7 @@ function adviseMaintenance({ maintenance, clients }: ClusterStatus): string[] {
   return [`This node is in maintenance. ${left} "${commandText('maintenance off')}" admits clients again.`];
 }
 
-/** About this node's own PostgreSQL and data. */
+/** Returns advice about this node's own PostgreSQL server and its data. */
 function adviseReplica({ postgres, reclone, catchUp, writable }: ClusterStatus): string[] {
   if (reclone?.state === 'held')
     return [
@@ -74,7 +74,7 @@ function adviseClients({ writable, leader, node, nodes }: ClusterStatus): string
   return [`Send clients to ${where.join(' or ')} meanwhile.`];
 }
 
-/** About nodes that are missing while the rest goes on. */
+/** Returns advice about voters that are unreachable or excluded while the cluster still has a leader. */
 function adviseOthers(status: ClusterStatus): string[] {
   const { leader, node, nodes, witnesses, referee } = status;
   if (leader === null) return [];

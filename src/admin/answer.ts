@@ -4,12 +4,12 @@ import type { Totals } from './metrics.ts';
 import type { ClusterStatus, StatusAnswer } from './status.ts';
 import { headcount } from './votes.ts';
 
-/** Transactions in doubt in a brief answer. */
+/** The maximum number of in-doubt transactions that `/status?brief` lists. */
 const MOST = 20;
 
 /**
- * `brief` leaves out what grows with the work in progress: a node that catches up has many thousands of transactions to
- * commit.
+ * Builds the response to `/status`. With `brief`, the lists that grow with the work in progress are shortened or
+ * omitted, because a node that is catching up can have many thousands of transactions to commit.
  */
 export function answerStatus(
   status: ClusterStatus,

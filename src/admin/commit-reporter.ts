@@ -8,7 +8,7 @@ import { stepsOf, type CommitReport, type CommitStep } from './commit-steps.ts';
 import type { CommitTraces } from './commit-traces.ts';
 
 export interface CommitReporterOptions {
-  /** Asked for each commit, as a reload may change it. */
+  /** The live configuration. It is read again for each commit, because a reload can change it. */
   readonly config: Pick<Config, 'node' | 'cluster' | 'log' | 'telemetry'>;
   readonly log: Logger;
   readonly leader: () => NodeId | null;
@@ -16,15 +16,24 @@ export interface CommitReporterOptions {
   readonly winnerOf: (error: ErrorReport) => NodeId | undefined;
 }
 
-/** Milliseconds between two lines of one kind. A busy node may lose hundreds of conflicts a second. */
+/**
+ * The minimum time between two log lines of the same kind, in milliseconds. A busy node can lose hundreds of conflicts
+ * per second.
+ */
 const QUIET = 1000;
 
 const TITLES = { committed: 'slow commit', aborted: 'commit aborted', unknown: 'outcome of commit unknown' } as const;
 
-/** Logs slow and failed commits with their phase and node, and hands commits to OpenTelemetry where that is on. */
+/**
+ * Logs slow and failed commits with the responsible phase and node. Also sends traces of commits to OpenTelemetry, if
+ * that is configured.
+ */
 export class CommitReporter {
   readonly #options: CommitReporterOptions;
-  /** By the class of the SQLSTATE, so that conflicts hide no rarer failure. */
+  /**
+   * The rate-limit state for each kind of log line: `slow`, or an SQLSTATE class. Each kind has its own limit, so that
+   * frequent conflicts do not hide a rarer failure.
+   */
   readonly #kinds = new Map<string, { readonly loggedAt: number; skipped: number }>();
   #traces: CommitTraces | undefined;
   #count = 0;
@@ -69,7 +78,10 @@ export class CommitReporter {
     if (skipped !== undefined) this.#log(report, { traceId, ...(skipped > 0 && { skipped }) });
   }
 
-  /** How many commits of this kind went unlogged since its last line; undefined where this one goes unlogged too. */
+  /**
+   * Applies the rate limit. Returns undefined if this commit must not be logged. Otherwise returns how many commits of
+   * the same kind were skipped since the last log line.
+   */
   #takeLine(kind: string, at: number): number | undefined {
     const last = this.#kinds.get(kind);
     if (last !== undefined && at - last.loggedAt < QUIET && !this.#options.log.isLevelEnabled('debug')) {

@@ -8,11 +8,11 @@ export interface CommitStep {
   readonly phase: Exclude<Phase, 'total' | 'replay'>;
   readonly from: number;
   readonly to: number;
-  /** The nodes that the phase waited for, or the one that made it fail. */
+  /** The nodes that the phase waited for, or the node that made it fail. */
   readonly nodes: readonly NodeId[];
 }
 
-/** What the log and a trace say of a commit. The texts of errors are left out, as they may quote rows. */
+/** The facts about a commit that are logged and traced. Error messages are omitted, because they can quote row data. */
 export interface CommitReport {
   readonly course: CommitCourse;
   readonly database: string;
@@ -25,17 +25,18 @@ export interface CommitEnd {
   readonly at: number;
   readonly self: NodeId;
   readonly leader: NodeId | null;
-  /** The node whose transaction won a conflict against this one. */
+  /** The node whose transaction won a conflict against the reported transaction. */
   readonly winner: NodeId | undefined;
 }
 
-/** The phases that a commit has reached, one after the other. A commit that failed did so in the last of them. */
+/** Returns the phases that a commit reached, in order. If the commit failed, it failed in the last returned phase. */
 export function stepsOf(course: CommitCourse, { at, self, leader, winner }: CommitEnd): CommitStep[] {
   const { members, votes, refusedBy, proposed, decided } = course;
   const silent = members.filter((id) => id !== self && !votes.some(({ node }) => node === id));
   const lastVote = votes.findLast((vote) => vote.at <= (proposed ?? at));
   const opponent = winner ?? refusedBy;
-  // Once all votes are in, a commit waits for a leader: that time is no voter's fault.
+  // The vote phase ends with the last vote, not with the proposal. Any time between the two is spent waiting for a
+  // leader, and must not be attributed to a voting member.
   const voted = silent.length === 0 && opponent === undefined ? (lastVote?.at ?? course.decoded ?? proposed) : proposed;
   const phases: [CommitStep['phase'], number | undefined, readonly NodeId[]][] = [
     ['prepare', refusedBy === self ? undefined : course.prepared, [self]],
@@ -50,7 +51,7 @@ export function stepsOf(course: CommitCourse, { at, self, leader, winner }: Comm
     const from = steps.at(-1)?.to ?? course.begun;
     if (end === undefined)
       return [...steps, { phase, from, to: at, nodes: opponent === undefined ? nodes : [opponent] }];
-    // Decoding runs beside PREPARE TRANSACTION and may end first.
+    // Decoding runs concurrently with PREPARE TRANSACTION and can finish first, so `end` can be earlier than `from`.
     steps.push({ phase, from, to: Math.max(from, end), nodes });
   }
   return steps;

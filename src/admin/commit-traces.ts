@@ -16,13 +16,17 @@ export interface CommitTracesOptions {
   readonly log: Logger;
 }
 
-/** Milliseconds. A collector that hangs must not use up the time that a proxy has to stop. */
+/**
+ * The timeout of one export, in milliseconds. It is short so that a hung collector cannot use up the time that the
+ * proxy is given to shut down.
+ */
 const EXPORT_TIMEOUT = 2000;
 const EXPORT_INTERVAL = 1000;
 
 /**
- * Sends commits to an OpenTelemetry collector. Spans are made from the noted times when a commit is over, so nothing is
- * instrumented. Only this file imports the library, and it is loaded only where `telemetry.endpoint` is set.
+ * Sends traces of commits to an OpenTelemetry collector. The spans are built from recorded timestamps after a commit
+ * has ended, so the commit path needs no instrumentation. Only this file imports the OpenTelemetry library, and the
+ * file is loaded only if `telemetry.endpoint` is set.
  */
 export class CommitTraces {
   readonly #provider: TracerProvider;
@@ -45,9 +49,9 @@ export class CommitTraces {
     this.#log = log;
   }
 
-  /** Answers the id of the trace. */
+  /** Creates the trace of a finished commit, and returns the trace ID. */
   record({ course, database, outcome, sqlstate, steps }: CommitReport): string {
-    // Not performance.timeOrigin: the wall clock may have been set since the process began.
+    // performance.timeOrigin would be wrong if the wall clock has been adjusted since the process started.
     const origin = Date.now() - performance.now();
     const root = this.#tracer.startSpan('COMMIT', {
       kind: SpanKind.SERVER,
@@ -72,7 +76,7 @@ export class CommitTraces {
     return root.spanContext().traceId;
   }
 
-  /** Sends the spans that still wait. */
+  /** Flushes the queued spans and shuts the exporter down. */
   async stop(): Promise<void> {
     try {
       await this.#provider.shutdown();
@@ -82,7 +86,9 @@ export class CommitTraces {
   }
 }
 
-/** The library drops spans without a word. This logs when that begins and when it ends. */
+/**
+ * Wraps an exporter to log when exports start to fail and when they recover. The library itself drops spans silently.
+ */
 function logFailures(exporter: SpanExporter, log: Logger): SpanExporter {
   let wasFailing = false;
   return {

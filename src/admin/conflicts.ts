@@ -5,20 +5,20 @@ export interface TableConflicts {
   readonly database: string;
   readonly table: string;
   readonly count: number;
-  /** ISO 8601. */
+  /** The time of the latest conflict, in ISO 8601 format. */
   readonly last: string;
 }
 
-/** Tables that are told apart; the one that has been quiet for longest makes room. */
+/** The maximum number of tracked tables. Beyond it, the table with the least recent conflict is evicted. */
 const KEPT = 200;
 
-/** Where this node's clients lose conflicts to transactions of other nodes, since its proxy was started. */
+/** Counts, for each table, the conflicts that this node's clients have lost to other nodes since the proxy started. */
 export class ConflictLog {
   readonly #nameOf: (database: string) => string;
   readonly #now: () => number;
   readonly #tables = lruCache<TableConflicts>(KEPT);
 
-  /** The methods take the key of a database, and the list shows its current name. */
+  /** The methods identify a database by its key. `nameOf` maps that key to the current name, which `list` shows. */
   constructor(nameOf: (database: string) => string, now: () => number = Date.now) {
     this.#nameOf = nameOf;
     this.#now = now;
@@ -34,7 +34,7 @@ export class ConflictLog {
     for (const [key, one] of [...this.#tables]) if (one.database === database) this.#tables.delete(key);
   }
 
-  /** Most first. */
+  /** The tables, in descending order of their number of conflicts. */
   get list(): readonly TableConflicts[] {
     return [...this.#tables.values()]
       .reverse()

@@ -1,11 +1,14 @@
-/** Something that happened to the cluster, as this node saw it. */
+/** A change of membership, leadership or writability, as observed by this node. */
 export interface ClusterEvent {
-  /** ISO 8601. Of a membership change it is the time that the leader wrote into the decision log. */
+  /**
+   * The time of the event, in ISO 8601 format. A membership change has the time that the leader wrote into the decision
+   * log.
+   */
   readonly at: string;
   readonly kind: 'admitted' | 'excluded' | 'leader' | 'no-leader' | 'writable' | 'unwritable';
-  /** Whom it concerns; null for `no-leader`. */
+  /** The node that the event is about; null for `no-leader`. */
   readonly node: number | null;
-  /** Why, where that is known. */
+  /** The cause of the event, if known. */
   readonly reason: string | null;
 }
 
@@ -17,7 +20,8 @@ export type MembershipChange =
 const KEPT = 50;
 
 /**
- * The last events, in memory: after a restart it begins with the membership changes that the decision log still has.
+ * Keeps the most recent cluster events in memory. After a restart, the list begins with the membership changes that are
+ * still in the decision log.
  */
 export class EventLog {
   readonly #node: number;
@@ -31,7 +35,7 @@ export class EventLog {
     this.#now = now;
   }
 
-  /** Newest first. */
+  /** The events, newest first. */
   get list(): readonly ClusterEvent[] {
     return this.#events;
   }
@@ -42,7 +46,7 @@ export class EventLog {
     else this.#add('excluded', node, change.reason, time);
   }
 
-  /** May be told the same again. */
+  /** Records a change of leader. A repeated call with the same leader adds no event. */
   leader(leader: number | null): void {
     if (leader === this.#leader) return;
     this.#leader = leader;
@@ -50,8 +54,8 @@ export class EventLog {
   }
 
   /**
-   * Whether this node takes writes; to be called often. A reason that changes is no event of its own where only its
-   * numbers do: it may count seconds down.
+   * Records a change in whether this node accepts writes. Call it periodically with the current reasons for refusing
+   * writes. Reasons that differ only in their numbers add no event, because a reason can contain a countdown.
    */
   writable(reasons: readonly string[]): void {
     const refusal = reasons.length === 0 ? null : reasons.join(' ');
@@ -64,7 +68,8 @@ export class EventLog {
 
   #add(kind: ClusterEvent['kind'], node: number | null, reason: string | null, time: number): void {
     const event = { at: new Date(time).toISOString(), kind, node, reason };
-    // At a start the log is read anew, and what it tells is older than what has been seen since.
+    // Insert in time order. The decision log is read again at startup, so its entries can be older than events that are
+    // already in the list.
     const older = this.#events.findIndex(({ at }) => at <= event.at);
     this.#events = this.#events.toSpliced(older === -1 ? this.#events.length : older, 0, event).slice(0, KEPT);
   }

@@ -1,7 +1,7 @@
 import { createCipheriv, createDecipheriv, createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { NamedValues } from '../postgres/server-profile.ts';
 
-/** What a member tells a new node in confidence. */
+/** The confidential data that a member sends, encrypted, to a new node that has a join token. */
 export interface Handover {
   readonly secret: string;
   readonly settings: NamedValues;
@@ -15,7 +15,7 @@ export interface SealedHandover {
   readonly tag: string;
 }
 
-/** Seconds. */
+/** How long a join token is valid, in seconds. */
 const TOKEN_LIFETIME = 24 * 3600;
 const CIPHER = 'aes-256-gcm';
 
@@ -23,15 +23,21 @@ const mac = (key: string, ...parts: string[]): Buffer => createHmac('sha256', ke
 const tokenUntil = (secret: string, expiry: string): string =>
   `${expiry}.${mac(secret, 'pgmm join token', expiry).toString('hex').slice(0, 32)}`;
 
-/** Until it expires, a join token gives the cluster's secret. Any node can check it, so none has to store it. */
+/**
+ * Creates a join token, whose holder can obtain the cluster's secret until the token expires. The token is derived from
+ * the secret, so any node can verify it and no node has to store it.
+ */
 export const joinToken = (secret: string, now: number = Date.now()): string =>
   tokenUntil(secret, String(Math.floor(now / 1000) + TOKEN_LIFETIME));
 
-/** The query with which a new node shows that it has a token, which does not travel. */
+/** Returns the query string with which a new node proves that it has a join token, without sending the token. */
 export const askForHandover = (token: string): string =>
   new URLSearchParams({ expiry: token.split('.')[0], proof: mac(token, 'proof').toString('hex') }).toString();
 
-/** The token that a query proves; undefined if it is wrong or has expired. */
+/**
+ * Verifies a query string from `handoverQuery` and returns the join token behind it. Returns undefined if the proof is
+ * wrong or the token has expired.
+ */
 export function provenToken(secret: string, query: string, now: number = Date.now()): string | undefined {
   const asked = new URLSearchParams(query);
   const expiry = asked.get('expiry') ?? '';
@@ -48,7 +54,7 @@ export function seal(token: string, handover: Handover): SealedHandover {
   return { iv: iv.toString('hex'), content: content.toString('hex'), tag: cipher.getAuthTag().toString('hex') };
 }
 
-/** Throws unless the answer comes from a node that knows the secret. */
+/** Decrypts a handover. Throws unless it was encrypted by a node that knows the cluster's secret. */
 export function unseal(token: string, { iv, content, tag }: SealedHandover): Handover {
   const cipher = createDecipheriv(CIPHER, mac(token, 'key'), Buffer.from(iv, 'hex'), { authTagLength: 16 });
   cipher.setAuthTag(Buffer.from(tag, 'hex'));

@@ -5,11 +5,13 @@ export interface Sample {
   readonly nodes: readonly Pick<NodeStatus, 'id' | 'lag'>[];
 }
 
-/** Milliseconds. The page plots the same span. */
+/**
+ * The sampling interval and, below, how long samples are kept, in milliseconds. The status page plots the same span.
+ */
 export const SAMPLE_EVERY = 3000;
 export const HISTORY_SPAN = 300_000;
 
-/** What the status page has to plot when it opens. */
+/** Keeps recent samples, so that the status page can draw its plots as soon as it is opened. */
 export class History {
   #samples: (Sample & { readonly at: number })[] = [];
 
@@ -17,7 +19,7 @@ export class History {
     this.#samples = [...this.#samples.filter(({ at }) => now - at < HISTORY_SPAN), { ...sample, at: now }];
   }
 
-  /** The oldest comes first. */
+  /** Returns the samples with their ages, oldest first. */
   list(now: number): (Sample & { readonly ageMs: number })[] {
     return this.#samples.map(({ at, ...sample }) => ({ ...sample, ageMs: Math.round(now - at) }));
   }

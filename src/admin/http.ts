@@ -15,35 +15,41 @@ import { History, SAMPLE_EVERY } from './history.ts';
 
 export interface AdminOptions {
   readonly host: string;
-  /** 0 takes any free port; `address()` tells which. */
+  /** The port to listen on. 0 selects any free port, which `address()` then returns. */
   readonly port: number;
   readonly metrics: Metrics;
   readonly source: StatusSource;
   readonly events: EventLog;
   readonly invitations?: Invitations;
-  /** What requests from other machines must show now; undefined while anybody may ask. */
+  /** Returns the token that requests from other machines must present, or undefined if access is open. */
   readonly token?: () => string | undefined;
-  /** With a certificate, other machines have to use HTTPS for all but what is always open. */
+  /** The server certificate. If it is set, other machines must use HTTPS for every path that is not in ALWAYS_OPEN. */
   readonly tls?: TlsFiles | undefined;
 }
 
-/** Load balancers ask these without a token, and an invitation has a proof of its own. */
+/**
+ * The paths that need neither the admin token nor TLS. Load balancers poll the health checks without a token, and the
+ * requests of `pgmm join` carry their own proof.
+ */
 const ALWAYS_OPEN = ['/healthz', '/readyz', '/writer', '/lag', '/invitation', '/handover'];
 
 /**
- * Status and metrics over HTTP, for people, monitoring and load balancers.
+ * Serves status and metrics over HTTP, for operators, monitoring and load balancers.
  *
- *   /         a page that shows /status
- *   /status   everything this node knows, as JSON; with ?brief without long lists, for whoever asks every second;
- *             with ?history also the samples of the last minutes
- *   /metrics  for Prometheus
- *   /lag?max= 200 if this node's PostgreSQL is at most so many log entries behind, else 503: send readers elsewhere
- *   /healthz  200 while the process serves: restart it otherwise
- *   /readyz   200 if writes are accepted here, else 503 with the reasons: send clients elsewhere
- *   /writer   200 if, moreover, this node holds the write lease: for sending all clients to one node
- *   /invitation  for `pgmm join`, which knows the cluster's secret: the settings that all nodes share
- *   /handover    for the same, with a join token: the secret and the configuration of PostgreSQL, encrypted
- *   POST /nodes  for the same, with `admin.join: automatic`: adds a node. Nothing else changes anything
+ * - `/`: the status page, which displays `/status`.
+ * - `/status`: everything that this node knows, as JSON. `?brief` omits long lists, for frequent polling. `?history`
+ *   adds the samples of the last minutes.
+ * - `/metrics`: the metrics, for Prometheus.
+ * - `/lag?max=N`: 200 if this node's PostgreSQL is at most N log entries behind. On 503, send readers elsewhere.
+ * - `/healthz`: 200 while the process responds. Otherwise restart it.
+ * - `/readyz`: 200 if this node accepts writes. On 503, which lists the reasons, send clients elsewhere.
+ * - `/writer`: 200 if this node is ready and holds the write lease. Use it to send all clients to one node.
+ *
+ * `pgmm join` uses the remaining paths:
+ *
+ * - `/invitation`: the settings that all nodes share. Requires the cluster's secret.
+ * - `/handover`: the secret and PostgreSQL's configuration, encrypted. Requires a join token.
+ * - `POST /nodes`: adds a node, if `admin.join` is `automatic`. No other request changes anything.
  */
 export class AdminServer {
   readonly #server: Server;
@@ -55,7 +61,7 @@ export class AdminServer {
   constructor(options: AdminOptions) {
     this.#options = options;
     this.#server = createServer((request, response) => void this.#answer(request, response));
-    // Nobody has a large or a slow request to send here.
+    // Legitimate requests to this port are small and quick, so the limits are tight.
     this.#server.requestTimeout = 10_000;
     this.#server.maxHeadersCount = 100;
     this.#server.maxConnections = 100;
@@ -110,9 +116,9 @@ export class AdminServer {
     }
   }
 
-  /** Answers a request from another machine that lacks TLS or the token. */
+  /** Sends a refusal if a request from another machine lacks the required TLS or token. Returns whether it refused. */
   #refuses(request: IncomingMessage, response: ServerResponse): boolean {
-    // Before the token is asked for, which a browser would then send in clear.
+    // Check TLS first. After a 401 over plain HTTP, a browser would send the token unencrypted.
     if (this.#options.tls !== undefined && !(request.socket instanceof TLSSocket)) {
       send(response, 403, 'text/plain', 'admin.tls is set: use https:// with the same port\n');
       return true;

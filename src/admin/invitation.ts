@@ -3,7 +3,7 @@ import type { Config, NodeConfig } from '../config/schema.ts';
 import { provenToken, seal, type Handover, type SealedHandover } from './handover.ts';
 
 /**
- * What a new node has to know of the cluster: the settings that are the same on all nodes, and where the others are.
+ * The description of the cluster that a new node receives: the settings that all nodes share, and the nodes' addresses.
  */
 export interface Invitation {
   readonly cluster: string;
@@ -11,7 +11,7 @@ export interface Invitation {
   readonly databases: readonly string[];
   readonly advisoryLocks: Config['advisoryLocks'];
   readonly stride: number;
-  /** Earlier versions say none of the following. */
+  /** Older proxies omit this field and all that follow. */
   readonly peerTls?: NonNullable<Config['peerTls']>['mode'] | undefined;
   readonly adminAccess?: Config['admin']['access'];
   readonly guard?: Config['guard'];
@@ -19,13 +19,16 @@ export interface Invitation {
   readonly supersedes?: readonly string[] | undefined;
   readonly maxConnections?: number;
   readonly offersTls?: boolean;
-  /** Who answers. */
+  /** The node that sent the invitation. */
   readonly node?: number;
-  /** With `admin.join: automatic`: what one introduction has to sign. */
+  /**
+   * A single-use value that the new node must sign in its request to be added. Present only if `admin.join` is
+   * `automatic`.
+   */
   readonly challenge?: string | undefined;
 }
 
-/** What the answer looks like: the text that is signed, as it is. */
+/** The response to `/invitation`. The invitation stays a JSON string, because `proof` signs exactly that text. */
 export interface SignedInvitation {
   readonly invitation: string;
   readonly proof: string;
@@ -39,34 +42,34 @@ function isSame(a: string, b: string): boolean {
   return one.length === other.length && timingSafeEqual(one, other);
 }
 
-/** The query with which a new node shows that it knows the cluster's secret, which does not travel. */
+/** Returns the query string for `/invitation`, which proves knowledge of the cluster's secret without sending it. */
 export const askToJoin = (secret: string, nonce: string): string =>
   new URLSearchParams({ nonce, proof: proofOf(secret, 'new node', nonce) }).toString();
 
-/** The query with which it asks to be put under `nodes`, with this entry. */
+/** Returns the query string for `POST /nodes`, with which a new node asks a member to add `entry` to `nodes`. */
 export function introduction(secret: string, challenge: string, entry: object): string {
   const text = JSON.stringify(entry);
   return new URLSearchParams({ entry: text, proof: proofOf(secret, 'introduction', challenge, text) }).toString();
 }
 
-/** A member can't add a node by itself, however often it is asked. */
+/** A member cannot add the new node without an operator's help, so retrying the request is pointless. */
 export class NeedsOperator extends Error {
   override readonly name = 'NeedsOperator';
 }
 
-/** The HTTP status that says so. */
+/** The HTTP status that reports a NeedsOperator error. */
 export const NEEDS_OPERATOR = 507;
 
 const newChallenge = (): string => randomBytes(16).toString('hex');
 
 type ReadSetup = () => Promise<Omit<Handover, 'secret'>>;
 
-/** A running node's answers to `pgmm join`. */
+/** Handles the requests that `pgmm join` sends to a running node. */
 export class Invitations {
   readonly #config: Config;
   readonly #add: (entry: { readonly id: number }) => Promise<void>;
   readonly #readSetup: ReadSetup | undefined;
-  /** Good for one introduction, so that nobody can repeat one that was overheard. */
+  /** The value that the next `POST /nodes` must sign. It is replaced after each use, to prevent replay attacks. */
   #challenge = newChallenge();
 
   constructor(config: Config, add: (entry: { readonly id: number }) => Promise<void>, readSetup?: ReadSetup) {
@@ -75,7 +78,10 @@ export class Invitations {
     this.#add = add;
   }
 
-  /** Undefined for whoever does not know the secret: then nothing is answered that could be used to guess it. */
+  /**
+   * Returns a signed invitation, or undefined if the query does not prove knowledge of the secret. An unauthenticated
+   * caller must not receive a signature, which it could use to guess the secret.
+   */
   invite(query: string): SignedInvitation | undefined {
     const { node, cluster, nodes, databases, advisoryLocks, sequences, peerTls, admin, referee, guard } = this.#config;
     const asked = new URLSearchParams(query);
@@ -102,7 +108,10 @@ export class Invitations {
     return { invitation, proof: proofOf(cluster.secret, 'member', nonce, invitation) };
   }
 
-  /** Undefined without a valid join token. A witness has only the secret to give. */
+  /**
+   * Returns the encrypted handover, or undefined without a valid join token. A witness has no PostgreSQL, so its
+   * handover contains only the secret.
+   */
   async handOver(query: string): Promise<SealedHandover | undefined> {
     const { secret } = this.#config.cluster;
     const token = provenToken(secret, query);
@@ -110,7 +119,10 @@ export class Invitations {
     return seal(token, { secret, settings: [], hostLines: [], ...(await this.#readSetup?.()) });
   }
 
-  /** False for whoever was not invited. Rejects with the reason where the node can't be added. */
+  /**
+   * Adds the node that the query describes. Returns false if automatic joining is off, or the query does not sign the
+   * current challenge. Rejects with the reason if the node cannot be added.
+   */
   async introduce(query: string): Promise<boolean> {
     const { cluster, admin } = this.#config;
     const asked = new URLSearchParams(query);
@@ -123,7 +135,7 @@ export class Invitations {
   }
 }
 
-/** Throws unless it comes from a node that knows the secret, in answer to this nonce. */
+/** Verifies and parses an invitation. Throws unless a node that knows the secret signed it for this nonce. */
 export function acceptInvitation(secret: string, nonce: string, { invitation, proof }: SignedInvitation): Invitation {
   if (!isSame(proof, proofOf(secret, 'member', nonce, invitation)))
     throw new Error('the answer does not come from a node that knows the secret');

@@ -3,20 +3,30 @@ import type { ComparisonStatus } from '../comparison/comparison.ts';
 import { registerTallies, Tally } from './tally.ts';
 
 /**
- * The steps of a coordinated transaction. `prepare` and `decode` run side by side from PREPARE TRANSACTION on; then
- * come `vote`, until every member has prepared, `precommit`, until a majority has the decision, and `commit`, until the
- * client can be answered; `total` is all of it. `replay` is another node's transaction on this node.
+ * The timed phases of a commit.
+ *
+ * - `prepare` and `decode` run concurrently, starting when PREPARE TRANSACTION is sent.
+ * - `vote` lasts until every member has prepared the transaction.
+ * - `precommit` lasts until a majority has the decision.
+ * - `commit` lasts until the client can be answered.
+ * - `total` covers all of the above.
+ * - `replay` is the time that this node takes to apply another node's transaction.
  */
 export const PHASES = ['prepare', 'decode', 'vote', 'precommit', 'commit', 'total', 'replay'] as const;
 export type Phase = (typeof PHASES)[number];
 
-/** `read_only`: a block that was looked at and had written nothing. */
+/** How a transaction can end. `read_only` means that the probe at COMMIT found that it had written nothing. */
 const OUTCOMES = ['committed', 'aborted', 'unknown', 'read_only'] as const;
 export type Outcome = (typeof OUTCOMES)[number];
 
 /**
- * Who lost: a client's open transaction, a prepared one of this node, another node's on this one; a replay that ran
- * into a local deadlock, and is repeated; or a key or reference that another node's transaction took.
+ * The kinds of conflict, named after the loser.
+ *
+ * - `client_aborted`: a client's open transaction.
+ * - `prepared_aborted`: a prepared transaction of this node.
+ * - `replay_refused`: another node's transaction, during its replay on this node.
+ * - `replay_deadlock`: a replay that ran into a local deadlock, and is retried.
+ * - `constraint`: a transaction that violated a unique or foreign key because of another node's transaction.
  */
 export const CONFLICTS = [
   'client_aborted',
@@ -32,11 +42,14 @@ const LEASE_EVENTS = ['acquired', 'revoked', 'deadlock', 'missed'] as const;
 export const DIRECTIONS = ['client_to_server', 'server_to_client', 'to_peer', 'from_peer'] as const;
 export type Direction = (typeof DIRECTIONS)[number];
 
-/** From a tenth of a millisecond to ten seconds; a commit on one machine takes a few milliseconds. */
+/** Histogram buckets from 0.1 ms to 10 s. A commit takes a few milliseconds if all nodes are on one machine. */
 const LATENCY = [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 10];
 const FSYNC = [0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.5];
 
-/** Aborts are counted per SQLSTATE, which clients can choose freely (RAISE): beyond so many they are `other`. */
+/**
+ * The maximum number of distinct SQLSTATE labels; further codes are counted as `other`. The limit is needed because a
+ * client can produce any SQLSTATE with RAISE.
+ */
 const MAX_SQLSTATES = 100;
 
 const GROUP_SIZES = [1, 2, 4, 8, 16, 32, 64, 128];
@@ -45,7 +58,7 @@ type CounterChild = Counter.Internal;
 
 type GaugeChild = Gauge.Internal<string>;
 
-/** What has been counted since the program started: whoever asks twice has rates. */
+/** Cumulative counts since the proxy started. A caller computes rates from the difference between two readings. */
 export interface Totals {
   readonly transactions: Readonly<Record<Outcome, number>>;
   readonly conflicts: Readonly<Record<Conflict, number>>;
@@ -53,22 +66,22 @@ export interface Totals {
 }
 
 /**
- * Every metric of the program, under stable names. The fields are handles to single time series, so that counting on
- * the hot path is one addition and no look-up of labels.
+ * All metrics of the proxy. Their names are a stable interface. The fields refer to individual time series, so that
+ * counting on the hot path is one addition, without a label lookup.
  */
 export class Metrics {
   readonly registry = new Registry();
 
-  /** Coordinated transactions by how they ended, and those that needed no coordination. */
+  /** The number of this node's transactions by outcome, including read-only ones, which need no coordination. */
   readonly transactions: Readonly<Record<Outcome, CounterChild>>;
-  /** Seconds spent in each step. */
+  /** The seconds spent in each phase of a commit. */
   readonly phases: Readonly<Record<Phase, Tally>>;
   readonly conflicts: Readonly<Record<Conflict, CounterChild>>;
   readonly bytes: Readonly<Record<Direction, CounterChild>>;
 
-  /** Brings the gauges up to date; called before the page is made. */
+  /** A callback that updates the gauges before each scrape. */
   refresh: (() => void) | undefined;
-  /** Sent so far, by type: the links' own count, which is read when the page is made. */
+  /** The number of messages sent to peers, by type. The peer links maintain this map, and each scrape reads it. */
   peerMessages: ReadonlyMap<string, number> = new Map();
   readonly logIndex: Gauge;
   readonly logTerm: Gauge;
@@ -92,7 +105,7 @@ export class Metrics {
   readonly checksumFailures: Counter;
   readonly #differences: Gauge<'node' | 'database'>;
   readonly #compared: Gauge;
-  /** 1 while the referee votes; `server` is set where there is one. */
+  /** 1 while the referee can vote. The series exists only if a referee is configured. */
   readonly refereeUp: Gauge<'server'>;
   readonly refereeSeconds: Histogram;
   readonly waitingForTurn: Gauge;
@@ -115,7 +128,10 @@ export class Metrics {
   readonly #eventLoopLag: Histogram;
   readonly #sqlstates = new Map<string, CounterChild>();
   readonly #kinds = new Map<string, CounterChild>();
-  /** By kind. Every read is counted, and a counter with labels hashes them each time. */
+  /**
+   * The counts of `countIntercepted` since the last scrape, by kind. They are buffered here because every read
+   * statement is counted, and a prom-client counter hashes its labels on each increment.
+   */
   readonly #uncollected = new Map<string, number>();
   readonly #nodes = new Map<number, { committed: GaugeChild; lag: GaugeChild; lagBytes: GaugeChild }>();
 
@@ -148,7 +164,7 @@ export class Metrics {
     this.conflicts = children(CONFLICTS, (kind) => conflicts.labels({ kind }));
     this.bytes = children(DIRECTIONS, (direction) => bytes.labels({ direction }));
 
-    // A rate() needs the zero that the first event is counted from.
+    // Export each series as 0 from the start. Otherwise Prometheus' rate() would miss the first event.
     for (const fresh of [this.transactions, this.conflicts, this.bytes].flatMap((group) => Object.values(group)))
       fresh.inc(0);
 
@@ -241,7 +257,7 @@ export class Metrics {
     this.#eventLoopLag = histogram('event_loop_lag_seconds', "Delay of timers in the proxy's event loop.", LATENCY);
   }
 
-  /** In Prometheus' text format. */
+  /** Returns all metrics in Prometheus' text format. */
   page(): Promise<string> {
     this.refresh?.();
     return this.registry.metrics();
@@ -263,12 +279,12 @@ export class Metrics {
     child(this.#sqlstates, sqlstate, (name) => this.#aborts.labels({ sqlstate: name })).inc();
   }
 
-  /** `kind` names what was done with a statement: `begin`, `commit`, `ddl`, `copy`, … */
+  /** Counts statements by how the proxy handled them. `kind` is, for example, `begin`, `commit`, `ddl` or `copy`. */
   countIntercepted(kind: string, count = 1): void {
     this.#uncollected.set(kind, (this.#uncollected.get(kind) ?? 0) + count);
   }
 
-  /** `lag` in entries of the log, `lagBytes` of WAL. */
+  /** Sets a node's progress gauges. `lag` is in log entries, and `lagBytes` in bytes of WAL. */
   setNode(node: number, committed: number, lag: number, lagBytes: number): void {
     let gauges = this.#nodes.get(node);
     if (gauges === undefined) {
@@ -288,7 +304,7 @@ export class Metrics {
     this.#member.set({ node }, isMember ? 1 : 0);
   }
 
-  /** Takes a node that has left off the page. */
+  /** Removes the time series of a node that has left the cluster. */
   forgetNode(node: number): void {
     this.#nodes.delete(node);
     this.#committedIndex.remove({ node });
@@ -303,13 +319,13 @@ export class Metrics {
     this.#compared.set(completedAt === null ? 0 : Date.parse(completedAt) / 1000);
   }
 
-  /** Replaces what is known about slots. */
+  /** Sets the retained WAL of each replication slot, and removes the series of slots that are not in the map. */
   setRetainedWal(bytesBySlot: ReadonlyMap<string, number>): void {
     this.#retainedWal.reset();
     for (const [slot, bytes] of bytesBySlot) this.#retainedWal.set({ slot }, bytes);
   }
 
-  /** Milliseconds that a timer fired too late. */
+  /** Records event-loop lag: the number of milliseconds by which a timer fired late. */
   observeLag(late: number): void {
     this.#eventLoopLag.observe(late / 1000);
   }

@@ -14,69 +14,69 @@ import type { Progress } from '../cluster/catch-up/catch-up-progress.ts';
 import type { Drift } from '../postgres/server-profile.ts';
 
 /**
- * What a node knows about itself and the cluster at one moment, as `/status` shows it. Plain data: it is sent as JSON.
+ * A snapshot of what a node knows about itself and the cluster. `/status` sends it as JSON, so it must be plain data.
  */
 export interface ClusterStatus {
   readonly version: string;
   readonly cluster: string;
   readonly node: number;
-  /** In the decision log's election. */
+  /** This node's Raft role. */
   readonly role: 'leader' | 'follower' | 'candidate';
   readonly term: number;
-  /** Null while there is none, or none is known. */
+  /** The Raft leader; null if this node knows of no leader. */
   readonly leader: number | null;
-  /** Whether a write would be accepted now, and if not, why not, in sentences an operator understands. */
+  /** Whether this node accepts writes. If it does not, `reasons` explains why in sentences for an operator. */
   readonly writable: boolean;
   readonly reasons: readonly string[];
-  /** The decision log: the last entry that is here, and the last that is known to be decided. */
+  /** The index of the last entry in this node's decision log, and of the last entry known to be decided. */
   readonly log: { readonly last: number; readonly committed: number };
   readonly nodes: readonly NodeStatus[];
-  /**
-   * Nodes that vote and hold no data, and whether each has been heard of within heartbeat.timeout. Not said by earlier
-   * versions.
-   */
+  /** The nodes that vote but hold no data, and whether each is reachable. Older proxies omit this field. */
   readonly witnesses?: readonly Pick<NodeStatus, 'id' | 'reachable'>[];
-  /** Of the connections to the other nodes and witnesses, those that are up. Not said by earlier versions. */
+  /** The established peer links, including links to witnesses. Older proxies omit this field. */
   readonly links?: readonly LinkStatus[];
-  /** The Redis with the third vote; null where there is none. */
+  /** The Redis server that casts the third vote in a two-node cluster; null if none is configured. */
   readonly referee: RefereeStatus | null;
-  /** Why this node's own vote in elections does not count; null when it does. */
+  /** Why this node has no voting right in elections; null if it has that right. */
   readonly voiceless: string | null;
-  /** Other voters that say so of theirs. */
+  /** The other voters that report having no voting right. */
   readonly voicelessPeers: readonly number[];
   /**
-   * Nodes with data whose older proxy lets a role gain privileges in ways that this one prevents. Not said by witnesses
-   * and earlier versions.
+   * The data nodes that run an older proxy, through which a role can escalate its privileges. Witnesses and older
+   * proxies omit this field.
    */
   readonly insecurePeers?: readonly number[];
   readonly inDoubt: readonly InDoubt[];
-  /** Not said by witnesses and earlier versions. */
+  /** The state of the write lease. Witnesses and older proxies omit this field. */
   readonly lease?: LeaseStatus;
   /**
-   * That clients of this node have lost since `startedAt`, by table, most first. Not said by witnesses and earlier
-   * versions.
+   * The conflicts that this node's clients have lost since `startedAt`, by table, highest count first. Witnesses and
+   * older proxies omit this field.
    */
   readonly conflicts?: readonly TableConflicts[];
-  /** Statements that every node runs for itself, until all have. Not said by witnesses and earlier versions. */
+  /**
+   * The jobs that some node has yet to finish. A job is a statement that each node runs separately. Witnesses and older
+   * proxies omit this field.
+   */
   readonly jobs?: readonly JobStatus[];
-  /** Who holds the cluster's advisory locks, and who waits for them. */
+  /** The holders and waiters of the cluster's advisory locks. */
   readonly advisoryLocks: readonly LockStatus[];
   readonly postgres: PostgresStatus;
   /**
-   * Transactions that wrote to its PostgreSQL past the proxy since its data were last a copy, which makes it differ
-   * from the others.
+   * The transactions that wrote directly to this node's PostgreSQL, bypassing the proxy. They make its data differ from
+   * the other nodes' data. A reclone resets this record.
    */
   readonly bypasses: Bypasses;
-  /** What the comparison with the other nodes has found. Not said by witnesses and earlier versions. */
+  /** The results of comparing this node's data with the other nodes. Witnesses and older proxies omit this field. */
   readonly comparison?: ComparisonStatus;
-  /** What is being brought in from other nodes; null when nothing is. */
+  /** The progress of this node's catch-up; null if it is not catching up. */
   readonly catchUp: Progress | null;
-  /** The copy of another node's data that is made in the place of this node's; null when none was. */
+  /** The state of the reclone that replaces this node's data with a copy from another node; null if there is none. */
   readonly reclone: RecloneStatus | null;
   readonly clients: number;
   /**
-   * Since when this node takes no clients, as an operator wants it; null while it does. Not said by witnesses and
-   * earlier versions.
+   * The time at which an operator put this node into maintenance; null if it is not in maintenance. Witnesses and older
+   * proxies omit this field.
    */
   readonly maintenance?: string | null;
   readonly startedAt: string;
@@ -84,23 +84,26 @@ export interface ClusterStatus {
 
 type LinkStatus = LinkProtection & Pick<NodeStatus, 'id'>;
 
-/** `joining` catches up and asks for admission; `excluded` votes in elections but holds no part of new transactions. */
+/**
+ * A `joining` node is catching up or has asked for admission. An `excluded` node still votes in elections, but takes no
+ * part in new transactions.
+ */
 type MemberState = 'member' | 'joining' | 'excluded' | 'unknown';
 
 export interface NodeStatus {
   readonly id: number;
   readonly state: MemberState;
-  /** The log index of its admission; 0 before the first. */
+  /** The log index of the node's latest admission; 0 if it has never been admitted. */
   readonly epoch: number;
-  /** Whether it has been heard of within heartbeat.timeout. */
+  /** Whether the peer link to the node is up. A node always reports itself as reachable. */
   readonly reachable: boolean;
-  /** The log index up to which its PostgreSQL has committed; null where that is not known. */
+  /** The log index up to which the node's PostgreSQL has committed; null if unknown. */
   readonly committed: number | null;
-  /** Decided entries it has yet to commit. */
+  /** The number of decided log entries that the node has yet to commit. */
   readonly lag: number | null;
-  /** Where applications connect, if the configuration says so. */
+  /** The address at which applications connect to the node; null if it is not configured. */
   readonly client: string | null;
-  /** What the node says of itself. Absent while it is unreachable, and for earlier versions. */
+  /** The details that the node reports about itself. Absent if the node is unreachable or runs an older proxy. */
   readonly report?: NodeDetails | undefined;
 }
 
@@ -109,11 +112,11 @@ interface NodeDetails {
   readonly postgresVersion: string | null;
   readonly startedAt: string;
   readonly maintenance: string | null;
-  /** The fifty addresses with the most sessions. */
+  /** The fifty client addresses with the most sessions. */
   readonly clients: readonly { readonly address: string; readonly sessions: number }[];
-  /** Bytes of WAL that its replication slots keep. */
+  /** The bytes of WAL that the node's replication slots retain. */
   readonly retainedWal: number;
-  /** How its server differs from this node's. */
+  /** The settings and versions in which the described node's PostgreSQL differs from the local server. */
   readonly drift: readonly Drift[];
 }
 
@@ -123,40 +126,46 @@ interface PostgresStatus {
   readonly address: string;
 }
 
-/** What `/status` answers. Earlier versions did not say the additions. */
+/** The response to `/status`. Older proxies send only the fields of ClusterStatus. */
 export interface StatusAnswer extends ClusterStatus {
-  /** What an operator should do, in sentences, the most urgent first. */
+  /** The actions that an operator should take, as sentences, the most urgent first. */
   readonly advice: readonly string[];
-  /** Such as `2 of 3 nodes`. */
+  /** The number of reachable members as text, such as `2 of 3 nodes`. */
   readonly headcount: string;
   /**
-   * Of `inDoubt`: without a decision, and decided but yet to be committed here. `/status?brief` lists the oldest of the
-   * former only.
+   * The number of in-doubt transactions that have no decision, and the number that are decided but not yet committed on
+   * this node. The counts are complete even in `/status?brief`, which lists only the oldest undecided transactions.
    */
   readonly inDoubtCounts: { readonly undecided: number; readonly decided: number };
-  /** The last fifty, newest first. */
+  /** The last fifty cluster events, newest first. */
   readonly events: readonly ClusterEvent[];
-  /** Of this node since `startedAt`. */
+  /** This node's cumulative counts since `startedAt`. */
   readonly totals: Totals;
 }
 
-/** How far this node's PostgreSQL is behind what is decided. */
+/** How far this node's PostgreSQL is behind the decision log. */
 export interface Lag {
   readonly node: number;
-  /** Entries of the log; null where that can't be known. */
+  /** The number of decided log entries yet to be committed. Null if it is unknown, and `reason` then says why. */
   readonly lag: number | null;
   readonly reason: string | null;
 }
 
-/** Answers from memory: it is asked at every poll of the status page and every health check. */
+/**
+ * Supplies the node's state to the admin server. The methods must not do I/O, because they are called for every health
+ * check and every poll of the status page.
+ */
 export interface StatusSource {
   status(): ClusterStatus;
-  /** The same as in the status, without what grows with the work in progress: load balancers ask often. */
+  /**
+   * Returns only the fields that health checks need. Load balancers poll often, and the cost of `status` grows with the
+   * work in progress.
+   */
   readiness(): Readiness;
   lag(): Lag;
-  /** For the plots. A witness has none. */
+  /** Returns the lag of each node, for the plots on the status page. A witness does not implement this method. */
   lags?(): readonly Pick<NodeStatus, 'id' | 'lag'>[];
 }
 
-/** Whether writes are accepted here, and why not. */
+/** Whether this node accepts writes, with the reasons if it does not. */
 export type Readiness = Pick<ClusterStatus, 'node' | 'writable' | 'reasons'> & { readonly holdsLease?: boolean };

@@ -5,7 +5,7 @@ export class Tally {
   count = 0;
   sum = 0;
   readonly #bounds: readonly number[];
-  /** Of each bucket alone, without those below it. */
+  /** The number of values in each bucket, not cumulative. */
   readonly #counts: Float64Array;
 
   constructor(bounds: readonly number[]) {
@@ -21,7 +21,7 @@ export class Tally {
     this.sum += value;
   }
 
-  /** As Prometheus has them: each with all that are below it. */
+  /** The cumulative bucket counts, as Prometheus expects them. */
   get buckets(): readonly { readonly le: number | '+Inf'; readonly value: number }[] {
     let value = 0;
     return [...this.#bounds, '+Inf' as const].map((le, bucket) => ({ le, value: (value += this.#counts[bucket]) }));
@@ -29,8 +29,9 @@ export class Tally {
 }
 
 /**
- * Shows tallies as one histogram, whose series `label` tells apart. prom-client's own checks and hashes the labels of
- * every value: with six values a commit, that is 3 % of a proxy's time.
+ * Registers tallies as one histogram, with one value of `label` for each tally. The Histogram class of prom-client
+ * validates and hashes the labels on every observation. At six observations per commit, that costs 3% of the proxy's
+ * time.
  */
 export function registerTallies(
   registry: Registry,
@@ -45,6 +46,6 @@ export function registerTallies(
     ]);
   const get = () => Promise.resolve({ name, help, type: 'histogram', values: values() });
   const metric = { name, labelNames: [label], get };
-  // To make its page a registry asks nothing else of a metric.
+  // The cast is safe, because the registry uses only these three properties to render a metric.
   registry.registerMetric(metric as unknown as Histogram);
 }

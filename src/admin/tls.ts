@@ -3,12 +3,12 @@ import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import type { TlsFiles } from '../runtime/tls-files.ts';
 
-/** The first byte of a TLS handshake, with which no method of HTTP begins. */
+/** The first byte of a TLS handshake. No HTTP method begins with this byte. */
 const HANDSHAKE = 0x16;
 
 /**
- * Lets a server take HTTPS beside HTTP on its one port, so that health checks, `pgmm join` and the commands of this
- * machine need no authority's certificate. Gives what ends the connections that have not spoken yet.
+ * Makes a server accept both HTTPS and HTTP on the same port, so that health checks, `pgmm join` and local commands
+ * need no CA certificate. Returns a function that closes the connections that have not sent any data yet.
  */
 export function offerTls(server: Server, files: TlsFiles): () => void {
   const [serveHttp] = server.listeners('connection') as ((socket: Socket) => void)[];

@@ -2,11 +2,14 @@ import { createHash, createHmac, timingSafeEqual } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import type { Config } from '../config/schema.ts';
 
-/** Follows from the cluster's secret, so it is the same on all nodes and needs no file. It opens nothing else. */
+/**
+ * Derives the admin token from the cluster's secret, so that the token is the same on all nodes and needs no file. The
+ * token gives access to the admin port only.
+ */
 export const adminToken = (secret: string): string =>
   createHmac('sha256', secret).update('pgmm admin token').digest('hex');
 
-/** What this node asks of other machines; undefined where its admin port is open. */
+/** Returns the token that requests from other machines must present, or undefined if `admin.access` is `open`. */
 export const demandedToken = ({ admin, cluster }: Config): string | undefined =>
   admin.access === 'token' ? adminToken(cluster.secret) : undefined;
 
@@ -17,7 +20,7 @@ const digest = (text: string): Buffer => createHash('sha256').update(text).diges
 export const isLocal = ({ socket: { remoteAddress, localAddress } }: IncomingMessage): boolean =>
   remoteAddress !== undefined && [localAddress, ...LOOPBACK].includes(remoteAddress);
 
-/** Whether a request has the token: as a bearer token, or as a browser's password. */
+/** Whether a request carries the token, either as a bearer token or as the password of Basic authentication. */
 export function hasToken({ headers }: IncomingMessage, token: string): boolean {
   const found = /^(bearer|basic) +(\S+)$/i.exec(headers.authorization ?? '');
   if (found === null) return false;

@@ -1,6 +1,6 @@
 import type { ClusterStatus } from './status.ts';
 
-/** The votes that the cluster can depend on without this node, and the names of the voters that give none. */
+/** Counts the votes that the cluster can rely on without this node, and names the voters that are unavailable. */
 export function otherVotes(status: ClusterStatus): { votes: number; missing: string[] } {
   const { node, nodes, witnesses = [], referee, voicelessPeers } = status;
   const voters = [
@@ -15,7 +15,7 @@ export function otherVotes(status: ClusterStatus): { votes: number; missing: str
   return { votes: voters.length + Number(referee !== null) - missing.length, missing };
 }
 
-/** `2 of 3 nodes`: the members that this node reaches, itself included. */
+/** Returns a text such as `2 of 3 nodes`, which counts the members that this node can reach, including itself. */
 export function headcount({ nodes }: Pick<ClusterStatus, 'nodes'>): string {
   const present = nodes.filter(({ state, reachable }) => state === 'member' && reachable);
   return `${present.length} of ${nodes.length} ${nodes.length === 1 ? 'node' : 'nodes'}`;
