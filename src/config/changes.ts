@@ -1,12 +1,12 @@
 import type { NodeId } from '../runtime/ids.ts';
 import type { Config } from './schema.ts';
 
-/** `reload`: holds from the moment in which the file is read anew. `restart`: from the proxy's next start. */
+/** When a changed setting takes effect: as soon as the file is reloaded, or at the proxy's next start. */
 type Due = 'reload' | 'restart';
 
 /**
- * When a change of each setting takes effect. Whoever adds a setting decides it here (a test compares this list with
- * the schema): `reload` only where every part of the program asks the configuration for it whenever it needs it.
+ * When a change of each setting takes effect. Every new setting needs an entry, and a test compares this list with the
+ * schema. Choose `reload` only if no part of the proxy keeps using a copy of the old value after a reload.
  */
 export const DUE: Readonly<Record<string, Due>> = {
   node: 'restart',
@@ -126,20 +126,23 @@ export const DUE: Readonly<Record<string, Due>> = {
   'telemetry.sample_every': 'reload',
 };
 
-/** One difference between the configuration that runs and the one in the file. */
+/** One difference between the running configuration and the configuration file. */
 export interface Change {
-  /** As in the file, nodes by their ids: `nodes[2].client.port`. */
+  /** The setting's name as written in the file, with nodes indexed by their ID: `nodes[2].client.port`. */
   readonly setting: string;
   readonly due: Due;
-  /** Gives the running configuration the new value. */
+  /** Writes the new value into the running configuration. */
   readonly apply: () => void;
-  /** This node is new in the list, which may not take a restart (cluster/node-list.ts). */
+  /**
+   * The node that this change adds to `nodes`. The addition can be possible without a restart; see
+   * cluster/node-list.ts.
+   */
   readonly adds?: NodeId;
-  /** The same for a node that is gone from the list. */
+  /** The node that this change removes from `nodes`. The removal can also be possible without a restart. */
   readonly removes?: NodeId;
 }
 
-/** What `next` has otherwise than `running`, in the order of the names. */
+/** Returns the settings in which `next` differs from `running`, sorted by name. */
 export function changesBetween(running: Config, next: Config): Change[] {
   return [...differences(running, next, '')].sort((a, b) => (a.setting < b.setting ? -1 : 1));
 }
@@ -158,7 +161,7 @@ function* differences(running: Group | Config, next: Group | Config, name: strin
   }
 }
 
-/** A node keeps its id, wherever in the list it stands. */
+/** Compares the two `nodes` lists. Entries are matched by node ID, so their order does not matter. */
 function* nodeDifferences(running: Config, next: Config): Generator<Change> {
   const replace = (nodes: Config['nodes']): void => void ((running as unknown as Group)['nodes'] = nodes);
   const due = dueOf('nodes[].id');
@@ -167,7 +170,8 @@ function* nodeDifferences(running: Config, next: Config): Generator<Change> {
     const before = running.nodes.find((one) => one.id === id);
     if (before !== undefined)
       for (const change of differences(before, after, `nodes[${id}]`)) {
-        // Only a node's own client address is built into something at the start: the guard's hint.
+        // Other nodes' client addresses are only displayed, so they can be reloaded. This node's own address needs a
+        // restart, because it is installed at startup in the write guard's error hint.
         const isOnlyShown = id !== running.node && change.setting.startsWith(`nodes[${id}].client`);
         yield isOnlyShown ? { ...change, due: 'reload' } : change;
       }
@@ -186,13 +190,19 @@ function* nodeDifferences(running: Config, next: Config): Generator<Change> {
 const isGroup = (value: unknown): value is Group =>
   typeof value === 'object' && value !== null && !Array.isArray(value);
 
-/** Names of files that hold a secret are gone once they have been read. */
+/**
+ * Converts a key of `Config` to its name in the file. The referee's `password` is not a setting: the loader reads it
+ * from `password_file`.
+ */
 function inFile(group: string, key: string): string {
   if (group === 'referee' && key === 'password') return 'password_file';
   return key.replaceAll(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
 }
 
-/** Of a group that comes or goes as a whole, all that is in it. */
+/**
+ * Returns when a change of the setting takes effect. A whole group that is added or removed can be reloaded only if
+ * every setting in it can.
+ */
 function dueOf(setting: string): Due {
   const name = setting.replaceAll(/\[\d+\]/g, '[]');
   const dues = Object.keys(DUE).filter(

@@ -1,9 +1,9 @@
 import type { Config } from './schema.ts';
 
-/** `*` stands for any characters, in `databases:`. */
+/** Whether an entry of the `databases` setting is a pattern, in which `*` matches any characters. */
 export const isPattern = (name: string): boolean => name.includes('*');
 
-/** Whether a database that is found on the server belongs to the cluster. */
+/** Whether a database name matches an entry of the `databases` setting. */
 export function isChosen(name: string, databases: readonly string[]): boolean {
   return databases.some((one) => (isPattern(one) ? toRegExp(one).test(name) : one === name));
 }
@@ -14,8 +14,9 @@ function toRegExp(pattern: string): RegExp {
 }
 
 /**
- * `databases:` as the program takes it: first comes the one that keeps what concerns no single database, so it has to
- * be given by name, or be `postgres.database`. Undefined where there is none.
+ * Reorders the `databases` setting so that it begins with the first database, which stores the server-wide state. The
+ * first database is the first entry that is not a pattern, or else `preferred` (`postgres.database`) if a pattern
+ * matches it. Returns undefined if neither exists.
  */
 export function homeFirst(databases: readonly string[], preferred: string): string[] | undefined {
   const home = databases.find((name) => !isPattern(name)) ?? (isChosen(preferred, databases) ? preferred : undefined);
@@ -23,11 +24,11 @@ export function homeFirst(databases: readonly string[], preferred: string): stri
 }
 
 /**
- * The database with what concerns no single one: the identity of the server's data, and jobs that create and drop
- * databases.
+ * Returns the database that stores the server-wide state: the identity of the server's data, and the jobs that create
+ * and drop databases.
  */
 export const homeDatabase = ({ databases }: Pick<Config, 'databases'>): string => databases[0];
 
-/** Those that must be there. */
+/** Returns the databases that the configuration lists by name and not by pattern. They must exist on the server. */
 export const namedDatabases = ({ databases }: Pick<Config, 'databases'>): readonly string[] =>
   databases.filter((name) => !isPattern(name));

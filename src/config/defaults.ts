@@ -1,62 +1,73 @@
-/**
- * The value of every setting that may be left out, in the form in which it is written in the configuration file.
- */
+/** The default of every optional setting, written as in the configuration file. The comments explain each choice. */
 export const DEFAULTS = {
-  /** Where Debian's packages put the state of a service. */
+  /** Debian packages keep the state of a service under /var/lib. */
   data_dir: '/var/lib/pgmm',
-  /** Clients: next to PostgreSQL's own 5432, and where a pooler would be expected. */
+  /** 6432 is the customary port of a connection pooler in front of PostgreSQL's 5432. */
   listen: { host: '0.0.0.0', port: 6432 },
-  /** Peers must reach each other, so not loopback. */
+  /** Peers connect from other machines, so the loopback interface would not do. */
   peer_listen: { host: '0.0.0.0', port: 6433 },
-  /** Who has certificates wants them to count. */
+  /** An operator who configures certificates expects them to be enforced. */
   peer_tls: { mode: 'require' },
-  /** Status and metrics ask for no password, so loopback only. */
+  /** Status and metrics need no password by default, so the port listens only on the loopback interface. */
   admin: { host: '127.0.0.1', port: 6434, access: 'open', join: 'manual' },
   /** A Unix-domain socket saves about 2 µs of system time per statement compared with TCP. */
   postgres: { host: '/var/run/postgresql', port: 5432, user: 'postgres', database: 'postgres', ssl: 'disable' },
   databases: ['postgres'],
   nodes: { witness: false },
   /**
-   * Nothing waits for it while both nodes are there; alone, a leader steps down after an election timeout in any case.
+   * No commit waits for the referee while both nodes are up. A longer timeout would not help a lone leader either,
+   * because it steps down after an election timeout without the referee's response.
    */
   referee: { timeout: '1s', trust_settings: false },
-  /** Twenty heartbeats have to be lost in a row before a node is given up, so a pause for garbage is no failure. */
+  /** The timeout is twenty intervals, so that a pause for garbage collection does not get a node excluded. */
   heartbeat: { interval: '100ms', timeout: '2s' },
-  /** Five heartbeats; a new leader is usually found within a second. */
+  /** The timeout is five heartbeat intervals. A new leader is usually elected within a second. */
   election: { timeout: '500ms' },
-  /** Long enough for the replay of a large transaction, short enough that one hung node is out in seconds. */
+  /** The timeout is long enough to replay a large transaction, and short enough to exclude a hung node in seconds. */
   member: { vote_timeout: '10s' },
   /**
-   * Strict: no reader on any node sees a commit before an earlier one. Four share most of what fsyncs can be shared.
+   * With `strict` order, no reader on any node sees a commit before an earlier commit. With `relaxed` order, four
+   * committers already get most of the benefit of sharing fsyncs.
    */
   commit: { decision_timeout: '30s', visible: 'everywhere', order: 'strict', committers: 4 },
   /**
-   * Local: the reason to have a copy on every node. The wait: as long as a member may take to vote, after which it is
-   * none. Outside the cluster: most applications would rather read what was true seconds ago than nothing.
+   * - `level`: fast local reads are the reason to have a copy of the data on every node.
+   * - `wait_timeout`: equals `member.vote_timeout`, after which a slow member is excluded.
+   * - `outside_cluster`: most applications prefer data that is a few seconds old to an error.
    */
   reads: { level: 'local', wait_timeout: '10s', outside_cluster: 'serve' },
-  /** As on one server. Who never calls such a function pays nothing. */
+  /** Cluster-wide advisory locks behave as on a single server, and cost nothing unless an application uses them. */
   advisory_locks: 'cluster',
-  /** As in the first release, whose files do not name it. The commands that write a new file turn it on. */
+  /**
+   * The guard is off so that configuration files from the first release, which lack this setting, keep their behavior.
+   * The commands that write a new file turn the guard on.
+   */
   guard: 'off',
   /** One percent of one processor reads about a hundred million rows a day. */
   comparison: { share: 1, interval: '30min' },
   /**
-   * Sessions: the replay of concurrent transactions shares fsyncs, and beyond eight little is gained. Statements: one
-   * per table and kind of change, on every session. Waiting: most replays take less than 2 ms unless something blocks
-   * them.
+   * - `sessions`: concurrent replays share fsyncs, but more than eight gain little.
+   * - `statement_cache`: each apply session prepares one statement per table and kind of change.
+   * - `conflict_check_after`: most replays take less than 2 ms unless they are blocked.
    */
   apply: { sessions: 8, statement_cache: 200, conflict_check_after: '2ms' },
-  /** A move costs about one commit. Most transactions of applications take less than a second, even under load. */
+  /**
+   * - `slice`: moving the lease to another node costs about as much time as one commit.
+   * - `patience`: most application transactions take less than a second, even under load.
+   */
   lease: { enabled: true, slice: '40ms', patience: '1s' },
-  /** Turns rarely take more than 100 ms; a client that waits longer has an idle one before it. */
+  /** The wait in the retry queue rarely exceeds 100 ms. A client that waits longer is queued behind an idle client. */
   conflicts: { retry_patience: '2s' },
   spool: { memory: '64MB', inline: '256kB' },
-  /** Room to grow to sixteen nodes without touching a sequence again; a smallint sequence keeps 2,047 values a node. */
+  /**
+   * A stride of 16 lets the cluster grow to sixteen nodes without altering any sequence, and still leaves each node
+   * 2,047 values of a smallint sequence.
+   */
   sequences: { ordered: true, stride: 16 },
   /**
-   * Connections: PostgreSQL's own default of 100, less three reserved ones, eight apply sessions and the proxy's
-   * others. Startup: PostgreSQL's own authentication_timeout.
+   * - `max_connections`: PostgreSQL's default of 100, minus three reserved connections, eight apply sessions and the
+   *   proxy's other connections.
+   * - `startup_timeout`: the default of PostgreSQL's authentication_timeout.
    */
   session: {
     workers: 'auto',
@@ -66,19 +77,20 @@ export const DEFAULTS = {
     statement_cache: 5000,
     startup_timeout: '60s',
   },
-  /** As large as a segment of PostgreSQL's WAL; 100,000 commits are a few megabytes. */
+  /** A log segment is as large as a WAL segment of PostgreSQL. The entries of 100,000 commits take a few megabytes. */
   raft: { segment_size: '16MB', retain_entries: 100_000 },
-  /** As much as one busy day leaves on many systems; a disk must not fill because a node is away. */
+  /** The limits cover one busy day on many systems, and keep the disk from filling up while a node is absent. */
   retention: { wal: '10GB', time: '24h' },
   /**
-   * Replacing a node's data is the operator's decision. A physical copy wherever one can be had: it is quicker, and the
-   * same to the byte. As fast as a fast network would, which a donor's disk can do beside its work.
+   * - `mode`: replacing a node's data is the operator's decision.
+   * - `method`: a physical copy is preferred where possible, because it is faster and identical byte for byte.
+   * - `max_rate`: about the speed of a fast network, which a donor's disk can deliver on top of its normal load.
    */
   reclone: { mode: 'off', method: 'auto', wait: '1min', max_rate: '100MB', keep_old: true, trust_roles: false },
-  /** A vanished machine is noticed in about 16 s, instead of the two hours of most systems. */
+  /** These values detect a dead machine in about 16 s. Most operating systems take two hours by default. */
   keepalive: { idle: '10s', interval: '2s', count: 3, user_timeout: '16s' },
-  /** A commit takes milliseconds: one that takes a second has waited for something that an operator should know. */
+  /** A commit normally takes milliseconds. If it takes a second, the operator should learn what it waited for. */
   log: { level: 'info', format: 'json', slow_commit: '1s' },
-  /** A trace has six spans. One commit in a hundred keeps their cost small beside that of the commits. */
+  /** A trace has six spans. Tracing one commit in a hundred keeps the overhead small compared with the commits. */
   telemetry: { sample_every: 100 },
 } as const;

@@ -1,7 +1,7 @@
 /**
- * The purpose of every setting and group of settings, as Markdown. docs/reference/configuration.md is generated from
- * these texts, the schema, the defaults and `DUE`, so a text repeats neither range nor default. A mention of a page of
- * the manual becomes a link. A `host` or `port` is described by its group.
+ * The description of every setting and group of settings, in Markdown. docs/reference/configuration.md is generated
+ * from these texts, the schema, the defaults and `TAKES_EFFECT`, so a text must not repeat the range or the default.
+ * The path of a manual page becomes a link. `host` and `port` settings are covered by the description of their group.
  */
 export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   node: 'The id of this node in `nodes`. No other setting has to differ between nodes.',

@@ -1,11 +1,11 @@
 import { visit } from 'yaml';
 import type { Document } from 'yaml';
 
-/** What editors, chats and spreadsheets leave in a file, which a reader does not see. */
+/** Handles the encodings and invisible characters that editors, chat programs and spreadsheets leave in a file. */
 
 /**
- * The text of a file as people save it: in UTF-8, or in UTF-16 with its mark; lines end as on any system. Offsets into
- * it are those of the file's text.
+ * Decodes a file that is in UTF-8, or in UTF-16 with a byte order mark. Each lone carriage return becomes a line feed,
+ * which leaves all character offsets unchanged.
  */
 export function readText(bytes: Buffer): string {
   const text = new TextDecoder(encodingOf(bytes)).decode(bytes);
@@ -17,12 +17,14 @@ function encodingOf(bytes: Buffer): string {
   return bytes[0] === 0xfe && bytes[1] === 0xff ? 'utf-16be' : 'utf-8';
 }
 
-/** Stands for bytes that are not UTF-8. */
+/** The Unicode replacement character, which the decoder substitutes for invalid UTF-8. */
 const UNREADABLE = '\uFFFD';
 
 export const isGarbled = (text: string): boolean => text.includes(UNREADABLE);
 
-/** Where a name or value has bytes of another encoding. In a comment they do no harm. */
+/**
+ * Returns the offsets of the YAML keys and values that contain invalid UTF-8. Invalid bytes in comments are harmless.
+ */
 export function garbledScalars(document: Document.Parsed): number[] {
   const found: number[] = [];
   visit(document, {
@@ -33,7 +35,7 @@ export function garbledScalars(document: Document.Parsed): number[] {
   return found;
 }
 
-/** What keeps a text from being YAML, as the parser would not say it. */
+/** Common causes of YAML syntax errors, with clearer messages than the parser's own. */
 const CAUSES: readonly (readonly [pattern: RegExp, message: string])[] = [
   [/^ *```.*$/m, 'is a Markdown code fence: remove the line'],
   [/(?<=^ *)\t/m, 'is a tab: YAML allows only spaces for indentation'],

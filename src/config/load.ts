@@ -14,12 +14,12 @@ import { knownKeys } from './shape.ts';
 import { suggest } from './suggest.ts';
 import { finishAdmin, finishAuthority, finishPeerTls } from './tls.ts';
 
-/** One thing wrong with the configuration file, where an editor can jump to. */
+/** One problem in the configuration file, with a position that an editor can jump to. */
 export interface ConfigProblem {
   readonly file: string;
   readonly line: number;
   readonly column: number;
-  /** `nodes[1].peer.port`; empty for the file as a whole. */
+  /** The name of the setting, such as `nodes[1].peer.port`. Empty if the problem concerns the whole file. */
   readonly setting: string;
   readonly message: string;
 }
@@ -35,7 +35,7 @@ export class ConfigError extends Error {
   }
 }
 
-/** `file:line:col: setting: what was expected` */
+/** Formats a problem as `file:line:column: setting: message`. */
 function formatProblem({ file, line, column, setting, message }: ConfigProblem): string {
   return `${file}:${line}:${column}: ${setting === '' ? '' : `${setting}: `}${message}`;
 }
@@ -52,8 +52,9 @@ export function loadConfig(file: string): Config {
 }
 
 /**
- * The same for a text. `file` is named in problems, and paths in the text are relative to its folder. `readSecret`
- * reads the files the text names; a test may replace it.
+ * Parses and validates the text of a configuration file. Throws ConfigError with all problems found. `file` appears in
+ * the messages, and relative paths in the text are resolved against its directory. `readSecret` reads the files that
+ * the text refers to; tests can replace it.
  */
 export function parseConfig(
   text: string,
@@ -96,7 +97,10 @@ export function parseConfig(
   throw new ConfigError(problems.sort((a, b) => a.line - b.line || a.column - b.column));
 }
 
-/** What the document says; undefined where an alias stands for nothing, or for too much. */
+/**
+ * Converts the YAML document to plain values. If an alias is unresolved or expands too often, reports that and returns
+ * undefined.
+ */
 function valuesOf(document: Document.Parsed, complain: (offset: number, message: string) => void): unknown {
   try {
     return document.toJS() ?? {};
@@ -108,7 +112,7 @@ function valuesOf(document: Document.Parsed, complain: (offset: number, message:
         return visit.BREAK;
       },
     });
-    // The name of an unresolved alias may be a password that begins with a star.
+    // Remove the alias name from the message: it may really be an unquoted password that begins with `*`.
     complain(first, `is not YAML: ${reason(error).replace(/^(Unresolved alias.*?): .*/s, '$1')}`);
     return undefined;
   }
@@ -133,7 +137,10 @@ function reportIssue(
   }
 }
 
-/** Reads secrets, makes paths absolute and turns the file's names into the program's. */
+/**
+ * Converts validated settings to a `Config`: reads secrets from their files, makes paths absolute, and changes names to
+ * camelCase.
+ */
 function finish(
   config: FileConfig,
   folder: string,
@@ -229,7 +236,7 @@ function camelize(value: unknown): unknown {
   );
 }
 
-/** `no such file or directory, open '…'` without Node's error code in front. */
+/** Returns an error's message without the leading Node.js error code, such as `ENOENT: `. */
 function reason(error: unknown): string {
   return error instanceof Error ? error.message.replace(/^[A-Z]+: /, '') : String(error);
 }

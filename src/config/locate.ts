@@ -1,7 +1,7 @@
 import { isMap, isPair, isScalar, visit } from 'yaml';
 import type { Document, Node, Pair, LineCounter } from 'yaml';
 
-/** Finds the place in a YAML file that a complaint about a setting should point at. */
+/** Finds the position of a setting in a YAML file, for error messages. */
 export class Locator {
   readonly #document: Document.Parsed;
   readonly #lines: LineCounter;
@@ -17,7 +17,9 @@ export class Locator {
     return { line, column: col };
   }
 
-  /** Where the setting's value stands; for a setting that is not there, the nearest group that should hold it. */
+  /**
+   * Returns the offset of a setting's value. For a missing setting, returns the offset of the nearest enclosing group.
+   */
   offsetOf(path: readonly PropertyKey[]): number {
     for (let length = path.length; length > 0; length--) {
       const found = this.#offsetOfExactly(path.slice(0, length), length < path.length);
@@ -26,12 +28,12 @@ export class Locator {
     return startOf(this.#document.contents) ?? 0;
   }
 
-  /** Where the name of a setting stands. */
+  /** Returns the offset of a setting's name. */
   offsetOfKey(path: readonly PropertyKey[]): number {
     return startOf(this.#pair(path)?.key) ?? this.offsetOf(path);
   }
 
-  /** The setting whose name stands at an offset, as a path. */
+  /** Returns the path of the setting whose name begins at `offset`. */
   pathAt(offset: number): PropertyKey[] {
     let found: PropertyKey[] = [];
     visit(this.#document, {
@@ -58,7 +60,7 @@ export class Locator {
   }
 }
 
-/** `nodes[1].peer.port` */
+/** Formats a path as the name of a setting, such as `nodes[1].peer.port`. */
 export function settingName(path: readonly PropertyKey[]): string {
   return path.reduce<string>((name, part) => {
     if (typeof part === 'number') return `${name}[${part}]`;

@@ -1,13 +1,13 @@
 import { homeFirst } from './databases.ts';
 import type { FileConfig } from './schema.ts';
 
-/** Something wrong with a setting, at its path in the file: `['nodes', 1, 'id']`. */
+/** A problem with a setting. `path` locates the setting in the file, for example `['nodes', 1, 'id']`. */
 export interface Complaint {
   readonly path: readonly PropertyKey[];
   readonly message: string;
 }
 
-/** What no setting can tell alone. Runs only on settings that are each right by themselves. */
+/** Checks the rules that involve several settings. Runs only after each individual setting has passed validation. */
 export function crossCheck(config: FileConfig): Complaint[] {
   return [
     ...checkNodes(config),
@@ -54,7 +54,7 @@ function checkNodes({ node, nodes, sequences }: FileConfig): Complaint[] {
   return complaints;
 }
 
-/** A third vote is for two nodes: of more, a majority is there without one. */
+/** A referee is allowed only with exactly two nodes. A larger cluster keeps a majority after one failure without it. */
 function checkReferee({ referee, nodes }: FileConfig): Complaint[] {
   if (referee === undefined) return [];
   const complaints: Complaint[] = [];
@@ -71,8 +71,8 @@ function checkReferee({ referee, nodes }: FileConfig): Complaint[] {
 }
 
 /**
- * A physical copy can only be put in place by whoever can stop PostgreSQL and start it again. A logical one needs none
- * of it.
+ * To install a physical copy, the proxy needs the data directory and the commands that stop and start PostgreSQL. A
+ * logical copy needs none of these settings.
  */
 function checkReclone({ reclone }: FileConfig): Complaint[] {
   const needed = ['data_directory', 'stop', 'start'] as const;
@@ -162,7 +162,7 @@ function checkSessionSsl({ postgres }: FileConfig): Complaint[] {
   return [{ path: ['postgres', 'session_ssl'], message }];
 }
 
-/** A rule that asks for what the listener does not offer would shut its clients out. */
+/** Rejects access rules that require TLS features that the listener lacks, because no client could satisfy them. */
 function checkAccess({ access = [], listen: { tls } }: FileConfig): Complaint[] {
   return access.flatMap(({ action }, index) => {
     const path = ['access', index, 'action'];

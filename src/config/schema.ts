@@ -19,8 +19,8 @@ import {
 } from './values.ts';
 
 /**
- * The configuration file: which settings exist and what each may be. Their purposes are in
- * `descriptions.ts`. Names are in snake_case here as in the file; `Config` has them in camelCase.
+ * The schema of the configuration file: the settings and their allowed values. `descriptions.ts` explains their
+ * purposes. Names are in snake_case here, as in the file, and in camelCase in `Config`.
  */
 
 const MAX_NODE_ID = 63;
@@ -227,7 +227,9 @@ export const configSchema = group({
   telemetry: telemetry.prefault({}),
 });
 
-/** The file's settings with defaults filled in, quantities as numbers, names as in the file. */
+/**
+ * The parsed settings, still under their snake_case names. Defaults are filled in, and durations and sizes are numbers.
+ */
 export type FileConfig = z.output<typeof configSchema>;
 
 type CamelKey<Key> = Key extends `${infer Head}_${infer Tail}` ? `${Head}${Capitalize<CamelKey<Tail>>}` : Key;
@@ -240,8 +242,9 @@ type Camel<Value> = Value extends string | number | boolean | undefined
 type CamelConfig = Camel<FileConfig>;
 
 /**
- * What the program runs with. Durations are milliseconds, sizes bytes, paths absolute; files that hold a secret have
- * been read, so `secret` is always there and `secretFile` and `passwordFile` are gone.
+ * The configuration that the proxy runs with. Durations are in milliseconds, sizes are in bytes, and paths are
+ * absolute. Secrets have been read from their files, so `secret` and `password` replace `secretFile` and
+ * `passwordFile`.
  */
 export type Config = Omit<CamelConfig, 'cluster' | 'postgres' | 'referee'> & {
   readonly cluster: { readonly name: string; readonly secret: string; readonly supersedes?: readonly string[] };
@@ -251,11 +254,11 @@ export type Config = Omit<CamelConfig, 'cluster' | 'postgres' | 'referee'> & {
 type RefereeConfig = Omit<NonNullable<CamelConfig['referee']>, 'passwordFile'> & { readonly password?: string };
 export type NodeConfig = Config['nodes'][number];
 
-/** Whether this node only votes. */
+/** Whether this node is a witness, which votes but holds no data. */
 export const isWitness = ({ node: self, nodes }: Pick<Config, 'node' | 'nodes'>): boolean =>
   nodes.some(({ id, witness }) => id === self && witness);
 
-/** Whether clients' sessions reach PostgreSQL by TLS. */
+/** Whether client sessions connect to PostgreSQL over TLS. */
 export const encryptsSessions = ({ postgres: { sessionSsl = 'disable' } }: Pick<Config, 'postgres'>): boolean =>
   sessionSsl !== 'disable';
 

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { configSchema } from './schema.ts';
 
-/** The settings that a group has, by the group's path in the file; empty for a path that leads to no group. */
+/** Returns the names of the settings in the group at `path`, or an empty list if the path is not a group. */
 export function knownKeys(path: readonly PropertyKey[]): string[] {
   let at: unknown = configSchema;
   for (const part of path) {
@@ -14,10 +14,10 @@ export function knownKeys(path: readonly PropertyKey[]): string[] {
   return inner instanceof z.ZodObject ? Object.keys(inner.shape) : [];
 }
 
-/** Every setting's name, lists as `nodes[].id`. A group is listed by its settings only. */
+/** Returns the full name of every setting, but not of the groups. A setting in a list is written as `nodes[].id`. */
 export const allSettings = (): string[] => settingSchemas().map(([name]) => name);
 
-/** The same, each with the schema of its value. */
+/** Returns the full name of every setting together with the schema of its value. */
 export function settingSchemas(at: z.ZodType = configSchema, name = ''): [string, z.ZodType][] {
   const inner = unwrap(at);
   if (inner instanceof z.ZodArray && unwrap(inner.element) instanceof z.ZodObject)
@@ -32,7 +32,8 @@ function unwrap(schema: unknown): unknown {
   if (schema instanceof z.ZodDefault || schema instanceof z.ZodPrefault || schema instanceof z.ZodOptional) {
     return unwrap(schema.unwrap());
   }
-  // What stands in the file is a pipe's beginning, except where that only brings several forms into one.
+  // The input side of a pipe normally describes the value in the file. With `z.preprocess`, the input side only
+  // normalizes alternative spellings, and the output side has the schema.
   if (schema instanceof z.ZodPipe) return unwrap(schema.in instanceof z.ZodTransform ? schema.out : schema.in);
   return schema;
 }

@@ -8,13 +8,19 @@ export interface ShownSetting {
   readonly change: (typeof DUE)[string];
 }
 
-/** Secrets, and where files, servers and other nodes are: whoever may connect can read the others. */
+/**
+ * The settings that are not shown: secrets, and the locations of files, servers and other nodes. Any role that can
+ * connect can read the remaining settings.
+ */
 const HIDDEN = [
   /^(cluster\.secret|data_dir|nodes|referee|postgres|access)\b/,
   /_file|host|port|endpoint|directory|reclone\.(start|stop|tablespaces)/,
 ];
 
-/** What the proxy runs with, by the names in its file. Durations are milliseconds, sizes bytes. */
+/**
+ * Returns the running values of the settings that clients may see, under their names in the file. Durations are in
+ * milliseconds, and sizes in bytes.
+ */
 export function shownSettings(config: Config): readonly ShownSetting[] {
   return Object.entries(DUE)
     .filter(([name]) => !HIDDEN.some((pattern) => pattern.test(name)))

@@ -1,4 +1,4 @@
-/** The name nearest to `name`, if one is near enough to have been meant. */
+/** Returns the candidate most similar to `name`, if it is close enough for `name` to be a misspelling of it. */
 export function suggest(name: string, candidates: readonly string[]): string | undefined {
   const wanted = normalize(name);
   const ranked = candidates
@@ -9,10 +9,10 @@ export function suggest(name: string, candidates: readonly string[]): string | u
   return best.distance <= Math.max(1, Math.floor(best.candidate.length / 3)) ? best.candidate : undefined;
 }
 
-/** `dataDir`, `data-dir` and `data_dir` are one name to a reader. */
+/** Removes case and separators, so that `dataDir`, `data-dir` and `data_dir` compare as equal. */
 const normalize = (name: string): string => name.toLowerCase().replaceAll(/[-_\s]/g, '');
 
-/** Levenshtein's distance, with neighbours swapped counted as one step. */
+/** Returns the Levenshtein distance, counting a swap of adjacent characters as one edit. */
 function editDistance(a: string, b: string): number {
   const rows = [Array.from({ length: b.length + 1 }, (_, j) => j)];
   for (let i = 1; i <= a.length; i++) {

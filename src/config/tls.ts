@@ -5,10 +5,10 @@ import type { Config, FileConfig, NodeConfig } from './schema.ts';
 
 type PeerTls = NonNullable<Config['peerTls']>;
 
-/** What a node's certificate must name. */
+/** Returns the name that a node's certificate must contain. */
 export const certificateName = ({ peer, certificateName }: NodeConfig): string => certificateName ?? peer.host;
 
-/** The files as the parts of the program take them, with the settings that name them. */
+/** Returns the `peer_tls` files, each paired with the name of its setting for error messages. */
 export function peerTlsFiles({ caFile, certFile, keyFile }: PeerTls): CredentialFiles {
   return {
     ca: { setting: 'peer_tls.ca_file', path: caFile },
@@ -17,7 +17,7 @@ export function peerTlsFiles({ caFile, certFile, keyFile }: PeerTls): Credential
   };
 }
 
-/** Makes paths absolute, and looks whether the files are what they should be. */
+/** Makes the paths under `peer_tls` absolute, and validates the certificates and the key. */
 export function finishPeerTls(
   tls: NonNullable<FileConfig['peer_tls']>,
   at: (path: string) => string,
@@ -36,7 +36,7 @@ export function adminTlsFiles({ certFile, keyFile }: NonNullable<Config['admin']
   };
 }
 
-/** As finishPeerTls, for the files under `admin`. */
+/** Makes the paths under `admin.tls` absolute, and validates the certificate and the key. */
 export function finishAdmin(
   admin: FileConfig['admin'],
   at: (path: string) => string,
@@ -48,13 +48,13 @@ export function finishAdmin(
   return { ...admin, tls: { cert_file: certFile, key_file: keyFile } };
 }
 
-/** Complains unless the file holds an authority's certificate. Answers the path. */
+/** Reports a problem unless the CA file contains a certificate. Returns `path`. */
 export function finishAuthority(setting: string, path: string, complain: (complaint: Complaint) => void): string {
   complainOfFiles({ ca: { setting, path } }, complain);
   return path;
 }
 
-/** At the setting whose file it is. */
+/** Tries to load the files, and reports an unusable file as a problem of the setting that names it. */
 function complainOfFiles(files: CredentialFiles, complain: (complaint: Complaint) => void): void {
   try {
     readCredentials(files);

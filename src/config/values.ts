@@ -2,14 +2,15 @@ import { z } from 'zod';
 import { parseNetwork } from '../runtime/networks.ts';
 
 /**
- * The kinds of value a setting can have. Each says in one phrase what it expects, which is what the user gets to read.
+ * The schemas for the types of value that a setting can have. Each has a short phrase that describes the expected value
+ * in error messages.
  */
 
 const DURATION_UNITS: Readonly<Record<string, number>> = { ms: 1, s: 1000, min: 60_000, h: 3_600_000 };
-/** As in postgresql.conf: 1 kB is 1024 bytes. */
+/** The size units of postgresql.conf, in which 1 kB is 1024 bytes. */
 const SIZE_UNITS: Readonly<Record<string, number>> = { B: 1, kB: 1024, MB: 1024 ** 2, GB: 1024 ** 3 };
 
-/** `expected …`, and what was found instead where that is short enough to help. */
+/** Returns a formatter for the error message `expected …, got …`. A long value is abbreviated. */
 function expected(what: string): (issue: { input?: unknown }) => string {
   return ({ input }) => {
     if (input === undefined) return `is required: expected ${what}`;
@@ -21,13 +22,13 @@ function describe(input: unknown): string {
   if (input === null) return 'nothing';
   if (Array.isArray(input)) return 'a list';
   if (typeof input === 'object') return 'a mapping';
-  // A connection string in the place of a mapping may hold a password.
+  // Do not echo a connection string that was given in place of a mapping, because it can contain a password.
   if (typeof input === 'string' && /:\/\/.*@|password/is.test(input)) return 'a text';
   const text = JSON.stringify(input);
   return text.length <= 60 ? text : `${text.slice(0, 57)}…"`;
 }
 
-/** Reads `500ms`, `1.5s`, `1min`, or undefined where that is no quantity in one of the units. */
+/** Parses a number with one of the units, such as `500ms`, `1.5s` or `1min`. Returns undefined for invalid input. */
 function parseQuantity(input: unknown, units: Readonly<Record<string, number>>): number | undefined {
   if (input === 0 || input === '0') return 0;
   if (typeof input !== 'string') return undefined;
@@ -39,9 +40,9 @@ function parseQuantity(input: unknown, units: Readonly<Record<string, number>>):
   return Number.isInteger(value) ? value : undefined;
 }
 
-/** Milliseconds, or undefined for anything that is not a duration. */
+/** Parses a duration into milliseconds. Returns undefined for invalid input. */
 export const parseDuration = (input: unknown): number | undefined => parseQuantity(input, DURATION_UNITS);
-/** Bytes, or undefined for anything that is not a size. */
+/** Parses a size into bytes. Returns undefined for invalid input. */
 export const parseSize = (input: unknown): number | undefined => parseQuantity(input, SIZE_UNITS);
 
 function quantity(parse: (input: unknown) => number | undefined, what: string, min: number, max: number) {
@@ -55,13 +56,13 @@ function within(value: number | undefined, min: number, max: number): boolean {
   return value !== undefined && value >= min && value <= max;
 }
 
-/** A duration, in milliseconds once read. */
+/** The schema of a duration, which is parsed into milliseconds. */
 export function duration(min = '1ms', max = '24h') {
   const what = `a duration from ${min} to ${max} with its unit (ms, s, min, h)`;
   return quantity(parseDuration, what, parseDuration(min) as number, parseDuration(max) as number);
 }
 
-/** A size, in bytes once read. */
+/** The schema of a size, which is parsed into bytes. */
 export function size(min: string, max: string) {
   const what = `a size from ${min} to ${max} with its unit (B, kB, MB, GB)`;
   return quantity(parseSize, what, parseSize(min) as number, parseSize(max) as number);
@@ -72,7 +73,7 @@ export function integer(min: number, max: number) {
   return z.preprocess(withoutQuotes, z.int({ error }).min(min, { error }).max(max, { error }));
 }
 
-/** Templates put quotes around numbers. */
+/** Converts a string of digits to a number, because templating tools often put quotes around numbers. */
 const withoutQuotes = (input: unknown): unknown =>
   typeof input === 'string' && /^\d+$/.test(input) ? Number(input) : input;
 
@@ -85,18 +86,19 @@ export function integerOrAuto(min: number, max: number) {
 export const port = () => integer(1, 65_535);
 
 export function text(what: string, pattern = /./s) {
-  // Written without quotes it has lost its zeros in front; and it may be a password, so it is not shown.
+  // YAML reads unquoted digits as a number and drops leading zeros, so the original text cannot be recovered. The
+  // message omits the value, because it may be a password.
   const error = (issue: { input?: unknown }): string =>
     typeof issue.input === 'number' ? `expected ${what}: put it in quotes` : expected(what)(issue);
   return z.string({ error }).regex(pattern, { error });
 }
 
-/** For values that must not reach a log, even when they are wrong. */
+/** Like `expected`, but the message omits the value. A secret must not reach a log even if it is invalid. */
 function expectedUnshown(what: string): (issue: { input?: unknown }) => string {
   return ({ input }) => `expected ${what}${typeof input === 'number' ? ': put it in quotes' : ''}`;
 }
 
-/** A text that no message repeats. */
+/** The schema of a string that must never appear in an error message. */
 export function secret(what: string, pattern = /./s) {
   const error = expectedUnshown(what);
   return z.string({ error }).regex(pattern, { error });
@@ -113,7 +115,7 @@ export function network() {
   return z.string({ error }).refine((input) => parseNetwork(input) !== undefined, { error });
 }
 
-/** A password may be in it, so it is never shown. */
+/** The schema of a Redis URL. Error messages omit the URL, because it can contain a password. */
 export function redisUrl() {
   const what = 'redis://[user:password@]host[:port][/database], or rediss:// for TLS';
   const error = ({ input }: { input?: unknown }): string => {
@@ -134,7 +136,7 @@ export function choice<const Values extends readonly string[]>(values: Values) {
   return z.preprocess(written, z.enum(values, { error: expected(`one of ${values.join(', ')}`) }));
 }
 
-/** As in earlier versions of YAML, and in postgresql.conf. */
+/** The accepted spellings of a Boolean value, as in YAML 1.1 and postgresql.conf. */
 const SWITCHES: ReadonlyMap<string, boolean> = new Map(
   Object.entries({ true: true, yes: true, on: true, false: false, no: false, off: false }),
 );
@@ -145,7 +147,7 @@ export function boolean() {
   return z.preprocess(written, z.boolean({ error: expected('true or false') }));
 }
 
-/** A mapping with exactly these settings. */
+/** The schema of a YAML mapping that allows only the given settings. */
 export function group<Shape extends z.core.$ZodLooseShape>(shape: Shape) {
   return z.strictObject(shape, {
     error: (issue) => (issue.code === 'invalid_type' ? expected('a mapping')(issue) : undefined),
