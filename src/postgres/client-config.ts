@@ -3,7 +3,7 @@ import type { ClientConfig } from 'pg';
 import { startupOptions } from './own-session.ts';
 import type { PostgresConfig } from '../config/schema.ts';
 
-/** How the proxy's own connections reach the PostgreSQL server beside it. */
+/** Returns the node-postgres options for the proxy's own connections to the local PostgreSQL server. */
 export function clientConfig(postgres: PostgresConfig, database = postgres.database): ClientConfig {
   const { host, port, user, password } = postgres;
   return {

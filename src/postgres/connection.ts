@@ -24,24 +24,28 @@ export interface ConnectionOptions {
   readonly ssl?: pg.ClientConfig['ssl'];
   /** Opens a walsender that is connected to the database. */
   readonly replication?: boolean;
-  /** The server is no node, and may have another encoding. So it converts its text to UTF-8 itself, or fails. */
+  /**
+   * Whether the server is outside the cluster, and so may have a different encoding. Such a server converts its text to
+   * UTF-8 itself, and raises an error if it cannot.
+   */
   readonly isForeign?: boolean;
   /** Run-time settings for the whole session. */
   readonly settings?: OwnSettings;
   readonly connectTimeout?: number;
-  /** For TCP: how a server is noticed that is gone without a word. */
+  /** The TCP keepalive settings, which detect a server that has disappeared without closing the connection. */
   readonly keepalive?: KeepaliveSettings;
 }
 
-/** What is told of one request, from its first answer to the ReadyForQuery that ends it. */
+/** Receives the server's response to one request, from the first message to the final ReadyForQuery. */
 export interface ResponseHandler {
   /**
-   * Every message but errors, notices and parameters; valid only during the call. Offsets include the 5-byte header.
+   * Called for each message of the response, except errors and asynchronous messages such as notices. The range from
+   * `start` to `end` includes the 5-byte header, and is valid only during the call.
    */
   message?(type: number, bytes: Buffer, start: number, end: number): void;
-  /** The request asks for rows in binary format. */
+  /** Whether the request asks for rows in binary format, which must not be transcoded. */
   readonly isBinary?: boolean;
-  /** ReadyForQuery, or the end of the connection. The first error of the request, if it had one. */
+  /** Called at ReadyForQuery, or when the connection closes. `error` is the request's first error, if any. */
   done(error: PgError | undefined): void;
 }
 
@@ -50,25 +54,29 @@ export interface NamedStatement {
   readonly text: string;
 }
 
-/** Requests that have been answered, from which on they are forgotten. */
+/** The handlers of completed requests are removed from the queue once this many have accumulated. */
 const COMPACT_AT = 16;
 
-/** What a connection's end is reported as, to requests under way and to those made afterwards. */
+/** The SQLSTATE with which pending and later requests fail after the connection has closed. */
 const CONNECTION_FAILURE = '08006';
 
 const KEEP_SQL_ASCII = `SELECT pg_catalog.set_config('client_encoding', 'SQL_ASCII', false)
   WHERE pg_catalog.getdatabaseencoding() = 'SQL_ASCII'`;
 
 /**
- * A connection to a server for this program's own work: requests are bytes ready to be sent, each with exactly one
- * ReadyForQuery, and may be sent before earlier ones are answered. Connecting and authentication are node-postgres's;
- * then its socket is taken over, as its parser makes an object of every message.
+ * A pipelined PostgreSQL connection for the proxy's own work. A request consists of encoded protocol messages that
+ * produce exactly one ReadyForQuery, and can be sent before earlier requests are answered.
+ *
+ * node-postgres connects and authenticates. This class then takes over the socket, because the parser of node-postgres
+ * allocates an object for every message.
  */
 export class ServerConnection {
   readonly pid: number;
-  /** As `server_version_num` counts: 150018, 180004. */
+  /** The server's version in the format of `server_version_num`, such as 150018 or 180004. */
   readonly serverVersion: number;
-  /** Undefined where text passes unchanged, as in UTF8 and SQL_ASCII databases. */
+  /**
+   * The codec for the database's encoding. Undefined if text needs no conversion, as in UTF8 and SQL_ASCII databases.
+   */
   readonly codec: Codec | undefined;
   readonly #transcoder: Transcoder | undefined;
   readonly #socket: Socket;
@@ -78,12 +86,14 @@ export class ServerConnection {
   #handlers: ResponseHandler[] = [];
   #head = 0;
   #error: PgError | undefined;
-  /** The beginning of a message, in the pieces in which it came. */
+  /** The chunks received so far of an incomplete message. */
   #held: Buffer[] = [];
   #heldLength = 0;
-  /** The length from which on it is worth looking at what is held. */
+  /**
+   * The length that `#partial` must reach before it is parsed: the header, or the whole message if its length is known.
+   */
   #needed = 5;
-  /** The same of a large one. */
+  /** An incomplete large message, which is assembled here instead of in `#partial`. */
   #large: LargeMessage | undefined;
   #closed: PgError | undefined;
   #closing = false;
@@ -107,7 +117,7 @@ export class ServerConnection {
     socket.on('close', () => this.#end('server closed the connection unexpectedly'));
   }
 
-  /** Rejects with a PgError: the server's own, or 08001 when it can't be reached. */
+  /** Opens a connection. Rejects with a PgError: the server's own error, or 08001 if the server cannot be reached. */
   static async connect(options: ConnectionOptions): Promise<ServerConnection> {
     const config: pg.ClientConfig = {
       host: options.host,
@@ -128,8 +138,8 @@ export class ServerConnection {
     internals.connection.on('parameterStatus', (status: { parameterName: string; parameterValue: string }) => {
       if (status.parameterName === 'server_version') version = status.parameterValue;
     });
-    // A session that is terminated while it begins: node-postgres says so by an event, which would end the process if
-    // nobody listened, and by no rejection when no question is under way.
+    // If the session is terminated during setup while no query is running, node-postgres rejects no promise. It only
+    // emits an `error` event, which would crash the process without a listener.
     const lost: Error[] = [];
     client.on('error', (error) => lost.push(error));
     try {
@@ -159,23 +169,29 @@ export class ServerConnection {
     );
   }
 
-  /** Undefined while the connection works. */
+  /** The error that closed the connection; undefined while the connection is open. */
   get closed(): PgError | undefined {
     return this.#closed;
   }
 
-  /** Requests that are not answered yet. */
+  /** The number of requests that have not been answered yet. */
   get pending(): number {
     return this.#handlers.length - this.#head;
   }
 
-  /** Called once, also when the connection has ended already. Not called after `end` or `destroy`. */
+  /**
+   * Registers a listener that is called once when the connection is lost, or immediately if it is already closed.
+   * Closing the connection with `end` or `destroy` does not call the listeners.
+   */
   onClose(listener: (error: PgError) => void): void {
     if (this.#closed !== undefined) listener(this.#closed);
     else this.#onClose.push(listener);
   }
 
-  /** Sends bytes that bring about exactly one ReadyForQuery. False when the socket is full: wait for `drained`. */
+  /**
+   * Sends messages that produce exactly one ReadyForQuery. Returns false if the socket's buffer is full, in which case
+   * the caller should wait for `drained`.
+   */
   request(bytes: Buffer | readonly Buffer[], handler: ResponseHandler): boolean {
     if (this.#closed !== undefined) {
       handler.done(this.#closed);
@@ -191,7 +207,7 @@ export class ServerConnection {
     return this.#closed !== undefined || sent.length === 0 || this.#direct.write(sent, 0, sent.length);
   }
 
-  /** Resolves when the socket has room again, or has ended. */
+  /** Resolves when the socket can accept more data, or has closed. */
   drained(): Promise<void> {
     if (!this.#socket.writableNeedDrain || this.#closed !== undefined) return Promise.resolve();
     return drained(this.#socket);
@@ -206,12 +222,15 @@ export class ServerConnection {
     this.#socket.resume();
   }
 
-  /** While paused: takes in what has come. False if there was nothing, or if it takes `resume` to read it. */
+  /**
+   * Synchronously processes data that has arrived on the paused connection. Returns false if there was no data, or if
+   * this socket can only be read after `resume`.
+   */
   readNow(): boolean {
     return this.#direct.readNow();
   }
 
-  /** One simple query; all rows of all its statements, values as text. */
+  /** Runs a simple query, and returns the rows of all its statements, with values in text format. */
   query(sql: string): Promise<(string | null)[][]> {
     return this.#rowsOf(new FrontendWriter(sql.length + 64).query(sql).take());
   }
@@ -219,7 +238,7 @@ export class ServerConnection {
   /** Like `query`, for one statement that the server keeps prepared under its name. */
   async execute({ name, text }: NamedStatement, values: readonly string[]): Promise<(string | null)[][]> {
     const writer = new FrontendWriter();
-    // A request that is in progress or has failed may have prepared it.
+    // Close the statement before Parse, because a pending or failed request may already have prepared it.
     if (!this.#prepared.has(name)) writer.closeStatement(name).parse(name, text);
     const parameters = values.map((value) => Buffer.from(value));
     try {
@@ -244,7 +263,7 @@ export class ServerConnection {
     });
   }
 
-  /** Says Terminate and closes once what was sent is gone. */
+  /** Sends Terminate, and closes the socket after all pending output has been written. */
   end(): void {
     if (this.#closing) return;
     this.#closing = true;
@@ -337,7 +356,8 @@ export class ServerConnection {
     const error = this.#error;
     this.#error = undefined;
     this.#head += 1;
-    // A handler can hold much, and in a long pipeline there never is a moment without one.
+    // A completed handler can keep much memory alive. The queue never becomes empty during a long pipeline, so it is
+    // also trimmed every COMPACT_AT requests.
     if (this.#head === this.#handlers.length || this.#head >= COMPACT_AT) {
       this.#handlers = this.#handlers.slice(this.#head);
       this.#head = 0;

@@ -7,8 +7,8 @@ import { asPgError } from './errors.ts';
 import { beginOwnSession, startupOptions } from './own-session.ts';
 
 /**
- * A node-postgres client that several callers may use at once: their queries run in turn. Rows are objects, as
- * node-postgres parses them. `connect`, `query` and `ask` reject with a PgError, as ServerConnection does.
+ * A node-postgres client that several callers can share; their queries run one at a time. Rows are objects, as parsed
+ * by node-postgres. `connect`, `query` and `ask` reject with a PgError, as ServerConnection does.
  */
 export class ControlClient extends LosslessClient {
   #connected: Promise<unknown> | undefined;
@@ -26,7 +26,7 @@ export class ControlClient extends LosslessClient {
       database,
       application_name: applicationName,
       connectionTimeoutMillis: 10_000,
-      // A catalog query must not wait for a lock that somebody holds for long.
+      // A catalog query must not wait indefinitely for a lock that another session holds.
       options: startupOptions({ lock_timeout: '5s' }),
     });
     // If an idle connection breaks, the next query fails. A caller that needs to know sooner adds its own listener.
@@ -38,7 +38,9 @@ export class ControlClient extends LosslessClient {
     if (keepalive !== undefined) connection.once('connect', () => tuneSocket(connection.stream, keepalive));
   }
 
-  /** Connects with the first question. A failure is an `error` of the connection, too. */
+  /**
+   * Postpones connecting until the first call of `ask`. A failure to connect is then also emitted as an `error` event.
+   */
   defer(): void {
     this.#isDeferred = true;
   }
@@ -56,7 +58,10 @@ export class ControlClient extends LosslessClient {
   }
 }
 
-/** Makes each call wait for the earlier ones. The queue of node-postgres is deprecated, and warns in the log. */
+/**
+ * Wraps a method so that each call waits for the earlier calls. The built-in query queue of node-postgres is
+ * deprecated, and prints a warning when used.
+ */
 function inTurn<Method extends (...parameters: never[]) => unknown>(method: Method): Method {
   let last: Promise<unknown> = Promise.resolve();
   return ((...parameters) => {
@@ -66,7 +71,7 @@ function inTurn<Method extends (...parameters: never[]) => unknown>(method: Meth
   }) as Method;
 }
 
-/** Converts the rejections of a method of node-postgres, and keeps its overloads. */
+/** Wraps a node-postgres method so that it rejects with a PgError. The wrapper's type keeps the method's overloads. */
 function withPgErrors<Method extends (...parameters: never[]) => unknown>(method: Method): Method {
   return ((...parameters) => {
     const result = method(...parameters);

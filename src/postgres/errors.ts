@@ -13,8 +13,9 @@ export class ConnectionError extends PgError {
 }
 
 /**
- * Converts an error of node-postgres. One that the server did not send gets `sqlstate`, of class 08: the caller cannot
- * know whether its statement was executed. The severity is always ERROR, because a client may receive the result.
+ * Converts an error of node-postgres to a PgError. An error that did not come from the server gets `sqlstate`, which is
+ * of class 08 because the caller cannot know whether its statement was executed. The severity is always ERROR, never
+ * FATAL, because the error may be forwarded to a client.
  */
 export function asPgError(error: unknown, sqlstate = '08006'): PgError {
   if (error instanceof PgError) return error;

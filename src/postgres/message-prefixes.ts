@@ -1,49 +1,53 @@
 // The prefixes of the logical decoding messages that the proxy and its installed functions write into the WAL. They are
-// a stored format. Only a superuser can emit a message under one of them (catalog/sql/base/messages.sql), but the WAL
-// of an older proxy can hold one of any role's.
+// a stored format. Only a superuser can emit a message with such a prefix (catalog/sql/messages.ts). In WAL that was
+// written under an older proxy, however, the message can come from any role.
 
-/** All prefixes begin with this. */
+/** The common beginning of all the proxy's prefixes. */
 export const RESERVED_PREFIX = 'pgmm:';
 
-/** Names the transaction that contains it. */
+/** The message carries the gid of its transaction. */
 export const GID_PREFIX = 'pgmm:gid';
-/** Lists the transactions that are committed one by one but form one log entry: a group and its members. */
+/** The message names a group and its members: transactions that are committed one by one but share one log entry. */
 export const GROUP_PREFIX = 'pgmm:group';
-/** Follows all changes of an unprepared transaction; see catalog/held-message.ts. */
+/** The message follows all changes of an unprepared ("held") transaction; see catalog/held-message.ts. */
 export const HELD_PREFIX = 'pgmm:held';
-/** Is empty, and makes PostgreSQL flush the WAL when its transaction commits. */
+/** The message is empty. It makes PostgreSQL flush the WAL when the transaction commits. */
 export const FLUSH_PREFIX = 'pgmm:flush';
 
-/** Carries a signed schema statement; see catalog/ddl-message.ts. */
+/** The message carries a signed schema statement; see catalog/ddl-message.ts. */
 export const DDL_PREFIX = 'pgmm:ddl';
-/** Follows a schema statement and all its changes. It carries nothing, so it needs no signature. */
+/** The message marks the end of a schema statement's changes. It has no content, so it needs no signature. */
 export const END_PREFIX = 'pgmm:end';
-/**
- * Lists the names that PostgreSQL chose for the objects of a schema statement; see catalog/sql/ddl/chosen-names.sql.
- */
+/** The message lists the names that PostgreSQL chose for a schema statement's objects; see catalog/sql/names.ts. */
 export const NAMES_PREFIX = 'pgmm:names';
 /**
- * Carries a digest of each object whose definition the transaction has changed; see catalog/sql/ddl/schema-digest.sql.
+ * The message carries a digest of each object whose definition the transaction has changed; see
+ * catalog/sql/schema-digest.ts.
  */
 export const DIGEST_PREFIX = 'pgmm:digest';
-/** Names the relation whose rows follow in a transfer table; see catalog/sql/ddl/rows.sql. */
+/** The message names the relation whose rows follow in a transfer table; see catalog/sql/rows.ts. */
 export const ROWS_PREFIX = 'pgmm:rows';
 
-/** Describes the session that wrote the rows before it; see catalog/sql/replay/session-state.sql. */
+/** The message describes the session that wrote the preceding rows; see catalog/sql/session-state.ts. */
 export const SESSION_PREFIX = 'pgmm:session';
-/** Carries the checksums of generated columns in the rows since the previous such message. */
+/** The message carries checksums of the generated columns in the rows written since the previous such message. */
 export const GENERATED_PREFIX = 'pgmm:generated';
-/** Lists the sequence values that the transaction has claimed; see catalog/sequence-message.ts. */
+/** The message lists the sequence values that the transaction has allocated; see catalog/sequence-message.ts. */
 export const SEQUENCES_PREFIX = 'pgmm:sequences';
 /**
- * Carries a notification: channel and payload in UTF-8, with a zero byte between. A transaction's first such message
- * has no channel, and the sender's process ID as its payload.
+ * The message carries a notification: the channel and the payload in UTF-8, separated by a zero byte. The first such
+ * message of a transaction has no channel, and its payload is the sender's process ID.
  */
 export const NOTIFY_PREFIX = 'pgmm:notify';
 
-/** The origin checked the foreign keys of the rows since the previous message of this or the next kind. */
+/**
+ * The origin checked the foreign keys of the rows written since the last CHECKED_PREFIX or UNCHECKED_PREFIX message.
+ */
 export const CHECKED_PREFIX = 'pgmm:checked';
-/** The origin fired no triggers for those rows, so it did not check their foreign keys. */
+/**
+ * The origin fired no triggers, and so checked no foreign keys, for the rows written since the last CHECKED_PREFIX or
+ * UNCHECKED_PREFIX message.
+ */
 export const UNCHECKED_PREFIX = 'pgmm:unchecked';
 /** The origin may have skipped the foreign key checks for any row of the transaction. */
 export const MAY_SKIP_PREFIX = 'pgmm:may-skip';
@@ -51,7 +55,7 @@ export const MAY_SKIP_PREFIX = 'pgmm:may-skip';
 /** A subscription has written the rows from here to the next message with UNCHECKED_PREFIX. */
 export const SUBSCRIBED_PREFIX = 'pgmm:subscribed';
 
-/** For an output plugin that can leave out messages only by their whole prefix. */
+/** The complete list, for output plugins that can filter messages only by their exact prefix. */
 export const ALL_PREFIXES: readonly string[] = [
   ...[GID_PREFIX, GROUP_PREFIX, HELD_PREFIX, FLUSH_PREFIX, DDL_PREFIX, END_PREFIX, NAMES_PREFIX, DIGEST_PREFIX],
   ...[ROWS_PREFIX, SESSION_PREFIX, GENERATED_PREFIX, SEQUENCES_PREFIX, NOTIFY_PREFIX],

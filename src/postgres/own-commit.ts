@@ -4,7 +4,10 @@ import type { PgError } from '../runtime/errors.ts';
 import type { Gid } from '../runtime/ids.ts';
 import { literal } from '../runtime/sql-text.ts';
 
-/** Commits a transaction of the proxy's own on all nodes, as a client's is committed. Returns the error, if any. */
+/**
+ * Commits the proxy's own open transaction on all nodes, by the same protocol as a client's transaction. Returns the
+ * error, if any.
+ */
 export async function prepareAndCommit(
   connection: { query(sql: string): Promise<unknown> },
   commits: Pick<Commits, 'begin'>,

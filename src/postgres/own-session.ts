@@ -1,8 +1,8 @@
 import type pg from 'pg';
 
 /**
- * Settings of a server, a database or a role that would end a connection of the proxy's own while it waits, or what it
- * does. Whoever needs a limit says so where it connects.
+ * Disables the timeouts that can be set for a server, database or role, because they would cancel the proxy's own
+ * statements or close its idle connections. A caller that needs a timeout sets it when it connects.
  */
 export const NO_TIMEOUTS = {
   statement_timeout: '0',
@@ -10,34 +10,37 @@ export const NO_TIMEOUTS = {
   idle_session_timeout: '0',
   idle_in_transaction_session_timeout: '0',
   client_connection_check_interval: '0',
-  // 0: as the operating system has it.
+  // For the TCP settings, 0 selects the operating system's default.
   tcp_user_timeout: '0',
   tcp_keepalives_idle: '0',
   tcp_keepalives_interval: '0',
   tcp_keepalives_count: '0',
 } as const;
 
-/** The only schemas in which no ordinary role can create an operator or function that the proxy would call. */
+/**
+ * The search_path of the proxy's own connections. In any other schema, an ordinary role might create an operator or
+ * function that the proxy would then call.
+ */
 export const OWN_SEARCH_PATH = 'pg_catalog, pg_temp';
 
 /**
- * The settings that the proxy's own connections depend on. The owner of a database can set each of them for all
- * sessions, and a value in the startup packet takes precedence. A test lists every other setting with the reason why it
- * is harmless.
+ * The settings that the proxy's own connections depend on. The owner of a database can change their defaults, so the
+ * proxy sends them in the startup packet, which takes precedence. A test lists every other setting with the reason why
+ * it is harmless.
  */
 export const PINNED_SETTINGS = {
   ...NO_TIMEOUTS,
   role: 'none',
   search_path: OWN_SEARCH_PATH,
-  // Whether the session starts, and survives an error.
+  // Settings that affect whether the session starts, and whether it survives an error.
   local_preload_libraries: '',
   exit_on_error: 'off',
   client_min_messages: 'notice',
-  // Transactions.
+  // The default characteristics of transactions.
   default_transaction_isolation: 'read committed',
   default_transaction_read_only: 'off',
   default_transaction_deferrable: 'off',
-  // How a statement is parsed.
+  // Settings that affect how a statement is parsed.
   standard_conforming_strings: 'on',
   backslash_quote: 'safe_encoding',
   transform_null_equals: 'off',
@@ -52,25 +55,25 @@ export const PINNED_SETTINGS = {
   quote_all_identifiers: 'off',
   xmlbinary: 'base64',
   xmloption: 'content',
-  // Which rows a query returns.
+  // A nonzero limit would make a GIN index scan return only some of the matching rows.
   gin_fuzzy_search_limit: '0',
-  // How the proxy's tables are created.
+  // Settings that affect how the proxy's tables are created.
   default_table_access_method: 'heap',
   default_tablespace: '',
-  // The planner overestimates some catalog queries, whose compilation takes longer than their execution.
+  // The planner overestimates the cost of some catalog queries, so JIT compilation would take longer than execution.
   jit: 'off',
 } as const;
 
-/** Settings of one connection, which override PINNED_SETTINGS. Undefined leaves a setting as the server has it. */
+/** Per-connection overrides of PINNED_SETTINGS. An undefined value keeps the server's default for that setting. */
 export type OwnSettings = Readonly<Record<string, string | undefined>>;
 
 /**
- * A walsender ends when it hears nothing for this long: as PostgreSQL has it by default. Status updates come every
+ * Pins the walsender's timeout to PostgreSQL's default. That is ample, because the proxy sends a status update every
  * second.
  */
 const WALSENDER = { wal_sender_timeout: '60s' } as const;
 
-/** Returns the `options` of the startup packet for a connection of the proxy's own. */
+/** Returns the `options` parameter of the startup packet for the proxy's own connections. */
 export function startupOptions(settings: OwnSettings = {}, isWalsender = false): string {
   const all: OwnSettings = { ...PINNED_SETTINGS, ...(isWalsender && WALSENDER), ...settings };
   return Object.entries(all)
@@ -78,7 +81,10 @@ export function startupOptions(settings: OwnSettings = {}, isWalsender = false):
     .join(' ');
 }
 
-/** These are pinned after login: a server refuses a startup packet that names a setting of a later release. */
+/**
+ * Pinned settings that older PostgreSQL releases lack. They are set after login, because a server rejects a startup
+ * packet that contains an unknown setting.
+ */
 export const NEWER_PINNED_SETTINGS = {
   transaction_timeout: '0',
   restrict_nonsystem_relation_kind: '',
@@ -90,10 +96,13 @@ const pinIfKnown = ([name, value]: [string, string]): string =>
     THEN pg_catalog.set_config('${name}', '${value}', false) END`;
 
 /**
- * Only a superuser may choose the language of messages. Which process holds an origin or a slot is reported only in a
- * message, so that must not be translated. Every value of synchronous_commit is safe except `off`, which only the
- * connection itself may choose. pg_stat_statements would keep an entry for each COMMIT PREPARED. A connection that
- * has left search_path out of its startup packet gets it here, so every name says where it is from.
+ * Applies the settings that cannot always be sent in the startup packet.
+ *
+ * - search_path, in case the connection omitted it at startup. Every name in this statement is therefore qualified.
+ * - lc_messages, which only a superuser may set. PostgreSQL reports which process holds a replication origin or slot
+ *   only in the text of an error, so messages must not be translated.
+ * - pg_stat_statements.track_utility, because the extension would keep an entry for each COMMIT PREPARED.
+ * - synchronous_commit, whose only unsafe value is `off`. That becomes `local`, unless the connection itself chose it.
  */
 const LATER_SETTINGS = `
 SELECT pg_catalog.set_config('search_path', '${OWN_SEARCH_PATH}', false),
@@ -105,7 +114,7 @@ SELECT pg_catalog.set_config('search_path', '${OWN_SEARCH_PATH}', false),
     SELECT pg_catalog.set_config(s.name, 'local', false) FROM pg_catalog.pg_settings s
     WHERE s.name OPERATOR(pg_catalog.=) 'synchronous_commit' AND s.source OPERATOR(pg_catalog.<>) 'client') END`;
 
-/** The first thing to be asked on a connection of the proxy's own. */
+/** Pins the remaining settings. This must be the first query on each of the proxy's own connections. */
 export async function beginOwnSession(client: pg.ClientBase): Promise<void> {
   await client.query(LATER_SETTINGS);
 }

@@ -2,13 +2,13 @@ import type { ControlClient } from './control-client.ts';
 
 export type NamedValues = readonly (readonly [name: string, value: string])[];
 
-/** With another value of one of these, the same statement can give another result. */
+/** The settings that can change the result of a statement. */
 const RESULT_SETTINGS = `array_nulls backslash_quote bytea_output datestyle default_table_access_method
   default_text_search_config default_transaction_isolation extra_float_digits intervalstyle lc_monetary lc_numeric
   lc_time password_encryption quote_all_identifiers row_security search_path standard_conforming_strings timezone
   timezone_abbreviations transform_null_equals xmlbinary xmloption`.split(/\s+/);
 
-/** The server's own values, whatever this connection, its role or its database has set. */
+/** Selects the server-wide value of each setting, ignoring overrides for this connection, its role or its database. */
 const SETTINGS = `
 SELECT lower(s.name) AS name, s.context, f.setting IS NOT NULL AS is_configured,
   CASE WHEN s.source IN ('client', 'session', 'global', 'database', 'user', 'database user')
@@ -26,7 +26,10 @@ FROM pg_database WHERE datallowconn
 UNION ALL SELECT 'version', split_part(current_setting('server_version'), ' ', 1)
 ORDER BY 1`;
 
-/** Settings that name files or tablespaces belong to one machine. */
+/**
+ * Selects the settings that can be copied to another server. Settings that name files or tablespaces are excluded,
+ * because they are specific to one machine.
+ */
 const PORTABLE = `
 SELECT name, value FROM (${SETTINGS}) s
 WHERE name = ANY ($1) OR is_configured AND context IN ('user', 'superuser')
@@ -38,16 +41,19 @@ async function read(client: Pick<ControlClient, 'ask'>, text: string): Promise<N
   return rows.flatMap(({ name, value }) => (value === null ? [] : [[name, value] as const]));
 }
 
-/** The version, and all that should be the same on the servers of a cluster. */
+/**
+ * Reads the server's version, and the settings, extension versions and collation versions that should match on all
+ * nodes.
+ */
 export const readProfile = (client: Pick<ControlClient, 'ask'>): Promise<NamedValues> => read(client, PROFILE);
 
-/** The defaults of sessions that a new node adopts. */
+/** Reads the session defaults that a new node copies from this server. */
 export const readPortableSettings = (client: Pick<ControlClient, 'ask'>): Promise<NamedValues> =>
   read(client, PORTABLE);
 
 export const versionIn = (profile: NamedValues): string | null => new Map(profile).get('version') ?? null;
 
-/** Configuration files spell one value in several ways. */
+/** Whether two values of a setting are equal, ignoring differences in spelling such as `on` and `true`. */
 export function isSameValue(one: string, other: string): boolean {
   const plain = (value: string): string =>
     value
@@ -64,7 +70,10 @@ export interface Drift {
   readonly there: string;
 }
 
-/** Compares what both servers have. Each major version of PostgreSQL comes with its own versions of extensions. */
+/**
+ * Returns the entries that are in both profiles but have different values. Extensions are compared only within one
+ * major version of PostgreSQL, because each major version ships its own extension versions.
+ */
 export function findDrift(own: NamedValues, other: NamedValues): Drift[] {
   const theirs = new Map(other);
   const isSameMajor = parseInt(versionIn(own) ?? '') === parseInt(versionIn(other) ?? '');

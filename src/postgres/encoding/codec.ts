@@ -5,7 +5,7 @@
 import { isAscii, isUtf8 } from 'node:buffer';
 import { PgError } from '../../runtime/errors.ts';
 
-/** The escape of a byte above 0x7f is this code point plus the byte: a private-use character. */
+/** A byte above 0x7f is escaped as the private-use character with the code point ESCAPE_BASE + byte. */
 export const ESCAPE_BASE = 0x10fe00;
 const ESCAPES = Array.from({ length: 256 }, (_, byte) => Buffer.from(String.fromCodePoint(ESCAPE_BASE + byte)));
 const ESCAPE_PREFIXES = [0x80, 0xc0].map((byte) => ESCAPES[byte].subarray(0, 3));
@@ -14,7 +14,7 @@ export const hasEscapes = (text: Buffer): boolean => ESCAPE_PREFIXES.some((prefi
 
 export class TextTooLong extends PgError {}
 
-/** Throws if converted text is longer than any message of PostgreSQL's. */
+/** Throws if converted text exceeds PostgreSQL's limit of 1 GB for a message. */
 export function checkLength(bytes: number): void {
   if (bytes >= 2 ** 30) throw new TextTooLong('54000', 'row exceeds 1 GB in UTF-8');
 }
@@ -29,27 +29,34 @@ export class UntranslatableCharacter extends Error {
   }
 }
 
-/** A character that survives the round trip, in both encodings. If it has several, `toUtf8` uses the last. */
+/**
+ * The bytes of one character in the server encoding and in UTF-8. The character must survive a round trip between the
+ * two. If several entries have the same server bytes, `toUtf8` uses the last entry.
+ */
 export type Equivalent = readonly [server: Buffer, utf8: Buffer];
 
 const utf8Length = (first: number): number => (first < 0xc0 ? 1 : first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4);
 
-/** Returns at most four bytes as one number. */
+/** Packs up to four bytes into a number, for use as a map key. */
 function keyOf(bytes: Buffer, start = 0, end = bytes.length): number {
   let key = 0;
   for (let at = start; at < end; at++) key = (key << 8) | bytes[at];
   return key;
 }
 
-/** Both conversions return their argument if it is ASCII. */
+/**
+ * Converts text between one server encoding and UTF-8. Pure ASCII text is returned as the same buffer, without a copy.
+ */
 export class Codec {
   readonly encoding: string;
   readonly #isEuc: boolean;
-  /** True for SQL_ASCII, where all that is valid UTF-8 stands for itself. */
+  /** Whether valid UTF-8 sequences pass through unchanged. True only for SQL_ASCII. */
   readonly #keepsUtf8: boolean;
   readonly #utf8 = new Map<number, Buffer>();
   readonly #server = new Map<number, Buffer>();
-  /** The characters of EUC_JIS_2004 that are two code points, by the first and the second. */
+  /**
+   * The EUC_JIS_2004 characters that map to two Unicode code points, keyed by the first and then the second code point.
+   */
   readonly #pairs = new Map<number, Map<number, Buffer>>();
 
   constructor(encoding: string, equivalents: readonly Equivalent[]) {
@@ -67,7 +74,10 @@ export class Codec {
     }
   }
 
-  /** Takes any bytes, because shared catalogs hold text in the encodings of other databases. */
+  /**
+   * Converts server text to UTF-8. Any bytes are accepted, because shared catalogs can hold text in the encodings of
+   * other databases.
+   */
   toUtf8(text: Buffer): Buffer {
     if (isAscii(text)) return text;
     const output = new Output(text.length);
@@ -84,7 +94,10 @@ export class Codec {
     return output.bytes;
   }
 
-  /** Throws UntranslatableCharacter, but never for a result of `toUtf8`. */
+  /**
+   * Converts UTF-8 to the server encoding. Throws UntranslatableCharacter if that encoding lacks a character, which
+   * never happens for a result of `toUtf8`.
+   */
   fromUtf8(text: Buffer): Buffer {
     if (isAscii(text)) return text;
     const output = new Output(text.length);
@@ -120,14 +133,14 @@ export class Codec {
     return isUtf8(character) && !hasEscapes(character) ? character : undefined;
   }
 
-  /** True if two characters would be converted back to one. */
+  /** Whether `fromUtf8` would merge these two adjacent characters into a single server character. */
   #combines(previous: Buffer | undefined, next: Buffer): boolean {
     if (previous === undefined || this.#pairs.size === 0) return false;
     return this.#pairs.get(keyOf(previous))?.has(keyOf(next, 0, utf8Length(next[0]))) === true;
   }
 }
 
-/** A growing buffer. It copies in loops, because a call into the runtime costs as much as many bytes. */
+/** A growing output buffer. It copies byte by byte, because for short runs a loop is cheaper than a native call. */
 class Output {
   #buffer: Buffer;
   #length = 0;
@@ -140,7 +153,7 @@ class Output {
     return this.#buffer.subarray(0, this.#length);
   }
 
-  /** Adds the ASCII characters from `start` on, and returns their end. */
+  /** Appends the run of ASCII characters that begins at `start`, and returns the offset after the run. */
   addAscii(text: Buffer, start: number): number {
     let end = start;
     while (end < text.length && text[end] < 0x80) end++;

@@ -2,7 +2,10 @@ import type pg from 'pg';
 import { OWN_SEARCH_PATH } from '../own-session.ts';
 import { Codec, type Equivalent } from './codec.ts';
 
-/** Tries every byte sequence that can be a character of the database's encoding. */
+/**
+ * Lists the characters of the database's encoding that survive a round trip through UTF-8. The query tries every byte
+ * sequence that can be a character.
+ */
 const EQUIVALENTS = `
 SELECT pg_catalog.set_config('search_path', '${OWN_SEARCH_PATH}', true);
 DO $do$
@@ -36,10 +39,16 @@ BEGIN
 END $do$;
 SELECT current_setting('multimaster.equivalents') AS list`;
 
-/** PostgreSQL also accepts this code point, but converts the character to another. */
+/**
+ * A one-way mapping of EUC_JP. PostgreSQL converts U+00A6 to these bytes, but converts the bytes back to a different
+ * code point, so the EQUIVALENTS query does not find this pair.
+ */
 const BROKEN_BAR: Equivalent = [Buffer.from('8fa2c3', 'hex'), Buffer.from('\u00a6')];
 
-/** PostgreSQL has no conversion for these two. */
+/**
+ * The cache of codecs by encoding. The two initial entries have empty tables, because PostgreSQL has no conversion
+ * between these encodings and UTF-8.
+ */
 const codecs = new Map(['SQL_ASCII', 'MULE_INTERNAL'].map((encoding) => [encoding, new Codec(encoding, [])]));
 const loading = new Map<string, Promise<unknown>>();
 
@@ -49,7 +58,7 @@ export async function loadCodec(client: pg.ClientBase, encoding: string): Promis
   const known = codecs.get(encoding);
   if (known !== undefined) return known;
   const read = readCodec(client, encoding);
-  // If this connection fails, those that wait use their own.
+  // Concurrent callers wait for this read. If it fails, each of them reads the table over its own connection.
   loading.set(encoding, Promise.allSettled([read]));
   return await read;
 }

@@ -8,7 +8,10 @@ import { byMessage, Transcoder } from './transcoder.ts';
 
 const PROTOCOL_3_0 = 0x30000;
 
-/** node-postgres has no option for another client_encoding than UTF8, so these methods are replaced. */
+/**
+ * The private methods of node-postgres that LosslessClient replaces, because the library has no option for a
+ * client_encoding other than UTF8.
+ */
 interface Internals extends NodeJS.EventEmitter {
   readonly stream: Socket;
   startup: (parameters: Record<string, string>) => void;
@@ -17,20 +20,21 @@ interface Internals extends NodeJS.EventEmitter {
 
 /** A node-postgres client that can read all text of a database in any encoding, and send it back unchanged. */
 export class LosslessClient extends pg.Client {
-  /** Undefined for a UTF8 database. */
+  /** The codec for the database's encoding; undefined for a UTF8 database. */
   codec: Codec | undefined;
   readonly #internals = (this as unknown as { connection: Internals }).connection;
   readonly #begin: ((client: pg.ClientBase) => Promise<void>) | undefined;
   #encoding: string | undefined;
 
-  /** `begin` sends the first statements, which must be ASCII. */
+  /** `begin` runs right after login, before the encoding is set up, so its statements must be ASCII. */
   constructor(config: pg.ClientConfig, begin?: (client: pg.ClientBase) => Promise<void>) {
     super(config);
     this.#begin = begin;
     this.#internals.on('parameterStatus', (status: { parameterName: string; parameterValue: string }) => {
       if (status.parameterName === 'server_encoding') this.#encoding = status.parameterValue;
     });
-    // Every database accepts SQL_ASCII, and RESET ALL does not bring a conversion back.
+    // Log in with client_encoding SQL_ASCII, which every database accepts. RESET ALL returns to this value, so it
+    // cannot turn the server's own conversion back on.
     this.#internals.startup = (parameters) => {
       const all = Object.entries({ ...parameters, client_encoding: 'SQL_ASCII' });
       const asBytes = new Map(all.map(([name, value]) => [name, Buffer.from(value).toString('latin1')]));
@@ -51,7 +55,7 @@ export class LosslessClient extends pg.Client {
   }
 
   async #useEncoding(encoding: string): Promise<void> {
-    // Under SQL_ASCII, COPY would not validate its input.
+    // Switch to the database's own encoding, because COPY would not validate its input under SQL_ASCII.
     await this.query(`SET client_encoding = ${literal(encoding)}`);
     if (encoding === 'UTF8') return;
     this.codec = await loadCodec(this, encoding);

@@ -5,7 +5,7 @@ import { checkLength } from './codec.ts';
 export class MessageEditor {
   readonly #message: Buffer;
   readonly #convert: (text: Buffer) => Buffer;
-  /** The new message, up to the offset `#copied` of the old one. */
+  /** The pieces of the converted message. They cover the original message up to the offset `#copied`. */
   readonly #parts: Buffer[] = [];
   #copied = 0;
   #growth = 0;
@@ -25,7 +25,7 @@ export class MessageEditor {
     this.#at += length;
   }
 
-  /** Reads an unsigned integer of so many bytes. */
+  /** Reads an unsigned integer of `length` bytes. */
   integer(length: number): number {
     this.skip(length);
     return this.#message.readUIntBE(this.#at - length, length);
@@ -41,7 +41,7 @@ export class MessageEditor {
     this.skip(1);
   }
 
-  /** Converts a value that follows its length, which is -1 for NULL. */
+  /** Converts a length-prefixed value, or skips it if it is not text. A length of -1 means NULL. */
   value(isText = true): void {
     const length = Math.max(this.integer(4) | 0, 0);
     if (isText) this.#text(length, true);

@@ -7,20 +7,23 @@ const COPY_BOTH_RESPONSE = 0x57; // W
 const NOTHING: Buffer = Buffer.alloc(0);
 
 /**
- * Converts the text in the messages of one connection, wherever PostgreSQL would do so for client_encoding UTF8. The
- * server itself converts nothing.
+ * Converts the text in one connection's messages between the server encoding and UTF-8. It converts the same fields
+ * that PostgreSQL would convert for client_encoding UTF8. The server itself converts nothing on such a connection.
  */
 export class Transcoder {
   readonly #toUtf8: (text: Buffer) => Buffer;
   readonly #fromUtf8: (text: Buffer) => Buffer;
-  /** A walsender's CopyData is no text: it is a base backup, a status update or a message of pgoutput. */
+  /**
+   * On a walsender connection, CopyData is not plain text: it carries a base backup, a status update or a pgoutput
+   * message.
+   */
   readonly #isWalsender: boolean;
   #isDecoding = false;
   /** Between STREAM START and STREAM STOP, each change begins with a transaction ID. */
   #isStreaming = false;
-  /** The end of the last CopyData for the server, which may be a part of a character. */
+  /** The incomplete last line of the COPY data for the server. It is buffered because it can end within a character. */
   #unsent = NOTHING;
-  /** Takes bytes that may end anywhere, and returns the messages that they complete. */
+  /** Accepts any chunk of the outgoing stream, and returns the converted messages that the chunk completes. */
   readonly toServer = byMessage((message) => this.#toServer(message));
 
   constructor(codec: Codec, isWalsender: boolean) {
@@ -29,7 +32,7 @@ export class Transcoder {
     this.#isWalsender = isWalsender;
   }
 
-  /** Takes one whole message. Rows must be in text format. */
+  /** Converts one complete message from the server. Rows must be in text format. */
   fromServer(message: Buffer): Buffer {
     const editor = new MessageEditor(message, this.#toUtf8);
     switch (message[0]) {
@@ -58,7 +61,10 @@ export class Transcoder {
     return editor.finish();
   }
 
-  /** "Logical Replication Message Formats". The content of a logical message is not text. */
+  /**
+   * Converts a pgoutput message; see "Logical Replication Message Formats" in PostgreSQL's manual. In a logical
+   * decoding message only the prefix is converted, because the content is binary.
+   */
   #convertChange(editor: MessageEditor): void {
     editor.skip(24);
     const type = editor.letter();
@@ -122,8 +128,9 @@ function convertParameters(editor: MessageEditor): void {
 }
 
 /**
- * Replaces a message that cannot be converted, so that the server aborts the transaction as usual. Its lexer reports
- * the character. The text is no statement, so it fails in any case.
+ * Returns a replacement for a message that cannot be converted. The replacement fails on the server, which then aborts
+ * the transaction as usual. Outside COPY it is a string literal with the offending character, so that the server's
+ * lexer reports that character. A bare literal is not a valid statement, so it can never succeed.
  */
 function failingMessage(type: number, { codePoint, message }: UntranslatableCharacter): Buffer {
   const writer = new FrontendWriter();
@@ -132,7 +139,7 @@ function failingMessage(type: number, { codePoint, message }: UntranslatableChar
   return (type === Frontend.query ? writer.query(sql) : writer.parse('', sql)).take();
 }
 
-/** Makes a function for the pieces of a stream out of one for whole messages. */
+/** Adapts a function that converts whole messages, so that it accepts arbitrary chunks of a stream. */
 export function byMessage(convert: (message: Buffer) => Buffer): (piece: Buffer) => Buffer {
   let held: Buffer[] = [];
   let missing = 0;
