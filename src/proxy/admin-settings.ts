@@ -5,7 +5,7 @@ import { adminTlsFiles } from '../config/tls.ts';
 import type { Logger } from '../runtime/log.ts';
 import { TlsFiles } from '../runtime/tls-files.ts';
 
-/** What the configuration says of the admin port, for a proxy and a witness alike. */
+/** Returns the admin server's options that come from the configuration. Both Proxy and Witness use them. */
 export function adminSettings(config: Config, log: Logger): Pick<AdminOptions, 'host' | 'port' | 'token' | 'tls'> {
   const { host, port, tls } = config.admin;
   return {

@@ -16,19 +16,25 @@ import { AwaitsCopy } from '../replication/databases/connector.ts';
 
 export interface AdmissionParts {
   readonly identity: NodeIdentity;
-  /** Why the log on disk must not be used. */
+  /** The reason why the decision log on disk must not be used, if any. */
   readonly logRefusal: Refusal | undefined;
-  /** The last entry of the log that is on disk. */
+  /** Returns the index of the last log entry on disk. */
   readonly lastIndex: () => LogIndex;
-  /** More may be known of whose log this is. */
+  /**
+   * Called after each identity check. The check may have confirmed that the decision log belongs to this node, which
+   * then can start voting.
+   */
   readonly judged: () => void;
 }
 
-/** Which PostgreSQL may be used, and with it whether this node may vote. */
+/**
+ * Checks that the local PostgreSQL server holds this node's data before the proxy uses it. The result also determines
+ * whether this node may vote.
+ */
 export class ServerAdmission implements ServerCheck {
   readonly #config: Config;
   readonly #parts: AdmissionParts;
-  /** No proxy has ever used this server, as far as it was asked. */
+  /** Whether the last check found that no proxy has ever used this server. */
   #isBare = false;
   #isAdopted = false;
 
@@ -38,8 +44,8 @@ export class ServerAdmission implements ServerCheck {
   }
 
   /**
-   * What a client is told while the server waits for its first data. It would read an empty database otherwise, or get
-   * 3D000, after which libpq tries no other host.
+   * The error for connecting clients while this node is fenced or waits for its first copy of the data. Without it, a
+   * client of a new node would read an empty database, or get 3D000, after which libpq does not try the next host.
    */
   get refusal(): PgError | undefined {
     const { node, dataDir } = this.#config;
@@ -63,7 +69,8 @@ export class ServerAdmission implements ServerCheck {
     try {
       await identity.examine(await readPostgresIdentity(client), lastIndex());
     } finally {
-      // A PostgreSQL that is ahead of its log can be used when the log has come in from the others.
+      // Voting may start even if the check failed. A server that is ahead of this node's log becomes usable once Raft
+      // has received the missing entries from the other nodes.
       judged();
     }
   }
@@ -77,8 +84,9 @@ export class ServerAdmission implements ServerCheck {
   }
 
   /**
-   * Gives what `read` does. Where that misses a database, the node votes all the same if its server is a new one:
-   * without a leader it could not take a copy of another node's data, which may be what it needs.
+   * Calls `read`, which lists the server's databases, unless the server still waits for its first copy of the data. If
+   * a database is missing because the server is new, the node is still allowed to vote. It may need a copy of another
+   * node's data, and cannot get a copy while the cluster has no leader.
    */
   async unlessMissing<T>(read: () => Promise<T>): Promise<T> {
     if (await this.#awaitsCopy()) throw new AwaitsCopy();
@@ -91,7 +99,8 @@ export class ServerAdmission implements ServerCheck {
   }
 
   /**
-   * What a new server has is not the cluster's: as a member it would differ from the others until the copy is there.
+   * Whether the server is new and a copy of the data has been requested for it. Such a node must not become a member,
+   * because its data differs from the cluster's until the copy is installed.
    */
   async #awaitsCopy(): Promise<boolean> {
     const { identity } = this.#parts;

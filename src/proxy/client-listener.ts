@@ -16,7 +16,7 @@ import { dataNodes } from './parts.ts';
 import { signedMessages } from './signed-messages.ts';
 import type { Supervisor } from './supervisor.ts';
 
-/** Of the build, or of the sources where those run. */
+/** The workers' entry point: worker.js in a build, or worker.ts when the proxy runs from source. */
 const WORKER = new WorkerProgram(fileURLToPath(new URL(`./worker${extname(import.meta.url)}`, import.meta.url)));
 
 interface Observers extends Pick<Supervisor, 'failed'> {
@@ -24,7 +24,10 @@ interface Observers extends Pick<Supervisor, 'failed'> {
   readonly metrics: Metrics;
 }
 
-/** What takes this node's clients: with their sessions in workers, or in this process. */
+/**
+ * Creates the listener for client connections. Sessions run in worker processes if there are any, and otherwise in this
+ * process.
+ */
 export function createClientListener(config: Config, { log, metrics, failed }: Observers, ports: CorePorts): Listener {
   const { listen } = config;
   const tls = readTls(config);

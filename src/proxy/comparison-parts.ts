@@ -30,7 +30,8 @@ export function createComparison(
   const comparison = new Comparison({
     reader,
     digests: {
-      // An older proxy would read another range.
+      // Skip a range that contains the codec's byte escapes while the cluster may have an older proxy. That proxy would
+      // not decode the escapes, and would read a different range.
       ask: (peer, range) =>
         node.core.logState.version < ESCAPES_SINCE && hasEscapes(Buffer.from(JSON.stringify(range)))
           ? Promise.resolve(null)

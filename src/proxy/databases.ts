@@ -25,7 +25,9 @@ import type { Logger } from '../runtime/log.ts';
 import type { FoundSubscription } from '../subscriptions/subscriptions.ts';
 import { readProfile, type NamedValues } from '../postgres/server-profile.ts';
 
-/** Parts of the proxy that are connected to databases, by key. */
+/**
+ * A part of the proxy that keeps connections to databases. `leave` disconnects it from the database with the given key.
+ */
 interface Tenant {
   leave(database: string): Promise<void>;
 }
@@ -35,11 +37,11 @@ export interface DatabasesOptions {
   readonly replica: () => LocalReplica;
   /** The transactions that clients have prepared, with the keys of their databases. */
   readonly parked: () => readonly { readonly database: string }[];
-  /** Beside the replica. */
+  /** Returns the parts of the proxy, other than the replica, that keep connections to databases. */
   readonly tenants: () => readonly Tenant[];
   /** Releases what the other parts keep in memory for a database that has been dropped. */
   readonly dropped: (key: string) => void;
-  /** Whether another node says that it has dropped this database. */
+  /** Whether another node reports that it has dropped this database. */
   readonly isDroppedElsewhere: (key: string) => Promise<boolean>;
   readonly log: Logger;
 }
@@ -53,19 +55,25 @@ const SUBSCRIPTIONS = {
     FROM pg_catalog.pg_subscription s JOIN pg_catalog.pg_database d ON d.oid = s.subdbid`,
 };
 
-/** The databases of the cluster on this node, as they come and go. */
+/**
+ * Tracks this node's replicated databases as they are created, renamed and dropped. It maps each name to the database's
+ * key, which identifies the database in the decision log and never changes.
+ */
 export class Databases implements ServerObjects {
   readonly node: number;
   readonly #options: DatabasesOptions;
-  /** Undefined before the server could be asked. */
+  /** The replicated databases; undefined until the list has first been read from the server. */
   #known: readonly KnownDatabase[] | undefined;
+  /** The names of databases that no longer belong to the cluster, although the configuration may still list them. */
   #former: ReadonlySet<string> = new Set();
+  /** The keys of databases that lack changes, which catch-up skipped because they are about to be dropped. */
   #hollow: ReadonlySet<string> = new Set();
-  /** Keys of those that nothing may be connected to. */
+  /** The keys of the databases to which no part of the proxy may connect at present. */
   readonly #aside = new Set<string>();
+  /** The names of the databases that a job is working on. Connecting clients wait until the job has finished. */
   #held = new Set<string>();
   #waiting: (() => void)[] = [];
-  /** The key of its database for each transaction of the proxy's own that is under way. */
+  /** The database key of each transaction that is running in `ownWrite`. A key can appear several times. */
   readonly #ownWrites: string[] = [];
   #isLooking = false;
   #client: Promise<ControlClient> | undefined;
@@ -75,7 +83,9 @@ export class Databases implements ServerObjects {
     this.node = options.config.node;
   }
 
-  /** In the first database, over a connection that stays: it is asked every few seconds. */
+  /**
+   * Runs `work` on a connection to the first database. The connection stays open, because it is used every few seconds.
+   */
   async #ask<T>(work: (client: ControlClient) => Promise<T>): Promise<T> {
     this.#client ??= this.#connect();
     return await work(await this.#client);
@@ -103,20 +113,23 @@ export class Databases implements ServerObjects {
     return this.#known;
   }
 
-  /** Those that are to be open, as the server has them now; the first one keeps what concerns no single database. */
+  /**
+   * Reads the current list from the server, and returns the databases that the proxy should connect to. The list begins
+   * with the first database, which stores the server-wide state.
+   */
   async read(): Promise<readonly KnownDatabase[]> {
     const known = this.#choose(await this.#ask(findDatabases));
     return known.filter(({ key }) => !this.#aside.has(key));
   }
 
-  /** As they are now, and names that are none of the cluster's any more. */
+  /** Returns the current databases, and the names of former databases that no longer belong to the cluster. */
   async list(): Promise<{ readonly known: readonly KnownDatabase[]; readonly former: ReadonlySet<string> }> {
     return { known: await this.read(), former: this.#former };
   }
 
   /**
-   * What the log calls a database that a client asks for; undefined where it is none of the cluster's. Waits while a
-   * job is at it.
+   * Returns the key of the database that a client connects to, or undefined if the database is not replicated. Waits
+   * while a job is creating, copying or dropping the database.
    */
   async find(name: string): Promise<string | undefined> {
     if (!(await this.#waitWhile(() => this.#held.has(name))))
@@ -125,7 +138,7 @@ export class Databases implements ServerObjects {
     return this.keyOf(name);
   }
 
-  /** False where the condition has outlasted HOLD_LIMIT. */
+  /** Waits until the condition is false. Returns false if that takes longer than WAIT_TIMEOUT. */
   async #waitWhile(isHeld: () => boolean): Promise<boolean> {
     const deadline = performance.now() + HOLD_LIMIT;
     while (isHeld()) {
@@ -158,15 +171,15 @@ export class Databases implements ServerObjects {
     return this.keyOf(name) === homeDatabase(this.#options.config);
   }
 
-  /** It was the cluster's, and a client of a proxy has dropped it. */
+  /** Whether the key belongs to a replicated database that a client has since dropped through a proxy. */
   isDropped(key: string): boolean {
     if (this.#known === undefined || this.#aside.has(key) || this.#known.some((one) => one.key === key)) return false;
     return isCreated(key) || this.#former.has(key);
   }
 
   /**
-   * Whether what the log says of a database is to be passed over, as the configuration does not name it any more. What
-   * stays behind so can't be taken in again as it is.
+   * Returns whether catch-up should skip a database's log entries, because the configuration no longer lists it. The
+   * skip is recorded, since the database then lacks changes and cannot simply be listed again.
    */
   async leaveOut(key: string): Promise<boolean> {
     if (this.#known === undefined || isCreated(key) || this.#former.has(key)) return false;
@@ -176,6 +189,7 @@ export class Databases implements ServerObjects {
     return true;
   }
 
+  /** Records that a database lacks changes, because the other nodes have already dropped it. */
   async passedOver(key: string): Promise<void> {
     if (this.#hollow.has(key)) return;
     await this.#ask((client) => noteHollow(client, key));
@@ -199,7 +213,7 @@ export class Databases implements ServerObjects {
   }
 
   async ownWrite<T>(key: string, write: () => Promise<T>): Promise<T> {
-    // The jobs that hold databases are written down in the first one, whatever they name.
+    // Writes to the first database never wait. The jobs that block databases are themselves recorded there.
     const isHeld = (): boolean => key !== homeDatabase(this.#options.config) && this.#held.has(this.nameOf(key));
     await this.#waitWhile(() => isHeld() && !this.#aside.has(key));
     if (isHeld() || this.#aside.has(key) || this.isDropped(key))
@@ -223,8 +237,9 @@ export class Databases implements ServerObjects {
 
   async take(name: string, key: string, isUnwanted: () => boolean): Promise<void> {
     const database = { name, key };
-    // Where connections to PostgreSQL are lost meanwhile, all others come back without it: making its slots may take as
-    // long as any transaction, and nobody writes to it yet.
+    // Keep the new database out of the list that `read` returns until it is set up. If the proxy has to reconnect to
+    // PostgreSQL meanwhile, the other databases then do not wait for it. Creating its slots can take as long as any
+    // open transaction, and no client writes to it yet.
     this.#aside.add(key);
     await this.#ask((client) => noteKey(client, database));
     this.#known = [...(this.#known ?? []), database];
@@ -241,7 +256,7 @@ export class Databases implements ServerObjects {
     const key = this.keyOf(name);
     if (key === undefined) return;
     this.#aside.add(key);
-    // A tenant waits for its writes, which may be waiting for the database.
+    // Wake the writes that wait for this database, so that they fail. `leave` would otherwise wait for them.
     this.#wake();
     for (const tenant of this.#options.tenants()) await tenant.leave(key);
     await this.#options.replica().leave(key);
@@ -254,7 +269,10 @@ export class Databases implements ServerObjects {
     await this.#open(database);
   }
 
-  /** Where PostgreSQL is lost meanwhile, all are opened when it is back. */
+  /**
+   * Connects the replica to a database. A failure is only logged: if PostgreSQL is down, the replica opens all
+   * databases when it reconnects.
+   */
   async #open(database: KnownDatabase): Promise<void> {
     await this.#options
       .replica()
@@ -267,9 +285,10 @@ export class Databases implements ServerObjects {
   async forget(name: string): Promise<void> {
     const key = this.keyOf(name);
     await this.#ask(async (client) => {
-      // The configuration may go on naming it.
+      // Record the database as dropped, because the configuration may still list its name.
       if (key !== undefined && !isCreated(key)) await noteFormer(client, key);
-      // Also of one that could not be taken in, which nothing else knows of any more.
+      // Delete the stored key even if `key` is undefined. A database whose setup failed has a stored key, but is not in
+      // `#known`.
       await forgetKey(client, name);
     });
     if (key === undefined) return;
@@ -297,8 +316,9 @@ export class Databases implements ServerObjects {
   }
 
   /**
-   * Takes in what was made past the proxies and the configuration names, and lets go of what dropped ones have left. To
-   * be called now and then.
+   * Polls the server's list of databases; called periodically. Opens databases that match the configuration but were
+   * created directly on PostgreSQL. Also removes the replication origins, slots and files that dropped databases left
+   * behind.
    */
   async look(): Promise<void> {
     const replica = this.#options.replica();
@@ -309,7 +329,7 @@ export class Databases implements ServerObjects {
         const known = this.#known;
         const found = await findDatabases(client);
         await dropUnusedOrigins(client, this.#options.config.commit.committers, replica.historyFrom);
-        // A job has been at them meanwhile.
+        // A job has changed the databases during the queries above, or is about to, so `found` may be stale.
         if (known !== this.#known || this.#held.size > 0) return;
         const chosen = this.#choose(found);
         const gone = found.hollow.filter((key) => !chosen.some((one) => one.key === key));
@@ -335,7 +355,7 @@ export class Databases implements ServerObjects {
     return this.#ask(readProfile);
   }
 
-  /** Of the databases that are in use. */
+  /** Returns the subscriptions in the replicated databases that are currently open. */
   async subscriptions(): Promise<FoundSubscription[]> {
     const { rows } = await this.#ask((client) => client.ask<FoundSubscription>(SUBSCRIPTIONS));
     return rows.flatMap((row) => {
@@ -344,13 +364,16 @@ export class Databases implements ServerObjects {
     });
   }
 
-  /** By name, for operators. */
+  /** The names of the replicated databases, for display to operators. */
   get names(): readonly string[] {
     return this.#known?.map(({ name }) => name) ?? this.#options.config.databases.filter((name) => !isPattern(name));
   }
 }
 
-/** Each database takes slots, origins and connections, which PostgreSQL has only so many of. */
+/**
+ * Adds an explanation to an error that was caused by insufficient resources. Each database needs replication slots,
+ * replication origins and connections, all of which PostgreSQL limits.
+ */
 function noRoom(error: unknown): unknown {
   const { message } = error as Error;
   if (isDiskFull(error)) return new PgError('53100', `cannot add another database: ${message}`);

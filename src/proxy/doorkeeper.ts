@@ -9,7 +9,7 @@ import { HbaDoorkeeper } from '../session/access/doorkeeper.ts';
 import type { Unlisted } from '../session/access/verdict.ts';
 import { ServerConnection } from '../postgres/connection.ts';
 
-/** What judges clients by the setting `access` and this node's pg_hba.conf. */
+/** Creates the access check, which admits or refuses clients by the `access` setting and this node's pg_hba.conf. */
 export function createDoorkeeper(config: Config, log: Logger): HbaDoorkeeper {
   return new HbaDoorkeeper({
     connect: () => connectToAsk(config),
@@ -27,8 +27,8 @@ export function createDoorkeeper(config: Config, log: Logger): HbaDoorkeeper {
 }
 
 /**
- * Rejects where pg_hba.conf would be a promise to clients that their connections through this proxy break. A PostgreSQL
- * that can't be asked yet is none: each client is judged when it comes.
+ * Checks pg_hba.conf, logs warnings, and rejects if the file's rules cannot be honored for connections through this
+ * proxy. An unreachable PostgreSQL is not an error, because each client is checked again when it connects.
  */
 export async function examineAccess(config: Config, log: Logger): Promise<void> {
   let advice: readonly Advice[];
@@ -44,7 +44,7 @@ export async function examineAccess(config: Config, log: Logger): Promise<void> 
     throw new Error(failures.map(({ found, cure }) => `pg_hba.conf: ${found}. ${cure}`).join('\n'));
 }
 
-/** What is to be said of this node's pg_hba.conf. Rejects where PostgreSQL can't be asked. */
+/** Returns the findings about this node's pg_hba.conf. Rejects if PostgreSQL cannot be queried. */
 export async function adviseOnAccess(config: Config): Promise<Advice[]> {
   const connection = await connectToAsk(config);
   try {
@@ -55,7 +55,8 @@ export async function adviseOnAccess(config: Config): Promise<Advice[]> {
 }
 
 /**
- * A connection for questions about pg_hba.conf. It stays open between them, whatever the server does with idle ones.
+ * Opens a connection for queries about pg_hba.conf. The server's idle timeouts do not apply to it, so it stays open
+ * between queries.
  */
 async function connectToAsk({ postgres, keepalive }: Config): Promise<ServerConnection> {
   const { password, ssl } = clientConfig(postgres);
@@ -75,13 +76,16 @@ async function connectToAsk({ postgres, keepalive }: Config): Promise<ServerConn
       statement_timeout: '10s',
     },
   });
-  // Not at the beginning: an event trigger on login would not find its tables, and its error would come in the place of
-  // the advice to drop it.
+  // search_path is set only after login. With this path in the startup packet, a login event trigger would not find its
+  // tables, and the operator would see that error instead of the advice to drop the trigger.
   await connection.query(`SET search_path = ${OWN_SEARCH_PATH}`);
   return connection;
 }
 
-/** An installation that is older than the question goes on as it was, as far as that asks for a password. */
+/**
+ * Returns how to treat clients that match no line of pg_hba.conf. By default they are refused. If `data_dir` was
+ * created by a version that did not check pg_hba.conf, they are still admitted with a password, for compatibility.
+ */
 function unlistedClients({ session, dataDir }: Config): Unlisted {
   const own = new IdentityFile(dataDir).current;
   return session.unlistedClients ?? (own === undefined || own.judgesClients === true ? 'refuse' : 'password');

@@ -11,7 +11,7 @@ import { Subscriptions, type SubscriptionsOptions } from '../subscriptions/subsc
 import type { ConnectionOptions } from '../postgres/connection.ts';
 import type { Databases } from './databases.ts';
 
-/** How the proxy's own connections reach the PostgreSQL beside it. */
+/** Returns the options for the proxy's own connections to the local PostgreSQL server. */
 export function localServer({ postgres, keepalive }: Config): Omit<ConnectionOptions, 'database' | 'applicationName'> {
   const { host, port, user, password, ssl } = clientConfig(postgres);
   return {

@@ -5,7 +5,7 @@ import { TlsFiles } from '../runtime/tls-files.ts';
 import type { ListenerTls } from '../session/frontend/client-tls.ts';
 import type { ListenerOptions } from '../session/frontend/listener.ts';
 
-/** The certificate for clients as it is on disk now; undefined where none is configured. */
+/** Reads the TLS files of the client listener from disk. Returns undefined if `listen.tls` is not configured. */
 export function readTls({ listen: { tls } }: Pick<Config, 'listen'>): ListenerTls | undefined {
   if (tls === undefined) return undefined;
   const { certFile, keyFile, caFile } = tls;
@@ -16,7 +16,7 @@ export function readTls({ listen: { tls } }: Pick<Config, 'listen'>): ListenerTl
   };
 }
 
-/** How clients' sessions reach PostgreSQL. */
+/** Returns the address and TLS options with which client sessions connect to PostgreSQL. */
 export function sessionServer({ postgres }: Pick<Config, 'postgres'>, log: Logger): ListenerOptions['server'] {
   const { sessionHost: host = postgres.host, port, sessionSsl, sslCaFile: path } = postgres;
   if (!encryptsSessions({ postgres })) return { host, port };
@@ -26,7 +26,7 @@ export function sessionServer({ postgres }: Pick<Config, 'postgres'>, log: Logge
   return { host, port, tls: { verifies, context: () => files.current.context } };
 }
 
-/** As the configuration has them whenever they are asked for. */
+/** Returns the session limits. Reloadable limits are getters, so that they always reflect the current configuration. */
 export function sessionLimits(session: Config['session']): NonNullable<ListenerOptions['limits']> {
   return {
     get maxConnections() {

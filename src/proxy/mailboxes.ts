@@ -1,17 +1,23 @@
 import type { ControlClient } from '../postgres/control-client.ts';
 import type { Mailbox } from '../ports/schema.ts';
 
-/** Hands out the files by which procedures that commit hear from their sessions (catalog/sql/transactions/gate.sql). */
+/**
+ * Allocates mailboxes. A mailbox is a file on the server through which a session sends instructions to a running
+ * procedure that commits; see catalog/sql/gate.ts.
+ */
 export class Mailboxes {
   readonly #connect: (database: string) => Promise<ControlClient>;
-  /** Numbers are used again, so that the files stay few. */
+  /** The numbers of the open mailboxes. Free numbers are reused, to keep the number of files small. */
   readonly #taken = new Set<number>();
 
   constructor(connect: (database: string) => Promise<ControlClient>) {
     this.#connect = connect;
   }
 
-  /** Each has a connection of its own: the node's commits wait for what is posted, so that must wait for nothing. */
+  /**
+   * Opens a mailbox with a dedicated connection. This node's commits wait for the posted instructions, so a post must
+   * never queue behind another query.
+   */
   open(database: string): Mailbox {
     let number = 0;
     while (this.#taken.has(number)) number++;
@@ -31,7 +37,7 @@ export class Mailboxes {
       number,
       post: (token, statement) => {
         const values = [number, token, Buffer.from(statement)];
-        // Administrators end idle connections: the error of a second attempt counts.
+        // Retry once on a new connection, because an administrator may have terminated the idle connection.
         return (posted = post(values).catch(() => disconnect().then(() => post(values))));
       },
       close: () => void posted.then(disconnect, disconnect).then(() => this.#taken.delete(number)),

@@ -26,7 +26,7 @@ export interface NodeParts extends Pick<
   ClusterNodeOptions,
   'keepVoice' | 'mayLetIn' | 'countedVoters' | 'onHandover' | 'onComparison' | 'onReport'
 > {
-  /** The last entry of the log on this node's own disk. */
+  /** The index of the last log entry on this node's disk at startup. */
   readonly lastIndex: LogIndex;
   readonly raft: RaftNode;
   readonly compaction: LogCompaction;
@@ -48,7 +48,7 @@ interface DataNode {
   readonly commits: ClientCommits;
 }
 
-/** A node of the cluster that holds data and has clients. */
+/** Creates the ClusterNode of a data node, and the ClientCommits through which its clients commit. */
 export function createNode(config: Config, parts: NodeParts): DataNode {
   const { raft, links, replica, data, cloneServer, observer, events, log } = parts;
   const outcomes = createOutcomes(config, parts, () => created);
@@ -161,7 +161,7 @@ export function createReporter(config: Config, log: Logger, raft: RaftNode, data
   });
 }
 
-/** Feeds metrics, the conflict log and traces. */
+/** Creates the observer that records commits, conflicts and replays in the metrics, the conflict log and traces. */
 export function createObserver(
   metrics: Metrics,
   conflicts: ConflictLog,

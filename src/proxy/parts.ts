@@ -30,13 +30,13 @@ export function dataNodes({ nodes }: Pick<Config, 'nodes'>): readonly NodeConfig
   return nodes.filter(({ witness }) => !witness);
 }
 
-/** Those with data but for this one, as the configuration has them now. */
+/** Returns the IDs of the other data nodes in the current configuration. */
 export const otherNodes = (config: Pick<Config, 'node' | 'nodes'>): readonly NodeId[] =>
   dataNodes(config)
     .map(({ id }) => id)
     .filter((id) => id !== config.node);
 
-/** As the status shows them. */
+/** Returns the witnesses and whether each is reachable, for `/status`. */
 export function witnessesOf(
   { node, nodes }: Pick<Config, 'node' | 'nodes'>,
   isUp: (id: NodeId) => boolean,
@@ -44,13 +44,16 @@ export function witnessesOf(
   return nodes.filter(({ witness }) => witness).map(({ id }) => ({ id, reachable: id === node || isUp(id) }));
 }
 
-/** Where applications connect to this node, for hints. */
+/** Returns the address at which applications connect to this node, for use in error hints. */
 export function ownClientAddress({ node, nodes, listen }: Pick<Config, 'node' | 'nodes' | 'listen'>): string {
   const { host, port } = nodes.find(({ id }) => id === node)?.client ?? listen;
   return ['0.0.0.0', '::', '*'].includes(host) ? `port ${port} of this machine` : `${host}:${port}`;
 }
 
-/** `wasMember`: whether a node has ever been one. The nodes are those of the configuration at any time. */
+/**
+ * Returns the settings of the node's core. The node lists are getters, so that they follow configuration reloads.
+ * `wasMember` returns whether a node has ever been a member.
+ */
 export function nodeSettings(config: Config, wasMember: (node: NodeId) => boolean): NodeSettings {
   const { node, heartbeat, member, commit } = config;
   return {
@@ -73,9 +76,9 @@ export function nodeSettings(config: Config, wasMember: (node: NodeId) => boolea
 }
 
 /**
- * A majority of the nodes that hold data, so that what is acknowledged is on a majority of disks; of two nodes one, as
- * otherwise the third vote would be of no use. A fourth or later node that has never been a member is still copying its
- * data: until it has them, the others go on as before.
+ * Returns how many members a commit requires: a majority of the data nodes, so that an acknowledged commit is on a
+ * majority of disks. With two nodes, one member suffices, or the third vote of a witness or referee would be useless. A
+ * fourth or later node that has never been a member is still copying its data, and is not counted yet.
  */
 export function minimumMembers(nodes: readonly NodeId[], wasMember: (node: NodeId) => boolean): number {
   const isCopying = nodes.length > 3 && nodes.filter((node) => !wasMember(node)).length === 1;
@@ -85,12 +88,15 @@ export function minimumMembers(nodes: readonly NodeId[], wasMember: (node: NodeI
 
 export interface LinkParts {
   readonly peerLogs: PeerLogs;
-  /** Both are asked for later: the parts are made one after the other and know each other. */
+  /** `node` and `raft` are functions because both objects depend on the links, and are created after them. */
   readonly node: () => ClusterNode;
   readonly raft: () => RaftNode;
   /** The name of this node's decision log. */
   readonly ownLog: string;
-  /** See PeerLinksOptions. */
+  /**
+   * Called when a peer reports that this node's log once had the entry `had`, which it now lacks. The log must then
+   * have been restored from an older copy.
+   */
   readonly wentBack: (had: LogIndex, reason: string) => void;
 }
 
@@ -125,8 +131,8 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
     ownLog: () => ({ name: ownLog, last: raft().status.durableIndex }),
     onWentBack: wentBack,
     onMessage: (from, message) => {
-      // A leader sends no more entries to a node that cannot answer. Its heartbeats would keep that node accepting
-      // writes after its exclusion.
+      // Ignore Raft messages from a peer that this node cannot answer. A leader stops sending entries to a silent node,
+      // so this node would never read its own exclusion, while the leader's heartbeats would keep it accepting writes.
       if (message.t === 'raft' && !links.isUp(from)) return;
       if (message.t === 'beat' && message.decided !== undefined)
         peerLogs.heard(from, message.decided, message.votes === true);
@@ -139,7 +145,7 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
       node().step({ type: 'peer-stopped', peer });
     },
     onDown: (peer) => {
-      // A node that joins restarts with its copy.
+      // Do not warn if either end is still joining: a new node restarts to install its copy of the data.
       const { members } = node().core.logState;
       log[members.has(peer) && (members.has(config.node) || isWitness(config)) ? 'warn' : 'info'](
         { peer },
@@ -157,14 +163,14 @@ export interface RaftParts {
   readonly storage: LogStore;
   readonly links: PeerLinks;
   readonly node: () => ClusterNode;
-  /** The leader's snapshot has replaced the log up to its index. */
+  /** Called when a snapshot from the leader has replaced the log up to the snapshot's index. */
   readonly installed: (snapshot: Snapshot) => void;
-  /** Seconds that entries took to become durable. */
+  /** Called after each append to the log, with the seconds that the write took to become durable. */
   readonly durable: (seconds: number) => void;
-  /** Milliseconds that a timer fired too late. */
+  /** Called with the number of milliseconds by which Raft's timer fired late. */
   readonly late?: (milliseconds: number) => void;
   readonly failed: (error: Error) => void;
-  /** The third vote of two nodes, where it is a Redis. */
+  /** The Redis server that casts the third vote in a two-node cluster, if configured. */
   readonly referee?: Referee | undefined;
   readonly voters: readonly NodeId[];
 }
@@ -179,7 +185,7 @@ export function createRaft(config: Config, parts: RaftParts): RaftNode {
       observers: config.nodes.map(({ id }) => id).filter((id) => !voters.includes(id)),
       electionTicks: ELECTION_TICKS,
       heartbeatTicks: 2,
-      // Two that are late in a row still come before a follower gives the leader up.
+      // Two idle intervals fit into ELECTION_TICKS, so a delayed heartbeat does not make a follower start an election.
       idleHeartbeatTicks: 4,
       seed: (Date.now() ^ process.pid) >>> 0,
       retainEntries: config.raft.retainEntries,
@@ -215,7 +221,7 @@ export function createRaft(config: Config, parts: RaftParts): RaftNode {
   });
 }
 
-/** The log as the cluster node uses it. */
+/** Adapts the Raft node and the referee to the DecisionLog interface that ClusterNode uses. */
 export function decisionLog(raft: RaftNode, referee?: Referee): DecisionLog {
   return {
     propose: (payload, term) => {
@@ -231,7 +237,8 @@ export function decisionLog(raft: RaftNode, referee?: Referee): DecisionLog {
     },
     counts: () => {
       raft.counts();
-      // A referee is told where this node's log ends, which must be true of all that this voter promised.
+      // Start the referee only now that this node has its voting right. The node reports the end of its log to the
+      // referee, and that log must contain every entry that this voter has ever acknowledged.
       referee?.start();
     },
   };
@@ -255,7 +262,10 @@ export function createDeparture(
   });
 }
 
-/** `raft` is asked for when the referee first needs it: the two know each other. */
+/**
+ * Creates the referee, if one is configured. `raft` is a function because the Raft node depends on the referee, and is
+ * created after it.
+ */
 export function createReferee(
   config: Config,
   log: Logger,
@@ -280,8 +290,9 @@ export function createReferee(
 }
 
 /**
- * Those that the decision log begins with: all of the configuration. But a node that has founded its cluster alone
- * decides alone until it has let in another one, or the two would wait for each other.
+ * Returns the voters that Raft starts with, normally all configured nodes. A node that founded its cluster alone stays
+ * the only voter until its log has granted another node the voting right. Otherwise the founder would need the new
+ * node's vote in order to grant that right.
  */
 export function startingVoters({ node, nodes }: Config, { founders }: Memory, restored: Restored): readonly NodeId[] {
   const all = nodes.map(({ id }) => id);

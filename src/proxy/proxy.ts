@@ -74,10 +74,12 @@ import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
 import { NodeStatusSource } from './status-source.ts';
 
-/** Milliseconds that clients' transactions get to end when the proxy stops. */
+/** How long clients' open transactions may take to finish when the proxy stops, in milliseconds. */
 const DRAIN = 5000;
 
-/** The composition root of a running proxy: every part, joined to the others and to real I/O. */
+/**
+ * The composition root of a running proxy. It creates every part, and connects the parts to each other and to real I/O.
+ */
 export class Proxy {
   readonly #config: Config;
   readonly #node: ClusterNode;
@@ -110,15 +112,18 @@ export class Proxy {
   readonly #peerLogs: PeerLogs;
   readonly #memory: Memory;
   readonly #log: Logger;
-  /** Why the log on disk must not be used. */
+  /** The reason why the decision log on disk must not be used, if any. */
   readonly #logRefusal: Refusal | undefined;
   readonly #departure: Departure;
   readonly #services = new Services();
   #voting = false;
 
-  /** Opens what is on disk. */
+  /**
+   * Opens the decision log, the identity file and the spool in `data_dir`, and builds the proxy without starting it.
+   */
   static async create(config: Config, log: Logger, supervisor: Supervisor): Promise<Proxy> {
-    // It takes a moment, and clients should find their port open when everything else can be seen to run.
+    // Loading the SQL parser takes a moment. Do it first, so that the client port is open by the time that the rest of
+    // the proxy is visibly running.
     await loadParser();
     const { store, restored, isNew } = await LogStore.open(join(config.dataDir, 'raft'), {
       segmentBytes: config.raft.segmentSize,
@@ -308,7 +313,7 @@ export class Proxy {
     return this.#listener instanceof WorkerPool ? this.#listener : undefined;
   }
 
-  /** What runs, from what the others need to what needs them. */
+  /** Registers the services in dependency order. They start in this order, and stop in reverse. */
   #declareServices(): void {
     const { heartbeat } = this.#config;
     const services = this.#services;
@@ -335,7 +340,8 @@ export class Proxy {
       this.#maintenance.look();
       if (this.#maintenance.since !== null) this.#node.step({ type: 'lease-yield' });
       this.#nodes.look();
-      // The peers learn of maintenance no later than the command that waits for it in this node's status.
+      // Publish in the same tick as the maintenance check, so that the report is sent to the peers before `pgmm
+      // maintenance` can see the change in this node's status.
       this.#status.reports.publish();
     });
     services.every(1000, () => void this.#noteIdentity());
@@ -348,9 +354,11 @@ export class Proxy {
     services.add(this.#comparing.comparison);
     services.add(this.#subscriptions);
     services.every(1000, () => this.#subscriptions.look());
-    // "pgmm leave" needs to know which of the last exclusions were decided.
+    // Persist the decided log index at shutdown, because `pgmm leave` needs to know which recent exclusions were
+    // decided.
     services.add({ stop: () => this.#noteIdentity() });
-    // Before all that waits for PostgreSQL, which may not answer: until it has left, the others wait for this node.
+    // At shutdown, leave the cluster before stopping the services that wait for PostgreSQL, which may hang. The other
+    // members' commits wait for this node until it has left.
     services.add({ stop: () => this.#departure.leave() });
     services.add({
       start: () => this.#listener.start(),
@@ -421,7 +429,7 @@ export class Proxy {
     });
   }
 
-  /** Only with a log that is known to be this node's; see docs/internals/recovery.md. */
+  /** Starts Raft, but only once the decision log is known to belong to this node; see docs/internals/recovery.md. */
   #startVoting(): void {
     if (this.#voting || !this.#identity.mayVote || this.#logRefusal !== undefined) return;
     this.#voting = true;
@@ -430,7 +438,10 @@ export class Proxy {
     if (this.#memory.counts) this.#referee?.start();
   }
 
-  /** Members that are heard of, the least loaded kind first: whoever leads the log has enough to do. */
+  /**
+   * Creates the client that fetches history for catch-up. Any reachable data node can be a donor. The leader is tried
+   * last, because it already has the most work.
+   */
   #createHistoryClient(): HistoryClient {
     const { member } = this.#config;
     return new HistoryClient({
@@ -508,7 +519,7 @@ export class Proxy {
     return this.#services.start();
   }
 
-  /** The configuration has changed: what does not ask it again by itself is told. */
+  /** Passes a reloaded configuration to the parts that do not read it again by themselves. */
   reloaded(): void {
     this.#listener.renewTls(readTls(this.#config));
     this.#commits.turns.patience = this.#config.conflicts.retryPatience;
@@ -519,7 +530,7 @@ export class Proxy {
     }
   }
 
-  /** Why this node can't be added to the configuration, or leave it, while the proxy runs; undefined if it can. */
+  /** Returns why the given node cannot be added or removed while the proxy runs; undefined if it can. */
   objection(node: NodeId, leaves: boolean): string | undefined {
     return this.#referee === undefined
       ? this.#nodes.objection(node, leaves)
@@ -530,10 +541,10 @@ export class Proxy {
   async #onWentBack(had: LogIndex, reason: string, over: (reason: string) => void): Promise<void> {
     try {
       const isNews = await this.#identity.wentBack(had);
-      // A log that is not used anyway is no reason to stop.
+      // No restart is needed if the proxy already refuses to use this log.
       if (isNews && this.#logRefusal === undefined) over(reason);
     } catch (error) {
-      // It is told again with the next attempt to reach that node.
+      // Logging is enough: the peer reports the problem again at the next connection attempt.
       this.#log.error({ err: error }, 'could not record that the decision log was restored from an older copy');
     }
   }

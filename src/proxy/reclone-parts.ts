@@ -41,11 +41,11 @@ export interface RecloneParts {
   readonly bypasses: BypassRecord;
   readonly client: CloneClient;
   readonly log: Logger;
-  /** The proxy is to stop, so that the copy can be put in place. */
+  /** Called when the copy is complete. The proxy must then stop, so that the copy can be installed. */
   readonly complete: () => void;
 }
 
-/** What this node gives to others. */
+/** Creates the server that sends physical or logical copies of this node's data to other nodes. */
 export function createCloneServer(config: Config, replica: LocalReplica, databases: Databases): CloneServer {
   const server = serverOptions(config);
   const { node, reclone } = config;
@@ -91,7 +91,8 @@ function serverOptions({ postgres, keepalive }: Config): TargetServer['server'] 
 }
 
 /**
- * pg_dump connects as the proxy does. Secrets are in the environment rather than in arguments, which everybody sees.
+ * Returns the environment variables that make pg_dump connect as the proxy does. Command-line arguments are not used,
+ * because every user of the machine could read the password there.
  */
 export function libpqEnvironment({ postgres }: Pick<Config, 'postgres'>): LibpqEnvironment {
   return {
@@ -106,12 +107,15 @@ export function libpqEnvironment({ postgres }: Pick<Config, 'postgres'>): LibpqE
   };
 }
 
-/** Where this node puts the tablespaces of a copy. */
+/** Returns the locations on this node for the donor's tablespaces. */
 export async function place(config: Config, donors: readonly Tablespace[]): Promise<readonly Tablespace[]> {
   return placeTablespaces(donors, { set: config.reclone.tablespaces, present: await presentTablespaces(config) });
 }
 
-/** Where this node's PostgreSQL has its tablespaces. It may well be down, or not start any more. */
+/**
+ * Reads the locations of this node's tablespaces. A failure is returned and not thrown, because a server that needs a
+ * reclone is often down or unable to start.
+ */
 async function presentTablespaces(config: Config): Promise<OwnPlaces['present']> {
   try {
     const server = await ServerConnection.connect(ownServer(config));
@@ -125,7 +129,7 @@ async function presentTablespaces(config: Config): Promise<OwnPlaces['present']>
   }
 }
 
-/** Where this node's PostgreSQL stands for a logical copy. */
+/** Creates the target that loads a logical copy into this node's PostgreSQL. */
 export function createLogicalTarget(config: Config): LogicalTarget {
   const { postgres, node, cluster, sequences, dataDir } = config;
   const maintenance = maintenanceDatabase(config.databases, postgres.database);
@@ -137,7 +141,10 @@ export function createLogicalTarget(config: Config): LogicalTarget {
   );
 }
 
-/** The ways in which this node can take a copy in, the best one first; and why there are none. */
+/**
+ * Returns the targets that can receive a copy on this node, in order of preference. `unusable` is the reason to report
+ * if the list is empty.
+ */
 function createTargets(config: Config): { targets: CopyTarget[]; unusable: string } {
   const { method, dataDirectory, stop, start } = config.reclone;
   const targets: CopyTarget[] = [];
@@ -181,7 +188,10 @@ export function createRecloner(config: Config, parts: RecloneParts): Recloner {
   });
 }
 
-/** Automatic copies are for data that others have, too. */
+/**
+ * Returns why an automatic reclone must not replace this node's data, or undefined if it may. Writes that bypassed the
+ * proxy exist on no other node, and would be lost.
+ */
 function worthKeeping({ bypasses, replica }: RecloneParts): string | undefined {
   const { count, last, unseen } = bypasses.current;
   if (last !== null)

@@ -6,7 +6,7 @@ export interface Service {
   stop?(): unknown;
 }
 
-/** Started in the order in which they were added, and stopped in the reverse one. */
+/** A list of services that are started in the order in which they were added, and stopped in reverse order. */
 export class Services {
   readonly #services: Service[] = [];
 
@@ -14,7 +14,7 @@ export class Services {
     this.#services.push(service);
   }
 
-  /** Milliseconds between two calls. */
+  /** Adds a service that calls a function every `interval` milliseconds. */
   every(interval: number, act: () => void): void {
     let stop: (() => void) | undefined;
     this.add({ start: () => (stop = periodically(interval, act)), stop: () => stop?.() });

@@ -3,7 +3,10 @@ import type { SharedObjects } from '../ports/schema.ts';
 
 const FIND = `SELECT o AS objects, multimaster.seal_of(o) AS seal FROM (SELECT multimaster.shared_objects()::pg_catalog.text) found (o)`;
 
-/** Over a connection of its own: few transactions need it. */
+/**
+ * Reads the current state of roles and other shared objects. Each call opens a new connection, because few transactions
+ * need this query.
+ */
 export async function findSharedObjects(connect: () => Promise<ControlClient>): Promise<SharedObjects> {
   const client = await connect();
   try {

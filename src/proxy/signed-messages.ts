@@ -3,7 +3,10 @@ import { encodeHeld } from '../catalog/held-message.ts';
 import type { DdlAnnouncer } from '../ports/schema.ts';
 import { withoutRows } from '../sql/without-rows.ts';
 
-/** The parts of `DdlAnnouncer` that take nothing but the cluster's secret. */
+/**
+ * Returns the members of `DdlAnnouncer` that depend only on the cluster's secret, so that a worker can run them
+ * locally.
+ */
 export function signedMessages(secret: string): Pick<DdlAnnouncer, 'temporaryTables' | 'held' | 'announce'> {
   const messages = new DdlMessages(secret);
   return {

@@ -54,14 +54,14 @@ interface Parts {
   readonly log: Logger;
 }
 
-/** Milliseconds between two lines of the log about a node that catches up. */
+/** The interval between log lines about the progress of catch-up, in milliseconds. */
 const REPORT_EVERY = 5000;
 
-/** Of advisory locks in the status. */
+/** The maximum number of advisory locks that the status lists. */
 const SHOWN_LOCKS = 200;
 const SHOWN_ADDRESSES = 50;
 
-/** What this node knows of itself and the others, for `/status` and for the gauges. */
+/** Collects the state of this node and its peers, for `/status` and for the gauges in `/metrics`. */
 export class NodeStatusSource implements StatusSource {
   readonly reports: NodeReports;
   readonly #parts: Parts;
@@ -103,8 +103,9 @@ export class NodeStatusSource implements StatusSource {
   }
 
   /**
-   * What others have committed was decided, too, even if this node's copy of the log has not come that far. Without a
-   * leader nobody tells this node what is decided elsewhere, and a PostgreSQL that is down answers no reader.
+   * Returns how many decided entries this node has yet to commit. Entries that a peer has committed count as decided,
+   * even if this node's log does not have them yet. The lag is null without a leader, because this node then receives
+   * no decisions. It is also null in maintenance or while PostgreSQL is down, because the node cannot serve readers.
    */
   lag(): Lag {
     const { config, node, raft, replica, maintenance } = this.#parts;
@@ -162,7 +163,7 @@ export class NodeStatusSource implements StatusSource {
     };
   }
 
-  /** For the views in PostgreSQL (catalog/sql/monitoring/cluster-views.sql). */
+  /** Returns the data for the cluster views in PostgreSQL; see catalog/sql/cluster-views.ts. */
   overview(): object {
     const { config, raft, conflicts, events, commits } = this.#parts;
     const { leader } = raft.status;
@@ -209,7 +210,7 @@ export class NodeStatusSource implements StatusSource {
     };
   }
 
-  /** A node on its way back is news, until it has arrived. */
+  /** Samples the progress of catch-up, and logs it periodically until this node has caught up. */
   #watchCatchUp(): void {
     const { node, raft, catchUp, log } = this.#parts;
     const now = performance.now();
@@ -228,7 +229,10 @@ export class NodeStatusSource implements StatusSource {
     log.info(progress, 'catching up with the cluster');
   }
 
-  /** Passing bytes on must cost nothing: they are added up there, and counted here when somebody asks. */
+  /**
+   * Adds the traffic since the last scrape to the byte counters. The listener and the links keep only plain sums, so
+   * that metrics do not slow down forwarding.
+   */
   #countTraffic(): void {
     const { metrics, listener, links } = this.#parts;
     const now = {
@@ -241,7 +245,7 @@ export class NodeStatusSource implements StatusSource {
     this.#counted = now;
   }
 
-  /** To be called often: notes what changes without an event of its own. */
+  /** Polls the state that changes without an event: writability and the progress of catch-up. Called periodically. */
   sample(): void {
     this.#parts.events.writable(this.readiness().reasons);
     this.#watchCatchUp();

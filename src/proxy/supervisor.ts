@@ -1,10 +1,13 @@
 import type { Invitations } from '../admin/invitation.ts';
 
-/** What a proxy or a witness has of the process that it runs in, which outlives it. */
+/**
+ * The interface through which a Proxy or Witness calls its host process. The process can outlive it and start a new
+ * instance.
+ */
 export interface Supervisor {
-  /** It must not go on. */
+  /** Reports a fatal error, after which the proxy or witness must not continue. */
   readonly failed: (error: Error) => void;
-  /** It is to stop for this reason, so that another one begins with what is on disk then. */
+  /** Asks the process to stop this instance, and to start a new instance from the state on disk. */
   readonly over: (reason: string) => void;
   readonly invitations: Invitations;
 }

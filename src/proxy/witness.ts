@@ -38,15 +38,17 @@ import type { Supervisor } from './supervisor.ts';
 import { VERSION } from '../runtime/version.ts';
 
 const IS_WITNESS = 'this node is a witness: it votes, and holds no data';
-/** Entries of the log that gather before they are compacted: nobody here reads them again. */
+/**
+ * The number of log entries that accumulate before compaction. It is small, because a witness never reads them again.
+ */
 const COMPACT_EVERY = 1000;
-/** Milliseconds between two looks at what every node has committed, and at who leads. */
+/** The interval at which a witness compacts its log and checks whether to hand over leadership, in milliseconds. */
 const HOUSEKEEPING = 1000;
 
 /**
- * A vote without data: a third voter of the decision log for two nodes, with a disk of a few megabytes. It never is a
- * member, so no transaction waits for it; when it leads, it decides what any leader would, and hands over to a node
- * that holds data.
+ * A voter without PostgreSQL, which gives a two-node cluster its third vote and needs only a few megabytes of disk. A
+ * witness is never a member, so no transaction waits for it. If it is elected leader, it acts like any leader until it
+ * can hand over to a data node.
  */
 export class Witness {
   readonly #config: Config;
@@ -66,7 +68,7 @@ export class Witness {
   readonly #services = new Services();
   readonly #startedAt = new Date().toISOString();
 
-  /** As Proxy.create. */
+  /** Opens the decision log and the identity file in `data_dir`, and builds the witness without starting it. */
   static async create(config: Config, log: Logger, supervisor: Supervisor): Promise<Witness> {
     const { store, restored, isNew } = await LogStore.open(join(config.dataDir, 'raft'), {
       segmentBytes: config.raft.segmentSize,
@@ -79,7 +81,7 @@ export class Witness {
     if (lost !== undefined)
       log.error(`${lost.reason}: this witness starts with a new decision log, and does not vote until it is admitted`);
     const known = lost === undefined ? identity.current : undefined;
-    // What is remembered of the others stays true.
+    // Keep the recorded state of the peers' logs, which stays valid when this witness's own log is lost.
     const own = known ?? { ...newIdentity(config.cluster.name, config.node), peers: identity.current?.peers ?? {} };
     const memory = memoryOf(own, restored);
     const { counts, founders } = memory;
@@ -184,7 +186,7 @@ export class Witness {
     });
   }
 
-  /** What runs, from what the others need to what needs them. */
+  /** Registers the services in dependency order. They start in this order, and stop in reverse. */
   #declareServices(): void {
     const services = this.#services;
     services.add(this.#admin);
@@ -210,7 +212,7 @@ export class Witness {
     return this.#services.start();
   }
 
-  /** As Proxy.reloaded. */
+  /** Applies a reloaded `nodes` list. */
   reloaded(): void {
     this.#nodes.reloaded();
     for (const gone of this.#links.follow(this.#config.nodes)) {
@@ -219,7 +221,7 @@ export class Witness {
     }
   }
 
-  /** As Proxy.objection. */
+  /** Returns why the given node cannot be added or removed while the witness runs; undefined if it can. */
   objection(node: NodeId, leaves: boolean): string | undefined {
     return this.#nodes.objection(node, leaves);
   }
@@ -240,7 +242,9 @@ export class Witness {
   }
 
   /**
-   * An older copy of this log looks whole to this witness. The next run begins a new one, and is let in by the others.
+   * Handles a peer's report that this log was restored from an older copy, which the witness cannot detect by itself.
+   * The witness records that and restarts. It then begins a new log, and waits for the other nodes to grant it the
+   * voting right.
    */
   async #onWentBack(had: LogIndex, reason: string, over: (reason: string) => void): Promise<void> {
     const { decided } = this.#own;
@@ -249,7 +253,8 @@ export class Witness {
       await this.#keep({ decided: had });
       over(reason);
     } catch (error) {
-      // It is told again with the next attempt to reach that node, and must be news then.
+      // The peer repeats its report at the next connection attempt. Restore `decided`, so that the check above does not
+      // ignore that report.
       this.#own = { ...this.#own, decided };
       this.#log.error({ err: error }, 'could not record that the decision log was restored from an older copy');
     }
@@ -265,7 +270,10 @@ export class Witness {
     return dispensable(committed, this.#raft.status.deliveredIndex, this.#config.raft.retainEntries);
   }
 
-  /** The leader should be where the transactions are. */
+  /**
+   * If this witness is the leader, transfers leadership to a member that is up to date. The leader should be a node on
+   * which transactions run.
+   */
   #handOver(): void {
     const { role, ready, commitIndex } = this.#raft.status;
     if (role !== 'leader' || !ready) return;
@@ -339,5 +347,8 @@ export class Witness {
 const noCopy = () => Promise.reject(new Error('this is a witness, which has no data'));
 const noData = () => Promise.reject(new Error('a witness holds no data'));
 
-/** For a node whose configuration does not say yet that this is a witness: it is told at once to ask another. */
+/**
+ * A replica that rejects every request for data. A peer whose configuration does not yet mark this node as a witness
+ * gets an immediate error, and can try another donor.
+ */
 const NO_DATA: DonorOptions['replica'] = { readChanges: noData, readHistory: noData, forgetHistory: () => undefined };

@@ -1,5 +1,6 @@
 /**
- * The program of a worker (docs/internals/workers.md): sessions, joined to the ports of the core that has started it.
+ * The entry point of a worker process; see docs/internals/workers.md. A worker runs client sessions, which reach the
+ * cluster through the core, the proxy's main process.
  */
 import type { Socket } from 'node:net';
 import { SequenceMessages } from '../catalog/sequence-message.ts';
@@ -21,18 +22,20 @@ import { Stamp } from '../workers/stamp.ts';
 import { sessionLimits, sessionServer } from './listener-settings.ts';
 import { signedMessages } from './signed-messages.ts';
 
-/** Milliseconds between two reports, by which the core also knows that the worker lives. */
+/**
+ * The interval between reports to the core process, in milliseconds. The reports also serve as the worker's heartbeat.
+ */
 const REPORT_INTERVAL = 500;
 
 class Worker {
   readonly #core: ToCore;
   readonly #mirror: Mirror;
-  /** Until the settings are known, that says nothing but why the worker ends. */
+  /** The initial logger writes only fatal errors. The constructor replaces it once the settings have arrived. */
   readonly #log: Logger = createLogger('fatal');
   readonly #victims: RemoteVictims;
   readonly #reception: Reception;
   #settings: Settings;
-  /** Since the last report. */
+  /** The counts of session events since the last report to the core process. */
   #events = new Map<SessionEvent, number>();
 
   constructor() {
@@ -99,7 +102,10 @@ class Worker {
     });
   }
 
-  /** There is no socket where this process may open no more files. */
+  /**
+   * Accepts a client connection from the core process. `socket` is undefined if this worker has run out of file
+   * descriptors.
+   */
   #accept(number: number, socket: Socket | undefined): void {
     this.#core.tell('accepted', number);
     if (socket === undefined) return this.#core.tell('left');
@@ -108,7 +114,9 @@ class Worker {
     this.#reception.accept(socket);
   }
 
-  /** Of a reload, what nobody asks the mirror for each time. */
+  /**
+   * After a reload, applies the log level and the TLS certificate. Other settings are read from the mirror on each use.
+   */
   #followSettings(): void {
     this.#mirror.doubt();
     const { settings } = this.#mirror;
@@ -134,7 +142,8 @@ class Worker {
   }
 }
 
-// A terminal and a service manager signal the whole group: the core decides when sessions end.
+// A terminal or service manager signals the whole process group. The worker ignores these signals, because the core
+// process decides when sessions end.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => undefined);
 tuneV8();
 await loadParser();

@@ -14,7 +14,10 @@ import { OwnSequences } from '../../sequences/own-sequences.ts';
 
 const APPLICATION_NAME = 'pgmm adopt';
 
-/** These transactions are in no group. They would block the start of this node, which alone can end them. */
+/**
+ * Selects the prepared transactions that change a sequence's position. They never belong to a group. If they stayed
+ * prepared, their locks would block this node's startup, and only the running node could end them.
+ */
 const MOVING_SEQUENCES = `
 SELECT p.gid FROM pg_catalog.pg_prepared_xacts p
 JOIN pg_catalog.pg_locks x ON x.transactionid = p.transaction AND x.pid IS NULL
@@ -23,8 +26,9 @@ WHERE l.mode = 'ShareRowExclusiveLock' AND l.relation IN (SELECT seqrelid FROM p
   OR l.mode = 'RowExclusiveLock' AND l.relation = pg_catalog.to_regclass('multimaster.sequence_run')`;
 
 /**
- * An operator's word that this PostgreSQL, or an empty decision log, is from now on this node's; with the proxy
- * stopped. Gives what was done, as lines.
+ * Implements `pgmm adopt`: records, on the operator's authority, that the local PostgreSQL data belongs to this node.
+ * With `lostLog`, the node also starts over with an empty decision log. The proxy must be stopped. Returns lines that
+ * describe what was done.
  */
 export async function adopt(config: Config, lostLog: boolean, dryRun = false): Promise<string[]> {
   const release = lockDirectory(config.dataDir);
@@ -35,14 +39,14 @@ export async function adopt(config: Config, lostLog: boolean, dryRun = false): P
   }
 }
 
-/** The same for a process that has `data_dir` for itself already. */
+/** Like `adopt`, for a caller that already holds the lock on `data_dir`. */
 export async function takeIn(config: Config, lostLog: boolean, dryRun = false): Promise<string[]> {
   const file = new IdentityFile(config.dataDir);
   const before = file.current;
   if (before === undefined && !lostLog)
     throw new Error(`there is no identity in ${config.dataDir}: if its decision log is lost, specify --lost-log`);
   const { name } = config.cluster;
-  // What is remembered of the others stays true.
+  // Keep the recorded state of the peers' logs, which stays valid when this node's own log is lost.
   const fresh = { ...newIdentity(name, config.node), peers: before?.peers ?? {} };
   const identity = lostLog || before === undefined ? fresh : { ...before, postgres: null };
   const sequences = await ownSequences(config);
@@ -77,11 +81,16 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
 }
 
 /**
- * A copy has what was prepared on the other node at that moment. Of the transactions of others this node has voted for
- * none: what the log commits of them is fetched as a whole, and until then they would only stand in the way, of new
- * replication slots above all. The other node's own stay: the copy may have been made between two commits of a group,
- * of which the rest is to follow (docs/internals/groups.md). What its clients have prepared themselves is in no group,
- * and may stay for days: that goes too. So does a transaction that changes the other node's place in a sequence.
+ * Rolls back prepared transactions that came with a copy of the data of the node `copied`, the donor.
+ *
+ * Transactions from other origins than the donor are rolled back. This node has voted for none of them, and catch-up
+ * fetches in full those that the log commits. Until then they would only block other work, above all the creation of
+ * replication slots.
+ *
+ * The donor's own transactions stay prepared, because the copy may have been taken when a group was only partly
+ * committed, and the rest of the group must follow (docs/internals/groups.md). Two kinds are never in a group, and are
+ * rolled back too: client-prepared transactions, which can stay open for days, and transactions that change the donor's
+ * position in a sequence.
  */
 async function dropPrepared(config: Config, copied: number): Promise<void> {
   for (const { name: database } of await readDatabases(config)) {
@@ -104,7 +113,7 @@ async function dropPrepared(config: Config, copied: number): Promise<void> {
   }
 }
 
-/** Those of the cluster, as this node's PostgreSQL has them now. */
+/** Reads the current list of replicated databases from this node's PostgreSQL. */
 export async function readDatabases(config: Config): Promise<readonly KnownDatabase[]> {
   const client = await connect(config, config.databases[0], APPLICATION_NAME);
   try {

@@ -5,7 +5,10 @@ import { isMap, parseDocument, type Document, type YAMLSeq } from 'yaml';
 import { sync } from '../../reclone/files.ts';
 import { parseConfig } from '../../config/load.ts';
 
-/** The text of a configuration file after a change, with its comments. Throws unless it loads and can be written. */
+/**
+ * Returns the text of the configuration file with `edit` applied and comments preserved. Throws if the result is
+ * invalid, or if the file is not writable.
+ */
 export function editedConfig(file: string, edit: (document: Document) => void): string {
   const path = realpathSync(file);
   try {
@@ -22,7 +25,10 @@ export function editedConfig(file: string, edit: (document: Document) => void): 
   return text;
 }
 
-/** The same with this entry under `nodes`, or without the node. */
+/**
+ * Returns the text of the configuration file with the entry of node `id` added or replaced. If `entry` is undefined,
+ * the node is removed.
+ */
 export const withNode = (file: string, id: number, entry: object | undefined): string =>
   editedConfig(file, (document) => {
     const { items } = document.get('nodes') as YAMLSeq;
@@ -31,7 +37,10 @@ export const withNode = (file: string, id: number, entry: object | undefined): s
     items.splice(at === -1 ? items.length : at, 1, ...entries);
   });
 
-/** All of the text or none of it. Owner and mode stay, as root may change the file of a proxy that is not root. */
+/**
+ * Replaces the configuration file atomically. The owner and mode are preserved, because root may be editing the file of
+ * a proxy that runs as another user.
+ */
 export async function rewriteConfig(file: string, text: string): Promise<void> {
   const path = realpathSync(file);
   const next = `${path}.new`;

@@ -16,14 +16,17 @@ import { ownSequences, takeIn } from './adopt.ts';
 import { createLogicalTarget } from '../reclone-parts.ts';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 
-/** Milliseconds for PostgreSQL to recover and accept connections, and between attempts. */
+/**
+ * How long PostgreSQL may take to recover and accept connections, and, below, the retry interval. Both are in
+ * milliseconds.
+ */
 const START_TIMEOUT = 600_000;
 const ATTEMPT_EVERY = 500;
 
 /**
- * Puts a complete copy of another node's data in the place of this node's, if there is one, and makes it this node's
- * own. To be called while no proxy runs. May be called again after it failed or was interrupted at any point, and goes
- * on. An incomplete copy is thrown away.
+ * Replaces this node's data with a completed copy from another node, if there is such a copy, and adopts the new data.
+ * An incomplete copy is discarded. The proxy must not be running. After a failure or interruption at any point, another
+ * call resumes the installation.
  */
 export async function installCopy(config: Config, log: Logger): Promise<void> {
   if (isWitness(config)) return;
@@ -44,7 +47,7 @@ async function installDirectory(config: Config, log: Logger): Promise<void> {
   await data.settle();
 }
 
-/** As for a directory: the note of a logical copy tells what is to be done. */
+/** Installs a logical copy. The copy's state file in `data_dir` determines which steps remain. */
 async function installDatabases(config: Config, log: Logger): Promise<void> {
   if (!existsSync(join(config.dataDir, LOGICAL_COPY_NOTE))) return;
   const target = createLogicalTarget(config);
@@ -62,7 +65,8 @@ async function installDatabases(config: Config, log: Logger): Promise<void> {
   try {
     for (const line of await dropFormer(target.server, header, time, config.reclone.keepOld)) log.warn(line);
   } catch (error) {
-    // What PostgreSQL refuses it will refuse again; where it has gone, it is asked again later.
+    // If PostgreSQL is unavailable, throw so that the step is retried later. Any other server error would only recur,
+    // so it is logged and the installation continues.
     if (!(error instanceof PgError) || error instanceof ConnectionError || error.sqlstate.startsWith('57P'))
       throw error;
     log.error({ err: error }, `could not drop the former databases (${oldName('…', time)}): ${error.message}`);
@@ -70,7 +74,10 @@ async function installDatabases(config: Config, log: Logger): Promise<void> {
   await target.settle();
 }
 
-/** Data that can't be asked any more are replaced all the same: often that is why. */
+/**
+ * Saves the positions of this node's sequences before its data is replaced. A failure is only logged, because
+ * unreadable data is often the very reason for the reclone.
+ */
 async function noteSequences(config: Config, log: Logger): Promise<void> {
   try {
     await whenReady(async () => (await ownSequences(config)).note(), IS_STARTING);
@@ -83,18 +90,21 @@ async function noteSequences(config: Config, log: Logger): Promise<void> {
   }
 }
 
-/** Whoever has asked for a copy has got it, also where that could not be noted down any more when it was complete. */
+/**
+ * Adopts the installed copy and removes the reclone request. The request file can still exist if its removal failed or
+ * was interrupted when the copy completed.
+ */
 async function adopt(config: Config, log: Logger): Promise<void> {
   for (const line of await takeIn(config, false)) log.info(line);
   await rm(join(config.dataDir, REQUEST_FILE), { force: true });
 }
 
-/** PostgreSQL recovers. */
+/** The SQLSTATE of a server that is still starting up or recovering. */
 const IS_STARTING = ['57P03'];
-/** The same, or it does not listen yet. */
+/** The error codes of a server that is still recovering, or is not listening yet. */
 export const NOT_READY = [...IS_STARTING, 'ECONNREFUSED', 'ENOENT', '08001', '08006'];
 
-/** Tries until PostgreSQL accepts connections. */
+/** Retries `work` until PostgreSQL accepts connections, for at most START_TIMEOUT. */
 async function whenReady(work: () => Promise<void>, retried = NOT_READY): Promise<void> {
   const deadline = performance.now() + START_TIMEOUT;
   for (;;) {

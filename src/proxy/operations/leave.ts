@@ -6,10 +6,13 @@ import type { Config } from '../../config/schema.ts';
 import { lockDirectory } from '../../runtime/directory-lock.ts';
 import { endPrepared, findPrepared } from './prepared.ts';
 
-/** Slots and origins of the proxy's begin with this. */
+/** The name prefix of the proxy's replication slots and origins. */
 const OWN = 'pgmm_';
 
-/** An ordinary server counts on without a look at blocks, so it has to begin behind those that other nodes used. */
+/**
+ * Advances each sequence past the blocks of values that other nodes have used. A standalone server knows nothing of
+ * these blocks, and would otherwise generate their values again.
+ */
 const PASS_USED_BLOCKS = `
 DO $do$ BEGIN
   SET LOCAL session_replication_role = replica;
@@ -25,15 +28,15 @@ DO $do$ BEGIN
 END $do$`;
 
 export interface LeaveOptions {
-  /** The cluster goes on elsewhere, so nothing depends on what is prepared here. */
+  /** Whether the cluster continues without this node, so that transactions prepared here can safely be rolled back. */
   readonly removed?: boolean;
   readonly dryRun?: boolean;
 }
 
 /**
- * Takes out of this node's PostgreSQL what the proxy has put there, in every database: it is an ordinary server then,
- * with all its data. With the proxy stopped. Gives what was done, as lines. `check` runs before the first change,
- * while no proxy can start.
+ * Implements `pgmm leave`: removes the proxy's objects from every database, which leaves an ordinary PostgreSQL server
+ * with all its data. The proxy must be stopped. `check` runs before the first change, while the lock on `data_dir`
+ * keeps a proxy from starting. Returns lines that describe what was done.
  */
 export async function leave(
   config: Config,
@@ -83,7 +86,7 @@ async function withClient<Result>(config: Config, database: string, act: (client
   }
 }
 
-/** Nobody but the cluster knows whether these are committed elsewhere. */
+/** Throws if any transactions are prepared, because only the cluster knows whether other nodes have committed them. */
 function refuseInDoubt(prepared: number): void {
   if (prepared === 0) return;
   throw new Error(
@@ -109,7 +112,7 @@ async function dropOrigins(client: pg.Client): Promise<void> {
   );
 }
 
-/** Answers whether there was something. */
+/** Removes the proxy's objects from one database. Returns false if they were not installed there. */
 async function uninstall(client: pg.Client): Promise<boolean> {
   const { rows } = await client.query<{ found: boolean }>(
     `SELECT pg_catalog.to_regnamespace('multimaster') IS NOT NULL AS found`,

@@ -7,17 +7,17 @@ import type { Listener } from '../../session/frontend/listener.ts';
 import { commandText } from '../../runtime/command-text.ts';
 
 /**
- * In `data_dir` while the node is in maintenance, so that a restart does not end it. Written and removed by `pgmm
- * maintenance`.
+ * The file in `data_dir` that exists while the node is in maintenance, so that maintenance survives a restart. `pgmm
+ * maintenance` creates and removes it.
  */
 export const MAINTENANCE_FILE = 'maintenance';
 
-/** How that begins among the reasons of `/status`. */
+/** The beginning of the entry in the `reasons` of `/status` that reports maintenance. */
 export const IN_MAINTENANCE = 'it is in maintenance';
 
 /**
- * Milliseconds for which sessions go on as usual: short ones end by themselves, and one that has just connected is
- * served.
+ * The delay between the start of maintenance and the draining of sessions, in milliseconds. It lets short sessions end
+ * normally, and lets a client that has just connected be served.
  */
 const GRACE = 1000;
 
@@ -27,10 +27,10 @@ export interface MaintenanceOptions {
   readonly log: Logger;
 }
 
-/** Keeps clients away from this node, which stays a member and replays what the others write. */
+/** Implements maintenance mode: the node refuses clients, but stays a member and replays other nodes' transactions. */
 export class Maintenance {
   readonly #options: MaintenanceOptions;
-  /** When it began, ISO 8601; null while there is none. */
+  /** The time at which maintenance began, in ISO 8601 format; null outside maintenance. */
   #since: string | null;
   #draining: NodeJS.Timeout | undefined;
 
@@ -43,20 +43,20 @@ export class Maintenance {
     return this.#since;
   }
 
-  /** For operators and load balancers; undefined while clients are taken. */
+  /** The explanation that operators and load balancers see during maintenance; otherwise undefined. */
   get reason(): string | undefined {
     return this.#since === null
       ? undefined
       : `${IN_MAINTENANCE} since ${this.#since}, until "${commandText('maintenance off')}"`;
   }
 
-  /** What a client is told that connects now; undefined while clients are taken. */
+  /** The error that a connecting client receives during maintenance; otherwise undefined. */
   get refusal(): PgError | undefined {
     if (this.#since === null) return undefined;
     return this.#error('57P03', 'the database system is not accepting connections');
   }
 
-  /** To be called often: whether somebody has begun or ended it. */
+  /** Checks whether the maintenance file has been created or removed, and acts on the change. Called periodically. */
   look(): void {
     const since = this.#read();
     if (since === this.#since) return;

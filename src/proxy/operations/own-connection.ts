@@ -2,7 +2,9 @@ import type { Config } from '../../config/schema.ts';
 import { connect } from '../../postgres/connect.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 
-/** Runs an operator's command on a connection of its own to this node's PostgreSQL. */
+/**
+ * Runs `work` for an operator's command on a new connection to this node's PostgreSQL, and then closes the connection.
+ */
 export async function inDatabase<Result>(
   config: Config,
   database: string,

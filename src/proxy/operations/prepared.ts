@@ -18,7 +18,10 @@ export async function findPrepared(config: Config, cluster: string): Promise<rea
   return rows;
 }
 
-/** For data that no decision log speaks for any more: all is rolled back but `toCommit`. */
+/**
+ * Commits the prepared transactions in `toCommit`, and rolls back the others. Use it only on a server whose
+ * transactions are no longer governed by a decision log.
+ */
 export async function endPrepared(
   config: Config,
   prepared: readonly Prepared[],

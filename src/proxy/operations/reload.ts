@@ -11,43 +11,50 @@ import { secureContext } from '../../session/frontend/client-tls.ts';
 import { rewriteConfig, withNode } from './config-file.ts';
 import { readTls } from '../listener-settings.ts';
 
-/** Both in `data_dir`: written by `pgmm reload` before it sends SIGHUP, and what it is answered. */
+/**
+ * Two files in `data_dir`. `pgmm reload` writes the request before it sends SIGHUP, and the proxy writes the answer.
+ */
 export const RELOAD_REQUEST = 'reload-request';
 export const RELOAD_ANSWER = 'reload-answer';
 
 export interface ReloadRequest {
-  /** Tells the answer from one to somebody else. */
+  /** The request's ID. The answer repeats it, so that the command can ignore answers to other requests. */
   readonly id: string;
-  /** Only say what would change. */
+  /** Whether to report the changes without applying them. */
   readonly dryRun: boolean;
-  /** Only say whether this node could come or leave now. The file is not read. */
+  /**
+   * If set, the proxy only reports whether the given node could be added or removed now, and does not read the
+   * configuration file.
+   */
   readonly about?: { readonly node: NodeId; readonly leaves: boolean };
 }
 
-/** Names of settings, never values: some are secret. */
+/** The result of a reload. It lists settings by name only, because some values are secret. */
 export interface ReloadAnswer {
   readonly id: string | null;
   readonly applied: readonly string[];
-  /** Those that run otherwise than the file has them until the proxy is started again. */
+  /** The changed settings that keep their old values until the proxy restarts. */
   readonly afterRestart: readonly string[];
-  /** Why nothing was changed; empty if the file was right. */
+  /** The errors that prevented the reload; empty on success. */
   readonly problems: readonly string[];
-  /** The answer to `about`: null if nothing stands in the way. Not said by earlier versions. */
+  /**
+   * The answer to `about`: why the node cannot be added or removed, or null if it can. Older proxies omit this field.
+   */
   readonly objection?: string | null;
 }
 
 export interface ReloaderOptions {
   readonly file: string;
-  /** What the proxy runs with. Settings that take no restart change in this very object, which all its parts ask. */
+  /** The running configuration, which all parts of the proxy share. A reload modifies this object in place. */
   readonly config: Config;
   readonly log: Logger;
-  /** Why this node can't be added to those that run now, or leave them; undefined if it can. */
+  /** Returns why the given node cannot be added to the running cluster, or removed from it; undefined if it can. */
   readonly objection: (node: NodeId, leaves: boolean) => string | undefined;
-  /** The configuration has changed. */
+  /** Called after a reload has been applied. */
   readonly reloaded: () => void;
 }
 
-/** Reads the configuration file of a running proxy anew. */
+/** Reloads the configuration file of a running proxy. */
 export class Reloader {
   readonly #options: ReloaderOptions;
   #isAdding = false;
@@ -56,7 +63,7 @@ export class Reloader {
     this.#options = options;
   }
 
-  /** Somebody has asked for it, by SIGHUP alone or with a request in `data_dir`. */
+  /** Handles SIGHUP: reloads the file, and writes an answer if `pgmm reload` has left a request in `data_dir`. */
   async onSignal(): Promise<void> {
     const { config, log } = this.#options;
     try {
@@ -68,7 +75,10 @@ export class Reloader {
     }
   }
 
-  /** Puts a new node into the file, and reads that anew. Rejects with the reason, and leaves the file as it was. */
+  /**
+   * Adds a node to the configuration file and reloads it. On failure, rejects with the reason and leaves the file
+   * unchanged.
+   */
   async addNode(entry: { readonly id: number }): Promise<void> {
     const { file, config, objection, log } = this.#options;
     if (config.nodes.some(({ id }) => id === entry.id)) throw new Error(`node ${entry.id} already exists`);
@@ -108,7 +118,7 @@ export class Reloader {
       rmSync(path);
       return request;
     } catch (error) {
-      // A signal without one; or one that is still being written, whose own signal follows.
+      // Either the signal came without a request, or the request is still being written and its own signal will follow.
       if ((error as NodeJS.ErrnoException).code === 'ENOENT' || error instanceof SyntaxError) return undefined;
       throw error;
     }
@@ -140,7 +150,10 @@ export class Reloader {
     return answer;
   }
 
-  /** A node comes or leaves without a restart. What stands in its way would be no better after one, so all waits. */
+  /**
+   * Marks the addition or removal of a node as reloadable. If that change is not possible now, a restart would not help
+   * either, so this method throws and no setting is applied.
+   */
   #withNodeChange(changes: Change[]): Change[] {
     const { file, objection } = this.#options;
     const ofNodes = changes.filter(({ adds, removes }) => (adds ?? removes) !== undefined);
@@ -157,7 +170,10 @@ export class Reloader {
 
 const listed = (settings: readonly string[]): string => settings.join(', ');
 
-/** Throws, with everything that is wrong, before anything has changed. */
+/**
+ * Loads the file and returns its differences from `config`, without applying them. Throws with all problems if the file
+ * is invalid.
+ */
 function readChanges(config: Config, file: string): Change[] {
   const next = loadConfig(file);
   try {

@@ -33,7 +33,7 @@ function lineOf({
   );
 }
 
-/** The part of a server's configuration that a new node adopts. */
+/** Reads the PostgreSQL settings and pg_hba.conf lines that a new node copies from this server. */
 export async function readServerSetup(config: Pick<Config, 'postgres'>): Promise<Omit<Handover, 'secret'>> {
   const client = await connect(config, config.postgres.database, 'pgmm command');
   try {
