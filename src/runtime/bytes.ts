@@ -1,10 +1,10 @@
-/** For reading and writing four bytes at a time, wherever they stand. */
+/** Returns a DataView of the buffer, which can read and write four bytes at a time at any alignment. */
 export const viewOf = ({ buffer, byteOffset, length }: Buffer): DataView => new DataView(buffer, byteOffset, length);
 
-/** From this length on it pays that `Buffer.copy` makes an object first. */
+/** The length from which `Buffer.copy` is faster than a loop, although it allocates an object on each call. */
 const LONG = 512;
 
-/** Copies many short parts of one buffer into another one: it keeps its views of the last two. */
+/** Copies many short ranges from one buffer to another. The DataViews of the last source and target are cached. */
 export class Copier {
   #source: Buffer | undefined;
   #target: Buffer | undefined;

@@ -2,19 +2,24 @@ import { readSync, writeSync } from 'node:fs';
 import { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 
-/** Bytes that one read takes at most. */
+/** The maximum number of bytes in one read. */
 const READ_SIZE = 64 * 1024;
-/** Reads of up to so many bytes are handed out in a view that is made once. */
+/** A read of up to this many bytes is delivered in a cached view of the shared buffer, which avoids an allocation. */
 const SHORT = 2048;
 
-/** What all sockets read into: one event loop deals with one read at a time, and an idle socket needs no memory. */
+/**
+ * The read buffer of all sockets. Sharing is safe because the event loop handles one read at a time, and it means that
+ * an idle socket needs no buffer.
+ */
 const SHARED = Buffer.allocUnsafeSlow(READ_SIZE);
 const VIEWS = new Array<Buffer | undefined>(SHORT + 1).fill(undefined);
 
 const firstBytes = (length: number): Buffer =>
   length <= SHORT ? (VIEWS[length] ??= SHARED.subarray(0, length)) : SHARED.subarray(0, length);
 
-/** What Node.js has behind a socket and does not document. Where it is not found, the socket's stream is used. */
+/**
+ * The undocumented native handle of a Node.js socket. If it is unavailable, DirectSocket falls back to the stream API.
+ */
 interface Handle {
   readonly fd?: number;
   readonly useUserBuffer?: (buffer: Buffer) => void;
@@ -22,24 +27,30 @@ interface Handle {
 
 const handleOf = (socket: Socket): Handle | undefined => (socket as { _handle?: Handle | null })._handle ?? undefined;
 
-/** Where a socket keeps its option `onread`, which net.Server does not give to the sockets that it accepts. */
+/**
+ * The private symbols under which a socket stores its `onread` option. They are set directly, because net.Server cannot
+ * pass that option to the sockets that it accepts.
+ */
 const [BUFFER, ON_READ] = ['kBuffer', 'kBufferCb'].map((name) =>
   Object.getOwnPropertySymbols(new Socket()).find(({ description }) => description === name),
 );
 
 /**
- * Reads and writes a connected socket past its stream, which costs more than all that a session does with a query.
- * The stream still ends the connection, pauses it, and sends what the kernel does not take at once. TLS has its stream
- * only. Whoever writes to the stream behind the first `write` must not call that again.
+ * Reads and writes a connected socket directly, bypassing its Node.js stream, whose overhead exceeds all of a session's
+ * own work on a query. The stream is still used to pause and close the connection, and to send data that the kernel
+ * does not accept immediately. A TLS socket always uses the stream.
+ *
+ * After the first call of `write`, a caller that writes to the stream itself must not call `write` again, because the
+ * data could be sent out of order.
  */
 export class DirectSocket {
   readonly #socket: Socket;
   readonly #handle: Handle | undefined;
-  /** Negative where there is none to write to, as on Windows. */
+  /** The socket's file descriptor; negative if it is not available, as with TLS or on Windows. */
   readonly #descriptor: number;
-  /** The stream may have something left to send, which nothing must overtake. */
+  /** Whether the stream may still have queued data. A direct write must not overtake that data. */
   #mayBeBehind = true;
-  /** Of what is read past the stream. */
+  /** The callback for direct reads; undefined if the socket is read through its stream. */
   #take: ((chunk: Buffer) => void) | undefined;
 
   constructor(socket: Socket) {
@@ -48,10 +59,13 @@ export class DirectSocket {
     this.#descriptor = this.#handle?.fd ?? -1;
   }
 
-  /** The bytes are read over as soon as `take` has returned. */
+  /**
+   * Passes incoming data to the callback without copying. A chunk is valid only during the call, because the next read
+   * overwrites it.
+   */
   lend(take: (chunk: Buffer) => void): void {
     const socket = this.#socket;
-    // What the stream has read already comes first.
+    // If the stream has already buffered some data, keep using the stream, so that the data arrives in order.
     const isDirect = socket.readableLength === 0 && this.#handle?.useUserBuffer !== undefined;
     if (!isDirect || BUFFER === undefined || ON_READ === undefined) {
       socket.on('data', take);
@@ -60,20 +74,25 @@ export class DirectSocket {
     Object.assign(socket, { [BUFFER]: SHARED, [ON_READ]: (length: number): void => take(firstBytes(length)) });
     this.#handle.useUserBuffer(SHARED);
     this.#take = take;
-    // A paused stream reads on until its own buffer is full.
+    // An ordinary paused stream keeps reading until its buffer is full. Now that `onread` is set, pausing again really
+    // stops the reads.
     if (socket.isPaused()) socket.pause();
   }
 
-  /** The same where `take` may keep the bytes. */
+  /** Passes incoming data to the callback in chunks that the callback may keep. */
   give(take: (chunk: Buffer) => void): void {
     this.lend((chunk) => take(lasting(chunk)));
   }
 
-  /** Hands over what has come to a paused socket. False if there is nothing, or if only the stream can read it. */
+  /**
+   * Reads synchronously from a paused socket, and passes the data to the read callback. Returns false if there is no
+   * data, or if the socket can only be read through its stream.
+   */
   readNow(): boolean {
     if (this.#take === undefined || !this.#hasDescriptor) return false;
     let length = 0;
-    // "Nothing there" comes as an error, whose stack would cost as much as several reads.
+    // readSync throws EAGAIN if there is no data. Capturing that error's stack trace would cost as much as several
+    // reads.
     const { stackTraceLimit } = Error;
     Error.stackTraceLimit = 0;
     try {
@@ -87,7 +106,10 @@ export class DirectSocket {
     return length > 0;
   }
 
-  /** The bytes may be lent ones. False when the socket asks for a pause until it emits 'drain'. */
+  /**
+   * Writes a range of bytes, which may lie in the shared read buffer. Returns false if the caller should wait for the
+   * socket's 'drain' event.
+   */
   write(bytes: Buffer, start: number, end: number): boolean {
     const from = start + this.#writeAtOnce(bytes, start, end);
     if (from === end) return true;
@@ -95,7 +117,7 @@ export class DirectSocket {
     return this.#socket.write(lasting(bytes.subarray(from, end)));
   }
 
-  /** Answers how many bytes the kernel has taken. */
+  /** Writes directly to the file descriptor if possible, and returns how many bytes the kernel accepted. */
   #writeAtOnce(bytes: Buffer, start: number, end: number): number {
     if (!this.#hasDescriptor) return 0;
     this.#mayBeBehind &&= this.#socket.writableLength > 0;
@@ -108,7 +130,7 @@ export class DirectSocket {
     }
   }
 
-  /** The descriptor of a socket that is closed may be another one's by now. */
+  /** Whether the file descriptor is usable. After the socket has closed, the number may belong to another socket. */
   get #hasDescriptor(): boolean {
     return this.#descriptor >= 0 && handleOf(this.#socket) === this.#handle;
   }
@@ -119,7 +141,7 @@ export class DirectSocket {
   }
 }
 
-/** Bytes that no later read changes. */
+/** Returns bytes that no later read can overwrite: a copy, if they lie in the shared read buffer. */
 function lasting(bytes: Buffer): Buffer {
   if (bytes.buffer !== SHARED.buffer) return bytes;
   const copy = Buffer.allocUnsafe(bytes.length);

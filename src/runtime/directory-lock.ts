@@ -10,21 +10,24 @@ export class DirectoryInUse extends Error {
 export interface Holder {
   readonly pid: number;
   /**
-   * When that process began, in the kernel's ticks since boot: a number that is used again is told apart. Null where
-   * that can't be had.
+   * The start time of the process, in clock ticks since boot, which reveals a reused process ID. Null if the system
+   * does not provide it.
    */
   readonly began: string | null;
   /** The kernel's boot ID. A service may get the same process ID at the same tick after each boot. */
   readonly boot?: string | undefined;
-  /** It reads its configuration anew on SIGHUP, which ends others, proxies of earlier versions among them. */
+  /**
+   * Whether the process reloads its configuration on SIGHUP. That signal would terminate any other lock holder,
+   * including an older proxy.
+   */
   readonly reloads?: boolean;
 }
 
 const FILE = 'pgmm.lock';
 
 /**
- * Takes a directory for this process. A file that a killed process has left is taken over. Throws DirectoryInUse.
- * Gives what releases it.
+ * Locks a directory for this process, and returns a function that releases the lock. A stale lock file of a dead
+ * process is replaced. Throws DirectoryInUse if a live process holds the lock.
  */
 export function lockDirectory(directory: string, { reloads = false } = {}): () => void {
   mkdirSync(directory, { recursive: true });
@@ -40,14 +43,14 @@ export function lockDirectory(directory: string, { reloads = false } = {}): () =
     throw new DirectoryInUse(`${directory} is in use by process ${holder.pid} (${path})`);
   }
   rmSync(path, { force: true });
-  // Of two that came at the same moment one finds the other's file here.
+  // The `wx` flag makes this write fail if a concurrent process has just created the lock file.
   writeFileSync(path, own, { flag: 'wx', mode: 0o600 });
   return () => {
     if (readFileSync(path, 'utf8') === own) rmSync(path);
   };
 }
 
-/** The process that uses the directory; undefined while there is none. */
+/** Returns the live process that has locked the directory, if any. */
 export function lockHolder(directory: string): Holder | undefined {
   const path = join(directory, FILE);
   const holder = readHolder(path);
@@ -59,7 +62,7 @@ function readHolder(path: string): Holder | undefined {
     const holder = JSON.parse(readFileSync(path, 'utf8')) as Holder | null;
     return Number.isSafeInteger(holder?.pid) ? (holder as Holder) : undefined;
   } catch (error) {
-    // Missing, or cut short by a crash: nobody's.
+    // A lock file that is missing, or was truncated by a crash, has no holder.
     if ((error as NodeJS.ErrnoException).code === 'ENOENT' || error instanceof SyntaxError) return undefined;
     throw error;
   }
@@ -74,7 +77,8 @@ function isAlive({ pid, began, boot }: Holder, path: string): boolean {
     return true;
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'EPERM') return false;
-    // The process is another user's, so it has not written a file that this user owns.
+    // EPERM means that the process belongs to another user. If the current user owns the lock file, that process cannot
+    // have written it, and merely has the same process ID.
     const owner = statSync(path, { throwIfNoEntry: false })?.uid;
     return owner !== undefined && owner !== process.geteuid?.();
   }
@@ -82,7 +86,10 @@ function isAlive({ pid, began, boot }: Holder, path: string): boolean {
 
 const bootId = (): string | undefined => readProc('sys/kernel/random/boot_id');
 
-/** "starttime" of proc(5), the 22nd field; the second one may hold spaces. */
+/**
+ * Returns a process's `starttime`, field 22 of /proc/PID/stat. Fields are counted from the end of the command name
+ * (field 2), because that name can contain spaces.
+ */
 function beganAt(pid: number): string | null {
   const stat = readProc(`${pid}/stat`);
   return stat?.slice(stat.lastIndexOf(')') + 2).split(' ')[19] ?? null;

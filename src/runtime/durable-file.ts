@@ -1,17 +1,14 @@
 import { open, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
-/**
- * Gives a file new contents, all of them or none whatever happens, on disk when it resolves. Readable by its owner
- * only.
- */
+/** Replaces a file's contents atomically, and resolves when they are on disk. Only the owner can read the new file. */
 export async function replaceDurably(path: string, text: string): Promise<void> {
   const file = await open(`${path}.new`, 'w', 0o600);
   try {
     await file.writeFile(text);
     await file.sync();
   } catch (error) {
-    // That of a full disk names no file.
+    // Add the path to the message, because the error for a full disk does not name the file.
     const { message, code } = error as NodeJS.ErrnoException;
     throw Object.assign(new Error(`could not write ${path}: ${message}`, { cause: error }), { code });
   } finally {
@@ -21,7 +18,7 @@ export async function replaceDurably(path: string, text: string): Promise<void> 
   await syncDirectory(dirname(path));
 }
 
-/** Removes a file for good, if it is there. */
+/** Removes a file if it exists, and flushes the removal to disk. */
 export async function removeDurably(path: string): Promise<void> {
   await rm(path, { force: true });
   await syncDirectory(dirname(path));

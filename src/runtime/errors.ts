@@ -1,6 +1,6 @@
 /**
- * An error as PostgreSQL reports one: what a client receives in an ErrorResponse, and what this program receives from a
- * server. Fields follow "Error and Notice Message Fields" of the protocol chapter.
+ * An error in PostgreSQL's format, either received from a server or to be sent to a client in an ErrorResponse. The
+ * fields follow "Error and Notice Message Fields" in PostgreSQL's manual.
  */
 export class PgError extends Error {
   readonly severity: string;
@@ -34,7 +34,7 @@ export class PgError extends Error {
   }
 }
 
-/** Of an error of the file system. */
+/** Whether a file system error means that the disk is full or a quota is exceeded. */
 export function isDiskFull(error: unknown): boolean {
   const { code } = error as NodeJS.ErrnoException;
   return code === 'ENOSPC' || code === 'EDQUOT';

@@ -2,8 +2,8 @@ import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
 /**
- * Steps of the commit protocol at which a test can make a process die, each on the node where it happens. What is named
- * `sent` has been handed to the kernel; what is named `before-send` has not.
+ * The steps of the commit protocol at which a test can kill a process, grouped by the role of the node. At a `sent`
+ * point the message has been handed to the kernel; at a `before-send` point it has not.
  */
 export const FAULT_POINTS = {
   coordinator: [
@@ -30,16 +30,21 @@ export const FAULT_POINTS = {
   leader: ['proposal.received', 'entry.appended', 'entry.durable', 'entry.committed'],
 } as const;
 
-/** Steps in which a logical copy takes the place of the former databases. */
+/** The fault points during the replacement of the former databases with a logical copy. */
 type CopyFaultPoint = 'copy.noted' | 'copy.first-replaced' | 'copy.adopted';
 
-/** Some members of a group are committed on their origin, and the last one is not. */
+/** The fault point at which the origin has committed some transactions of a group, but not the last. */
 type GroupFaultPoint = 'coordinator.group.begun';
-/** The committer has let go of its origin for a session that holds a transaction. */
+/**
+ * The fault point at which the committer has released its replication origin, so that a client's session can commit an
+ * unprepared transaction under it.
+ */
 type HeldFaultPoint = 'coordinator.origin.lent';
-/** The members are about to be told of a large transaction whose rest is not decoded. */
+/** The fault point just before a large, partly decoded transaction is announced to the members. */
 type LargeFaultPoint = 'coordinator.changes.partly-decoded';
-/** PostgreSQL has committed a job's ALTER DATABASE, and the proxy has not reconnected to the database. */
+/**
+ * The fault points after PostgreSQL has committed a job's ALTER DATABASE, before the proxy reconnects to the database.
+ */
 type JobFaultPoint = 'job.database-altered' | 'job.rename-undone';
 
 type Role = keyof typeof FAULT_POINTS;
@@ -51,19 +56,22 @@ type FaultPoint =
   | JobFaultPoint
   | LargeFaultPoint;
 
-/** A test puts files here, named after nodes, that hold the point, and the process to kill instead of this one. */
+/**
+ * The directory in which a test requests faults. Each file is named after a node ID and contains a fault point,
+ * optionally followed by the ID of a process to kill instead of the proxy.
+ */
 const directory = process.env['PGMM_FAULT_DIR'];
 let armed: string | undefined;
 
 /**
- * Called once by a process that runs a node. Without the variable nothing is ever armed, and a point costs one
- * comparison.
+ * Enables fault points if PGMM_FAULT_DIR is set; called once when a node starts. Without that variable, a fault point
+ * costs one comparison.
  */
 export function armFaultPoints(node: number): void {
   if (directory !== undefined) armed = join(directory, String(node));
 }
 
-/** Dies here, as by `kill -9`, if a test wants that. */
+/** Kills the process with SIGKILL if a test has requested a fault at this point. */
 export function faultPoint(point: FaultPoint): void {
   if (armed !== undefined) strike(armed, point);
 }

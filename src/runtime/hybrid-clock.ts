@@ -2,33 +2,35 @@
 export const STEPS = 1024;
 
 /**
- * A hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014): never going back, and never behind a
- * reading that was received. So an earlier prepare that was heard of stays the earlier one however wrong a wall clock
- * is.
+ * A hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014). It never goes backward, and is never
+ * behind a reading received from another node. A transaction that is prepared after this node has learned of another
+ * transaction therefore gets the later reading, however wrong the wall clocks are.
  *
- * Readings go on from the highest one known at the pace of the monotonic clock. In the paper they stand still until the
- * wall clock has caught up: where one node's clock is hours ahead, the others' readings would then lag behind its own
- * by the age of the last message, and as the older reading wins, that node would lose most conflicts. Here all nodes
- * keep the time of the one that is furthest ahead, to within the time that a message takes.
+ * This clock differs from the paper in one respect: it advances from the highest known reading at the rate of the
+ * monotonic clock, instead of standing still until the wall clock catches up. With the paper's rule, if one node's wall
+ * clock were hours ahead, the other nodes' readings would trail that node's by the age of its last message. The older
+ * reading wins a conflict, so that node would lose most conflicts. Here all nodes follow the clock that is furthest
+ * ahead, to within the network delay.
  */
 export class HybridClock {
   readonly #wall: () => number;
   readonly #monotonic: () => number;
   #last = 0;
-  /** The highest reading known, less the monotonic one at that time. */
+  /** The offset from the monotonic clock: the highest known reading, minus the monotonic time at which it was seen. */
   #ahead = -Infinity;
 
-  /** Both in milliseconds. */
+  /** Both clock functions return milliseconds. */
   constructor(wall: () => number, monotonic: () => number) {
     this.#wall = wall;
     this.#monotonic = monotonic;
   }
 
-  /** A reading greater than every reading given or received before. */
+  /** Returns a reading that is greater than every reading returned or received so far. */
   next(): number {
     const elapsed = this.#elapsed();
     this.#ahead = Math.max(this.#ahead, Math.floor(this.#wall()) * STEPS - elapsed);
-    // Steps taken within one moment are not added to #ahead, or the nodes would drive each other on.
+    // The increment that keeps readings unique is not added to `#ahead`. Otherwise the nodes would keep pushing each
+    // other's clocks forward.
     this.#last = Math.max(this.#last + 1, Math.floor(elapsed + this.#ahead));
     return this.#last;
   }
@@ -42,7 +44,10 @@ export class HybridClock {
     this.#ahead = Math.max(this.#ahead, reading - this.#elapsed());
   }
 
-  /** Not rounded to milliseconds: nodes that hear of each other often would add up what is rounded. */
+  /**
+   * Returns the monotonic time in steps. It is not rounded to milliseconds, because rounding errors would accumulate
+   * between nodes that exchange readings often.
+   */
   #elapsed(): number {
     return this.#monotonic() * STEPS;
   }

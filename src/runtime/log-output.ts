@@ -1,8 +1,11 @@
 import fs from 'node:fs';
 
-/** Characters that may wait to be written; what comes beyond is lost. */
+/** The maximum number of buffered characters. Further log lines are dropped. */
 const MOST_WAITING = 16 << 20;
-/** Milliseconds until a pipe that was full is tried again, and how often when the process exits. */
+/**
+ * The delay in milliseconds before a write to a full pipe is retried, and, below, the number of retries at process
+ * exit.
+ */
 const RETRY = 20;
 const TRIES_AT_EXIT = 50;
 
@@ -11,19 +14,19 @@ const NEWLINE = 10;
 const isFullPipe = (error: unknown): boolean => (error as NodeJS.ErrnoException).code === 'EAGAIN';
 
 /**
- * Writes the log without making anybody wait. Lines that a full disk does not take are lost, and counted: pino's own
- * writer throws then, and tries for ever when the process exits.
+ * Writes log lines without blocking the caller. Lines that cannot be written, as on a full disk, are dropped and
+ * counted. pino's own writer would throw in that case, and would retry forever at process exit.
  */
 export class LogOutput {
   readonly #fd: number;
   readonly #lost: (lines: number, error: Error) => void;
   #waiting = '';
   #isWriting = false;
-  /** What a full pipe has not taken of the last write. */
+  /** The bytes of the last write that a full pipe did not accept. */
   #refused: Buffer = Buffer.alloc(0);
   #loss: { readonly lines: number; readonly error: Error } | undefined;
 
-  /** `lost` is called when lines can be written again. */
+  /** After lines have been dropped, the callback receives their number as soon as a write succeeds again. */
   constructor(fd: number, lost: (lines: number, error: Error) => void) {
     this.#fd = fd;
     this.#lost = lost;
@@ -44,7 +47,7 @@ export class LogOutput {
       process.off('exit', this.#flush);
       return;
     }
-    // The last line before a loss may be cut short.
+    // Start on a new line after a loss, because the last written line may be incomplete.
     const bytes = Buffer.from(this.#loss === undefined ? this.#waiting : `\n${this.#waiting}`);
     this.#waiting = '';
     this.#send(bytes);
@@ -81,7 +84,7 @@ export class LogOutput {
       try {
         bytes = bytes.subarray(fs.writeSync(this.#fd, bytes));
       } catch (error) {
-        // There is nowhere left to say so.
+        // The log itself has failed and the process is exiting, so the error cannot be reported anywhere.
         if (!isFullPipe(error)) return;
         left -= 1;
         Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, RETRY);

@@ -7,11 +7,11 @@ interface Entry {
   readonly err?: { readonly stack?: unknown } | null;
 }
 
-/** A JSON line of the log as a line for people. The stack of an error follows it, indented. */
+/** Formats a JSON log line as human-readable text. An error's stack trace follows on indented lines. */
 export function asText(line: string): string {
   const { time, level, msg = '', err, ...fields } = JSON.parse(line) as Entry;
   const stack = typeof err?.stack === 'string' ? err.stack.split('\n') : [];
-  // The stack begins with the error's type and message.
+  // Omit the error's type and message from the fields if there is a stack trace, which begins with both.
   const ofError = stack.length === 0 ? { err } : { ...err, type: undefined, message: undefined, stack: undefined };
   const details = [...Object.entries<unknown>(fields), ...Object.entries<unknown>(ofError)]
     .filter(([, value]) => value !== undefined)
@@ -23,6 +23,9 @@ export function asText(line: string): string {
 const shown = (value: unknown): string =>
   typeof value === 'string' && /^[^\s"=]+$/.test(value) ? value : JSON.stringify(value);
 
-/** Messages hold names that clients have chosen. Those must neither begin a line nor steer a terminal. */
+/**
+ * Escapes control characters. Log messages contain names chosen by clients, which must not be able to forge a log line
+ * or control a terminal.
+ */
 const printable = (text: string): string =>
   text.replaceAll(/\p{Cc}/gu, (character) => `\\x${character.charCodeAt(0).toString(16).padStart(2, '0')}`);

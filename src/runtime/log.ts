@@ -4,10 +4,16 @@ import { asText } from './log-text.ts';
 
 export type Logger = pino.Logger;
 
-/** Libraries hang these on their errors: ioredis the command, which may be AUTH, and node-postgres the connection. */
+/**
+ * Error properties that are removed from the log because they can contain a password. ioredis attaches the failed
+ * command, which can be AUTH, and node-postgres attaches the connection.
+ */
 const MAY_HOLD_SECRETS = ['err.command', 'err.client'];
 
-/** One entry an event; `level` as pino's: trace, debug, info, warn, error, fatal, silent. */
+/**
+ * Creates a logger that writes to standard error by default. `level` is a pino level: trace, debug, info, warn, error,
+ * fatal or silent.
+ */
 export function createLogger(
   level: string,
   node?: number,

@@ -1,13 +1,16 @@
-/** From so many bytes on the native search is worth its call. */
+/** Above this many bytes, the native `indexOf` is faster despite the overhead of calling it. */
 const LONG = 512;
 
-/** A word that every statement is searched for: this skips most bytes and allocates nothing (Horspool's search). */
+/**
+ * Searches buffers for a fixed word with Horspool's algorithm, which skips most bytes and allocates nothing. Used for
+ * searches that run on every statement.
+ */
 export class Needle {
   readonly #word: Buffer;
-  /** How far the word can move on when this byte stands under its last one. */
+  /** For each byte value, how far the search can advance if the last byte of the current window has that value. */
   readonly #shifts: Uint8Array;
 
-  /** Of at most 255 bytes. */
+  /** `word` must be at most 255 bytes long. */
   constructor(word: string) {
     this.#word = Buffer.from(word);
     const last = this.#word.length - 1;
@@ -15,7 +18,7 @@ export class Needle {
     for (let i = 0; i < last; i++) this.#shifts[this.#word[i]] = last - i;
   }
 
-  /** Where in `bytes` the word first stands between `start` and `end`; -1 if nowhere. */
+  /** Returns the offset of the word's first occurrence between `start` and `end`, or -1. */
   find(bytes: Buffer, start: number, end: number): number {
     const word = this.#word;
     if (end - start > LONG) return bytes.subarray(0, end).indexOf(word, start);

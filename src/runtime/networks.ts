@@ -4,7 +4,7 @@ export interface Subnet {
   contains(address: string): boolean;
 }
 
-/** Reads `10.0.0.0/8`, `fd00::/8` or a single address; undefined for anything else. */
+/** Parses a network such as `10.0.0.0/8` or `fd00::/8`, or a single address. Returns undefined for invalid input. */
 export function parseNetwork(text: string): Subnet | undefined {
   const match = /^([\da-f.:]+)(?:\/(\d{1,3}))?$/i.exec(text);
   const version = isIP(match?.[1] ?? '');

@@ -1,13 +1,13 @@
 import { readFileSync } from 'node:fs';
 import { z } from 'zod';
 
-/** A log index, a term, a count. */
+/** The schema of a non-negative integer, such as a log index, a term or a count. */
 export const count = z.int().nonnegative();
 
 /**
- * What a note in `data_dir` says, a file of JSON; undefined if there is none. Throws with its name when it does not say
- * what it must: a damaged note must not be taken for one that was never made, nor for one that says less. What later
- * versions have added stays in it.
+ * Reads and validates a JSON state file in `data_dir`. Returns undefined if the file does not exist. Throws an error
+ * with the path if the file is invalid, because a damaged file must not be mistaken for a missing file, or for a file
+ * with fewer fields. The schema should keep unknown fields, which newer versions may have added.
  */
 export function readNoted<T>(path: string, schema: z.ZodType<T>): T | undefined {
   let text: string;
@@ -20,7 +20,7 @@ export function readNoted<T>(path: string, schema: z.ZodType<T>): T | undefined 
   const { success, data, error } = schema.safeParse(fromJson(path, text));
   if (success) return data;
   const [{ path: place, message }] = error.issues;
-  // As the library says it of a name that is not there.
+  // zod reports a missing field as "received undefined".
   const problem = message.replace('received undefined', 'found nothing');
   throw new Error(`${path} is damaged: ${place.length === 0 ? '' : `${place.join('.')}: `}${problem}`);
 }

@@ -3,12 +3,13 @@ interface Round {
   readonly acts: Set<{ readonly act: () => void }>;
 }
 
-/** By their interval. */
+/** The shared timers, keyed by their interval. */
 const rounds = new Map<number, Round>();
 
 /**
- * Calls `act` every `interval` milliseconds until the returned function is called; the first call may come sooner. All
- * with one interval share a timer, as waking up costs an idle proxy more than what it does then.
+ * Calls a function every `interval` milliseconds until the returned function is called. Callbacks with the same
+ * interval share one timer, because waking up costs an idle proxy more than the callbacks do. The first call can
+ * therefore come early.
  */
 export function periodically(interval: number, act: () => void): () => void {
   const round = rounds.get(interval) ?? beginRound(interval);

@@ -2,7 +2,10 @@ import type { EventEmitter } from 'node:events';
 import type { Socket } from 'node:net';
 import { createRequire } from 'node:module';
 
-/** Milliseconds, and a count of probes. Zero leaves the system's own value. */
+/**
+ * TCP keepalive settings. `count` is a number of probes, and the other values are milliseconds. Zero keeps the system's
+ * default.
+ */
 export interface KeepaliveSettings {
   readonly idle: number;
   readonly interval: number;
@@ -20,8 +23,8 @@ interface NetKeepalive {
 let library: { readonly options?: NetKeepalive; readonly failure?: string } | undefined;
 
 /**
- * net-keepalive reaches socket options through a native addon: where that can't be loaded, Node's own option has to do,
- * and `missingOptions` says so.
+ * Loads net-keepalive, which sets socket options through a native addon. Returns undefined if the addon cannot be
+ * loaded. Only the idle time can be set then, through Node.js, and `missingOptions` reports the reason.
  */
 function load(): NetKeepalive | undefined {
   library ??= loadLibrary();
@@ -36,15 +39,16 @@ function loadLibrary(): NonNullable<typeof library> {
   }
 }
 
-/** Why only the idle time of KeepaliveSettings can be set here; undefined where all can. */
+/** Returns why this system can set only the idle time of KeepaliveSettings, or undefined if it can set all options. */
 export function missingOptions(): string | undefined {
   load();
   return library?.failure;
 }
 
 /**
- * Resolves when a stream that was full has room again, or has ended: why, its other listeners are told. `once` would
- * reject then, and leave listeners behind for each time that it was raced against another event.
+ * Resolves when a full stream has drained, closed or failed. Errors are left to the stream's other listeners.
+ * `events.once` is not used because it rejects on an error, and leaks a listener each time it loses a race against
+ * another event.
  */
 export function drained(stream: EventEmitter): Promise<void> {
   return new Promise((resolve) => {
@@ -68,11 +72,11 @@ export function tuneSocket(socket: Socket, settings: KeepaliveSettings): void {
 }
 
 /**
- * Milliseconds between two looks at what waits to be taken: at the second one in a row the reader counts as slow. Well
- * before any `userTimeout`.
+ * The interval between checks for unsent data, in milliseconds. A reader counts as slow if two consecutive checks find
+ * unsent data. That must happen well before `userTimeout` expires.
  */
 const LOOK_INTERVAL = 1000;
-/** Of `userTimeout`, where that is short. */
+/** The minimum number of checks within `userTimeout`. A short timeout therefore shortens the interval. */
 const LOOKS_PER_TIMEOUT = 8;
 
 interface Watched {
@@ -85,11 +89,13 @@ const watched = new Map<Socket, Watched>();
 let looking: NodeJS.Timeout | undefined;
 
 /**
- * For a socket that was tuned, or TLS on it, whose reader may take its time: a client that fetches a large result piece
- * by piece, a server that waits for a lock in the middle of a COPY. Such a reader acknowledges everything and has a
- * window of zero, which TCP_USER_TIMEOUT takes for silence all the same (tcp_probe_timer in Linux' tcp_timer.c). So it
- * is off for as long as something waits here that the reader does not take; a machine that vanishes just then is
- * noticed by TCP's own limit (tcp_retries2: a quarter of an hour).
+ * Keeps TCP_USER_TIMEOUT from closing a connection whose other end merely reads slowly. Examples are a client that
+ * fetches a large result gradually, and a server that waits for a lock during COPY. `socket` must have been passed to
+ * `tuneSocket`, or be a TLS socket on top of such a socket.
+ *
+ * A slow reader acknowledges all data but advertises a zero window, and Linux applies the timeout in that state too
+ * (tcp_probe_timer in tcp_timer.c). The timeout is therefore disabled while the socket has a backlog of unsent data. If
+ * the other machine fails during that time, TCP's own limit detects it (tcp_retries2, about 15 minutes).
  */
 export function waitForSlowReader(socket: Socket, { userTimeout }: KeepaliveSettings): void {
   if (socket.remoteFamily === undefined || userTimeout === 0 || load() === undefined) return;
@@ -108,7 +114,7 @@ function look(): void {
     try {
       load()?.setUserTimeout(socket, isSlow ? 0 : one.userTimeout);
     } catch {
-      watched.delete(socket); // it has no descriptor any more: it is being closed
+      watched.delete(socket); // The socket is closing, and has no file descriptor any more.
     }
   }
 }

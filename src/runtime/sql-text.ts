@@ -1,15 +1,17 @@
-/** A string constant ("String Constants" of the SQL syntax chapter); standard_conforming_strings must be on. */
+/** Quotes text as an SQL string constant. standard_conforming_strings must be on. */
 export const literal = (text: string): string => `'${text.replaceAll("'", "''")}'`;
 
-/** A string constant that means the same whatever standard_conforming_strings is. */
+/** Quotes text as an SQL string constant that is correct for either value of standard_conforming_strings. */
 export function plainLiteral(text: string): string {
   const quoted = text.replaceAll("'", "''");
   return quoted.includes('\\') ? `E'${quoted.replaceAll('\\', '\\\\')}'` : `'${quoted}'`;
 }
 
-/** A quoted identifier. */
+/** Quotes a name as an SQL identifier. */
 export const quote = (name: string): string => `"${name.replaceAll('"', '""')}"`;
 
-/** An expression for a text that means the same whatever client_encoding and standard_conforming_strings are. */
+/**
+ * Returns an SQL expression that evaluates to the text, regardless of client_encoding and standard_conforming_strings.
+ */
 export const textOf = (text: string): string =>
   `multimaster.from_utf8(pg_catalog.decode('${Buffer.from(text).toString('hex')}', 'hex'))`;

@@ -8,11 +8,11 @@ export interface NamedFile {
   readonly path: string;
 }
 
-/** PEM files: a certificate with those that lead to its authority, its private key, and the authorities to believe. */
+/** The PEM files for TLS: a certificate chain, its private key, and the trusted certificate authorities. */
 export interface CredentialFiles {
   readonly cert?: NamedFile | undefined;
   readonly key?: NamedFile | undefined;
-  /** Without: the system's authorities. */
+  /** The trusted certificate authorities. If omitted, the system's authorities are used. */
   readonly ca?: NamedFile | undefined;
 }
 
@@ -23,10 +23,10 @@ export interface Credentials {
   readonly own: X509Certificate | undefined;
 }
 
-/** Says which setting names a file that is of no use, and why. */
+/** A TLS file cannot be read or is invalid. The error names the setting that refers to the file. */
 export class UnusableFile extends Error {
   readonly setting: string;
-  /** With the file's path. */
+  /** The file's path and the problem, without the name of the setting. */
   readonly reason: string;
 
   constructor({ setting, path }: NamedFile, problem: string, cause?: unknown) {
@@ -37,7 +37,7 @@ export class UnusableFile extends Error {
   }
 }
 
-/** What TLS needs from files, read anew when one of them has changed. */
+/** TLS credentials that are loaded from files, and reloaded whenever one of the files changes. */
 export class TlsFiles {
   readonly #files: CredentialFiles;
   readonly #more: SecureContextOptions;
@@ -45,7 +45,9 @@ export class TlsFiles {
   #stamp: string;
   #current: Credentials;
 
-  /** Throws where a file is of no use. Later on that is reported, and what was read before goes on to hold. */
+  /**
+   * Throws if a file is unusable. If a later reload fails, `report` is called and the previous credentials stay in use.
+   */
   constructor(files: CredentialFiles, more: SecureContextOptions = {}, report: (problem: string) => void = ignore) {
     this.#files = files;
     this.#more = more;
@@ -54,12 +56,12 @@ export class TlsFiles {
     this.#current = readCredentials(files, more);
   }
 
-  /** The same object for as long as no file has changed. Never throws. */
+  /** The current credentials. The same object is returned until a file changes. A failed reload does not throw. */
   get current(): Credentials {
     const stamp = this.#look();
     if (stamp === this.#stamp) return this.#current;
-    // Certificate and key are two files: between their changes they don't belong together, and the second change leads
-    // here again.
+    // Record the stamp even if the reload fails. The certificate and the key do not match while only one of them has
+    // been replaced, and replacing the second file triggers another reload.
     this.#stamp = stamp;
     try {
       this.#current = readCredentials(this.#files, this.#more);
@@ -82,7 +84,7 @@ function stampOf(path: string): string {
   return found === undefined ? 'none' : `${found.ino}/${found.size}/${found.mtimeNs}/${found.ctimeNs}`;
 }
 
-/** Throws UnusableFile. */
+/** Reads and validates the files. Throws UnusableFile if a file is unreadable or invalid. */
 export function readCredentials(files: CredentialFiles, more: SecureContextOptions = {}): Credentials {
   const [cert, key, ca] = [files.cert, files.key, files.ca].map((file) => file && read(file));
   const own = files.cert && cert && parse(files.cert, 'certificate', () => new X509Certificate(cert));

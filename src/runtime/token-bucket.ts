@@ -1,4 +1,4 @@
-/** Allows a burst of `size` events, and then `perSecond` of them. */
+/** A rate limiter that allows a burst of `size` events, and then `perSecond` events per second. */
 export class TokenBucket {
   readonly #size: number;
   readonly #perSecond: number;
@@ -10,7 +10,10 @@ export class TokenBucket {
     this.#perSecond = perSecond;
   }
 
-  /** A refused event also empties the bucket, so that a high rate is refused entirely. `now` is in milliseconds. */
+  /**
+   * Returns whether an event is allowed at the time `now`, in milliseconds. A refused event also empties the bucket, so
+   * all events are refused for as long as the rate stays too high.
+   */
   take(now: number): boolean {
     const tokens = Math.min(this.#size, this.#tokens + ((now - this.#at) * this.#perSecond) / 1000);
     this.#at = now;

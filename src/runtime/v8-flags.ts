@@ -1,15 +1,16 @@
 import { setFlagsFromString } from 'node:v8';
 
 /**
- * V8 leaves a process that has been idle a few megabytes before its next full collection, and counts buffers against
- * them. A large transaction is all buffers: a proxy would spend more than half of its time collecting.
+ * Lets the heap double between full garbage collections. By default, V8 lets a previously idle process allocate only a
+ * few megabytes, including buffers, before the next full collection. A large transaction consists mostly of buffers, so
+ * the proxy would spend more than half of its time collecting garbage.
  */
 const HEAP_GROWTH = '--heap-growing-percent=100';
 
 /**
- * V8 optimizes a function after about 3,000 calls, and a commit calls most of its functions once. These flags, by the
- * version of V8, divide that number by four. A lower one slows a migration, which ends before the compilation pays.
- * Node.js 24 has an intermediate compiler, and gains nothing.
+ * The flags that make V8 optimize functions about four times sooner, by V8 version. The default threshold is about
+ * 3,000 calls, and a commit calls most of its functions only once. An even lower threshold slows down a migration,
+ * which ends before the compilation pays off. Node.js 24 has a mid-tier compiler, and gains nothing from such flags.
  */
 const EARLY_OPTIMIZATION: Readonly<Partial<Record<string, readonly string[]>>> = {
   '11.3': ['--interrupt-budget=16000'],

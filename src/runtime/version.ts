@@ -1,2 +1,2 @@
-/** Of this program, as in package.json. */
+/** The version of pgmm. It must match package.json. */
 export const VERSION = '0.1.0';
