@@ -2,9 +2,9 @@ import { PgError } from '../runtime/errors.ts';
 import { Backend, MalformedMessage } from './codes.ts';
 import type { TransactionStatus } from './codes.ts';
 
-/** Reads the zero-terminated string at `at`; undefined when it does not end before `limit`. */
+/** Returns the offset of the zero byte that ends the string at `at`, or undefined if there is none before `limit`. */
 export function cstringEnd(bytes: Buffer, at: number, limit: number): number | undefined {
-  // Names are short, and a call into the runtime costs as much as many bytes.
+  // Scan the first bytes in a loop. Most names are short, and the native `indexOf` has a high cost per call.
   const near = Math.min(limit, bytes.length, at + 16);
   for (let i = at; i < near; i++) if (bytes[i] === 0) return i;
   const end = bytes.indexOf(0, at);
@@ -12,8 +12,8 @@ export function cstringEnd(bytes: Buffer, at: number, limit: number): number | u
 }
 
 /**
- * The fields of an ErrorResponse or NoticeResponse by their one-letter codes. The parser of pg-protocol cannot be used:
- * it drops the fields that it does not know, among them V, the severity that is not localized.
+ * Returns the fields of an ErrorResponse or NoticeResponse, keyed by their one-letter codes. The parser of pg-protocol
+ * cannot be used, because it drops unknown fields, including V, the nonlocalized severity.
  */
 export function readErrorFields(message: Buffer): Partial<Record<string, string>> {
   const fields: Partial<Record<string, string>> = {};
@@ -27,7 +27,7 @@ export function readErrorFields(message: Buffer): Partial<Record<string, string>
   return fields;
 }
 
-/** Only the SQLSTATE, without making strings of the rest. */
+/** Returns the SQLSTATE of an ErrorResponse or NoticeResponse, without decoding the other fields. */
 export function readSqlState(message: Buffer): string {
   let at = 5;
   while (at < message.length && message[at] !== 0) {
@@ -39,7 +39,10 @@ export function readSqlState(message: Buffer): string {
   return '';
 }
 
-/** S is localised, V (since 9.6) is not: FATAL and PANIC end the connection. */
+/**
+ * Whether the error's severity ends the connection. Field V (since PostgreSQL 9.6) is preferred, because S is
+ * localized.
+ */
 export function isFatal(fields: Readonly<Partial<Record<string, string>>>): boolean {
   const severity = fields['V'] ?? fields['S'] ?? '';
   return severity === 'FATAL' || severity === 'PANIC';
@@ -61,12 +64,15 @@ function errorLike(type: number, fields: readonly (readonly [string, string | un
   return message(type, Buffer.from(`${body.join('')}\0`, 'utf8'));
 }
 
-/** "ErrorResponse". Text is UTF-8: what this program says itself is ASCII. */
+/**
+ * Builds an ErrorResponse. The text is encoded in UTF-8 regardless of client_encoding, since the proxy's own wording is
+ * ASCII.
+ */
 export function errorResponse(error: PgError): Buffer {
   return errorLike(Backend.error, errorFields(error));
 }
 
-/** "NoticeResponse" with a severity of its own. */
+/** Builds a NoticeResponse with the severity of `notice`. */
 export function noticeResponse(notice: PgError): Buffer {
   return errorLike(Backend.notice, errorFields(notice));
 }
@@ -85,9 +91,9 @@ function errorFields(error: PgError): [string, string | undefined][] {
 }
 
 /**
- * Changes some fields of an ErrorResponse and leaves the bytes of all others alone: their encoding is the client's. An
- * undefined result of `change` keeps the field, null leaves it out; fields in `add` come last unless they are there
- * already.
+ * Returns a copy of an ErrorResponse with some fields changed. Other fields are copied byte for byte, because they are
+ * in the client's encoding. `change` returns a field's new value, undefined to keep the field, or null to remove it.
+ * The fields in `add` are appended unless the original has them.
  */
 export function editError(
   original: Buffer,
@@ -116,7 +122,7 @@ export function readParameterStatus(message: Buffer): { name: string; value: str
   return { name, value };
 }
 
-/** The columns of a RowDescription; names in the client's encoding. */
+/** Returns the columns of a RowDescription. The names are raw bytes in the client's encoding. */
 export function readRowDescription(description: Buffer): { name: Buffer; type: number; modifier: number }[] {
   const columns = [];
   for (let at = 7; at < description.length;) {
@@ -151,7 +157,7 @@ export function commandComplete(tag: string): Buffer {
   return message(Backend.commandComplete, Buffer.from(`${tag}\0`, 'latin1'));
 }
 
-/** "BackendKeyData": the process id and the cancel key, 4 bytes in protocol 3.0, up to 256 in 3.2. */
+/** Parses BackendKeyData. The cancel key has 4 bytes in protocol 3.0, and up to 256 bytes in protocol 3.2. */
 export function readBackendKey(message: Buffer): { pid: number; key: Buffer } {
   if (message.length < 9) throw new MalformedMessage(Backend.backendKeyData);
   return { pid: message.readInt32BE(5), key: Buffer.from(message.subarray(9)) };
@@ -159,7 +165,7 @@ export function readBackendKey(message: Buffer): { pid: number; key: Buffer } {
 
 const TEXT_OID = 25;
 
-/** "RowDescription" of one text column and "DataRow" of its value: what SHOW answers. */
+/** Builds the RowDescription and DataRow of a result with a single text value, like the result of SHOW. */
 export function textRow(column: string, value: string): { description: Buffer; row: Buffer } {
   const tail = Buffer.alloc(18);
   tail.writeInt32BE(TEXT_OID, 6);
@@ -181,7 +187,7 @@ export function readDataRow(message: Buffer): (string | null)[] {
   return dataRow(message, (start, end) => message.toString('utf8', start, end));
 }
 
-/** The same for text that need not be UTF-8; copies. */
+/** Returns copies of a DataRow's values as raw bytes, for text that may not be UTF-8. SQL NULL becomes null. */
 export function readDataRowBytes(message: Buffer): (Buffer | null)[] {
   return dataRow(message, (start, end) => Buffer.from(message.subarray(start, end)));
 }

@@ -2,19 +2,25 @@ import { Frontend, lengthAt, ProtocolViolation } from './codes.ts';
 
 const HEADER = 5;
 
-/** Bytes. A longer message is put together while it arrives, where other threads can read it: see sql/background.ts. */
+/**
+ * A message of more than this many bytes is assembled in shared memory as it arrives, so that other threads can read
+ * it; see sql/background.ts.
+ */
 const LARGE = 256 * 1024;
 
-/** PostgreSQL's PQ_SMALL_MESSAGE_LIMIT: for all messages but these, which carry texts and data. */
+/**
+ * PostgreSQL's PQ_SMALL_MESSAGE_LIMIT. It applies to all message types except LONG_MESSAGE_TYPES, which carry SQL text
+ * or data.
+ */
 const SMALL = 10_000;
 const LONG: ReadonlySet<number> = new Set([
   ...[Frontend.query, Frontend.parse, Frontend.bind, Frontend.functionCall, Frontend.copyData, Frontend.password],
 ]);
 
 /**
- * Cuts what a client sends into messages ("Message Flow" of the protocol chapter) without copying what arrives whole.
- * `next` exposes the message at `start`..`end` of `bytes`, valid until the following `next` or `push`. CopyData alone
- * may be exposed in part: the rest of it then comes as `continuation` ranges, so that its length bounds no memory.
+ * Splits a client's byte stream into protocol messages, without copying a message that arrives in one chunk. `next`
+ * exposes a message as the range from `start` to `end` of `bytes`, which is valid until the following `next` or `push`.
+ * Only a CopyData message can be exposed in parts, over several calls of `next`, so that it never has to fit in memory.
  */
 export class ClientStream {
   bytes: Buffer = Buffer.alloc(0);
@@ -24,37 +30,37 @@ export class ClientStream {
 
   readonly #limit: number;
   #position = 0;
-  /** Bytes of a CopyData message that were promised but have not arrived. */
+  /** The number of bytes of the current CopyData message that have not been exposed yet. */
   #rest = 0;
-  /** The same of one that nobody wants any more. */
+  /** The number of bytes to discard on arrival, because `dropRest` abandoned their CopyData message. */
   #dropped = 0;
   #tail: Buffer[] = [];
   #tailLength = 0;
-  /** A large message that is arriving: `bytes` is what there is of it. */
+  /** The full-size buffer for a large message that is still arriving. `bytes` is the part that has been filled. */
   #large: Buffer | undefined;
   #taken = 0;
 
-  /** A message longer than `limit` is a protocol violation, as it is to PostgreSQL (1 GB). */
+  /** A message longer than `limit` is a protocol violation. The default is PostgreSQL's own limit of 1 GB. */
   constructor(limit = 0x3fffffff) {
     this.#limit = limit;
   }
 
-  /** Bytes that have arrived and were not taken by `next`. */
+  /** The number of received bytes that `next` has not consumed. */
   get buffered(): number {
     return this.bytes.length - this.#position + this.#tailLength;
   }
 
-  /** Bytes that are still to come of the CopyData message that was exposed last. */
+  /** The number of bytes of the current CopyData message that have not been exposed yet. */
   get rest(): number {
     return this.#rest;
   }
 
-  /** Counts the messages that `next` has exposed. */
+  /** The number of messages that `next` has exposed. */
   get taken(): number {
     return this.#taken;
   }
 
-  /** The chunk must not be changed afterwards. */
+  /** Appends received bytes. The stream keeps a reference to the chunk, so the caller must not modify it afterwards. */
   push(chunk: Buffer): void {
     if (this.#dropped > 0) {
       const dropped = Math.min(this.#dropped, chunk.length);
@@ -72,7 +78,7 @@ export class ClientStream {
     this.#tailLength += chunk.length;
   }
 
-  /** Puts bytes before all that was not taken yet. Only between whole messages. */
+  /** Inserts bytes before all unconsumed input. Call it only at a message boundary. */
   unshift(chunk: Buffer): void {
     this.bytes = Buffer.concat([chunk, this.bytes.subarray(this.#position), ...this.#tail]);
     this.#position = 0;
@@ -81,13 +87,13 @@ export class ClientStream {
     this.#large = undefined;
   }
 
-  /** Has `next` expose the same whole message once more. */
+  /** Makes `next` expose the current message again. The message must be complete. */
   putBack(): void {
     this.#position = this.start;
     this.#taken--;
   }
 
-  /** Takes all that has arrived, whole messages or not. Only between whole messages. */
+  /** Consumes and returns all buffered input, including any incomplete message. Call it only at a message boundary. */
   takeAll(): Buffer {
     this.#gather();
     const all = this.bytes.subarray(this.#position);
@@ -95,7 +101,7 @@ export class ClientStream {
     return all;
   }
 
-  /** What is still to come of the message that was exposed last is never exposed. */
+  /** Discards the rest of a partly exposed CopyData message, including the bytes that have not arrived yet. */
   dropRest(): void {
     const here = Math.min(this.#rest, this.buffered);
     if (here > 0) this.#gather();
@@ -116,7 +122,7 @@ export class ClientStream {
     return true;
   }
 
-  /** The first byte of the message that `next` would expose; undefined when none has arrived whole. */
+  /** Returns the type of the message that `next` would expose, or undefined if `next` would return false. */
   peek(): number | undefined {
     if (this.#rest > 0) return this.buffered > 0 ? Frontend.copyData : undefined;
     if (!this.#have(HEADER)) return undefined;
@@ -129,12 +135,12 @@ export class ClientStream {
   }
 
   /**
-   * Walks over the whole messages that `next` has not exposed, without taking them, until `visit` answers true.
-   * Answers whether it did.
+   * Calls `visit` for each complete buffered message, without consuming it, until `visit` returns true. Returns whether
+   * that happened.
    */
   lookAhead(visit: (type: number, bytes: Buffer, start: number, end: number) => boolean): boolean {
-    // One that begins with a large message is not copied for what stands behind that; offsets stay what they were if it
-    // must be.
+    // If `bytes` is large and starts at the current position, join the later chunks only on demand, to avoid copying a
+    // large message. The position is 0 in that case, so joining them within the loop changes no offsets.
     if (this.#position > 0 || this.bytes.length <= LARGE) this.#gather();
     let at = this.#position;
     for (;;) {
@@ -149,7 +155,7 @@ export class ClientStream {
     }
   }
 
-  /** Takes everything up to `end`, an offset into `bytes` that `lookAhead` gave. */
+  /** Consumes all input up to `end`, an offset into `bytes` obtained from `lookAhead`. */
   skipTo(end: number): void {
     this.#position = end;
   }
@@ -162,8 +168,8 @@ export class ClientStream {
   }
 
   /**
-   * Makes room for a large message that has begun to arrive. Not on the strength of its length alone, which anyone can
-   * claim.
+   * Allocates the buffer for a large incomplete message, but only after LARGE_MESSAGE bytes of it have arrived. The
+   * length in the header is not enough, because a client can declare any length without sending the data.
    */
   #expect(length: number): false {
     if (length <= LARGE || this.buffered < LARGE || this.#large !== undefined) return false;
@@ -178,7 +184,7 @@ export class ClientStream {
     return false;
   }
 
-  /** Answers what comes behind the large message. */
+  /** Copies a chunk into the large message, and returns the bytes of the chunk that follow the message. */
   #fill(large: Buffer, chunk: Buffer): Buffer {
     const before = this.bytes.length;
     const copied = chunk.copy(large, before);
@@ -207,7 +213,10 @@ export class ClientStream {
     return true;
   }
 
-  /** True when `length` bytes from the position are in `bytes`; joins the chunks only once enough have come. */
+  /**
+   * Returns whether `length` unconsumed bytes are available, and if so makes them contiguous in `bytes`. Chunks are
+   * joined only once enough bytes have arrived.
+   */
   #have(length: number): boolean {
     if (this.bytes.length - this.#position >= length) return true;
     if (this.buffered < length) return false;

@@ -1,6 +1,6 @@
 /**
- * First bytes of messages ("Message Formats" of the protocol chapter). The same byte can mean one thing from the client
- * and another from the server, so there are two tables.
+ * The type bytes of protocol messages; see "Message Formats" in PostgreSQL's manual. The same byte can have different
+ * meanings in the two directions, so there are two tables.
  */
 export const Frontend = {
   bind: 0x42, // B
@@ -16,7 +16,7 @@ export const Frontend = {
   copyDone: 0x63, // c
   copyData: 0x64, // d
   copyFail: 0x66, // f
-  password: 0x70, // p, also every SASL answer
+  password: 0x70, // p, also used for SASL responses
 } as const;
 
 export const Backend = {
@@ -41,10 +41,10 @@ export const Backend = {
   portalSuspended: 0x73, // s
 } as const;
 
-/** The transaction status of a ReadyForQuery: idle, in a transaction block, in a failed one. */
+/** The transaction status in ReadyForQuery: idle (I), in a transaction block (T), or in a failed block (E). */
 export type TransactionStatus = 'I' | 'T' | 'E';
 
-/** Reads the length word that follows a message's first byte: it counts itself, not the first byte. */
+/** Reads a message's length field at the offset `at`. The length includes the field itself, but not the type byte. */
 export function lengthAt(bytes: Uint8Array, at: number): number {
   return ((bytes[at] << 24) | (bytes[at + 1] << 16) | (bytes[at + 2] << 8) | bytes[at + 3]) >>> 0;
 }

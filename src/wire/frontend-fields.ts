@@ -1,11 +1,11 @@
 import { cstringEnd } from './backend-messages.ts';
 
 /**
- * Reads the names that lead the extended-protocol messages. Undefined where a message is malformed: the server will say
- * so.
+ * Readers for the fields of a client's extended-protocol messages. They return undefined for a malformed message, and
+ * leave it to the server to report the error.
  */
 
-/** Where the name and the text of a Parse end, and where the text begins. */
+/** The statement name of a Parse message, with the offsets of the name's end and of the query text. */
 export interface ParseFields {
   readonly name: string;
   readonly nameEnd: number;
@@ -13,7 +13,7 @@ export interface ParseFields {
   readonly textEnd: number;
 }
 
-/** Parse: statement name, query text (as a range), and what follows it. */
+/** Reads the statement name of a Parse message, and locates its query text. */
 export function readParse(bytes: Buffer, start: number, end: number): ParseFields | undefined {
   const nameEnd = cstringEnd(bytes, start + 5, end);
   if (nameEnd === undefined) return undefined;
@@ -22,7 +22,7 @@ export function readParse(bytes: Buffer, start: number, end: number): ParseField
   return { name: latin1(bytes, start + 5, nameEnd), nameEnd, textStart: nameEnd + 1, textEnd };
 }
 
-/** Bind: portal and statement. */
+/** Reads the portal name and the statement name of a Bind message. */
 export function readBind(bytes: Buffer, start: number, end: number): { portal: string; statement: string } | undefined {
   const portalEnd = cstringEnd(bytes, start + 5, end);
   if (portalEnd === undefined) return undefined;
@@ -31,14 +31,14 @@ export function readBind(bytes: Buffer, start: number, end: number): { portal: s
   return { portal: latin1(bytes, start + 5, portalEnd), statement: latin1(bytes, portalEnd + 1, statementEnd) };
 }
 
-/** What follows the text in a Parse: the types that the client gives its parameters, 0 for none. */
+/** Reads the parameter type OIDs from the bytes that follow the query text of a Parse message. 0 means unspecified. */
 export function readParameterTypes(bytes: Buffer): number[] {
   if (bytes.length < 2) return [];
   const count = Math.min(bytes.readUInt16BE(0), (bytes.length - 2) >> 2);
   return Array.from({ length: count }, (_, i) => bytes.readUInt32BE(2 + 4 * i));
 }
 
-/** The parameters of a whole Bind message; undefined for NULL. */
+/** Reads the parameters of a complete Bind message. The value of a NULL parameter is undefined. */
 export function readParameters(bind: Buffer): { binary: boolean; value: Buffer | undefined }[] | undefined {
   const portalEnd = cstringEnd(bind, 5, bind.length) ?? bind.length;
   const statementEnd = cstringEnd(bind, portalEnd + 1, bind.length) ?? bind.length;
@@ -67,19 +67,19 @@ function readFormats(bind: Buffer, at: number): number[] | undefined {
   return Array.from({ length: count }, (_, i) => bind.readUInt16BE(at + 2 + 2 * i));
 }
 
-/** Execute: portal. */
+/** Reads the portal name of an Execute message. */
 export function readExecute(bytes: Buffer, start: number, end: number): string {
   const portalEnd = cstringEnd(bytes, start + 5, end) ?? end;
   return latin1(bytes, start + 5, portalEnd);
 }
 
-/** Close and Describe: the statement's name; undefined for a portal. */
+/** Reads the statement name of a Close or Describe message. Returns undefined if the message refers to a portal. */
 export function readStatementName(bytes: Buffer, start: number, end: number): string | undefined {
   if (bytes[start + 5] !== 0x53) return undefined;
   return latin1(bytes, start + 6, cstringEnd(bytes, start + 6, end) ?? end);
 }
 
-/** Most names are empty. */
+/** Decodes a name. Most statements and portals are unnamed, so the empty name has a fast path. */
 function latin1(bytes: Buffer, start: number, end: number): string {
   return start === end ? '' : bytes.toString('latin1', start, end);
 }

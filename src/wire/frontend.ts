@@ -7,7 +7,7 @@ export type Parameter = Buffer | null;
 /** A string is sent in UTF-8. A name or text in another client_encoding is given as bytes. */
 export type Text = string | Buffer;
 
-/** A parameter in either format; the value is undefined for SQL NULL. */
+/** A parameter in text or binary format. The value is undefined for SQL NULL. */
 export interface FormattedParameter {
   readonly binary: boolean;
   readonly value: Buffer | undefined;
@@ -18,26 +18,28 @@ const PORTAL = 0x50; // P
 const NO_TYPES = Buffer.alloc(2);
 const NO_VALUES = Buffer.alloc(6);
 
-/** The number of bytes that the writer refers to instead of copying them. */
+/**
+ * Returns how many bytes of `text` the writer references instead of copying: all of a large buffer, and otherwise none.
+ */
 const uncopied = (text: Text): number => (typeof text !== 'string' && isLarge(text.length) ? text.length : 0);
 
 const FIRST_SIZE = 4096;
 /**
- * Bytes from which on a buffer is given away: copying it would cost more than another one, and it would be kept for
- * nothing.
+ * Above this many bytes, `take` returns the write buffer itself and allocates a new buffer. A copy would cost more, and
+ * keeping such a large buffer would waste memory.
  */
 const LARGE = 256 * 1024;
 
 /**
- * Writes frontend messages one after the other into one growing buffer ("Message Formats"). `take` gives what was
- * written since the last `take`: as a copy, since the buffer is used again, unless it is large.
+ * Encodes frontend messages into one growing buffer; see "Message Formats" in PostgreSQL's manual. `take` returns
+ * everything written since the last `take`. The result is normally a copy, because the buffer is reused.
  */
 export class FrontendWriter {
   #buffer: Buffer;
   #length = 0;
   /**
-   * What comes before the buffer: a value of some size stands among it as it is, as to copy it would hold up everything
-   * else.
+   * The output that precedes the contents of `#buffer`. Large values are added to this list by reference, because
+   * copying them would block the event loop.
    */
   #before: Buffer[] = [];
   #lengthBefore = 0;
@@ -50,7 +52,7 @@ export class FrontendWriter {
     return this.#lengthBefore + this.#length;
   }
 
-  /** The same as `take`, without joining what is large. */
+  /** Like `take`, but returns a list of buffers, so that large values are not copied. */
   takeParts(): readonly Buffer[] {
     const before = this.#before;
     this.#before = [];
@@ -75,7 +77,7 @@ export class FrontendWriter {
     return bytes;
   }
 
-  /** "Query": the simple protocol. */
+  /** Writes a Query message of the simple query protocol. */
   query(sql: Text): this {
     const size = Buffer.byteLength(sql);
     this.#begin(Frontend.query, size + 1, uncopied(sql));
@@ -84,8 +86,8 @@ export class FrontendWriter {
   }
 
   /**
-   * "Parse". An empty name is the unnamed statement. `types` is what follows the text: the number of parameter types
-   * and their OIDs. Without it the server infers them.
+   * Writes a Parse message. An empty name selects the unnamed statement. `types` is the encoded list of parameter
+   * types, as from `parameterTypes`. Without it, the server infers the types.
    */
   parse(name: Text, sql: Text, types: Buffer = NO_TYPES): this {
     const nameSize = Buffer.byteLength(name);
@@ -99,7 +101,7 @@ export class FrontendWriter {
     return this;
   }
 
-  /** "Bind" into the unnamed portal; parameters and results in text format. */
+  /** Writes a Bind message for the unnamed portal, with parameters and results in text format. */
   bind(statement: string, parameters: readonly Parameter[]): this {
     const nameSize = Buffer.byteLength(statement);
     let size = 1 + nameSize + 1 + 2 + 2 + 2;
@@ -126,7 +128,10 @@ export class FrontendWriter {
     return this;
   }
 
-  /** "Bind" into a named portal. `values` is what follows the two names: formats, parameters and result formats. */
+  /**
+   * Writes a Bind message for a named portal. `values` is the encoded rest of the message: the parameter formats, the
+   * parameters and the result formats.
+   */
   bindPortal(portal: string, statement: string, values: Buffer = NO_VALUES): this {
     const portalSize = Buffer.byteLength(portal);
     const nameSize = Buffer.byteLength(statement);
@@ -137,7 +142,7 @@ export class FrontendWriter {
     return this;
   }
 
-  /** "Execute" of a portal, all rows. */
+  /** Writes an Execute message without a row limit. */
   execute(portal = ''): this {
     const size = portal === '' ? 0 : Buffer.byteLength(portal);
     this.#begin(Frontend.execute, size + 1 + 4);
@@ -146,27 +151,24 @@ export class FrontendWriter {
     return this;
   }
 
-  /** Parse, Bind and Execute of one statement by the unnamed statement and portal. */
+  /** Writes Parse, Bind and Execute for one statement, using the unnamed statement and portal. */
   run(sql: string, parameters: readonly Parameter[] = []): this {
     return this.parse('', sql).bind('', parameters).execute();
   }
 
-  /** "Close" of a prepared statement. */
   closeStatement(name: Text): this {
     return this.#named(Frontend.close, STATEMENT, name);
   }
 
-  /** "Close" of a portal. */
   closePortal(name: Text): this {
     return this.#named(Frontend.close, PORTAL, name);
   }
 
-  /** "Describe" of a portal. */
   describePortal(name: Text): this {
     return this.#named(Frontend.describe, PORTAL, name);
   }
 
-  /** "FunctionCall". The arguments must be ASCII; they and the result are in text format. */
+  /** Writes a FunctionCall message, with arguments and result in text format. The arguments must be ASCII. */
   functionCall(oid: number, values: readonly (string | null)[]): this {
     let size = 4 + 2 + 2 + 2;
     for (const value of values) size += 4 + (value?.length ?? 0);
@@ -192,7 +194,9 @@ export class FrontendWriter {
     return this;
   }
 
-  /** Large data are not copied: they must stay as they are. */
+  /**
+   * Writes a CopyData message. Large data is referenced and not copied, so the caller must not modify it afterwards.
+   */
   copyData(data: Buffer): this {
     this.#begin(Frontend.copyData, data.length, isLarge(data.length) ? data.length : 0);
     this.#value(data);
@@ -236,7 +240,10 @@ export class FrontendWriter {
     this.#length = 0;
   }
 
-  /** `apart`: how much of the message does not go into the buffer. */
+  /**
+   * Writes a message header, and reserves space for a body of `size` bytes. No space is reserved for the
+   * `uncopiedBytes` of the body that are added by reference.
+   */
   #begin(type: number, size: number, apart = 0): void {
     const needed = this.#length + 5 + size - apart;
     if (needed > this.#buffer.length) {
@@ -263,12 +270,12 @@ export class FrontendWriter {
   }
 }
 
-/** The `types` of `FrontendWriter.parse`. */
+/** Encodes parameter type OIDs as the `types` argument of `FrontendWriter.parse`. */
 export function parameterTypes(oids: readonly number[]): Buffer {
   return Buffer.concat([int16(oids.length), ...oids.map(int32)]);
 }
 
-/** The `values` of `FrontendWriter.bindPortal`, with results in text format. */
+/** Encodes parameters as the `values` argument of `FrontendWriter.bindPortal`, requesting results in text format. */
 export function parameterValues(parameters: readonly FormattedParameter[]): Buffer {
   const count = int16(parameters.length);
   const formats = parameters.map(({ binary }) => int16(binary ? 1 : 0));

@@ -1,12 +1,15 @@
-/** From this size on a message is not joined when all of it is here: that would hold up everything else for long. */
+/**
+ * A message of at least this many bytes is assembled chunk by chunk. Joining all its chunks at the end would block the
+ * event loop for too long.
+ */
 export const LARGE = 1024 * 1024;
 
-/** Longer than any message of PostgreSQL's: it is damaged, and not made room for. */
+/** PostgreSQL never sends a message this long. Such a length is corrupt, so no memory is allocated for it. */
 const TOO_LONG = 2 ** 31;
 
 export const isLarge = (length: number): boolean => length >= LARGE && length < TOO_LONG;
 
-/** A message that is copied to its place piece by piece, as it comes. */
+/** Assembles a large message by copying each arriving chunk into a buffer of the final size. */
 export class LargeMessage {
   readonly bytes: Buffer;
   #filled: number;
@@ -16,7 +19,7 @@ export class LargeMessage {
     this.#filled = beginning.copy(this.bytes);
   }
 
-  /** Answers what comes behind it; undefined while it is not whole. */
+  /** Appends a chunk. Returns undefined while the message is incomplete, and then the bytes that follow the message. */
   add(piece: Buffer): Buffer | undefined {
     const copied = piece.copy(this.bytes, this.#filled);
     this.#filled += copied;

@@ -3,19 +3,20 @@ import { lengthAt } from './codes.ts';
 
 const HEADER = 5;
 
-/** Whether a message passes, and what is sent before it or in its place. */
+/** Whether to forward a message. `before` is sent ahead of the message, or in its place if the message is dropped. */
 export type Verdict = boolean | { readonly before: Buffer; readonly passes: boolean };
 
 /**
- * Passes on the messages of one direction as `judge` says. That is shown the first `headBytes` of each, or all of a
- * shorter one; the rest is never kept, however long it is. If it throws, the stream ends with that error.
+ * Filters the protocol messages in one direction of a connection. `decide` receives up to the first `headBytes` bytes
+ * of each message, and returns whether to forward it. The rest of a message is never buffered, however long it is. If
+ * `decide` throws, the stream fails with that error.
  */
 export class MessageFilter extends Transform {
   readonly #headBytes: () => number;
   readonly #judge: (head: Buffer) => Verdict;
-  /** The beginning of a message that is not judged yet. */
+  /** The buffered beginning of a message, which is still too short to pass to `decide`. */
   #head: Buffer = Buffer.alloc(0);
-  /** Bytes to come of one that is. */
+  /** The number of bytes of the current message that remain to be forwarded or dropped. */
   #left = 0;
   #isPassed = true;
 

@@ -4,28 +4,31 @@ const HEADER = 5;
 
 export interface ServerSink {
   /**
-   * A message whose body is of no interest: forwarded as it streams by when true, dropped when false. Asked once a
-   * message, before its body has arrived; of rows that follow each other only about the first.
+   * Called once for each message that `wants` has declined, possibly before its body has arrived. Returns true to
+   * forward the message, or false to drop it. In a run of forwarded rows, it may be called for the first row only.
    */
   stream(type: number): boolean;
-  /** A message that is looked at: forwarded unchanged when true; otherwise the sink has dealt with it. */
+  /**
+   * Receives a complete message that `wants` has selected. Returns true to forward it unchanged, or false if the sink
+   * has handled it.
+   */
   whole(type: number, message: Buffer): boolean;
-  /** Bytes for the client, in order: a range of what was pushed. */
+  /** Receives the ranges of bytes to send to the client, in order. */
   forward(bytes: Buffer, start: number, end: number): void;
-  /** Which messages are to come as `whole`; `length` counts all their bytes. Asked once a message. */
+  /** Whether a message should be buffered and passed to `whole`. `length` includes the header. */
   wants(type: number, length: number): boolean;
 }
 
 /**
- * Cuts what a server sends into messages, looks at those the sink wants and lets the rest stream by in ranges as large
- * as they arrived: result rows are neither copied nor kept.
+ * Splits a server's byte stream into protocol messages. The messages that the sink wants are delivered whole. All
+ * others are forwarded in ranges of the received chunks, so result rows are neither copied nor buffered.
  */
 export class ServerStream {
   readonly #sink: ServerSink;
-  /** The beginning of a header or of a wanted message. */
+  /** The bytes received so far of an incomplete header, or of an incomplete message that the sink wants. */
   #partial: Buffer[] = [];
   #partialLength = 0;
-  /** Bytes of a streaming message that are still to come, and what becomes of them. */
+  /** The number of remaining bytes of the message being streamed. They are dropped unless `#forwarding` is set. */
   #rest = 0;
   #forwarding = false;
 
@@ -33,14 +36,14 @@ export class ServerStream {
     this.#sink = sink;
   }
 
-  /** A message that is being forwarded has not come to its end. */
+  /** Whether only a part of the current message has been forwarded so far. */
   get midMessage(): boolean {
     return this.#rest > 0 && this.#forwarding;
   }
 
   /**
-   * The chunk may be reused as soon as what was forwarded of it is written. Throws MalformedMessage on an impossible
-   * length.
+   * Processes received bytes. The caller may reuse the chunk as soon as its forwarded ranges have been written. Throws
+   * MalformedMessage on an invalid message length.
    */
   push(chunk: Buffer): void {
     let at = 0;
@@ -66,7 +69,7 @@ export class ServerStream {
     }
   }
 
-  /** Whole messages of the type of the one before. */
+  /** Forwards a run of complete messages of the given type as a single range, and returns the offset after the run. */
   #passMore(chunk: Buffer, from: number, type: number): number {
     let at = from;
     while (at + HEADER <= chunk.length && chunk[at] === type) {
@@ -85,14 +88,14 @@ export class ServerStream {
     return end;
   }
 
-  /** A copy: the chunk's memory is read into again. */
+  /** Buffers a part of an incomplete message. The bytes are copied, because the next read overwrites the chunk. */
   #keep(bytes: Buffer): void {
     if (bytes.length === 0) return;
     this.#partial.push(Buffer.from(bytes));
     this.#partialLength += bytes.length;
   }
 
-  /** Goes on with a kept beginning; answers how far the chunk is used up. */
+  /** Continues the incomplete message in `#partial`, and returns the offset up to which the chunk was consumed. */
   #complete(chunk: Buffer, from: number): number {
     let at = from;
     if (this.#partialLength < HEADER) {
@@ -128,7 +131,9 @@ export class ServerStream {
   }
 }
 
-/** A message of the server's that can come at any time, outside any answer ("Asynchronous Operations"). */
+/**
+ * Whether the server can send this type of message at any time; see "Asynchronous Operations" in PostgreSQL's manual.
+ */
 export function isAsynchronous(type: number): boolean {
   return type === Backend.notice || type === Backend.parameterStatus || type === Backend.notification;
 }

@@ -1,6 +1,6 @@
 import { ProtocolViolation } from './codes.ts';
 
-/** Codes in place of a protocol version ("Message Formats": SSLRequest, GSSENCRequest, CancelRequest). */
+/** The request codes that SSLRequest, GSSENCRequest and CancelRequest carry in place of a protocol version. */
 const SSL_REQUEST = 80877103;
 const GSSENC_REQUEST = 80877104;
 const CANCEL_REQUEST = 80877102;
@@ -14,8 +14,8 @@ export type StartupPacket =
   | { readonly type: 'startup'; readonly version: number; readonly parameters: ReadonlyMap<string, string> };
 
 /**
- * Reads the untyped packet that opens a connection. Undefined while it is incomplete; throws ProtocolViolation on
- * anything that is no startup packet. `used` is how many bytes it took.
+ * Parses the first packet of a connection, which has no type byte. `used` is the packet's length. Returns undefined if
+ * the packet is incomplete, and throws ProtocolViolation if it is invalid.
  */
 export function readStartupPacket(bytes: Buffer): { packet: StartupPacket; used: number } | undefined {
   if (bytes.length < 4) return undefined;
@@ -33,7 +33,7 @@ function readBody(code: number, body: Buffer): StartupPacket {
     case GSSENC_REQUEST:
       return { type: 'gssenc' };
     case CANCEL_REQUEST:
-      // 4 bytes of key in protocol 3.0, up to 256 in 3.2.
+      // The body is a process ID and a cancel key. The key has 4 bytes in protocol 3.0, and up to 256 in protocol 3.2.
       if (body.length < 8) throw new ProtocolViolation('invalid length of cancel request');
       return { type: 'cancel', pid: body.readInt32BE(0), key: Buffer.from(body.subarray(4)) };
     default:
@@ -49,8 +49,8 @@ function readParameters(body: Buffer): Map<string, string> {
 }
 
 /**
- * Parameters are latin1, so that bytes of any encoding survive. The serializer of pg-protocol cannot be used: it writes
- * protocol 3.0 and UTF-8 only, and adds a client_encoding.
+ * Builds a StartupMessage. The parameters are latin1 strings, so that bytes in any encoding are preserved. The
+ * serializer of pg-protocol cannot be used: it writes only protocol 3.0 and UTF-8, and adds a client_encoding.
  */
 export function startupMessage(version: number, parameters: ReadonlyMap<string, string>): Buffer {
   const text = [...parameters].map(([name, value]) => `${name}\0${value}\0`).join('');
@@ -62,7 +62,10 @@ export function startupMessage(version: number, parameters: ReadonlyMap<string, 
   return bytes;
 }
 
-/** The serializer of pg-protocol cannot be used: its key has 4 bytes, and protocol 3.2 allows up to 256. */
+/**
+ * Builds a CancelRequest. The serializer of pg-protocol cannot be used: it supports only 4-byte keys, and protocol 3.2
+ * allows up to 256 bytes.
+ */
 export function cancelRequest(pid: number, key: Buffer): Buffer {
   const bytes = Buffer.alloc(12 + key.length);
   bytes.writeUInt32BE(bytes.length, 0);
@@ -73,8 +76,9 @@ export function cancelRequest(pid: number, key: Buffer): Buffer {
 }
 
 /**
- * Splits `options` as PostgreSQL's pg_split_opts: at white space, a backslash keeps the next character. Returns the
- * values given for one setting (`-c name=value`, `-cname=value` or `--name=value`) in order, and the text without them.
+ * Extracts one setting from the `options` startup parameter. Returns the setting's values in order (from `-c
+ * name=value`, `-cname=value` or `--name=value`), and the remaining options. Words are split as in PostgreSQL's
+ * pg_split_opts: at white space, with a backslash escaping the next character.
  */
 export function takeSetting(options: string, setting: string): { values: string[]; rest: string } {
   const words = options.match(/(?:\\.|[^\s\\])+/g) ?? [];
