@@ -278,7 +278,7 @@ export class Databases implements ServerObjects {
       .replica()
       .add(database)
       .catch((error: unknown) =>
-        this.#options.log.warn({ err: error, database: database.name }, 'a database cannot be used yet'),
+        this.#options.log.warn({ err: error, database: database.name }, 'could not open the database yet'),
       );
   }
 
