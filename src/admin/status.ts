@@ -3,7 +3,7 @@ import type { ClusterEvent } from './events.ts';
 import type { Totals } from './metrics.ts';
 import type { LockStatus } from '../commit/core/advisory-locks.ts';
 import type { LinkProtection } from '../cluster/links/peer-links.ts';
-import type { LeaseStatus } from '../cluster/clients/lease-tickets.ts';
+import type { LeaseStatus } from '../cluster/lease/lease-tickets.ts';
 import type { InDoubt } from '../cluster/in-doubt.ts';
 import type { RefereeStatus } from '../consensus/referee/referee.ts';
 import type { Bypasses } from '../cluster/bypass-record.ts';

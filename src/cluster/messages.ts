@@ -3,7 +3,7 @@ import type { HistoryPiece } from '../replication/history/history-server.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { ErrorReport, LogCommand, Rejection } from '../commit/core/types.ts';
 import type { StandingMessage } from '../consensus/core/standing.ts';
-import type { ClaimsMessage, RulingsMessage } from './core/claims/claim.ts';
+import type { ClaimsMessage, RulingsMessage } from './core/lease/claim.ts';
 
 /**
  * Everything that one proxy says to another. Links keep the order of what one node sends to one other; a message is
@@ -92,7 +92,7 @@ export type PeerMessage =
       readonly limit: number;
     } & Partial<CopyRequest>);
 
-/** See core/write-lease.ts and core/long-transactions.ts. Sent from protocol version 7 on. */
+/** See core/lease/lease-agent.ts. Sent from protocol version 7 on. */
 export type LeaseMessage =
   /** These two are sent from protocol version 11 on, as are the optional fields below. */
   | ClaimsMessage
@@ -119,7 +119,7 @@ export type LeaseMessage =
       readonly waits: readonly (readonly [waiter: string, holder: string])[];
     };
 
-/** See clients/table-users.ts. Sent from protocol version 10 on. */
+/** See lease/table-users.ts. Sent from protocol version 10 on. */
 export type TableUsersMessage =
   | {
       readonly t: 'want-table-users';

@@ -11,7 +11,7 @@ import type { HeldTransaction } from '../ports/commits.ts';
 import type { NodeCore } from './core/node-core.ts';
 import type { NodeEvent } from './core/types.ts';
 import type { LockSchema } from '../sql/scopes/schema.ts';
-import type { LockList } from './core/long-transactions.ts';
+import type { LockList } from './core/lease/long-transactions.ts';
 import type { BulkMessage, Chunk, CloneMessage, CopyRequest, HistoryMessage, PeerMessage } from './messages.ts';
 
 /** The locks of a transaction that is still running. */

@@ -1,5 +1,5 @@
-import type { LeaseAgentEffect } from '../../src/cluster/core/lease-agent.ts';
-import type { Wait } from '../../src/cluster/core/long-transactions.ts';
+import type { LeaseAgentEffect } from '../../src/cluster/core/lease/lease-agent.ts';
+import type { Wait } from '../../src/cluster/core/lease/long-transactions.ts';
 import { SCOPES_SINCE } from '../../src/commit/core/protocol-version.ts';
 import type { ClaimNotice } from '../../src/ports/lease.ts';
 import type { Gid } from '../../src/runtime/ids.ts';

@@ -1,9 +1,9 @@
 import type { Mutation } from './mutations.ts';
 
-const LEASE = 'src/cluster/core/write-lease.ts';
-const LONG = 'src/cluster/core/long-transactions.ts';
-const MIGRATIONS = 'src/cluster/core/migrations.ts';
-const CLAIMS = 'src/cluster/core/claims';
+const LEASE = 'src/cluster/core/lease/whole-lease.ts';
+const LONG = 'src/cluster/core/lease/long-transactions.ts';
+const MIGRATIONS = 'src/cluster/core/lease/migrations.ts';
+const CLAIMS = 'src/cluster/core/lease';
 
 export const LEASE_MUTATIONS: readonly Mutation[] = [
   {

@@ -32,7 +32,7 @@ const FOLLOWER = 'src/consensus/core/follower.ts';
 const SALVAGE = 'src/commit/core/salvage.ts';
 const GID = 'src/commit/gid.ts';
 const CHECKSUM = 'src/commit/checksum.ts';
-const HOME = 'src/cluster/clients/serializable-home.ts';
+const HOME = 'src/cluster/core/lease/tenure.ts';
 
 /** Each must be caught by some seed, or explained: a fault that nothing notices is a gap in the checks. */
 export const MUTATIONS: readonly Mutation[] = [

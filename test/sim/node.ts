@@ -1,7 +1,7 @@
 import { NodeCore } from '../../src/cluster/core/node-core.ts';
 import type { NodeEffect, NodeEvent } from '../../src/cluster/core/types.ts';
 import type { PeerMessage } from '../../src/cluster/messages.ts';
-import { SerializableHome } from '../../src/cluster/clients/serializable-home.ts';
+import { SerializableHome } from '../../src/cluster/core/lease/tenure.ts';
 import type { LogSnapshot } from '../../src/commit/core/log-state.ts';
 import { FIRST_VERSION, GROUPS_SINCE, PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../src/commit/core/types.ts';

@@ -20,7 +20,7 @@ import type { LockConnection } from '../advisory-locks/lock-stand-in.ts';
 import { OutcomeUnavailable, type Outcomes } from './outcomes.ts';
 import type { LocalNode, PeerSender, Replica } from '../ports.ts';
 import { ReadBarrier } from './read-barrier.ts';
-import { LeaseTickets, type LeaseObserver } from './lease-tickets.ts';
+import { LeaseTickets, type LeaseObserver } from '../lease/lease-tickets.ts';
 import { NodeLocks } from '../advisory-locks/node-locks.ts';
 
 /** What concerns reads may change at any time. */

@@ -14,7 +14,7 @@ import { CommitReports } from './commit-reports.ts';
 import { Finisher } from './finisher.ts';
 import { Inquiries } from './inquiries.ts';
 import { LOCK_LEASE } from './leader-duties.ts';
-import { LeaseAgent } from './lease-agent.ts';
+import { LeaseAgent } from './lease/lease-agent.ts';
 import { LockAgent } from './lock-agent.ts';
 import { Proposals } from './proposals.ts';
 import type { NodeEffect, NodeEvent, NodeSettings, NodeState } from './types.ts';

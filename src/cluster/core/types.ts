@@ -10,9 +10,9 @@ import type { PeerMessage } from '../messages.ts';
 import type { GroupLimits } from './announcements.ts';
 import type { Finished, FinishRequest } from './finisher.ts';
 import type { LeaderSettings } from './leader-duties.ts';
-import type { LeaseAgentEffect, LeaseAgentEvent } from './lease-agent.ts';
+import type { LeaseAgentEffect, LeaseAgentEvent } from './lease/lease-agent.ts';
 import type { LockEffect, LockRequest } from './lock-agent.ts';
-import type { LeaseNodeSettings } from './write-lease.ts';
+import type { LeaseNodeSettings } from './lease/whole-lease.ts';
 
 export interface NodeSettings extends CoordinatorSettings, LeaderSettings, LeaseNodeSettings {
   /** Every node that holds data, this one among them. */

@@ -2,7 +2,7 @@ import { parseGid } from '../gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import { AdvisoryLocks, type AdvisoryLocksSnapshot, type LockOutcome } from './advisory-locks.ts';
 import { namesIn } from './commit-queue.ts';
-import { eldest, isDefault, type Home } from './home.ts';
+import { eldest, isDefault, type Home } from './lease-holder.ts';
 import { hasHolderAmong, holdersAway, ParkedTransactions, type ParkedSnapshot } from './parked.ts';
 import { FIRST_VERSION, neededVersion } from './protocol-version.ts';
 import type { LogCommand, Members, Rejection } from './types.ts';

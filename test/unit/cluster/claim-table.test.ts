@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { ClaimTable } from '../../../src/cluster/core/claims/claim-table.ts';
-import type { Claim, Ruling } from '../../../src/cluster/core/claims/claim.ts';
-import { WaitGraph } from '../../../src/cluster/core/claims/wait-graph.ts';
+import { ClaimTable } from '../../../src/cluster/core/lease/claim-table.ts';
+import type { Claim, Ruling } from '../../../src/cluster/core/lease/claim.ts';
+import { WaitGraph } from '../../../src/cluster/core/lease/wait-graph.ts';
 import type { Gid, NodeId } from '../../../src/runtime/ids.ts';
 import type { Scope } from '../../../src/sql/core/scopes.ts';
 

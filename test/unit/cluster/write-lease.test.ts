@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { LongTransactions } from '../../../src/cluster/core/long-transactions.ts';
-import { WriteLease } from '../../../src/cluster/core/write-lease.ts';
+import { LongTransactions } from '../../../src/cluster/core/lease/long-transactions.ts';
+import { WholeLease } from '../../../src/cluster/core/lease/whole-lease.ts';
 import { LogState } from '../../../src/commit/core/log-state.ts';
 import { LEASE_SINCE } from '../../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../src/commit/core/types.ts';
@@ -17,7 +17,7 @@ function holder() {
   for (const node of [one, two]) append({ type: 'admit', node, previous: epoch(0), time: 0 });
   append({ type: 'upgrade', version: LEASE_SINCE });
   const effects: unknown[] = [];
-  const lease = new WriteLease(
+  const lease = new WholeLease(
     { self: one, resendAfter: 50, heartbeatTimeout: 1000, lease: { slice: 10, patience: 100 } },
     {
       epoch: () => epoch(1),

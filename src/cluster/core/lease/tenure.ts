@@ -1,6 +1,6 @@
-import type { Home } from '../../commit/core/home.ts';
-import { PgError } from '../../runtime/errors.ts';
-import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { Home } from '../../../commit/core/lease-holder.ts';
+import { PgError } from '../../../runtime/errors.ts';
+import type { LogIndex, NodeId } from '../../../runtime/ids.ts';
 
 /**
  * Whether this node takes a SERIALIZABLE transaction that writes. Two that ran on different nodes never overlap: what

@@ -1,8 +1,8 @@
-import type { Home } from '../../../commit/core/home.ts';
+import type { Home } from '../../../commit/core/lease-holder.ts';
 import type { LogState } from '../../../commit/core/log-state.ts';
 import type { ClaimStep, LeaseRequest } from '../../../ports/lease.ts';
 import type { Epoch, Gid, NodeId } from '../../../runtime/ids.ts';
-import type { Wait } from '../long-transactions.ts';
+import type { Wait } from './long-transactions.ts';
 import { Arbiter } from './arbiter.ts';
 import type { ClaimSettings } from './claim-table.ts';
 import { before, HASTE, type ClaimsMessage, type RulingsMessage } from './claim.ts';
@@ -31,13 +31,13 @@ export class NodeClaims {
   readonly #own = new Map<Gid, OwnClaim>();
   readonly #changed = new Set<Gid>();
   #arbiter: Arbiter | undefined;
-  #home: Home | undefined;
+  #leaseHolder: Home | undefined;
   #epoch = 0 as Epoch;
   #serial = 0;
   /** When this term's arbiter was last sent all claims. */
   #completeAt: number | undefined;
-  #isAsked = false;
-  #heardAt = 0;
+  #mustReportAll = false;
+  #answeredAt = 0;
   #now = 0;
 
   constructor(settings: ClaimSettings, view: NodeClaimsView) {
@@ -51,7 +51,7 @@ export class NodeClaims {
   }
 
   get #active(): Arbiter | undefined {
-    return this.#home?.node === this.#settings.self && this.#arbiter?.term === this.#home.term
+    return this.#leaseHolder?.node === this.#settings.self && this.#arbiter?.term === this.#leaseHolder.term
       ? this.#arbiter
       : undefined;
   }
@@ -104,16 +104,16 @@ export class NodeClaims {
 
   onMessage(from: NodeId, message: Message, now: number): void {
     if (message.t === 'claims') return this.#arbiterFor(message)?.onClaims(from, message, now);
-    if (from !== this.#home?.node || message.term !== this.#home.term) return;
-    this.#heardAt = now;
-    this.#isAsked ||= message.wantsAll;
+    if (from !== this.#leaseHolder?.node || message.term !== this.#leaseHolder.term) return;
+    this.#answeredAt = now;
+    this.#mustReportAll ||= message.wantsAll;
     for (const ruling of message.rulings) this.#own.get(ruling.gid)?.onRuling(ruling, now);
   }
 
   /** The sender may have read more of the log than this node. */
   #arbiterFor({ term }: ClaimsMessage): Arbiter | undefined {
     if (this.#arbiter?.term === term) return this.#arbiter;
-    if (term < (this.#arbiter?.term ?? this.#home?.term ?? 0)) return undefined;
+    if (term < (this.#arbiter?.term ?? this.#leaseHolder?.term ?? 0)) return undefined;
     return (this.#arbiter = new Arbiter(term, this.#settings, {
       members: () => this.#view.logState().members,
       waits: this.#view.waits,
@@ -127,9 +127,9 @@ export class NodeClaims {
     for (const own of this.#own.values()) own.tick(now, heartbeatTimeout);
     const longest = this.#view.acceptsWrites() ? LONGEST_SILENCE * heartbeatTimeout : heartbeatTimeout;
     for (const own of this.#waiting) {
-      if (now - Math.max(own.times.asked, this.#heardAt) > longest) own.admit(false, now);
+      if (now - Math.max(own.times.asked, this.#answeredAt) > longest) own.admit(false, now);
       // The request or its grant may have been lost.
-      else if (now - Math.max(own.times.asked, this.#completeAt ?? 0) >= resendAfter) this.#isAsked = true;
+      else if (now - Math.max(own.times.asked, this.#completeAt ?? 0) >= resendAfter) this.#mustReportAll = true;
     }
   }
 
@@ -138,39 +138,44 @@ export class NodeClaims {
     this.#now = now;
     this.#followLog(now);
     do {
-      if (this.#hasNews) this.#report(now);
+      if (this.#mustReport) this.#report(now);
       this.#active?.advance(now);
-    } while (this.#hasNews);
+    } while (this.#mustReport);
   }
 
-  get #hasNews(): boolean {
-    return this.#isAsked || this.#changed.size > 0;
+  get #mustReport(): boolean {
+    return this.#mustReportAll || this.#changed.size > 0;
   }
 
   #followLog(now: number): void {
-    const { home } = this.#view.logState();
+    const leaseHolder = this.#view.logState().home;
     const epoch = this.#view.epoch();
     // The transactions of an earlier epoch cannot commit.
     if (epoch !== this.#epoch || epoch === 0) for (const gid of this.gids) this.end(gid, now);
-    if (epoch === this.#epoch && home?.term === this.#home?.term && home?.node === this.#home?.node) return;
-    if (home?.term !== this.#arbiter?.term) this.#arbiter = undefined;
+    if (
+      epoch === this.#epoch &&
+      leaseHolder?.term === this.#leaseHolder?.term &&
+      leaseHolder?.node === this.#leaseHolder?.node
+    )
+      return;
+    if (leaseHolder?.term !== this.#arbiter?.term) this.#arbiter = undefined;
     this.#epoch = epoch;
-    this.#home = home;
+    this.#leaseHolder = leaseHolder;
     this.#completeAt = undefined;
-    this.#isAsked = this.#own.size > 0;
+    this.#mustReportAll = this.#own.size > 0;
   }
 
   #report(now: number): void {
-    const isComplete = this.#isAsked || this.#completeAt === undefined;
+    const isComplete = this.#mustReportAll || this.#completeAt === undefined;
     const gids = [...(isComplete ? this.#own : this.#changed).keys()];
     this.#changed.clear();
-    this.#isAsked = false;
-    if (this.#home === undefined) return;
+    this.#mustReportAll = false;
+    if (this.#leaseHolder === undefined) return;
     if (isComplete) this.#completeAt = now;
     const open = gids.flatMap((gid) => this.#own.get(gid) ?? []);
-    this.#send(this.#home.node, {
+    this.#send(this.#leaseHolder.node, {
       t: 'claims',
-      term: this.#home.term,
+      term: this.#leaseHolder.term,
       serial: ++this.#serial,
       isComplete,
       claims: open.map(({ claim, times }) => [{ ...claim }, before(now, times)]),

@@ -1,17 +1,17 @@
-import type { ClaimStep, LeaseRequest } from '../../ports/lease.ts';
-import type { Gid, NodeId } from '../../runtime/ids.ts';
-import type { LeaseMessage } from '../messages.ts';
-import { NodeClaims, type NodeClaimsView } from './claims/node-claims.ts';
-import type { ClaimEffect } from './claims/own-claim.ts';
+import type { ClaimStep, LeaseRequest } from '../../../ports/lease.ts';
+import type { Gid, NodeId } from '../../../runtime/ids.ts';
+import type { LeaseMessage } from '../../messages.ts';
+import { NodeClaims, type NodeClaimsView } from './node-claims.ts';
+import type { ClaimEffect } from './own-claim.ts';
 import { LongTransactions, type LongEffect, type LongEvent, type LongView } from './long-transactions.ts';
 import { PendingMigrations } from './migrations.ts';
 import {
-  WriteLease,
+  WholeLease,
   type LeaseEffect,
   type LeaseEvent,
   type LeaseNodeSettings,
   type LeaseView,
-} from './write-lease.ts';
+} from './whole-lease.ts';
 
 export type LeaseAgentEvent =
   | LeaseEvent
@@ -30,7 +30,7 @@ type View = Omit<LeaseView, 'shareLocks' | 'isSharing'> &
 /** Joins the write lease with the claims on its scopes, the stand-ins of long transactions, and pending migrations. */
 export class LeaseAgent {
   readonly #settings: LeaseNodeSettings;
-  readonly #lease: WriteLease;
+  readonly #lease: WholeLease;
   readonly #claims: NodeClaims;
   readonly #long: LongTransactions;
   readonly #migrations: PendingMigrations;
@@ -49,7 +49,7 @@ export class LeaseAgent {
     });
     const isAway = (gid: Gid): boolean => this.#claims.get(gid)?.isAway ?? this.#lease.isAway(gid);
     this.#migrations = new PendingMigrations(settings, { ...view, peers, isAway });
-    this.#lease = new WriteLease(settings, {
+    this.#lease = new WholeLease(settings, {
       ...view,
       shareLocks: (gid) => this.#shareUnscoped(gid),
       isSharing: () => this.#long.isSharing(this.#now),

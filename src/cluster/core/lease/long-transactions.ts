@@ -1,7 +1,7 @@
-import { comparePriority, parseGid } from '../../commit/gid.ts';
-import type { LeaseRequest } from '../../ports/lease.ts';
-import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
-import type { PeerMessage } from '../messages.ts';
+import { comparePriority, parseGid } from '../../../commit/gid.ts';
+import type { LeaseRequest } from '../../../ports/lease.ts';
+import type { Gid, LogIndex, NodeId } from '../../../runtime/ids.ts';
+import type { PeerMessage } from '../../messages.ts';
 
 export interface LongSettings {
   readonly self: NodeId;

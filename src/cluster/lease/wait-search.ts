@@ -2,7 +2,7 @@ import { performance } from 'node:perf_hooks';
 import { SCOPES_SINCE } from '../../commit/core/protocol-version.ts';
 import type { LeaseRequest } from '../../ports/lease.ts';
 import type { Gid } from '../../runtime/ids.ts';
-import type { Wait } from '../core/long-transactions.ts';
+import type { Wait } from '../core/lease/long-transactions.ts';
 import type { LocalNode, Replica } from '../ports.ts';
 
 /** Milliseconds between two searches, while the core needs them. */

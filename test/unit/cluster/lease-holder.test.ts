@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { SerializableHome } from '../../../src/cluster/clients/serializable-home.ts';
+import { SerializableHome } from '../../../src/cluster/core/lease/tenure.ts';
 import { LogState } from '../../../src/commit/core/log-state.ts';
 import { HOME_MOVES } from '../../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../src/commit/core/types.ts';

@@ -1,7 +1,7 @@
 import type { ClaimNotice, ClaimStep, LeaseRequest } from '../../../ports/lease.ts';
 import type { Gid } from '../../../runtime/ids.ts';
 import { withScopes, type Scope } from '../../../sql/core/scopes.ts';
-import type { UnlistedLocks } from '../long-transactions.ts';
+import type { UnlistedLocks } from './long-transactions.ts';
 import { grant, type Blocker, type Claim, type ClaimTimes, type Ruling } from './claim.ts';
 
 export type ClaimEffect =

@@ -1,10 +1,10 @@
-import type { LogState } from '../../commit/core/log-state.ts';
-import { HOME_MOVES, LEASE_SINCE } from '../../commit/core/protocol-version.ts';
-import type { LogCommand } from '../../commit/core/types.ts';
-import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
-import type { PeerMessage } from '../messages.ts';
-import { HASTE } from './claims/claim.ts';
-import type { ClaimSettings } from './claims/claim-table.ts';
+import type { LogState } from '../../../commit/core/log-state.ts';
+import { HOME_MOVES, LEASE_SINCE } from '../../../commit/core/protocol-version.ts';
+import type { LogCommand } from '../../../commit/core/types.ts';
+import type { Epoch, Gid, LogIndex, NodeId } from '../../../runtime/ids.ts';
+import type { PeerMessage } from '../../messages.ts';
+import { HASTE } from './claim.ts';
+import type { ClaimSettings } from './claim-table.ts';
 import { cycleOfOlder, type Wait } from './long-transactions.ts';
 
 export type LeaseNodeSettings = ClaimSettings;
@@ -62,12 +62,12 @@ interface Want {
 }
 
 /**
- * This node's part in the write lease (docs/internals/lease.md). The log names the holder (commit/core/home.ts). A node
+ * This node's part in the write lease (docs/internals/lease.md). The log names the holder (commit/core/lease-holder.ts). A node
  * whose transactions wait tells all members, and the holder proposes the next one when its own transactions are done.
  * Only SERIALIZABLE depends on the lease for its safety, and the leader checks that. Other transactions wait here only
  * while some proxy is too old for scopes (claims/).
  */
-export class WriteLease {
+export class WholeLease {
   readonly #self: NodeId;
   readonly #settings: LeaseNodeSettings;
   readonly #view: LeaseView;

@@ -1,4 +1,4 @@
-import type { Wait } from '../long-transactions.ts';
+import type { Wait } from './long-transactions.ts';
 
 /** A set of transactions, with one bit for each. */
 type Bits = Int32Array;

@@ -14,11 +14,11 @@ import type {
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import type { LockSchema } from '../../sql/scopes/schema.ts';
-import { RECONSIDER_AFTER } from '../core/claims/arbiter.ts';
-import type { LeaseAgentEffect } from '../core/lease-agent.ts';
+import { RECONSIDER_AFTER } from '../core/lease/arbiter.ts';
+import type { LeaseAgentEffect } from '../core/lease/lease-agent.ts';
 import type { LocalNode, OpenLocks, Replica } from '../ports.ts';
 import { MigrationWaits, type MigrationWaitsOptions, type TableWaitStatus } from './migrations.ts';
-import { SerializableHome } from './serializable-home.ts';
+import { SerializableHome } from '../core/lease/tenure.ts';
 import { WaitSearch, type WaitSearchOptions } from './wait-search.ts';
 
 /** Hooks for metrics. */
@@ -55,7 +55,7 @@ interface Entrant {
   listener?: (notice: ClaimNotice) => void;
 }
 
-/** Joins this node's sessions and its PostgreSQL with the core's part for the write lease (core/lease-agent.ts). */
+/** Joins this node's sessions and its PostgreSQL with the lease's core. Begin at core/lease/lease-agent.ts. */
 export class LeaseTickets implements Lease, Claims {
   readonly waits: MigrationWaits;
   readonly #options: LeaseTicketsOptions;

@@ -52,7 +52,7 @@ export type Verdict = 'early' | 'recall' | 'wait' | 'share' | 'locked' | 'pass';
 export const neverWaits = ({ policy }: Scope): boolean => policy !== undefined;
 
 /** Decides whether a request may be granted despite a holder, or which step comes first. */
-export function judge(conflict: Conflict, holder: Holder, circumstances: Circumstances): Verdict {
+export function verdictOn(conflict: Conflict, holder: Holder, circumstances: Circumstances): Verdict {
   const { locks, keys, wanted, held } = conflict;
   const { running, standIns } = holder.claim;
   const { now, slice, patience, isCycle } = circumstances;

@@ -1,6 +1,6 @@
 import type { Members } from '../../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../../runtime/ids.ts';
-import type { Wait } from '../long-transactions.ts';
+import type { Wait } from './long-transactions.ts';
 import { ClaimTable, type ClaimSettings } from './claim-table.ts';
 import { before, type ClaimsMessage, type Ruling, type RulingsMessage } from './claim.ts';
 

@@ -1,12 +1,12 @@
 import type { Gid, NodeId } from '../../../runtime/ids.ts';
 import { Overlap, overlapOfAll, type Scope } from '../../../sql/core/scopes.ts';
-import type { LongSettings, Wait } from '../long-transactions.ts';
+import type { LongSettings, Wait } from './long-transactions.ts';
 import { grant, HASTE, type Blocker, type Claim, type ClaimTimes, type LeaseSettings, type Ruling } from './claim.ts';
 import {
   conflictOf,
   ENDURANCE,
   isOfQueue,
-  judge,
+  verdictOn,
   neverWaits,
   type Conflict,
   type Holder,
@@ -42,7 +42,7 @@ interface Request {
   readonly wanted: readonly Scope[];
   readonly conflicts: Map<Entry, Conflict>;
   /** An earlier request of another node, whose turn comes first. */
-  rival: Request | undefined;
+  queuedBehind: Request | undefined;
   /** The scopes for which it may have to wait for any time. Only requests for the same rows then queue behind it. */
   stuckAt: readonly Scope[];
   explainedAt: number;
@@ -56,7 +56,7 @@ interface Round {
   readonly turns: Request[];
   readonly blocked: ReadonlySet<string>;
   readonly waits: WaitGraph;
-  /** Includes the waits for rivals. */
+  /** Includes the waits behind earlier requests. */
   readonly queues: WaitGraph;
 }
 
@@ -111,7 +111,7 @@ export class ClaimTable {
 
   #enqueue(entry: Entry, wanted: readonly Scope[], now: number): void {
     const explainedAt = entry.times.asked;
-    const request: Request = { entry, wanted, conflicts: new Map(), rival: undefined, stuckAt: [], explainedAt };
+    const request: Request = { entry, wanted, conflicts: new Map(), queuedBehind: undefined, stuckAt: [], explainedAt };
     this.#requests.set(entry, request);
     this.#arrivals.push(request);
     for (const holder of this.#entries.values()) compare(request, holder, now);
@@ -142,7 +142,7 @@ export class ClaimTable {
   #isUnrelated(request: Request): boolean {
     if (this.#requests.get(request.entry) !== request || request.conflicts.size > 0) return false;
     return [...this.#requests.values()].every(
-      (other) => other.entry.node === request.entry.node || meeting(other, request) === Overlap.none,
+      (other) => other.entry.node === request.entry.node || overlapOf(other, request) === Overlap.none,
     );
   }
 
@@ -165,11 +165,11 @@ export class ClaimTable {
     this.#nextRoundAt += pairs * (this.#settings.lease.pairCost ?? PAIR_COST);
   }
 
-  *#waits(onServers: readonly Wait[], withRivals: boolean): Iterable<Wait> {
+  *#waits(onServers: readonly Wait[], withQueues: boolean): Iterable<Wait> {
     yield* onServers;
-    for (const { entry, conflicts, rival } of this.#requests.values()) {
+    for (const { entry, conflicts, queuedBehind } of this.#requests.values()) {
       for (const holder of conflicts.keys()) yield [entry.claim.gid, holder.claim.gid];
-      if (withRivals && rival !== undefined) yield [entry.claim.gid, rival.entry.claim.gid];
+      if (withQueues && queuedBehind !== undefined) yield [entry.claim.gid, queuedBehind.entry.claim.gid];
     }
   }
 
@@ -184,13 +184,13 @@ export class ClaimTable {
     for (const [holder, conflict] of conflicts) {
       const isBlocked = round.blocked.has(holder.claim.gid);
       const isCycle = (isBlocked || this.#requests.has(holder)) && round.waits.leads(holder.claim.gid, gid);
-      const verdict = judge(conflict, holder, { now, slice, patience, holders, isUrgent, isCycle, isBlocked });
+      const verdict = verdictOn(conflict, holder, { now, slice, patience, holders, isUrgent, isCycle, isBlocked });
       if (verdict !== 'pass') open.set(holder, verdict);
       if (verdict === 'early') this.#isPressing ||= conflict.locks === Overlap.possible || isOfQueue(conflict);
       else if (verdict === 'wait') this.#isPressing ||= now - holder.changedAt < slice;
     }
-    request.rival = open.size === 0 ? this.#rivalOf(request, round) : undefined;
-    if (open.size === 0 && request.rival === undefined) return this.#grant(entry, now);
+    request.queuedBehind = open.size === 0 ? this.#requestAhead(request, round) : undefined;
+    if (open.size === 0 && request.queuedBehind === undefined) return this.#grant(entry, now);
     request.stuckAt = [...open].flatMap(([holder, verdict]) =>
       verdict === 'locked' || now - holder.times.active > ENDURANCE * patience ? conflicts.get(holder)!.wanted : [],
     );
@@ -206,30 +206,30 @@ export class ClaimTable {
     for (const [holder, verdict] of open) {
       if (verdict !== type || now - holder.orderedAt < this.#settings.resendAfter) continue;
       holder.orderedAt = now;
-      this.#tell(holder, type);
+      this.#sendRuling(holder, type);
     }
   }
 
   #explain(request: Request, open: ReadonlyMap<Entry, Verdict>, { now, waits }: Round): void {
-    const { entry, wanted, conflicts, rival } = request;
+    const { entry, wanted, conflicts, queuedBehind } = request;
     const locked = [...open.keys()].filter((holder) => open.get(holder) === 'locked');
     const refuser = locked.find((holder) => conflicts.get(holder)!.wanted.some(({ policy }) => policy === 'nowait'));
     if (refuser === undefined && now - request.explainedAt < this.#settings.resendAfter / 2) return;
     request.explainedAt = now;
-    const holders = new Set([refuser ?? [], locked, [...open.keys()], rival?.entry ?? []].flat());
+    const holders = new Set([refuser ?? [], locked, [...open.keys()], queuedBehind?.entry ?? []].flat());
     const blockers = [...holders].slice(0, MOST_BLOCKERS).map((holder): Blocker => {
       const { gid, backend } = holder.claim;
       const table = (conflicts.get(holder)?.wanted ?? wanted).at(0)?.table ?? '';
       return { gid, backend, table, mayDeadlock: locked.includes(holder) && waits.leads(gid, entry.claim.gid) };
     });
     if (refuser !== undefined) this.#requests.delete(entry);
-    this.#tell(entry, refuser === undefined ? 'wait' : 'refuse', blockers);
+    this.#sendRuling(entry, refuser === undefined ? 'wait' : 'refuse', blockers);
   }
 
   /** Nodes take turns at a scope. A turn admits all of a node's requests that are waiting when it begins. */
-  #rivalOf(request: Request, { now, requests, turns, queues }: Round): Request | undefined {
+  #requestAhead(request: Request, { now, requests, turns, queues }: Round): Request | undefined {
     const { node, claim } = request.entry;
-    if (turns.some((turn) => turn.entry.node === node && meeting(turn, request) !== Overlap.none)) return undefined;
+    if (turns.some((turn) => turn.entry.node === node && overlapOf(turn, request) !== Overlap.none)) return undefined;
     let isFirst = true;
     for (const earlier of requests) {
       if (earlier === request) break;
@@ -246,7 +246,7 @@ export class ClaimTable {
     const { slice, patience } = this.#settings.lease;
     const { node, claim, times } = request.entry;
     if (earlier.entry.node === node || now - earlier.entry.times.asked < slice) return false;
-    const overlap = meeting(earlier, request);
+    const overlap = overlapOf(earlier, request);
     if (overlap === Overlap.none || (overlap === Overlap.weak && now - times.asked > ENDURANCE * patience))
       return false;
     if (earlier.stuckAt.length > 0 && overlapOfAll(earlier.stuckAt, request.wanted) !== Overlap.certain) return false;
@@ -264,10 +264,10 @@ export class ClaimTable {
     entry.orderedAt = -Infinity;
     this.#requests.delete(entry);
     for (const request of this.#requests.values()) compare(request, entry, now);
-    this.#tell(entry, 'grant');
+    this.#sendRuling(entry, 'grant');
   }
 
-  #tell({ node, claim: { gid, request } }: Entry, type: Ruling['type'], blockers?: readonly Blocker[]): void {
+  #sendRuling({ node, claim: { gid, request } }: Entry, type: Ruling['type'], blockers?: readonly Blocker[]): void {
     this.#rule(node, { type, gid, request, blockers });
   }
 }
@@ -283,5 +283,5 @@ function compare({ entry, wanted, conflicts }: Request, holder: Entry, now: numb
 const areSame = (a: readonly Scope[], b: readonly Scope[]): boolean =>
   a === b || JSON.stringify(a) === JSON.stringify(b);
 
-const meeting = (a: Request, b: Request): Overlap =>
+const overlapOf = (a: Request, b: Request): Overlap =>
   a.entry.claim.database === b.entry.claim.database ? overlapOfAll(a.wanted, b.wanted) : Overlap.none;

@@ -1,6 +1,6 @@
-import type { Gid, NodeId } from '../../runtime/ids.ts';
+import type { Gid, NodeId } from '../../../runtime/ids.ts';
 import type { LongView } from './long-transactions.ts';
-import type { LeaseNodeSettings } from './write-lease.ts';
+import type { LeaseNodeSettings } from './whole-lease.ts';
 
 /** A migration stays pending for so many times `lease.patience` after it has lost the lease. */
 const OUTLASTS = 2;
