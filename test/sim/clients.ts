@@ -167,7 +167,7 @@ class Client {
     }
     if (core.refusal !== undefined || !replica.isUp) return this.#failed('57P03');
     const serializable = this.#serializable;
-    const term = serializable && this.#node.home.admit(serializable.since, core.logState.version >= HOME_MOVES);
+    const term = serializable && core.leases.tenure.admit(serializable.since, core.logState.version >= HOME_MOVES);
     if (term instanceof PgError) return this.#failed(term.sqlstate);
     const gid = this.#gid ?? this.#node.allocate(this.#senior);
     this.#gid = gid;

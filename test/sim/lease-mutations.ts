@@ -1,22 +1,24 @@
 import type { Mutation } from './mutations.ts';
 
-const LEASE = 'src/cluster/core/lease/whole-lease.ts';
-const LONG = 'src/cluster/core/lease/long-transactions.ts';
-const MIGRATIONS = 'src/cluster/core/lease/migrations.ts';
-const CLAIMS = 'src/cluster/core/lease';
+const LEASE = 'src/cluster/core/lease';
+const WHOLE = `${LEASE}/whole-lease.ts`;
+const LONG = `${LEASE}/long-transactions.ts`;
+const MIGRATIONS = `${LEASE}/migrations.ts`;
 
 export const LEASE_MUTATIONS: readonly Mutation[] = [
   {
     name: 'admits transactions after the slice',
-    edits: [[LEASE, 'if (!isOpen && !this.#long.has(gid)) continue;', '']],
+    edits: [[`${LEASE}/tickets.ts`, 'if (!isWithinSlice && !isLong) continue;', '']],
   },
   {
     name: 'hands the lease to the first node that waits',
-    edits: [[LEASE, 'nodes.find((node) => node > this.#self) ?? nodes.at(0)', 'nodes.at(0)']],
+    edits: [
+      [`${LEASE}/lease-requests.ts`, 'nodes.find((node) => node > this.#settings.self) ?? nodes.at(0)', 'nodes.at(0)'],
+    ],
   },
   {
     name: 'hands the lease over without stand-ins',
-    edits: [[LEASE, 'this.#view.shareLocks(gid);', '']],
+    edits: [[WHOLE, 'this.#unscoped.shareLocks(gid);', '']],
   },
   {
     name: 'finds no deadlock between nodes',
@@ -28,7 +30,7 @@ export const LEASE_MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'hands the lease over while a migration is in a lock queue',
-    edits: [[LEASE, 'for (const gid of this.#queued) this.#contest(gid);\n      this.#progressAt = now;', '']],
+    edits: [[WHOLE, 'this.#unscoped.clearLockQueues(patience, now);', '']],
   },
   {
     name: 'keeps the migration of a dead node pending',
@@ -36,23 +38,23 @@ export const LEASE_MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'lets one node keep a scope for which another waits',
-    edits: [[`${CLAIMS}/claim-table.ts`, 'if (!queues.leads(earlier.entry.claim.gid, claim.gid)) return earlier;', '']],
+    edits: [[`${LEASE}/claim-table.ts`, 'if (!queues.leads(earlier.entry.claim.gid, claim.gid)) return earlier;', '']],
   },
   {
     name: 'grants a scope between two rounds although another node holds it',
-    edits: [[`${CLAIMS}/claim-table.ts`, ' || request.conflicts.size > 0', '']],
+    edits: [[`${LEASE}/claim-table.ts`, ' || request.conflicts.size > 0', '']],
   },
   {
     name: 'lets statements on two nodes wait for one stand-in',
-    edits: [[`${CLAIMS}/passing.ts`, 'queues ? Infinity :', 'queues ? 0 :']],
+    edits: [[`${LEASE}/passing.ts`, 'queues ? Infinity :', 'queues ? 0 :']],
   },
   {
     name: 'gives up a new key for stand-ins',
-    edits: [[`${CLAIMS}/own-claim.ts`, "mode === 'key' ? unlisted.written : unlisted.whole", 'unlisted.whole']],
+    edits: [[`${LEASE}/own-claim.ts`, "mode === 'key' ? unlisted.written : unlisted.whole", 'unlisted.whole']],
   },
   {
     name: 'grants scopes before all members have reported theirs',
-    edits: [[`${CLAIMS}/arbiter.ts`, 'reporters.every(({ isKnown }) => isKnown)', 'true']],
+    edits: [[`${LEASE}/arbiter.ts`, "reporters.every(({ knowledge }) => knowledge.name !== 'none')", 'true']],
   },
   {
     name: 'relies on a stand-in that has failed',
@@ -71,5 +73,17 @@ export const LEASE_MUTATIONS: readonly Mutation[] = [
         'equalities, held)) return Overlap.possible;',
       ],
     ],
+  },
+  {
+    name: 'hands the lease over while tickets run',
+    edits: [[WHOLE, 'this.#revokeAll();\n    return true;', 'return true;']],
+  },
+  {
+    name: 'keeps a granted request open',
+    edits: [[`${LEASE}/claim-table.ts`, 'this.#requests.delete(entry);\n    for (const request', 'for (const request']],
+  },
+  {
+    name: 'relies on stand-ins from before a grant',
+    edits: [[`${LEASE}/claim.ts`, "claim.standIns = 'none';", '']],
   },
 ];

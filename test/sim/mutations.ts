@@ -32,7 +32,7 @@ const FOLLOWER = 'src/consensus/core/follower.ts';
 const SALVAGE = 'src/commit/core/salvage.ts';
 const GID = 'src/commit/gid.ts';
 const CHECKSUM = 'src/commit/checksum.ts';
-const HOME = 'src/cluster/core/lease/tenure.ts';
+const TENURE = 'src/cluster/core/lease/tenure.ts';
 
 /** Each must be caught by some seed, or explained: a fault that nothing notices is a gap in the checks. */
 export const MUTATIONS: readonly Mutation[] = [
@@ -101,7 +101,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'takes SERIALIZABLE transactions before it has committed those of others',
-    edits: [[HOME, 'if (home?.node === this.#self && committed >= this.#from)', 'if (home?.node === this.#self)']],
+    edits: [[TENURE, ' && committed >= this.#state.upTo', '']],
   },
   {
     name: 'leaves without a word',

@@ -1,7 +1,6 @@
 import { NodeCore } from '../../src/cluster/core/node-core.ts';
 import type { NodeEffect, NodeEvent } from '../../src/cluster/core/types.ts';
 import type { PeerMessage } from '../../src/cluster/messages.ts';
-import { SerializableHome } from '../../src/cluster/core/lease/tenure.ts';
 import type { LogSnapshot } from '../../src/commit/core/log-state.ts';
 import { FIRST_VERSION, GROUPS_SINCE, PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../src/commit/core/types.ts';
@@ -47,7 +46,6 @@ export class SimNode implements Endpoint {
   readonly locks: LockClients;
   readonly leases: LeaseClients;
   core!: NodeCore;
-  home!: SerializableHome;
   raft!: RaftCore;
   replica!: Replica;
   clock!: HybridClock;
@@ -203,7 +201,6 @@ export class SimNode implements Endpoint {
     };
     const snapshot = restored.snapshot === null ? undefined : (decode(restored.snapshot.state) as LogSnapshot);
     this.core = new NodeCore(own, snapshot, this.raft.lastIndex);
-    this.home = new SerializableHome(this.id);
     this.replica = new Replica(this);
     this.storage.onPersisted = (seq) => this.stepRaft({ type: 'persisted', seq });
     this.world.network.reset(this.id);
@@ -330,10 +327,9 @@ export class SimNode implements Endpoint {
         if (effect.type !== 'append') this.#perform(effect);
         else if (!refused) refused = !this.#append(effect);
       }
+      this.core.leases.verify();
     }
     this.#stepping = false;
-    const { logState, committed } = this.core;
-    this.home.look(logState.home, logState.index, committed, this.now);
   }
 
   #append({ term, index, command }: Extract<NodeEffect, { type: 'append' }>): boolean {

@@ -5,6 +5,7 @@ import type { LogCommand, Rejection } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Beat } from '../messages.ts';
+import { DirectRequests } from './lease/old-proxies/direct-requests.ts';
 
 /** A node that is further behind is not let in: all commits would wait until it has caught up. */
 export const ADMIT_WITHIN = 32;
@@ -16,12 +17,6 @@ export const LOCK_LEASE = 2;
  * than half.
  */
 const FREE_LOCKS_AFTER = 3;
-
-/**
- * Milliseconds for which a node keeps the SERIALIZABLE transactions, however much others want them, so that each gets
- * some done: at least, and while it commits some.
- */
-const HOME_TURN = { least: 100, busy: 500 };
 
 export interface LeaderSettings {
   readonly self: NodeId;
@@ -56,9 +51,7 @@ export class LeaderDuties {
   #checked: number;
   /** When this leader first saw that an epoch had ended in which sessions hold locks. */
   readonly #orphanedAt = new Map<string, number>();
-  /** When the SERIALIZABLE transactions last went to another node, and when the last of them was committed. */
-  #homeMoved = -Infinity;
-  #homeUsed = -Infinity;
+  readonly #directRequests = new DirectRequests();
 
   /** `former` are the duties of the same term whose view of the log turned out wrong. */
   constructor(settings: LeaderSettings, term: number, applied: LogState, now: number, former?: LeaderDuties) {
@@ -114,8 +107,7 @@ export class LeaderDuties {
   /** The holder may hand the lease over at any time. A node that asks for itself may have to wait, and asks again. */
   mayMoveLease(proposer: NodeId, to: NodeId, now: number): boolean {
     if (proposer !== to) return proposer === this.#overlay.home?.node;
-    const since = now - this.#homeMoved;
-    return since >= HOME_TURN.least && (since >= HOME_TURN.busy || now - this.#homeUsed >= HOME_TURN.least);
+    return this.#directRequests.mayMoveLease(now);
   }
 
   /** The command is appended next. Only this leader appends in its term, so the index is known beforehand. */
@@ -123,8 +115,7 @@ export class LeaderDuties {
     const index = (this.#overlay.index + 1) as LogIndex;
     // Its silence as a member begins now, whatever it was before.
     if (command.type === 'admit') this.#lastGood.set(command.node, now);
-    if (command.type === 'serializable-home') this.#homeMoved = now;
-    else if (command.type === 'commit' && command.serializable !== undefined) this.#homeUsed = now;
+    this.#directRequests.onAppend(command, now);
     this.#overlay.apply(index, command);
     return index;
   }

@@ -177,7 +177,7 @@ export class NodeCore {
     return this.#participant;
   }
 
-  get leases(): Pick<LeaseAgent, 'has' | 'needsWaits' | 'claims' | 'long' | 'migrations'> {
+  get leases(): Pick<LeaseAgent, 'has' | 'needsWaits' | 'tenure' | 'claims' | 'long' | 'migrations' | 'verify'> {
     return this.#leases;
   }
 

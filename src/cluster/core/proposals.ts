@@ -1,3 +1,4 @@
+import { isLeaseMove } from '../../commit/core/lease-holder.ts';
 import type { LogState } from '../../commit/core/log-state.ts';
 import { PROTOCOL_VERSION } from '../../commit/core/protocol-version.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
@@ -118,7 +119,7 @@ export class Proposals {
     const duties = this.#duties;
     // Anything but the leader of that very term says nothing: the sender asks again when it knows better.
     if (duties === undefined || duties.term !== term || duties.isOvertaken(command)) return;
-    if (command.type === 'serializable-home' && !duties.mayMoveLease(from, command.node, this.#view.now())) return;
+    if (isLeaseMove(command) && !duties.mayMoveLease(from, command.node, this.#view.now())) return;
     // Before the ADMIT: once all nodes of a new cluster take writes, its first statements must find all features.
     if (proposal.version !== undefined) {
       duties.onVersion(from, proposal.version);

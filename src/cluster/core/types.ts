@@ -12,7 +12,7 @@ import type { Finished, FinishRequest } from './finisher.ts';
 import type { LeaderSettings } from './leader-duties.ts';
 import type { LeaseAgentEffect, LeaseAgentEvent } from './lease/lease-agent.ts';
 import type { LockEffect, LockRequest } from './lock-agent.ts';
-import type { LeaseNodeSettings } from './lease/whole-lease.ts';
+import type { LeaseNodeSettings } from './lease/settings.ts';
 
 export interface NodeSettings extends CoordinatorSettings, LeaderSettings, LeaseNodeSettings {
   /** Every node that holds data, this one among them. */

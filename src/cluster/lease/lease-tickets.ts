@@ -1,4 +1,5 @@
 import { performance } from 'node:perf_hooks';
+import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
 import { HOME_MOVES, LEASE_SINCE, MIGRATIONS_SINCE, SCOPES_SINCE } from '../../commit/core/protocol-version.ts';
 import * as reports from '../../commit/core/reports.ts';
 import { parseGid } from '../../commit/gid.ts';
@@ -14,11 +15,9 @@ import type {
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import type { LockSchema } from '../../sql/scopes/schema.ts';
-import { RECONSIDER_AFTER } from '../core/lease/arbiter.ts';
 import type { LeaseAgentEffect } from '../core/lease/lease-agent.ts';
 import type { LocalNode, OpenLocks, Replica } from '../ports.ts';
 import { MigrationWaits, type MigrationWaitsOptions, type TableWaitStatus } from './migrations.ts';
-import { SerializableHome } from '../core/lease/tenure.ts';
 import { WaitSearch, type WaitSearchOptions } from './wait-search.ts';
 
 /** Hooks for metrics. */
@@ -59,12 +58,11 @@ interface Entrant {
 export class LeaseTickets implements Lease, Claims {
   readonly waits: MigrationWaits;
   readonly #options: LeaseTicketsOptions;
-  readonly #serializable: SerializableHome;
   readonly #search: WaitSearch;
   readonly #entrants = new Map<Gid, Entrant>();
-  /** Sessions are told after the core's step, when `#serializable` knows of it. */
-  readonly #news: (() => void)[] = [];
-  #wasHere = false;
+  /** The calls to sessions, which wait until all effects of the core's step are performed. */
+  readonly #callbacks: (() => void)[] = [];
+  #wasHeld = false;
   #alarm: NodeJS.Timeout | undefined;
 
   constructor(options: LeaseTicketsOptions) {
@@ -73,7 +71,6 @@ export class LeaseTickets implements Lease, Claims {
       [...this.#entrants.values()].some(({ request }) => request.backend === backend && this.#awaitsScope(request.gid)),
     );
     this.#search = new WaitSearch(options, this.#entrants);
-    this.#serializable = new SerializableHome(options.self);
   }
 
   get #node(): LocalNode {
@@ -98,7 +95,7 @@ export class LeaseTickets implements Lease, Claims {
   }
 
   admit(after: number): LogIndex | PgError {
-    return this.#serializable.admit(after, this.#node.core.logState.version >= HOME_MOVES);
+    return this.#node.core.leases.tenure.admit(after, this.#node.core.logState.version >= HOME_MOVES);
   }
 
   async schema(database: string): Promise<LockSchema | undefined> {
@@ -187,7 +184,7 @@ export class LeaseTickets implements Lease, Claims {
   }
 
   get isHeld(): boolean {
-    return this.#serializable.isHere;
+    return this.#node.core.leases.tenure.isHeld;
   }
 
   perform(effect: LeaseAgentEffect): void {
@@ -206,7 +203,7 @@ export class LeaseTickets implements Lease, Claims {
     switch (effect.type) {
       case 'claim-notice':
         if (effect.notice.type === 'granted') observer.waited(seconds, effect.notice.isHeld);
-        return void this.#news.push(() => entrant.listener?.(effect.notice));
+        return void this.#callbacks.push(() => entrant.listener?.(effect.notice));
       case 'lease-granted':
         observer.waited(seconds, effect.isHeld);
         return this.#change(entrant, 'granted');
@@ -227,7 +224,7 @@ export class LeaseTickets implements Lease, Claims {
 
   #change(entrant: Entrant, state: TicketState): void {
     if (entrant.ticket !== undefined) entrant.ticket.state = state;
-    this.#news.push(() => entrant.wake?.());
+    this.#callbacks.push(() => entrant.wake?.());
   }
 
   async #listLocks({ request, locks }: Entrant, isComplete: boolean): Promise<void> {
@@ -240,17 +237,16 @@ export class LeaseTickets implements Lease, Claims {
 
   /** The core has taken a step. */
   progressed(): void {
-    const { logState, committed, leases } = this.#node.core;
-    this.#serializable.look(logState.home, logState.index, committed, performance.now());
-    if (this.#serializable.isHere && !this.#wasHere) this.#options.observer.event('acquired');
-    this.#wasHere = this.#serializable.isHere;
-    // A session may cause further steps, whose news must not overtake these.
-    while (this.#news.length > 0) this.#news.shift()!();
+    const { leases } = this.#node.core;
+    if (leases.tenure.isHeld && !this.#wasHeld) this.#options.observer.event('acquired');
+    this.#wasHeld = leases.tenure.isHeld;
+    // A session may cause further steps, whose callbacks must not overtake these.
+    while (this.#callbacks.length > 0) this.#callbacks.shift()!();
     if (leases.claims.arbiter?.isPressing !== true) return;
     this.#alarm ??= setTimeout(() => {
       this.#alarm = undefined;
       this.#node.step({ type: 'lease-time' });
-    }, RECONSIDER_AFTER).unref();
+    }, LEASE_TIMES.arbiterTimer).unref();
   }
 
   /** To be called often. */

@@ -1,18 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
 import type { Migration, Migrations, MigrationStep, NodeUser } from '../../ports/migrations.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Replica } from '../ports.ts';
 import { TableUsers, type TableUsersOptions } from './table-users.ts';
-
-// All times are milliseconds.
-/** A migration keeps the lease for so long, because most users of a table are single reads. */
-const KEEPS_LEASE = 50;
-/** The bounds of the pause between two polls, which is a quarter of the wait so far. */
-const [FIRST_PAUSE, LAST_PAUSE] = [5, 200];
-/** A user that has waited so long may be waiting for the migration. The default of deadlock_timeout. */
-const SUSPECTS_DEADLOCK = 1000;
-/** A statement that may not lock its tables after all waits for no transaction that is older. */
-const PERHAPS_AGE = 5000;
 
 const RUN: MigrationStep = { type: 'run' };
 
@@ -113,7 +104,7 @@ export class MigrationWaits implements Migrations {
     const blocksReads = all.some(([, mode]) => mode === 'ACCESS EXCLUSIVE');
     node().step({ type: 'lease-migrate', gid, database, blocksReads });
     const counts = (user: NodeUser): boolean =>
-      (user.node !== self || user.pid !== backend) && (when !== 'perhaps' || user.age < PERHAPS_AGE);
+      (user.node !== self || user.pid !== backend) && (when !== 'perhaps' || user.age < LEASE_TIMES.oldestAwaitedUser);
     const poll = async (): Promise<NodeUser[]> => (await this.users.find(database, all)).filter(counts);
     waiting.users = await poll();
     if (waiting.users.length === 0) return RUN;
@@ -134,12 +125,12 @@ export class MigrationWaits implements Migrations {
       const waited = now - began;
       if (waited >= limit) return { type: 'timed-out', user: waiting.users[0] };
       if (!holdsLocks || !waiting.users.some(({ isWaiting }) => isWaiting)) unblockedAt = now;
-      if (now - unblockedAt > SUSPECTS_DEADLOCK) return { type: 'deadlock' };
-      if (hasLease && waited >= KEEPS_LEASE) {
+      if (now - unblockedAt > LEASE_TIMES.migrationDeadlockTimeout) return { type: 'deadlock' };
+      if (hasLease && waited >= LEASE_TIMES.migrationKeepsLease) {
         hasLease = false;
         this.#options.node().step({ type: 'lease-suspend', gid });
       }
-      await sleep(Math.min(Math.max(waited / 4, FIRST_PAUSE), LAST_PAUSE, limit - waited));
+      await sleep(Math.min(LEASE_TIMES.migrationPollInterval(waited), limit - waited));
       waiting.users = (await poll()).filter((user) => awaited.has(nameOf(user)));
     }
     return hasLease ? RUN : { type: 'ask-again' };

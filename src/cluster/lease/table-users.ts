@@ -1,12 +1,10 @@
+import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
 import type { NodeUser, RelationLock, TableUser } from '../../ports/migrations.ts';
 import { deadline } from '../../runtime/deadline.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { TableUsersMessage } from '../messages.ts';
 import type { LocalNode, PeerSender, Replica } from '../ports.ts';
-
-/** Milliseconds. */
-const ANSWER_TIMEOUT = 2000;
 
 export interface TableUsersOptions {
   readonly self: NodeId;
@@ -63,7 +61,7 @@ export class TableUsers {
       this.#options.log.debug({ database }, `could not ask node ${node} for the users of tables`);
       return [];
     }
-    const limit = deadline(ANSWER_TIMEOUT, 'the node did not answer');
+    const limit = deadline(LEASE_TIMES.tableUsersTimeout, 'the node did not answer');
     try {
       return await Promise.race([new Promise<readonly TableUser[]>((got) => this.#answers.set(id, got)), limit.passed]);
     } finally {

@@ -1,12 +1,11 @@
 import { performance } from 'node:perf_hooks';
+import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
 import { SCOPES_SINCE } from '../../commit/core/protocol-version.ts';
 import type { LeaseRequest } from '../../ports/lease.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Wait } from '../core/lease/long-transactions.ts';
 import type { LocalNode, Replica } from '../ports.ts';
-
-/** Milliseconds between two searches, while the core needs them. */
-const PAUSE = 150;
+import { releaseAdvisoryWaiters } from './old-proxies.ts';
 
 /** A backend, or a request for an advisory lock. */
 type Party = number | string;
@@ -44,7 +43,7 @@ export class WaitSearch {
   tick(now: number): void {
     const node = this.#options.node();
     if (this.#beganAt !== undefined) return node.step({ type: 'lease-silence', duration: now - this.#beganAt });
-    if (now - this.#endedAt < PAUSE) return;
+    if (now - this.#endedAt < LEASE_TIMES.waitPollInterval) return;
     const wasNeeded = this.#wasNeeded;
     this.#wasNeeded = node.core.leases.needsWaits(now);
     if (this.#wasNeeded) void this.#search(now);
@@ -59,7 +58,9 @@ export class WaitSearch {
     const open = before.filter(({ gid }) => this.#transactions.has(gid));
     this.#beganAt = undefined;
     this.#endedAt = performance.now();
-    if (this.#options.node().core.logState.version < SCOPES_SINCE) this.#releaseAdvisoryWaiters(open);
+    const node = this.#options.node();
+    if (node.core.logState.version < SCOPES_SINCE)
+      releaseAdvisoryWaiters(node, open, this.#options.waitsForAdvisoryLock);
     else this.#addAdvisoryWaits(graph, open);
     this.#report(this.#betweenNamed(graph, new Map(open.map(({ backend, gid }) => [backend, gid]))));
   }
@@ -95,14 +96,5 @@ export class WaitSearch {
       }
     }
     return waits;
-  }
-
-  /** Older proxies report no advisory locks, so a waiter for one loses the stand-ins that block somebody. */
-  #releaseAdvisoryWaiters(open: readonly LeaseRequest[]): void {
-    const node = this.#options.node();
-    for (const { gid, backend } of open) {
-      if (node.core.leases.long.isAwaited(gid) && this.#options.waitsForAdvisoryLock(backend))
-        node.step({ type: 'lease-leave', gid });
-    }
   }
 }

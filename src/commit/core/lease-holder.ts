@@ -1,22 +1,30 @@
 import type { Epoch, LogIndex, NodeId } from '../../runtime/ids.ts';
-import type { Members } from './types.ts';
+import type { LogCommand, Members } from './types.ts';
 
 /**
- * The member that takes all SERIALIZABLE transactions that write: PostgreSQL finds dangerous structures among those of
- * its own server only. One that needs them takes them over, with a log entry that says so. When its epoch ends they go
- * to the member that has been one for longest.
+ * The lease holder. It is the arbiter of scopes, and runs all SERIALIZABLE transactions that write, because PostgreSQL
+ * finds dangerous structures only within one server. A log entry moves the lease. When the holder's epoch ends, the
+ * longest-serving member gets it.
  */
 export interface Home {
   readonly node: NodeId;
   readonly epoch: Epoch;
   /**
-   * A number for this time of the node's: what it has under way from an earlier one must not be committed. The log
-   * entry that began it; the epoch's while none has ever been taken over, when no node has two such times in one epoch.
+   * Lease term: the log index at which this node became the holder. Until an entry has moved the lease it is the epoch,
+   * because no node then has two terms in one epoch. A SERIALIZABLE transaction commits only in the term of its start.
    */
   readonly term: LogIndex;
 }
 
-/** Epochs are numbered by the log entries that began them. */
+/** Peers exchange this name, which dates from when the lease served only SERIALIZABLE. */
+const LEASE_MOVE = 'serializable-home';
+type LeaseMove = Extract<LogCommand, { type: typeof LEASE_MOVE }>;
+
+/** The log entry that makes a member the lease holder. */
+export const leaseMove = (node: NodeId, epoch: Epoch): LeaseMove => ({ type: LEASE_MOVE, node, epoch });
+export const isLeaseMove = (command: LogCommand): command is LeaseMove => command.type === LEASE_MOVE;
+
+/** The longest-serving member has the lowest epoch, because an epoch is the log index of its admission. */
 export function eldest(members: Members): Home | undefined {
   let found: Home | undefined;
   for (const [node, epoch] of members)
@@ -24,6 +32,7 @@ export function eldest(members: Members): Home | undefined {
   return found;
 }
 
-/** Whether nothing of it has to be written down to know it again. */
-export const isDefault = (home: Home | undefined, members: Members): boolean =>
-  home === undefined || (home.node === eldest(members)?.node && home.term === (home.epoch as number));
+/** True if the holder follows from the members, so that a snapshot need not store it. */
+export const isDefault = (leaseHolder: Home | undefined, members: Members): boolean =>
+  leaseHolder === undefined ||
+  (leaseHolder.node === eldest(members)?.node && leaseHolder.term === (leaseHolder.epoch as number));

@@ -1,5 +1,6 @@
 import { ROLE_CHANGED, SLOT } from '../../catalog/sql/constants.ts';
 import { isChecksumFailure } from '../../commit/checksum.ts';
+import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
 import { namesText } from '../../commit/gid.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
@@ -95,12 +96,6 @@ const INDEPENDENT_OF_SCHEMA = /^(23|40|57014)/;
 /** A transaction of at least this many bytes may have enough similar changes to combine them. */
 const BULK_SIZE = 4096;
 
-/**
- * A stand-in's lock_timeout in milliseconds. A long wait is pointless: the lock's holder is either about to end, or in
- * conflict with the stand-in's transaction.
- */
-const STAND_IN_LOCK_TIMEOUT = 1000;
-
 const slotOf = (origin: string | undefined): string =>
   origin === undefined ? 'standin' : `apply${/\d*$/.exec(origin)?.[0]}`;
 
@@ -189,7 +184,7 @@ export class ApplySession {
     try {
       replay.begin(hasLocks);
       if (hasLocks) role.asProxy.once('SAVEPOINT more');
-      role.asProxy.once(`SET LOCAL lock_timeout = ${STAND_IN_LOCK_TIMEOUT}`);
+      role.asProxy.once(`SET LOCAL lock_timeout = ${LEASE_TIMES.standInLockTimeout}`);
       await new VerifiedChanges(gid, { type: 'inline', data: records }, false).feed(replay, () => undefined);
       role.asProxy.once('SET LOCAL lock_timeout = 0');
       if (hasLocks) role.asProxy.once('RELEASE more');

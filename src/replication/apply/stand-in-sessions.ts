@@ -1,11 +1,10 @@
 import { availableParallelism } from 'node:os';
+import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { ApplySession } from './apply-session.ts';
 
 /** Only this many of the newest spare sessions are reused, so that the others time out after a burst. */
 const ROTATION = 8;
-/** Milliseconds after which a spare session is closed. */
-const IDLE = 3000;
 
 /**
  * Counts the connections left for stand-ins. A fifth of the unreserved connections stays free for clients and the
@@ -100,6 +99,6 @@ export class StandInSessions {
       this.#spares.delete(session);
       session.end();
     };
-    this.#spares.set(session, setTimeout(close, IDLE).unref());
+    this.#spares.set(session, setTimeout(close, LEASE_TIMES.spareStandInIdle).unref());
   }
 }

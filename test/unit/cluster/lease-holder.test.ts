@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { SerializableHome } from '../../../src/cluster/core/lease/tenure.ts';
+import { Tenure } from '../../../src/cluster/core/lease/tenure.ts';
 import { LogState } from '../../../src/commit/core/log-state.ts';
 import { HOME_MOVES } from '../../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../src/commit/core/types.ts';
@@ -30,16 +30,16 @@ class Log {
 describe('the node that takes SERIALIZABLE transactions', () => {
   it('is the member of the lowest epoch until another one takes them, and again when that has gone', () => {
     const log = new Log();
-    const home = () => log.logState.home?.node;
-    expect(home()).toBe(one);
+    const leaseHolder = () => log.logState.home?.node;
+    expect(leaseHolder()).toBe(one);
     log.take(three);
-    expect(home()).toBe(three);
+    expect(leaseHolder()).toBe(three);
     log.add({ type: 'exclude', node: one, epoch: epoch(1), reason: '', time: 0 });
-    expect(home()).toBe(three);
+    expect(leaseHolder()).toBe(three);
     log.logState = log.logState.clone();
-    expect(home()).toBe(three);
+    expect(leaseHolder()).toBe(three);
     log.add({ type: 'exclude', node: three, epoch: epoch(3), reason: '', time: 0 });
-    expect(home()).toBe(two);
+    expect(leaseHolder()).toBe(two);
   });
 
   it('alone may commit them', () => {
@@ -65,26 +65,26 @@ describe('the node that takes SERIALIZABLE transactions', () => {
   it('takes those that began when all before its entry was committed there', () => {
     const log = new Log();
     log.take(two);
-    const own = new SerializableHome(two);
-    const look = (committed: number, now: number) =>
-      own.look(log.logState.home, log.logState.index, logIndex(committed), now);
-    look(4, 10);
-    expect(own.isHere).toBe(false);
+    const own = new Tenure(two);
+    const follow = (committed: number, now: number) =>
+      own.follow(log.logState.home, log.logState.index, logIndex(committed), now);
+    follow(4, 10);
+    expect(own.isHeld).toBe(false);
     expect(own.admit(20, true)).toMatchObject({ sqlstate: '40001' });
-    look(5, 30);
-    look(6, 40);
+    follow(5, 30);
+    follow(6, 40);
     expect(own.admit(29, true)).toMatchObject({ sqlstate: '40001' });
     expect(own.admit(30, true)).toBe(5);
     log.take(one);
     log.take(two);
-    look(7, 50);
+    follow(7, 50);
     expect(own.admit(45, true)).toMatchObject({ sqlstate: '40001' });
     expect(own.admit(50, true)).toBe(7);
   });
 
   it('is named to clients of others where it cannot change', () => {
-    const own = new SerializableHome(two);
-    own.look(new Log().logState.home, logIndex(4), logIndex(4), 10);
+    const own = new Tenure(two);
+    own.follow(new Log().logState.home, logIndex(4), logIndex(4), 10);
     const hint = expect.stringContaining('node 1') as string;
     expect(own.admit(20, false)).toMatchObject({ sqlstate: '0A000', hint });
     expect(own.admit(20, true)).toMatchObject({ sqlstate: '40001' });

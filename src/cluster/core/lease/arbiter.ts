@@ -1,11 +1,10 @@
+import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { Members } from '../../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../../runtime/ids.ts';
 import type { Wait } from './long-transactions.ts';
-import { ClaimTable, type ClaimSettings } from './claim-table.ts';
+import { ClaimTable } from './claim-table.ts';
 import { before, type ClaimsMessage, type Ruling, type RulingsMessage } from './claim.ts';
-
-/** Milliseconds after which pressing requests are considered again, although no claim has changed. */
-export const RECONSIDER_AFTER = 10;
+import type { LeaseNodeSettings } from './settings.ts';
 
 export interface ArbiterView {
   readonly members: () => Members;
@@ -15,14 +14,19 @@ export interface ArbiterView {
   readonly expired: (gid: Gid) => void;
 }
 
-/** What the arbiter has heard from one member. */
+/** How much of a member's claims the table has. A complete report leads to `complete` from every state. */
+type Knowledge =
+  /** The state at the start of a term or an epoch. The member may hold any scope, so no request is granted. */
+  | { readonly name: 'none' }
+  | { readonly name: 'complete'; readonly at: number }
+  /** A later report was lost, or the member's claims have expired. Requests are granted nevertheless. */
+  | { readonly name: 'partial' };
+
+/** What the arbiter has received from one member. */
 interface Reporter {
   readonly epoch: Epoch | undefined;
   serial: number;
-  /** False until it has reported all its claims, or has taken too long. */
-  isKnown: boolean;
-  /** When the table last had all its claims. */
-  completeAt: number;
+  knowledge: Knowledge;
   askedAt: number;
   /** The time of the first question that it has not answered. */
   silentSince: number | undefined;
@@ -34,7 +38,7 @@ interface Reporter {
  */
 export class Arbiter {
   readonly term: LogIndex;
-  readonly #settings: ClaimSettings;
+  readonly #settings: LeaseNodeSettings;
   readonly #view: ArbiterView;
   readonly #table: ClaimTable;
   readonly #reporters = new Map<NodeId, Reporter>();
@@ -42,7 +46,7 @@ export class Arbiter {
   #decidedAt = -Infinity;
   #lastWriter: { readonly node: NodeId; readonly since: number } | undefined;
 
-  constructor(term: LogIndex, settings: ClaimSettings, view: ArbiterView) {
+  constructor(term: LogIndex, settings: LeaseNodeSettings, view: ArbiterView) {
     this.term = term;
     this.#settings = settings;
     this.#view = view;
@@ -57,7 +61,7 @@ export class Arbiter {
   loneWriter(now: number): NodeId | undefined {
     const { self, lease } = this.#settings;
     const { node = self, since = now } = this.#lastWriter ?? {};
-    if (node === self || now - since < lease.patience || this.#table.hasRequests) return undefined;
+    if (node === self || now - since < LEASE_TIMES.loneWriterAfter(lease) || this.#table.hasRequests) return undefined;
     return this.#table.gidsOf(node).length > 0 ? node : undefined;
   }
 
@@ -67,12 +71,13 @@ export class Arbiter {
     if (isComplete) {
       const open = new Set(claims.map(([{ gid }]) => gid));
       for (const gid of this.#table.gidsOf(from)) if (!open.has(gid)) this.#table.end(gid, now);
-      reporter.isKnown = true;
       // A node whose requests get no answer at all goes on without the lease.
       this.#messageFor(from);
     }
-    const hasAll = isComplete || (serial === reporter.serial + 1 && reporter.completeAt > -Infinity);
-    reporter.completeAt = hasAll ? now : -Infinity;
+    const wasComplete = reporter.knowledge.name === 'complete';
+    if (isComplete || (wasComplete && serial === reporter.serial + 1))
+      reporter.knowledge = { name: 'complete', at: now };
+    else if (wasComplete) reporter.knowledge = { name: 'partial' };
     reporter.serial = serial;
     reporter.silentSince = undefined;
     for (const gid of ended) this.#table.end(gid, now);
@@ -86,12 +91,13 @@ export class Arbiter {
   /** To be called after every event, while the log names this node for this term. */
   advance(now: number): void {
     const { hasRequests, isPressing } = this.#table;
-    if (hasRequests && now - this.#decidedAt >= RECONSIDER_AFTER * (isPressing ? 0.5 : 4)) {
+    const interval = isPressing ? LEASE_TIMES.pressingRoundInterval : LEASE_TIMES.roundInterval;
+    if (hasRequests && now - this.#decidedAt >= interval) {
       this.#decidedAt = now;
       const members = this.#view.members();
       for (const node of this.#reporters.keys()) if (!members.has(node)) this.#forget(node, now);
       const reporters = [...members.keys()].map((node) => this.#reporter(node, now));
-      if (reporters.every(({ isKnown }) => isKnown)) this.#table.decide(this.#view.waits, now);
+      if (reporters.every(({ knowledge }) => knowledge.name !== 'none')) this.#table.decide(this.#view.waits, now);
       if (this.#table.hasRequests) for (const node of members.keys()) this.#refresh(node, now);
     }
     for (const [to, { rulings, wantsAll }] of this.#outbox) {
@@ -100,18 +106,23 @@ export class Arbiter {
     }
   }
 
+  verify(): void {
+    this.#table.verify();
+  }
+
   /** The message that ended a claim may have been lost, and its node may be out of reach. */
   #refresh(node: NodeId, now: number): void {
-    const { resendAfter, heartbeatTimeout } = this.#settings;
     const reporter = this.#reporter(node, now);
-    if (now - reporter.completeAt < resendAfter || now - reporter.askedAt < resendAfter / 5) return;
+    const { knowledge } = reporter;
+    if (knowledge.name === 'complete' && now - knowledge.at < this.#settings.resendAfter) return;
+    if (now - reporter.askedAt < LEASE_TIMES.requestInterval(this.#settings)) return;
     reporter.askedAt = now;
     reporter.silentSince ??= now;
     this.#messageFor(node).wantsAll = true;
-    if (now - reporter.silentSince < 2 * heartbeatTimeout) return;
+    if (now - reporter.silentSince < LEASE_TIMES.claimExpiry(this.#settings)) return;
     for (const gid of this.#table.gidsOf(node)) this.#view.expired(gid);
     this.#forget(node, now);
-    this.#reporter(node, now).isKnown = true;
+    this.#reporter(node, now).knowledge = { name: 'partial' };
   }
 
   #reporter(node: NodeId, now: number): Reporter {
@@ -119,8 +130,13 @@ export class Arbiter {
     const known = this.#reporters.get(node);
     if (known !== undefined && known.epoch === epoch) return known;
     this.#forget(node, now);
-    const never = -Infinity;
-    const reporter = { epoch, serial: 0, isKnown: false, completeAt: never, askedAt: never, silentSince: undefined };
+    const reporter: Reporter = {
+      epoch,
+      serial: 0,
+      knowledge: { name: 'none' },
+      askedAt: -Infinity,
+      silentSince: undefined,
+    };
     this.#reporters.set(node, reporter);
     return reporter;
   }

@@ -1,31 +1,14 @@
+import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { Gid, NodeId } from '../../../runtime/ids.ts';
 import { Overlap, overlapOfAll, type Scope } from '../../../sql/core/scopes.ts';
-import type { LongSettings, Wait } from './long-transactions.ts';
-import { grant, HASTE, type Blocker, type Claim, type ClaimTimes, type LeaseSettings, type Ruling } from './claim.ts';
-import {
-  conflictOf,
-  ENDURANCE,
-  isOfQueue,
-  verdictOn,
-  neverWaits,
-  type Conflict,
-  type Holder,
-  type Verdict,
-} from './passing.ts';
+import { invariant } from './invariant.ts';
+import type { Wait } from './long-transactions.ts';
+import { grant, type Blocker, type Claim, type ClaimTimes, type Ruling } from './claim.ts';
+import { conflictOf, isOfQueue, verdictOn, neverWaits, type Conflict, type Holder, type Verdict } from './passing.ts';
+import type { LeaseNodeSettings } from './settings.ts';
 import { WaitGraph } from './wait-graph.ts';
 
-export interface ClaimSettings extends LongSettings {
-  readonly lease: LeaseSettings;
-}
-
 const MOST_BLOCKERS = 8;
-/**
- * Milliseconds that rounds are charged for each pair of transactions that they compare. That is several times what a
- * comparison takes, so the thread has time for heartbeats and commits however many transactions wait.
- */
-const PAIR_COST = 0.004;
-/** Milliseconds of such charges that delay no round. */
-const CREDIT = 10;
 
 interface Entry extends Holder {
   readonly node: NodeId;
@@ -37,11 +20,13 @@ interface Entry extends Holder {
   orderedAt: number;
 }
 
+/** Open from the report of `claim.wanted` until it is granted, refused, withdrawn or replaced, or its claim ends. */
 interface Request {
   readonly entry: Entry;
   readonly wanted: readonly Scope[];
+  /** Exactly the claims of other nodes that hold an overlapping scope. */
   readonly conflicts: Map<Entry, Conflict>;
-  /** An earlier request of another node, whose turn comes first. */
+  /** An earlier request of another node, which must be granted first. */
   queuedBehind: Request | undefined;
   /** The scopes for which it may have to wait for any time. Only requests for the same rows then queue behind it. */
   stuckAt: readonly Scope[];
@@ -62,7 +47,7 @@ interface Round {
 
 /** The claims of all nodes, and the rulings on them. Scopes conflict only between nodes. */
 export class ClaimTable {
-  readonly #settings: ClaimSettings;
+  readonly #settings: LeaseNodeSettings;
   readonly #rule: (node: NodeId, ruling: Ruling) => void;
   readonly #entries = new Map<Gid, Entry>();
   readonly #requests = new Map<Entry, Request>();
@@ -71,7 +56,7 @@ export class ClaimTable {
   #nextRoundAt = -Infinity;
   #isPressing = false;
 
-  constructor(settings: ClaimSettings, rule: (node: NodeId, ruling: Ruling) => void) {
+  constructor(settings: LeaseNodeSettings, rule: (node: NodeId, ruling: Ruling) => void) {
     this.#settings = settings;
     this.#rule = rule;
   }
@@ -110,6 +95,7 @@ export class ClaimTable {
   }
 
   #enqueue(entry: Entry, wanted: readonly Scope[], now: number): void {
+    this.#assertOpen(entry);
     const explainedAt = entry.times.asked;
     const request: Request = { entry, wanted, conflicts: new Map(), queuedBehind: undefined, stuckAt: [], explainedAt };
     this.#requests.set(entry, request);
@@ -132,6 +118,7 @@ export class ClaimTable {
 
   /** `onServers` returns the waits that the nodes have reported. */
   decide(onServers: () => readonly Wait[], now: number): void {
+    invariant(this.#requests.size <= this.#entries.size, 'a claim has at most one open request');
     const arrivals = this.#arrivals.splice(0);
     if (now >= this.#nextRoundAt) return this.#considerAll(onServers(), now);
     this.#isPressing = true;
@@ -147,7 +134,7 @@ export class ClaimTable {
   }
 
   #considerAll(onServers: readonly Wait[], now: number): void {
-    this.#nextRoundAt = Math.max(this.#nextRoundAt, now - CREDIT);
+    this.#nextRoundAt = Math.max(this.#nextRoundAt, now - LEASE_TIMES.roundCredit);
     const requests = [...this.#requests.values()].sort((a, b) => a.entry.times.asked - b.entry.times.asked);
     const round: Round = {
       now,
@@ -162,7 +149,7 @@ export class ClaimTable {
   }
 
   #charge(pairs: number): void {
-    this.#nextRoundAt += pairs * (this.#settings.lease.pairCost ?? PAIR_COST);
+    this.#nextRoundAt += pairs * (this.#settings.lease.pairCost ?? LEASE_TIMES.pairCost);
   }
 
   *#waits(onServers: readonly Wait[], withQueues: boolean): Iterable<Wait> {
@@ -175,8 +162,10 @@ export class ClaimTable {
 
   #consider(request: Request, round: Round): void {
     const { entry, conflicts } = request;
+    this.#assertOpen(entry);
     const { now } = round;
-    const { slice, patience } = this.#settings.lease;
+    const { lease } = this.#settings;
+    const { slice, patience } = lease;
     const { gid, isUrgent } = entry.claim;
     const open = new Map<Entry, Verdict>();
     const holders = conflicts.size;
@@ -192,7 +181,9 @@ export class ClaimTable {
     request.queuedBehind = open.size === 0 ? this.#requestAhead(request, round) : undefined;
     if (open.size === 0 && request.queuedBehind === undefined) return this.#grant(entry, now);
     request.stuckAt = [...open].flatMap(([holder, verdict]) =>
-      verdict === 'locked' || now - holder.times.active > ENDURANCE * patience ? conflicts.get(holder)!.wanted : [],
+      verdict === 'locked' || now - holder.times.active > LEASE_TIMES.longPatience(lease)
+        ? conflicts.get(holder)!.wanted
+        : [],
     );
     this.#order(open, now);
     this.#explain(request, open, round);
@@ -214,7 +205,7 @@ export class ClaimTable {
     const { entry, wanted, conflicts, queuedBehind } = request;
     const locked = [...open.keys()].filter((holder) => open.get(holder) === 'locked');
     const refuser = locked.find((holder) => conflicts.get(holder)!.wanted.some(({ policy }) => policy === 'nowait'));
-    if (refuser === undefined && now - request.explainedAt < this.#settings.resendAfter / 2) return;
+    if (refuser === undefined && now - request.explainedAt < LEASE_TIMES.blockersInterval(this.#settings)) return;
     request.explainedAt = now;
     const holders = new Set([refuser ?? [], locked, [...open.keys()], queuedBehind?.entry ?? []].flat());
     const blockers = [...holders].slice(0, MOST_BLOCKERS).map((holder): Blocker => {
@@ -243,18 +234,18 @@ export class ClaimTable {
   }
 
   #precedes(earlier: Request, request: Request, now: number): boolean {
-    const { slice, patience } = this.#settings.lease;
+    const { lease } = this.#settings;
     const { node, claim, times } = request.entry;
-    if (earlier.entry.node === node || now - earlier.entry.times.asked < slice) return false;
+    if (earlier.entry.node === node || now - earlier.entry.times.asked < lease.slice) return false;
     const overlap = overlapOf(earlier, request);
-    if (overlap === Overlap.none || (overlap === Overlap.weak && now - times.asked > ENDURANCE * patience))
+    if (overlap === Overlap.none || (overlap === Overlap.weak && now - times.asked > LEASE_TIMES.longPatience(lease)))
       return false;
     if (earlier.stuckAt.length > 0 && overlapOfAll(earlier.stuckAt, request.wanted) !== Overlap.certain) return false;
     const isImpatient =
       overlap !== Overlap.weak && request.wanted.some(neverWaits)
         ? !earlier.wanted.some(neverWaits)
         : claim.isUrgent && overlap !== Overlap.certain;
-    return !isImpatient || now - times.asked < patience / HASTE;
+    return !isImpatient || now - times.asked < LEASE_TIMES.shortPatience(lease);
   }
 
   #grant(entry: Entry, now: number): void {
@@ -267,8 +258,27 @@ export class ClaimTable {
     this.#sendRuling(entry, 'grant');
   }
 
-  #sendRuling({ node, claim: { gid, request } }: Entry, type: Ruling['type'], blockers?: readonly Blocker[]): void {
-    this.#rule(node, { type, gid, request, blockers });
+  #sendRuling(entry: Entry, type: Ruling['type'], blockers?: readonly Blocker[]): void {
+    const { gid, request } = entry.claim;
+    invariant(this.#entries.get(gid) === entry, 'an ended claim gets no ruling');
+    this.#rule(entry.node, { type, gid, request, blockers });
+  }
+
+  #assertOpen(entry: Entry): void {
+    const { gid, wanted, request } = entry.claim;
+    invariant(this.#entries.get(gid) === entry, 'a request ends with its claim');
+    invariant(wanted !== undefined && entry.granted !== request, 'an open request is neither granted nor withdrawn');
+  }
+
+  /** Compares the conflicts, which are maintained incrementally, with a computation from scratch. */
+  verify(): void {
+    for (const request of this.#requests.values()) {
+      this.#assertOpen(request.entry);
+      const conflicts = new Map<Entry, Conflict>();
+      for (const holder of this.#entries.values()) compare({ ...request, conflicts }, holder, 0);
+      const hasAll = [...conflicts.keys()].every((holder) => request.conflicts.has(holder));
+      invariant(hasAll && conflicts.size === request.conflicts.size, 'a request knows exactly its conflicts');
+    }
   }
 }
 

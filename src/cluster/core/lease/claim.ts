@@ -1,10 +1,14 @@
 import type { Gid, LogIndex } from '../../../runtime/ids.ts';
 import { withScopes, type Scope } from '../../../sql/core/scopes.ts';
+import { invariant } from './invariant.ts';
 
 /** `current`: every member has the locks that the transaction had when its running statements were reported. */
 export const STAND_IN_STATES = ['none', 'current', 'failed'] as const;
 
-/** The scopes of one transaction, as its node reports them to the arbiter (docs/internals/lease.md). */
+/**
+ * The scopes of one transaction, as its node reports them to the arbiter. Peers exchange these fields, which encode its
+ * `ClaimStage`. In any stage it may also wait for more scopes.
+ */
 export interface Claim {
   readonly gid: Gid;
   readonly database: string;
@@ -21,6 +25,28 @@ export interface Claim {
   isLong: boolean;
   /** True if its waiting statement has a short timeout. */
   isUrgent: boolean;
+}
+
+/**
+ * How far other nodes have come in passing a claim.
+ *
+ *     exclusive ──recall──▶ reported ──share──▶ shared or unshared
+ *
+ * A grant returns it to `exclusive`. It returns to `reported` when its stand-ins are outdated, or are to be tried again.
+ */
+export type ClaimStage =
+  /** The transaction may lock anything in its scopes at any time. */
+  | 'exclusive'
+  /** It takes new locks only in the scopes of `running`. */
+  | 'reported'
+  /** Every member has its other locks, in a stand-in or a replay. */
+  | 'shared'
+  /** Some member has failed to take them. */
+  | 'unshared';
+
+export function stageOf({ running, standIns }: Claim): ClaimStage {
+  if (standIns === 'none') return running === undefined ? 'exclusive' : 'reported';
+  return standIns === 'current' ? 'shared' : 'unshared';
 }
 
 /** Readings of the local clock. A message has the milliseconds since then. */
@@ -40,7 +66,8 @@ export const before = (now: number, { began, asked, active }: ClaimTimes): Claim
 
 /** The arbiter and the transaction's node each do this to their own copy. */
 export function grant(claim: Claim): void {
-  claim.held = withScopes(claim.held, claim.wanted ?? []);
+  invariant(claim.wanted !== undefined, 'only a waiting claim is granted');
+  claim.held = withScopes(claim.held, claim.wanted);
   claim.wanted = claim.running = undefined;
   claim.standIns = 'none';
 }
@@ -87,16 +114,3 @@ export interface RulingsMessage {
   /** True if the arbiter needs all of the recipient's claims. */
   readonly wantsAll: boolean;
 }
-
-/** Milliseconds. They may change at any time. */
-export interface LeaseSettings {
-  /** How long a node may go on with a scope, or with the whole lease, while another node waits for it. */
-  readonly slice: number;
-  /** How long a transaction that makes no progress keeps it then. */
-  readonly patience: number;
-  /** Replaces PAIR_COST (claim-table.ts), so that the simulator's few transactions delay rounds too. */
-  readonly pairCost?: number;
-}
-
-/** The patience is this many times shorter where waiting is unlikely to be of use. */
-export const HASTE = 10;

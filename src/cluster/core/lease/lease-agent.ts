@@ -1,3 +1,35 @@
+/**
+ * The write lease (docs/internals/lease.md). This folder decides; cluster/lease/ connects it to sessions and PostgreSQL.
+ *
+ *   Which node holds the lease?                  commit/core/lease-holder.ts
+ *   How long does each wait last, and why?       commit/core/lease-times.ts
+ *   May a SERIALIZABLE transaction commit here?  tenure.ts
+ *   What is a claim, and what are its states?    claim.ts, own-claim.ts
+ *   How do claims reach the arbiter?             node-claims.ts, arbiter.ts
+ *   Which request is granted next?               claim-table.ts, wait-graph.ts
+ *   When may a request pass a holder?            passing.ts
+ *   How do stand-ins and deadlocks end?          long-transactions.ts
+ *   When does the lease move, and where?         whole-lease.ts, tickets.ts, lease-requests.ts
+ *   When do reads need the lease?                migrations.ts
+ *   What serves only protocols before 11?        old-proxies/
+ *
+ * A request for scopes takes one round trip to the arbiter. It waits longer because:
+ *
+ *   1. A transaction of another node holds an overlapping scope. `Verdict` in passing.ts names the steps of that wait.
+ *   2. Another node's earlier request has waited for `lease.slice` (`queuedBehind` in claim-table.ts).
+ *   3. The next round is delayed, as many transactions wait (`ClaimTable.decide`).
+ *   4. The arbiter lacks the first report of some member (`Knowledge` in arbiter.ts).
+ *   5. A message was lost, or the arbiter is silent (`NodeClaims.tick`).
+ *
+ * A request for the whole lease waits because:
+ *
+ *   6. Another node holds the lease, or is about to get it (`Phase` in whole-lease.ts).
+ *   7. This node has yet to commit the entries of earlier holders (`TenureState` in tenure.ts).
+ *
+ * After the grant, a statement may wait in PostgreSQL for a stand-in or a prepared transaction. A migration also waits
+ * for the users of its tables (cluster/lease/migrations.ts).
+ */
+import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { ClaimStep, LeaseRequest } from '../../../ports/lease.ts';
 import type { Gid, NodeId } from '../../../runtime/ids.ts';
 import type { LeaseMessage } from '../../messages.ts';
@@ -5,13 +37,8 @@ import { NodeClaims, type NodeClaimsView } from './node-claims.ts';
 import type { ClaimEffect } from './own-claim.ts';
 import { LongTransactions, type LongEffect, type LongEvent, type LongView } from './long-transactions.ts';
 import { PendingMigrations } from './migrations.ts';
-import {
-  WholeLease,
-  type LeaseEffect,
-  type LeaseEvent,
-  type LeaseNodeSettings,
-  type LeaseView,
-} from './whole-lease.ts';
+import type { LeaseNodeSettings } from './settings.ts';
+import { WholeLease, type LeaseEffect, type LeaseEvent, type LeaseView } from './whole-lease.ts';
 
 export type LeaseAgentEvent =
   | LeaseEvent
@@ -27,15 +54,13 @@ type View = Omit<LeaseView, 'shareLocks' | 'isSharing'> &
   Omit<LongView, 'peers' | 'shared'> &
   Pick<NodeClaimsView, 'emit'>;
 
-/** Joins the write lease with the claims on its scopes, the stand-ins of long transactions, and pending migrations. */
+/** Joins the whole lease with the claims on its scopes, the stand-ins of long transactions, and pending migrations. */
 export class LeaseAgent {
   readonly #settings: LeaseNodeSettings;
-  readonly #lease: WholeLease;
+  readonly #whole: WholeLease;
   readonly #claims: NodeClaims;
   readonly #long: LongTransactions;
   readonly #migrations: PendingMigrations;
-  /** The transactions that wait for the whole lease only because they are SERIALIZABLE. */
-  readonly #scoped = new Set<Gid>();
   #now = 0;
 
   constructor(settings: LeaseNodeSettings, view: View) {
@@ -47,11 +72,11 @@ export class LeaseAgent {
       peers,
       shared: (gid, unlisted) => this.#claims.get(gid)?.onShared(unlisted, this.#now),
     });
-    const isAway = (gid: Gid): boolean => this.#claims.get(gid)?.isAway ?? this.#lease.isAway(gid);
+    const isAway = (gid: Gid): boolean => this.#claims.get(gid)?.isAway ?? this.#whole.tickets.isAway(gid);
     this.#migrations = new PendingMigrations(settings, { ...view, peers, isAway });
-    this.#lease = new WholeLease(settings, {
+    this.#whole = new WholeLease(settings, {
       ...view,
-      shareLocks: (gid) => this.#shareUnscoped(gid),
+      shareLocks: (gid) => this.#long.share(gid, this.#now),
       isSharing: () => this.#long.isSharing(this.#now),
     });
     this.#claims = new NodeClaims(settings, {
@@ -61,18 +86,18 @@ export class LeaseAgent {
     });
   }
 
-  #shareUnscoped(gid: Gid): void {
-    if (!this.#scoped.has(gid)) this.#long.share(gid, this.#now);
-  }
-
   /** True until the transaction has left. */
   has(gid: Gid): boolean {
-    return this.#claims.get(gid) !== undefined || this.#lease.has(gid) || this.#scoped.has(gid) || this.#long.has(gid);
+    return this.#claims.get(gid) !== undefined || this.#whole.has(gid) || this.#long.has(gid);
   }
 
   /** True if the other members or the arbiter may need `lease-waits`. */
   needsWaits(now: number): boolean {
-    return this.#long.any || this.#lease.isStalled(now) || this.#claims.isStalled(now);
+    return this.#long.any || this.#whole.isStalled(now) || this.#claims.isStalled(now);
+  }
+
+  get tenure(): WholeLease['tenure'] {
+    return this.#whole.tenure;
   }
 
   get claims(): Pick<NodeClaims, 'get' | 'arbiter'> {
@@ -95,8 +120,15 @@ export class LeaseAgent {
   /** To be called after every event of the node. */
   advance(): void {
     if (this.#long.any) this.#long.onCommitted();
-    this.#lease.advance(this.#now);
+    this.#whole.advance(this.#now);
     this.#claims.advance(this.#now);
+  }
+
+  /** Checks the invariants that need a scan. The simulator calls it after every event. */
+  verify(): void {
+    this.#claims.verify();
+    this.#long.verify();
+    this.#whole.unscoped.verify();
   }
 
   tick(): void {
@@ -104,7 +136,7 @@ export class LeaseAgent {
     this.#migrations.tick(this.#now);
     this.#claims.tick(this.#now);
     const writer = this.#claims.arbiter?.loneWriter(this.#now);
-    if (writer !== undefined) this.#lease.offer(writer, this.#now);
+    if (writer !== undefined) this.#whole.offer(writer, this.#now);
   }
 
   step(event: LeaseAgentEvent): void {
@@ -116,25 +148,25 @@ export class LeaseAgent {
       case 'lease-silence':
         return this.#onSilence(event.duration);
       case 'lease-enter':
-        if (event.hasScopes === true) this.#scoped.add(event.gid);
-        return this.#lease.enter(event.gid, this.#now);
+        if (event.hasScopes === true) this.#whole.unscoped.exempt(event.gid);
+        return this.#whole.enter(event.gid, this.#now);
       case 'lease-hurry':
-        return this.#lease.hurry();
+        return this.#whole.hurry();
       case 'lease-yield':
-        return this.#lease.yield(this.#now);
+        return this.#whole.yield(this.#now);
       case 'lease-migrate':
         if (!this.has(event.gid)) return;
         if (event.blocksReads) this.#migrations.begin(event.gid, event.database, this.#now);
         this.#claims.get(event.gid)?.migrate(this.#now);
-        return this.#lease.migrate(event.gid, this.#now);
+        return this.#whole.tickets.migrate(event.gid, this.#now);
       case 'lease-queue': {
         const own = this.#claims.get(event.gid);
         if (own !== undefined) return own.setQueued(event.isQueued, this.#now);
-        return this.#lease.setQueued(event.gid, event.isQueued);
+        return this.#whole.unscoped.setQueued(event.gid, event.isQueued);
       }
       case 'lease-suspend':
         this.#claims.get(event.gid)?.suspend();
-        return this.#lease.revoke(event.gid);
+        return this.#whole.revoke(event.gid);
       case 'lease-leave':
         return this.leave(event.gid);
       case 'locks-listed':
@@ -142,14 +174,14 @@ export class LeaseAgent {
       case 'locks-held':
         return this.#long.onHeld(event.gid, event.isHeld);
       case 'lease-waits':
-        this.#lease.onWaits(event.waits, this.#now);
+        this.#whole.onWaits(event.waits, this.#now);
         return this.#long.onWaits([...event.waits, ...this.#claims.waits], this.#now);
     }
   }
 
   /** Without its claims the other nodes commit, and exclude this node for its missing vote. */
   #onSilence(duration: number): void {
-    if (duration <= 2 * this.#settings.heartbeatTimeout) return;
+    if (duration <= LEASE_TIMES.claimExpiry(this.#settings)) return;
     for (const gid of this.#claims.gids) {
       this.#claims.expire(gid, this.#now);
       this.#release(gid);
@@ -162,7 +194,7 @@ export class LeaseAgent {
       case 'rulings':
         return this.#claims.onMessage(from, message, this.#now);
       case 'want-lease':
-        return this.#lease.onWant(from, message, this.#now);
+        return this.#whole.onWant(from, message, this.#now);
       case 'stand-in':
         return this.#long.onStandIn(from, message, this.#now);
       case 'stand-in-ready':
@@ -175,7 +207,7 @@ export class LeaseAgent {
   }
 
   committing(gid: Gid): void {
-    this.#lease.committing(gid, this.#now);
+    this.#whole.committing(gid, this.#now);
     this.#claims.get(gid)?.committing(this.#now);
   }
 
@@ -195,15 +227,14 @@ export class LeaseAgent {
   }
 
   #release(gid: Gid): void {
-    this.#scoped.delete(gid);
-    this.#lease.leave(gid, this.#now);
+    this.#whole.leave(gid, this.#now);
     this.#long.end(gid, this.#now);
     this.#migrations.end(gid, this.#now);
   }
 
   /** A replay has met a lock of this transaction. If it is a long one, its stand-ins lack that lock. */
   blocksReplay(gid: Gid): void {
-    if (this.#lease.isRevoked(gid)) this.#shareUnscoped(gid);
+    this.#whole.unscoped.blocksReplay(gid);
     this.#claims.get(gid)?.blocksReplay();
   }
 }

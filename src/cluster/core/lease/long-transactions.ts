@@ -1,13 +1,12 @@
+import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import { comparePriority, parseGid } from '../../../commit/gid.ts';
 import type { LeaseRequest } from '../../../ports/lease.ts';
 import type { Gid, LogIndex, NodeId } from '../../../runtime/ids.ts';
 import type { PeerMessage } from '../../messages.ts';
+import { invariant } from './invariant.ts';
+import type { LeaseNodeSettings } from './settings.ts';
 
-export interface LongSettings {
-  readonly self: NodeId;
-  readonly resendAfter: number;
-  readonly heartbeatTimeout: number;
-}
+type LongSettings = Omit<LeaseNodeSettings, 'lease'>;
 
 /** The first waits for the second, or for its stand-in. Each is a gid, or else the name of an advisory lock. */
 export type Wait = readonly [waiter: string, holder: string];
@@ -70,12 +69,20 @@ interface Origin {
   readonly standIns: Map<Gid, Of<'stand-in'>[]>;
 }
 
-interface Sharing {
-  readonly since: number;
-  readonly isComplete: boolean;
-  /** Set when the locks are listed. `missing` are the peers that have not confirmed them. */
-  sent?: { readonly at: number; readonly list: LockList; readonly missing: Set<NodeId>; isHeld: boolean };
-}
+/** One list of locks on its way: `listing`, then `sent`. It ends early if the list fails or is empty. */
+type Sharing =
+  | { readonly name: 'listing'; readonly since: number; readonly isComplete: boolean }
+  | {
+      readonly name: 'sent';
+      readonly since: number;
+      readonly at: number;
+      readonly isComplete: boolean;
+      readonly list: LockList;
+      /** The peers that have not answered. Never empty. */
+      readonly missing: Set<NodeId>;
+      /** False once a peer has failed to take the locks. */
+      isHeld: boolean;
+    };
 
 /**
  * A _long transaction_ is still open when another node gets its scopes. On each other member a _stand-in_ takes its
@@ -103,7 +110,7 @@ export class LongTransactions {
 
   /** True if some locks are on their way, and have not taken too long. */
   isSharing(now: number): boolean {
-    return [...this.#sharing.values()].some(({ since }) => now - since <= this.#settings.heartbeatTimeout);
+    return [...this.#sharing.values()].some(({ since }) => now - since <= LEASE_TIMES.sharingPatience(this.#settings));
   }
 
   /** What all members have reported. */
@@ -136,12 +143,21 @@ export class LongTransactions {
     return [...this.#origins.values()].some(({ waits }) => waits.some(([, holder]) => holder === gid));
   }
 
+  verify(): void {
+    for (const gid of this.#confirmed) invariant(this.#shared.has(gid), 'a confirmed transaction has stand-ins');
+    for (const [gid, sharing] of this.#sharing) {
+      if (sharing.name !== 'sent') continue;
+      invariant(this.#shared.has(gid) && sharing.missing.size > 0, 'a sent list awaits the stand-in of some peer');
+    }
+  }
+
   // ---- this node's transactions
 
   share(gid: Gid, now: number): void {
     if (this.#sharing.has(gid) || this.#view.isCommitting(gid)) return;
     const isComplete = !this.#confirmed.has(gid);
-    this.#sharing.set(gid, { since: now, isComplete });
+    invariant(isComplete || this.#shared.has(gid), 'a partial list of locks extends existing stand-ins');
+    this.#sharing.set(gid, { name: 'listing', since: now, isComplete });
     this.#view.emit({ type: 'list-locks', gid, isComplete });
   }
 
@@ -152,14 +168,14 @@ export class LongTransactions {
     if (peers.length === 0 || this.#view.isCommitting(gid)) return this.#finish(gid, undefined);
     if (list?.records === undefined) return this.#finish(gid, list);
     this.#shared.add(gid);
-    sharing.sent = { at: now, list, missing: new Set(peers), isHeld: true };
+    this.#sharing.set(gid, { ...sharing, name: 'sent', at: now, list, missing: new Set(peers), isHeld: true });
     const [{ isComplete }, dependsOn] = [sharing, this.#view.handedOut()];
     this.#broadcast({ t: 'stand-in', gid, database, backend, dependsOn, locks: list.records, isComplete });
   }
 
   onReady(from: NodeId, { gid, isHeld = true }: Of<'stand-in-ready'>): void {
-    const sent = this.#sharing.get(gid)?.sent;
-    if (sent?.missing.delete(from) !== true) return;
+    const sent = this.#sharing.get(gid);
+    if (sent?.name !== 'sent' || !sent.missing.delete(from)) return;
     sent.isHeld &&= isHeld;
     if (sent.missing.size === 0) this.#finish(gid, sent.isHeld ? sent.list : undefined);
   }
@@ -254,12 +270,14 @@ export class LongTransactions {
 
   /** A report may be lost, and an origin may die. So stand-ins last only while their origin repeats its report. */
   tick(now: number): void {
-    const { resendAfter, heartbeatTimeout } = this.#settings;
-    for (const [gid, { sent }] of this.#sharing)
-      if (now - (sent?.at ?? now) > 2 * heartbeatTimeout) this.#finish(gid, undefined);
+    const { resendAfter } = this.#settings;
+    const expiry = LEASE_TIMES.standInExpiry(this.#settings);
+    for (const [gid, sharing] of this.#sharing)
+      if (sharing.name === 'sent' && now - sharing.at > LEASE_TIMES.sharingTimeout(this.#settings))
+        this.#finish(gid, undefined);
     if (this.#shared.size > 0 && now - this.#reportedAt >= resendAfter) this.#report(now);
     for (const [node, origin] of this.#origins) {
-      if (now - origin.heardAt < heartbeatTimeout + 2 * resendAfter && this.#view.peers().includes(node)) continue;
+      if (now - origin.heardAt < expiry && this.#view.peers().includes(node)) continue;
       for (const gid of origin.standIns.keys()) this.#drop(origin, gid);
       this.#origins.delete(node);
     }

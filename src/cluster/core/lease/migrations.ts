@@ -1,9 +1,7 @@
+import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { Gid, NodeId } from '../../../runtime/ids.ts';
 import type { LongView } from './long-transactions.ts';
-import type { LeaseNodeSettings } from './whole-lease.ts';
-
-/** A migration stays pending for so many times `lease.patience` after it has lost the lease. */
-const OUTLASTS = 2;
+import type { LeaseNodeSettings } from './settings.ts';
 
 interface MigrationsView extends Pick<LongView, 'peers' | 'emit'> {
   /** True if the transaction neither holds the lease nor waits for it. */
@@ -50,14 +48,14 @@ export class PendingMigrations {
 
   /** A report may be lost, and its sender may die. So it counts only while the sender repeats it. */
   tick(now: number): void {
-    const { lease, resendAfter, heartbeatTimeout } = this.#settings;
+    const { lease, resendAfter } = this.#settings;
     for (const [gid, migration] of this.#own) {
       if (!this.#view.isAway(gid)) migration.activeAt = now;
-      else if (now - migration.activeAt > OUTLASTS * lease.patience) this.end(gid, now);
+      else if (now - migration.activeAt > LEASE_TIMES.migrationStaysPending(lease)) this.end(gid, now);
     }
     if (this.#own.size > 0 && now - this.#reportedAt >= resendAfter) this.#report(now);
     for (const [node, { heardAt }] of this.#others)
-      if (now - heardAt > heartbeatTimeout + resendAfter) this.onReport(node, [], now);
+      if (now - heardAt > LEASE_TIMES.migrationExpiry(this.#settings)) this.onReport(node, [], now);
   }
 
   get #ownDatabases(): string[] {

@@ -1,17 +1,16 @@
 import type { Home } from '../../../commit/core/lease-holder.ts';
+import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { LogState } from '../../../commit/core/log-state.ts';
 import type { ClaimStep, LeaseRequest } from '../../../ports/lease.ts';
 import type { Epoch, Gid, NodeId } from '../../../runtime/ids.ts';
+import { invariant } from './invariant.ts';
 import type { Wait } from './long-transactions.ts';
 import { Arbiter } from './arbiter.ts';
-import type { ClaimSettings } from './claim-table.ts';
-import { before, HASTE, type ClaimsMessage, type RulingsMessage } from './claim.ts';
+import { before, type ClaimsMessage, type RulingsMessage } from './claim.ts';
 import { OwnClaim, type ClaimEffect, type OwnClaimView } from './own-claim.ts';
+import type { LeaseNodeSettings } from './settings.ts';
 
 type Message = ClaimsMessage | RulingsMessage;
-
-/** A statement runs without its scopes when the arbiter has been silent for so many times `heartbeat.timeout`. */
-const LONGEST_SILENCE = 6;
 
 export interface NodeClaimsView extends Pick<OwnClaimView, 'shareLocks'> {
   /** 0 while this node is no member. */
@@ -25,7 +24,7 @@ export interface NodeClaimsView extends Pick<OwnClaimView, 'shareLocks'> {
 
 /** Reports the claims of this node's transactions to the arbiter, which runs here while this node holds the lease. */
 export class NodeClaims {
-  readonly #settings: ClaimSettings;
+  readonly #settings: LeaseNodeSettings;
   readonly #view: NodeClaimsView;
   readonly #claimView: OwnClaimView;
   readonly #own = new Map<Gid, OwnClaim>();
@@ -40,7 +39,7 @@ export class NodeClaims {
   #answeredAt = 0;
   #now = 0;
 
-  constructor(settings: ClaimSettings, view: NodeClaimsView) {
+  constructor(settings: LeaseNodeSettings, view: NodeClaimsView) {
     this.#settings = settings;
     this.#view = view;
     this.#claimView = { shareLocks: view.shareLocks, emit: view.emit, changed: (gid) => this.#changed.add(gid) };
@@ -94,11 +93,11 @@ export class NodeClaims {
 
   /** True if the arbiter may need to know who waits for whom on this node's server. */
   isStalled(now: number): boolean {
-    const { patience } = this.#settings.lease;
+    const { lease } = this.#settings;
     return [...this.#own.values()].some(({ claim, times, isContested }) =>
       claim.wanted === undefined
-        ? isContested && now - times.active > patience / HASTE
-        : now - times.asked > patience / 2,
+        ? isContested && now - times.active > LEASE_TIMES.shortPatience(lease)
+        : now - times.asked > LEASE_TIMES.requestStalledAfter(lease),
     );
   }
 
@@ -123,9 +122,9 @@ export class NodeClaims {
   }
 
   tick(now: number): void {
-    const { resendAfter, heartbeatTimeout } = this.#settings;
-    for (const own of this.#own.values()) own.tick(now, heartbeatTimeout);
-    const longest = this.#view.acceptsWrites() ? LONGEST_SILENCE * heartbeatTimeout : heartbeatTimeout;
+    const { resendAfter } = this.#settings;
+    for (const own of this.#own.values()) own.tick(now, LEASE_TIMES.sharingPatience(this.#settings));
+    const longest = LEASE_TIMES.arbiterTimeout(this.#settings, this.#view.acceptsWrites());
     for (const own of this.#waiting) {
       if (now - Math.max(own.times.asked, this.#answeredAt) > longest) own.admit(false, now);
       // The request or its grant may have been lost.
@@ -141,6 +140,11 @@ export class NodeClaims {
       if (this.#mustReport) this.#report(now);
       this.#active?.advance(now);
     } while (this.#mustReport);
+    invariant(this.#epoch !== 0 || this.#own.size === 0, 'only a member has claims');
+  }
+
+  verify(): void {
+    this.#arbiter?.verify();
   }
 
   get #mustReport(): boolean {

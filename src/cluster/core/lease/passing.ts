@@ -1,10 +1,6 @@
+import { LEASE_TIMES, type LeaseSettings } from '../../../commit/core/lease-times.ts';
 import { Overlap, overlap, overlapOfAll, type Scope } from '../../../sql/core/scopes.ts';
-import { HASTE, type Claim, type ClaimTimes, type LeaseSettings } from './claim.ts';
-
-/** A possible overlap that no stand-in can settle is waited for this many times the patience. */
-export const ENDURANCE = 5;
-/** A transaction that pauses for this share of a slice is taken to work outside the database. */
-const PAUSE = 0.25;
+import { stageOf, type Claim, type ClaimTimes } from './claim.ts';
 
 /** How a request overlaps the scopes of another node's transaction. */
 export interface Conflict {
@@ -46,32 +42,47 @@ export interface Circumstances extends LeaseSettings {
   readonly isBlocked: boolean;
 }
 
-/** `early`: the holder may still end soon. `locked`: one server would make the request wait, as far as can be known. */
-export type Verdict = 'early' | 'recall' | 'wait' | 'share' | 'locked' | 'pass';
+/** What a request does about one holder, in the usual order. */
+export type Verdict =
+  /** It waits, because the holder may still end soon. */
+  | 'early'
+  /** The holder must report its running statements. */
+  | 'recall'
+  /** It waits for such a statement, or for a pause of the holder. */
+  | 'wait'
+  /** The holder must get stand-ins. */
+  | 'share'
+  /** It waits for the holder's end, as it would on one server as far as can be known. */
+  | 'locked'
+  /** It may be granted, and PostgreSQL decides whether the statement waits. */
+  | 'pass';
 
 export const neverWaits = ({ policy }: Scope): boolean => policy !== undefined;
 
 /** Decides whether a request may be granted despite a holder, or which step comes first. */
 export function verdictOn(conflict: Conflict, holder: Holder, circumstances: Circumstances): Verdict {
   const { locks, keys, wanted, held } = conflict;
-  const { running, standIns } = holder.claim;
-  const { now, slice, patience, isCycle } = circumstances;
+  const { running } = holder.claim;
+  const stage = stageOf(holder.claim);
+  const { now, isCycle } = circumstances;
   const awaitsKey =
     keys === Overlap.certain
       ? !isCycle || !held.some(({ isOptional }) => isOptional === true)
-      : keys !== Overlap.none && !isCycle && now - holder.times.began < ENDURANCE * patience;
+      : keys !== Overlap.none && !isCycle && now - holder.times.began < LEASE_TIMES.longPatience(circumstances);
   if (locks === Overlap.none && !awaitsKey) return 'pass';
 
   const idle = now - holder.times.active;
-  if (standIns === 'none' && !isCycle && !isDue(conflict, holder, circumstances)) return 'early';
+  if ((stage === 'exclusive' || stage === 'reported') && !isCycle && !isDue(conflict, holder, circumstances))
+    return 'early';
   if (running === undefined) return 'recall';
   // If both statements waited for one stand-in, both would get its row.
   const race = overlapOfAll(wanted, running);
   if (!isCycle && idle < patienceWithStatement(race, conflict, circumstances)) return 'wait';
-  if (standIns === 'none') return isCycle || now - holder.changedAt >= PAUSE * slice ? 'share' : 'wait';
+  if (stage === 'reported')
+    return isCycle || now - holder.changedAt >= LEASE_TIMES.clientPause(circumstances) ? 'share' : 'wait';
 
   if (awaitsKey) return 'locked';
-  const areLocksCopied = standIns === 'current' && race !== Overlap.none;
+  const areLocksCopied = stage === 'shared' && race !== Overlap.none;
   return isCycle || locks === Overlap.weak || areLocksCopied ? 'pass' : 'locked';
 }
 
@@ -81,19 +92,22 @@ export const isOfQueue = ({ locks, wanted, held }: Conflict): boolean =>
 
 /** True if the holder has had its time to end without stand-ins. */
 function isDue(conflict: Conflict, { claim, times }: Holder, circumstances: Circumstances): boolean {
-  const { now, slice, patience, isUrgent } = circumstances;
+  const { now, patience, isUrgent } = circumstances;
   const { locks, keys, since } = conflict;
   const idle = now - times.active;
   if (isOfQueue(conflict)) {
     // Many workers take longer to finish, and so do their stand-ins.
     const workers = isUrgent ? 1 : circumstances.holders;
-    return idle >= workers * PAUSE * slice || now - since >= patience * Math.min(workers / HASTE, 1);
+    return (
+      idle >= workers * LEASE_TIMES.clientPause(circumstances) ||
+      now - since >= LEASE_TIMES.queuePatience(circumstances, workers)
+    );
   }
   // Stand-ins will hardly end such a wait, and would slow a cluster that is merely busy.
   if (locks === Overlap.certain && !isUrgent)
-    return (claim.wanted === undefined && idle >= patience) || now - since >= ENDURANCE * patience;
+    return (claim.wanted === undefined && idle >= patience) || now - since >= LEASE_TIMES.longPatience(circumstances);
   const isHasty = (locks === Overlap.possible && keys === Overlap.none) || claim.isLong || isUrgent;
-  return idle >= (isHasty ? patience / HASTE : patience) || now - since >= patience;
+  return idle >= (isHasty ? LEASE_TIMES.shortPatience(circumstances) : patience) || now - since >= patience;
 }
 
 /** How long a request waits for a running statement, which may yet take locks that its stand-ins lack. */
@@ -101,6 +115,6 @@ function patienceWithStatement(race: Overlap, { wanted }: Conflict, circumstance
   const { patience, isUrgent, isBlocked } = circumstances;
   const queues = !wanted.every(neverWaits);
   if (race === Overlap.none || (isBlocked && !queues)) return -Infinity;
-  if (race === Overlap.weak) return isUrgent ? patience / HASTE : patience;
-  return race === Overlap.certain && queues ? Infinity : ENDURANCE * patience;
+  if (race === Overlap.weak) return isUrgent ? LEASE_TIMES.shortPatience(circumstances) : patience;
+  return race === Overlap.certain && queues ? Infinity : LEASE_TIMES.longPatience(circumstances);
 }

@@ -1,59 +1,60 @@
 import type { Home } from '../../../commit/core/lease-holder.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import type { LogIndex, NodeId } from '../../../runtime/ids.ts';
+import { immovableLease } from './old-proxies/direct-requests.ts';
+
+/** Each lease term begins as `elsewhere` or `catching-up`. The only transition within it is `catching-up` to `held`. */
+export type TenureState =
+  | { readonly name: 'elsewhere' }
+  /** The log names this node, whose server may lack commits of earlier holders up to this index. */
+  | { readonly name: 'catching-up'; readonly upTo: LogIndex }
+  /** A snapshot taken from `since` on sees every commit of the earlier holders. */
+  | { readonly name: 'held'; readonly since: number };
 
 /**
- * Whether this node takes a SERIALIZABLE transaction that writes. Two that ran on different nodes never overlap: what
- * another one committed of them stands before the log entry that brought them here, and those are taken that began when
- * all of that was committed in this node's PostgreSQL. One that another node has under way then is refused by the log
- * (LogState.check).
+ * Whether this node holds the lease, and since when. SERIALIZABLE writers of two nodes never overlap: this node admits
+ * only those that began while it held the lease, and the leader refuses those of an earlier term (`LogState.check`).
  */
-export class SerializableHome {
+export class Tenure {
   readonly #self: NodeId;
-  #home: Home | undefined;
-  /** What this node had read of the log when they came here, or earlier ones had stopped to take them. */
-  #from = 0 as LogIndex;
-  /** When all up to there was committed here, in monotonic milliseconds. */
-  #since: number | undefined;
+  #leaseHolder: Home | undefined;
+  #state: TenureState = { name: 'elsewhere' };
 
   constructor(self: NodeId) {
     this.#self = self;
   }
 
-  /**
-   * To be called whenever the log, which has been read up to `index`, or what is committed in this node's PostgreSQL
-   * may have moved on.
-   */
-  look(home: Home | undefined, index: LogIndex, committed: LogIndex, now: number): void {
-    if (home?.node !== this.#home?.node || home?.term !== this.#home?.term) {
-      this.#from = index;
-      this.#since = undefined;
-    }
-    this.#home = home;
-    if (home?.node === this.#self && committed >= this.#from) this.#since ??= now;
+  get state(): TenureState {
+    return this.#state;
   }
 
-  /** One that begins now would be taken. */
-  get isHere(): boolean {
-    return this.#since !== undefined;
+  get leaseHolder(): Home | undefined {
+    return this.#leaseHolder;
   }
 
-  /**
-   * The term in which this node takes a transaction that has written, or why it does not; `after`: it began later than
-   * that, in monotonic milliseconds. `moves`: this node can have them, if they are at another one.
-   */
-  admit(after: number, moves: boolean): LogIndex | PgError {
-    const { node, term } = this.#home ?? {};
-    if (term !== undefined && this.#since !== undefined && after >= this.#since) return term;
-    if (moves || node === undefined || node === this.#self)
-      return new PgError(
-        '40001',
-        'could not serialize access because another node held the write lease when the transaction began',
-        { hint: 'The transaction might succeed if retried.' },
-      );
-    return new PgError('0A000', `SERIALIZABLE transactions that write must run on node ${node}`, {
-      detail: 'Some proxy runs an earlier version, with which the write lease cannot move.',
-      hint: `Connect to node ${node}, or use REPEATABLE READ, which works on all nodes.`,
-    });
+  get isHeld(): boolean {
+    return this.#state.name === 'held';
+  }
+
+  /** The log has been read up to `index`, and committed here up to `committed`. Returns true if the term is new. */
+  follow(leaseHolder: Home | undefined, index: LogIndex, committed: LogIndex, now: number): boolean {
+    const isNewTerm = leaseHolder?.term !== this.#leaseHolder?.term || leaseHolder?.node !== this.#leaseHolder?.node;
+    this.#leaseHolder = leaseHolder;
+    if (isNewTerm)
+      this.#state = leaseHolder?.node === this.#self ? { name: 'catching-up', upTo: index } : { name: 'elsewhere' };
+    if (this.#state.name === 'catching-up' && committed >= this.#state.upTo) this.#state = { name: 'held', since: now };
+    return isNewTerm;
+  }
+
+  /** Returns the lease term in which a SERIALIZABLE transaction that has written may commit, or why it may not. */
+  admit(beganAfter: number, canLeaseMove: boolean): LogIndex | PgError {
+    const { node = this.#self, term } = this.#leaseHolder ?? {};
+    if (term !== undefined && this.#state.name === 'held' && beganAfter >= this.#state.since) return term;
+    if (!canLeaseMove && node !== this.#self) return immovableLease(node);
+    return new PgError(
+      '40001',
+      'could not serialize access because another node held the write lease when the transaction began',
+      { hint: 'The transaction might succeed if retried.' },
+    );
   }
 }

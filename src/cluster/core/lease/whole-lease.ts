@@ -1,18 +1,17 @@
+import { leaseMove } from '../../../commit/core/lease-holder.ts';
+import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { LogState } from '../../../commit/core/log-state.ts';
 import { HOME_MOVES, LEASE_SINCE } from '../../../commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../../runtime/ids.ts';
 import type { PeerMessage } from '../../messages.ts';
-import { HASTE } from './claim.ts';
-import type { ClaimSettings } from './claim-table.ts';
+import { invariant } from './invariant.ts';
+import { OwnRequest, PeerRequests } from './lease-requests.ts';
 import { cycleOfOlder, type Wait } from './long-transactions.ts';
-
-export type LeaseNodeSettings = ClaimSettings;
-
-/** A transaction runs without the lease after so many times the patience, and twice `heartbeat.timeout`. */
-const LONGEST_WAIT = 8;
-/** The longest pause before long transactions ask for the lease again, as a share of the patience. */
-const LONGEST_PAUSE = 0.25;
+import { UnscopedTransactions } from './old-proxies/unscoped.ts';
+import type { LeaseNodeSettings } from './settings.ts';
+import { Tenure, type TenureState } from './tenure.ts';
+import { Tickets } from './tickets.ts';
 
 export type LeaseEvent =
   /**
@@ -54,263 +53,247 @@ export interface LeaseView {
   readonly emit: (effect: LeaseEffect | { type: 'send'; to: NodeId; message: PeerMessage }) => void;
 }
 
-/** Another node's request. `term` is that of the lease as the sender knew it. */
-interface Want {
-  readonly term: LogIndex;
-  readonly isUrgent: boolean;
-  readonly at: number;
-}
+/**
+ * What this node does with its tickets. Every lease term begins with `asking`.
+ *
+ *     asking ──▶ admitting ──▶ closed ──▶ proposed
+ *
+ * `proposed` returns to `closed` if the successor can no longer hold the lease, and `closed` to `admitting` if no node
+ * wants it. In all phases but `asking` the tenure is `held`. In `closed` and `proposed` no ticket is running.
+ */
+type Phase =
+  /** The lease is not usable here. Tickets may still run from the previous term, if both terms are this node's. */
+  | { readonly name: 'asking' }
+  /** Waiting tickets run. If another node waits, new ones run only until `lease.slice` is over. */
+  | { readonly name: 'admitting' }
+  /** Another node is to get the lease, as soon as the stand-ins in progress are confirmed. */
+  | { readonly name: 'closed' }
+  /** The successor may hold the lease already, so its request does not expire. */
+  | { readonly name: 'proposed'; readonly successor: NodeId; readonly epoch: Epoch };
 
 /**
- * This node's part in the write lease (docs/internals/lease.md). The log names the holder (commit/core/lease-holder.ts). A node
- * whose transactions wait tells all members, and the holder proposes the next one when its own transactions are done.
- * Only SERIALIZABLE depends on the lease for its safety, and the leader checks that. Other transactions wait here only
- * while some proxy is too old for scopes (claims/).
+ * Moves the lease to the nodes whose transactions need all of it: the SERIALIZABLE ones, and before protocol 11 all.
+ * The holder proposes its successor when its own transactions have finished, or have stopped making progress.
  */
 export class WholeLease {
-  readonly #self: NodeId;
   readonly #settings: LeaseNodeSettings;
   readonly #view: LeaseView;
-  /** With the time at which each began to wait. */
-  readonly #waiting = new Map<Gid, number>();
-  readonly #running = new Set<Gid>();
-  /** The transactions that have lost the lease at least once. They may be waiting or running as well. */
-  readonly #long = new Set<Gid>();
-  /** The running transactions that are about to lock tables. They get the whole patience, even if they are long. */
-  readonly #migrating = new Set<Gid>();
-  /** Those of them that wait in a lock queue. */
-  readonly #queued = new Set<Gid>();
-  readonly #wants = new Map<NodeId, Want>();
-  /** The last term of each node, which has satisfied all of its earlier requests. */
-  readonly #served = new Map<NodeId, LogIndex>();
-  #term: LogIndex | undefined;
-  /** The log index at which that term was first seen. */
-  #seenAt = 0 as LogIndex;
-  /** Undefined unless this node holds the lease, and has committed all that its previous holders did. */
-  #heldSince: number | undefined;
-  #progressAt = 0;
-  #askedAt = -Infinity;
-  /** A term of long transactions is slow. So they leave the lease to the others for as long as the last term took. */
-  #longPausedUntil = -Infinity;
-  #isUrgent = false;
-  /** True from the decision to hand the lease over until it is gone, or no longer wanted. */
-  #isLeaving = false;
+  readonly #tenure: Tenure;
+  readonly #tickets: Tickets;
+  readonly #ownRequest: OwnRequest;
+  readonly #peerRequests: PeerRequests;
+  readonly #unscoped: UnscopedTransactions;
+  #phase: Phase = { name: 'asking' };
+  /** The last proposal in this term, of whichever successor. */
   #proposedAt = -Infinity;
-  /** The node that was proposed as the next holder. It may hold the lease already, so its request does not expire. */
-  #successor: { readonly node: NodeId; readonly epoch: Epoch } | undefined;
 
   constructor(settings: LeaseNodeSettings, view: LeaseView) {
-    this.#self = settings.self;
     this.#settings = settings;
     this.#view = view;
+    this.#tenure = new Tenure(settings.self);
+    this.#tickets = new Tickets((gid, isHeld) => view.emit({ type: 'lease-granted', gid, isHeld }));
+    this.#ownRequest = new OwnRequest(settings);
+    this.#peerRequests = new PeerRequests(settings);
+    this.#unscoped = new UnscopedTransactions(this.#tickets, view);
   }
+
+  get tenure(): Pick<Tenure, 'isHeld' | 'admit'> {
+    return this.#tenure;
+  }
+
+  get tickets(): Pick<Tickets, 'isAway' | 'migrate'> {
+    return this.#tickets;
+  }
+
+  get unscoped(): Pick<UnscopedTransactions, 'exempt' | 'setQueued' | 'blocksReplay' | 'verify'> {
+    return this.#unscoped;
+  }
+
+  // ---- this node's transactions
 
   has(gid: Gid): boolean {
-    return this.#running.has(gid) || this.#waiting.has(gid) || this.#long.has(gid);
-  }
-
-  isRevoked(gid: Gid): boolean {
-    return this.#long.has(gid) && !this.#running.has(gid);
-  }
-
-  isAway(gid: Gid): boolean {
-    return !this.#running.has(gid) && !this.#waiting.has(gid);
+    return this.#tickets.stateOf(gid) !== undefined || this.#unscoped.isExempt(gid);
   }
 
   enter(gid: Gid, now: number): void {
-    if (!this.#running.has(gid) && !this.#waiting.has(gid)) this.#waiting.set(gid, now);
+    this.#tickets.enter(gid, now);
   }
 
   hurry(): void {
-    if (this.#waiting.size === 0 || this.#isUrgent) return;
-    this.#isUrgent = true;
-    this.#askedAt = -Infinity;
-  }
-
-  migrate(gid: Gid, now: number): void {
-    if (!this.#running.has(gid) || this.#migrating.has(gid)) return;
-    this.#migrating.add(gid);
-    this.#progressAt = now;
-  }
-
-  setQueued(gid: Gid, isQueued: boolean): void {
-    if (!isQueued) this.#queued.delete(gid);
-    else if (this.#running.has(gid)) this.#queued.add(gid);
-    else this.#view.emit({ type: 'lease-contested', gid });
+    if (this.#tickets.any('waiting')) this.#ownRequest.hurry();
   }
 
   /** Makes a running transaction a long one. */
   revoke(gid: Gid): void {
-    if (!this.#running.delete(gid) || this.#view.logState().version < LEASE_SINCE) return;
-    this.#contest(gid);
-    this.#migrating.delete(gid);
-    this.#long.add(gid);
+    if (!this.#tickets.isRunning(gid)) return;
+    if (this.#view.logState().version < LEASE_SINCE) return this.#tickets.end(gid);
+    this.#unscoped.leaveLockQueue(gid);
+    this.#tickets.revoke(gid);
     this.#view.emit({ type: 'lease-revoked', gid });
-    this.#view.shareLocks(gid);
-  }
-
-  #contest(gid: Gid): void {
-    if (this.#queued.delete(gid)) this.#view.emit({ type: 'lease-contested', gid });
+    this.#unscoped.shareLocks(gid);
   }
 
   /** The transaction has begun to commit, so it will soon leave. */
   committing(gid: Gid, now: number): void {
-    if (this.#running.has(gid)) this.#progressAt = now;
+    if (this.#tickets.isRunning(gid)) this.#tickets.recordProgress(now);
   }
 
   /** The transaction has ended, or its locks are on every member. */
   leave(gid: Gid, now: number): void {
-    if (this.#running.delete(gid)) this.#progressAt = now;
-    this.#waiting.delete(gid);
-    this.#long.delete(gid);
-    this.#migrating.delete(gid);
-    this.#queued.delete(gid);
+    if (this.#tickets.isRunning(gid)) this.#tickets.recordProgress(now);
+    this.#tickets.end(gid);
+    this.#unscoped.end(gid);
   }
 
-  /** True if another node has waited for a part of the patience, during which no transaction has finished here. */
+  /** True if another node waits for transactions that make no progress here. */
   isStalled(now: number): boolean {
-    return this.#wants.size > 0 && this.#running.size > 0 && now - this.#progressAt > this.#settings.lease.patience / 4;
+    if (!this.#peerRequests.any || !this.#tickets.any('running')) return false;
+    return this.#tickets.idleFor(now) > LEASE_TIMES.handoverStalledAfter(this.#settings.lease);
   }
 
   /** PostgreSQL ends a deadlock of running transactions after deadlock_timeout, so they do not become long ones. */
   onWaits(waits: readonly Wait[], now: number): void {
-    const own = waits.filter((gids) => gids.every((gid) => this.#running.has(gid as Gid)));
-    if (own.some(([waiter]) => cycleOfOlder(waiter, own) !== undefined)) this.#progressAt = now;
+    const own = waits.filter((gids) => gids.every((gid) => this.#tickets.isRunning(gid as Gid)));
+    if (own.some(([waiter]) => cycleOfOlder(waiter, own) !== undefined)) this.#tickets.recordProgress(now);
   }
+
+  // ---- other nodes' requests
 
   onWant(from: NodeId, { term, isUrgent }: Extract<PeerMessage, { t: 'want-lease' }>, now: number): void {
-    this.#wants.set(from, { term, isUrgent, at: now });
+    this.#peerRequests.add(from, { leaseTerm: term, isUrgent, at: now });
   }
 
-  /** Acts as if that node had asked, unless a transaction needs the lease here. */
+  /** Acts as if that node had asked, unless a transaction needs the lease. */
   offer(node: NodeId, now: number): void {
-    if (this.#term !== undefined && this.#running.size + this.#waiting.size + this.#wants.size === 0)
-      this.#wants.set(node, { term: this.#term, isUrgent: false, at: now });
+    if (!this.#isWanted && !this.#tickets.any('running')) this.#requestFor(node, now);
   }
 
   /** Acts as if every other member had asked. */
   yield(now: number): void {
-    const { home, members, version } = this.#view.logState();
-    if (home?.node !== this.#self || version < LEASE_SINCE) return;
-    for (const node of members.keys())
-      if (node !== this.#self) this.#wants.set(node, { term: home.term, isUrgent: false, at: now });
+    const { members, version } = this.#view.logState();
+    if (this.#tenure.state.name === 'elsewhere' || version < LEASE_SINCE) return;
+    for (const node of members.keys()) if (node !== this.#settings.self) this.#requestFor(node, now);
   }
+
+  #requestFor(node: NodeId, now: number): void {
+    const leaseTerm = this.#tenure.leaseHolder?.term;
+    if (leaseTerm !== undefined) this.#peerRequests.add(node, { leaseTerm, isUrgent: false, at: now });
+  }
+
+  get #isWanted(): boolean {
+    return this.#tickets.any('waiting') || this.#peerRequests.any;
+  }
+
+  // ---- transitions
 
   /** To be called after every event. */
   advance(now: number): void {
     this.#followLog(now);
-    if (this.#waiting.size === 0 && this.#wants.size === 0) return;
-    if (this.#heldSince === undefined) return this.#wait(now);
-    const next = this.#nextHolder(now);
-    if (next === undefined) this.#isLeaving = false;
-    if (!this.#isLeaving) this.#admit(next === undefined || now - this.#heldSince < this.#settings.lease.slice, now);
-    if (next !== undefined) this.#handOver(next, now);
-    this.#giveUp(now);
+    if (this.#isWanted) {
+      if (this.#phase.name !== 'asking') this.#serve(now);
+      this.#timeOutTickets(now);
+      if (this.#phase.name === 'asking') this.#ask(now);
+    }
+    if (!this.#tickets.any('running')) return;
+    invariant(this.#tenure.state.name !== 'elsewhere', 'tickets run only on the lease holder');
+    invariant(this.#phase.name === 'asking' || this.#phase.name === 'admitting', 'no ticket runs during a handover');
   }
 
   #followLog(now: number): void {
-    const { home, index } = this.#view.logState();
-    if (home?.term !== this.#term) {
-      this.#term = home?.term;
-      this.#seenAt = index;
-      if (this.#heldSince !== undefined)
-        this.#longPausedUntil = now + Math.min(now - this.#heldSince, LONGEST_PAUSE * this.#settings.lease.patience);
-      this.#heldSince = undefined;
-      this.#isLeaving = false;
-      this.#successor = undefined;
-      this.#askedAt = this.#proposedAt = -Infinity;
-      if (home !== undefined) this.#served.set(home.node, home.term);
-      if (home?.node !== this.#self) this.#revokeAll();
-    }
-    if (this.#heldSince !== undefined || home?.node !== this.#self || home.epoch !== this.#view.epoch()) return;
-    if (this.#view.committed() < this.#seenAt) return;
-    this.#heldSince = now;
-    this.#isUrgent = false;
-    this.#admit(true, now);
+    const { home: leaseHolder, index } = this.#view.logState();
+    const previous = this.#tenure.state;
+    if (this.#tenure.follow(leaseHolder, index, this.#view.committed(), now)) this.#onNewTerm(previous, now);
+    // After a restart the log may still name this node under its previous epoch.
+    if (this.#phase.name !== 'asking' || !this.#tenure.isHeld || leaseHolder?.epoch !== this.#view.epoch()) return;
+    this.#phase = { name: 'admitting' };
+    this.#ownRequest.onAcquired();
+    this.#tickets.admit(true, now);
   }
 
-  /** A long transaction is admitted even after the slice, because running ones may be waiting for its locks. */
-  #admit(isOpen: boolean, now: number): void {
-    for (const gid of this.#waiting.keys()) {
-      if (!isOpen && !this.#long.has(gid)) continue;
-      this.#waiting.delete(gid);
-      this.#running.add(gid);
-      this.#progressAt = now;
-      this.#view.emit({ type: 'lease-granted', gid, isHeld: true });
-    }
+  #onNewTerm(previous: TenureState, now: number): void {
+    const { leaseHolder, state } = this.#tenure;
+    if (this.#phase.name !== 'asking') this.#ownRequest.onLost(heldFor(previous, now), now);
+    this.#phase = { name: 'asking' };
+    this.#proposedAt = -Infinity;
+    this.#ownRequest.onNewTerm();
+    if (leaseHolder !== undefined) this.#peerRequests.onNewTerm(leaseHolder.node, leaseHolder.term);
+    if (state.name === 'elsewhere') this.#revokeAll();
   }
 
-  /** The nodes take turns in the order of their IDs. */
-  #nextHolder(now: number): NodeId | undefined {
+  #serve(now: number): void {
+    const isWithinSlice = heldFor(this.#tenure.state, now) < this.#settings.lease.slice;
+    const successor = this.#chooseSuccessor(now);
+    if (successor === undefined) {
+      this.#phase = { name: 'admitting' };
+      return this.#tickets.admit(true, now);
+    }
+    if (this.#phase.name === 'admitting') {
+      this.#tickets.admit(isWithinSlice, now);
+      if (!this.#drain(now)) return;
+      this.#phase = { name: 'closed' };
+    }
+    this.#propose(successor, now);
+  }
+
+  #chooseSuccessor(now: number): NodeId | undefined {
     const { members, parked } = this.#view.logState();
-    const successor = this.#successor;
-    if (
-      successor !== undefined &&
-      members.get(successor.node) === successor.epoch &&
-      parked.areJudgedBy(successor.node)
-    )
-      return successor.node;
-    this.#successor = undefined;
-    for (const [node, { term, at }] of this.#wants) {
-      const isOver = now - at > this.#settings.resendAfter || term < (this.#served.get(node) ?? 0);
-      if (isOver || !members.has(node) || !parked.areJudgedBy(node)) this.#wants.delete(node);
+    const mayHold = (node: NodeId): boolean => members.has(node) && parked.areJudgedBy(node);
+    if (this.#phase.name === 'proposed') {
+      const { successor, epoch } = this.#phase;
+      if (members.get(successor) === epoch && mayHold(successor)) return successor;
+      this.#phase = { name: 'closed' };
     }
-    const nodes = [...this.#wants.keys()].sort((a, b) => a - b);
-    return nodes.find((node) => node > this.#self) ?? nodes.at(0);
+    return this.#peerRequests.next(mayHold, now);
   }
 
-  #handOver(next: NodeId, now: number): void {
-    if (this.#queued.size > 0 && now - this.#progressAt >= this.#patience / HASTE) {
-      for (const gid of this.#queued) this.#contest(gid);
-      this.#progressAt = now;
-    }
-    if (this.#running.size > 0) {
-      if (now - this.#progressAt < this.#patience) return;
-      this.#revokeAll();
-    }
-    this.#isLeaving = true;
-    if (this.#view.isSharing() || now - this.#proposedAt < this.#settings.resendAfter) return;
-    this.#proposedAt = now;
-    this.#successor = { node: next, epoch: this.#view.logState().members.get(next)! };
-    this.#view.propose({ type: 'serializable-home', ...this.#successor });
-  }
-
-  get #patience(): number {
-    const isHasty =
-      [...this.#wants.values()].some(({ isUrgent }) => isUrgent) ||
-      [...this.#running].every((gid) => this.#long.has(gid) && !this.#migrating.has(gid));
-    return this.#settings.lease.patience / (isHasty ? HASTE : 1);
+  /** Revokes the running tickets once they make no progress. Returns true if none is left. */
+  #drain(now: number): boolean {
+    if (!this.#tickets.any('running')) return true;
+    const { lease } = this.#settings;
+    const isHasty = this.#peerRequests.isUrgent || this.#tickets.areAllLong('running');
+    const patience = isHasty ? LEASE_TIMES.shortPatience(lease) : lease.patience;
+    this.#unscoped.clearLockQueues(patience, now);
+    if (this.#tickets.idleFor(now) < patience) return false;
+    this.#revokeAll();
+    return true;
   }
 
   #revokeAll(): void {
-    for (const gid of this.#running) this.revoke(gid);
+    for (const gid of this.#tickets.gids('running')) this.revoke(gid);
   }
 
-  #wait(now: number): void {
-    this.#giveUp(now);
-    if (this.#waiting.size === 0 || now - this.#askedAt < this.#settings.resendAfter / 5) return;
-    const isPaused = now < this.#longPausedUntil && !this.#isUrgent;
-    if (isPaused && [...this.#waiting.keys()].every((gid) => this.#long.has(gid))) return;
-    this.#askedAt = now;
-    const { home, members, version } = this.#view.logState();
-    if (home === undefined || home.node === this.#self) return;
-    // The holder may not know requests. The leader then lets each node keep the lease for a while.
-    if (version < LEASE_SINCE)
-      return this.#view.propose({ type: 'serializable-home', node: this.#self, epoch: this.#view.epoch() });
-    const message = { t: 'want-lease', term: home.term, isUrgent: this.#isUrgent } as const;
-    for (const to of members.keys()) if (to !== this.#self) this.#view.emit({ type: 'send', to, message });
+  #propose(successor: NodeId, now: number): void {
+    if (this.#view.isSharing() || now - this.#proposedAt < this.#settings.resendAfter) return;
+    const epoch = this.#view.logState().members.get(successor);
+    invariant(epoch !== undefined, 'the successor is a member');
+    this.#phase = { name: 'proposed', successor, epoch };
+    this.#proposedAt = now;
+    this.#view.propose(leaseMove(successor, epoch));
   }
 
-  /** Without the lease a transaction can still commit, but it may lose a conflict. */
-  #giveUp(now: number): void {
-    if (this.#waiting.size === 0) return;
+  #ask(now: number): void {
+    if (!this.#ownRequest.isDue(this.#tickets, now)) return;
+    this.#ownRequest.onSent(now);
+    const { self } = this.#settings;
+    const { leaseHolder } = this.#tenure;
+    const { members, version } = this.#view.logState();
+    if (leaseHolder === undefined || leaseHolder.node === self) return;
+    // See old-proxies/direct-requests.ts.
+    if (version < LEASE_SINCE) return this.#view.propose(leaseMove(self, this.#view.epoch()));
+    const message = { t: 'want-lease', term: leaseHolder.term, isUrgent: this.#ownRequest.isUrgent } as const;
+    for (const to of members.keys()) if (to !== self) this.#view.emit({ type: 'send', to, message });
+  }
+
+  /** A transaction then runs without the lease, and may fail with 40001. */
+  #timeOutTickets(now: number): void {
+    if (!this.#tickets.any('waiting')) return;
     const { version, parked } = this.#view.logState();
-    const canCome = this.#view.acceptsWrites() && version >= HOME_MOVES && parked.areJudgedBy(this.#self);
-    const longest = LONGEST_WAIT * this.#settings.lease.patience + 2 * this.#settings.heartbeatTimeout;
-    for (const [gid, since] of this.#waiting) {
-      if (canCome && now - since < longest) return;
-      this.#waiting.delete(gid);
-      this.#view.emit({ type: 'lease-granted', gid, isHeld: false });
-    }
+    const canAcquire = this.#view.acceptsWrites() && version >= HOME_MOVES && parked.areJudgedBy(this.#settings.self);
+    this.#tickets.timeOut(canAcquire ? LEASE_TIMES.ticketTimeout(this.#settings) : 0, now);
   }
+}
+
+function heldFor(tenure: TenureState, now: number): number {
+  invariant(tenure.name === 'held', 'only the lease holder admits tickets or hands over');
+  return now - tenure.since;
 }

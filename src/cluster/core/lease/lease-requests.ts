@@ -1,0 +1,93 @@
+/** Both ends of the message `want-lease`. It goes to all members, so that every later holder knows it. */
+import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
+import type { LogIndex, NodeId } from '../../../runtime/ids.ts';
+import type { LeaseNodeSettings } from './settings.ts';
+import type { Tickets } from './tickets.ts';
+
+/** When this node asks for the lease. */
+export class OwnRequest {
+  readonly #settings: LeaseNodeSettings;
+  #sentAt = -Infinity;
+  #longPausedUntil = -Infinity;
+  #isUrgent = false;
+
+  constructor(settings: LeaseNodeSettings) {
+    this.#settings = settings;
+  }
+
+  /** True from the wait of a transaction with a short timeout until the lease arrives. */
+  get isUrgent(): boolean {
+    return this.#isUrgent;
+  }
+
+  hurry(): void {
+    if (!this.#isUrgent) this.#sentAt = -Infinity;
+    this.#isUrgent = true;
+  }
+
+  isDue(tickets: Pick<Tickets, 'any' | 'areAllLong'>, now: number): boolean {
+    if (!tickets.any('waiting') || now - this.#sentAt < LEASE_TIMES.requestInterval(this.#settings)) return false;
+    return this.#isUrgent || now >= this.#longPausedUntil || !tickets.areAllLong('waiting');
+  }
+
+  onSent(now: number): void {
+    this.#sentAt = now;
+  }
+
+  onNewTerm(): void {
+    this.#sentAt = -Infinity;
+  }
+
+  onAcquired(): void {
+    this.#isUrgent = false;
+  }
+
+  onLost(heldFor: number, now: number): void {
+    this.#longPausedUntil = now + LEASE_TIMES.longTicketPause(this.#settings.lease, heldFor);
+  }
+}
+
+interface PeerRequest {
+  /** The term that its sender knew. */
+  readonly leaseTerm: LogIndex;
+  readonly isUrgent: boolean;
+  readonly at: number;
+}
+
+/** Which other nodes wait for the lease, and which of them is next. */
+export class PeerRequests {
+  readonly #settings: LeaseNodeSettings;
+  readonly #requests = new Map<NodeId, PeerRequest>();
+  /** The last term of each node, which has satisfied all of its earlier requests. */
+  readonly #lastTerms = new Map<NodeId, LogIndex>();
+
+  constructor(settings: LeaseNodeSettings) {
+    this.#settings = settings;
+  }
+
+  get any(): boolean {
+    return this.#requests.size > 0;
+  }
+
+  get isUrgent(): boolean {
+    return [...this.#requests.values()].some(({ isUrgent }) => isUrgent);
+  }
+
+  add(node: NodeId, request: PeerRequest): void {
+    this.#requests.set(node, request);
+  }
+
+  onNewTerm(leaseHolder: NodeId, leaseTerm: LogIndex): void {
+    this.#lastTerms.set(leaseHolder, leaseTerm);
+  }
+
+  /** Drops obsolete requests, and chooses among the others round-robin by node ID. */
+  next(mayHold: (node: NodeId) => boolean, now: number): NodeId | undefined {
+    for (const [node, { leaseTerm, at }] of this.#requests) {
+      const isExpired = now - at > LEASE_TIMES.requestExpiry(this.#settings);
+      if (isExpired || leaseTerm < (this.#lastTerms.get(node) ?? 0) || !mayHold(node)) this.#requests.delete(node);
+    }
+    const nodes = [...this.#requests.keys()].sort((a, b) => a - b);
+    return nodes.find((node) => node > this.#settings.self) ?? nodes.at(0);
+  }
+}
