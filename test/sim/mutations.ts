@@ -21,6 +21,11 @@ const LANES = 'src/commit/core/commit-lanes.ts';
 const PROGRESS = 'src/commit/core/commit-progress.ts';
 const LOG_STATE = 'src/commit/core/log-state.ts';
 const NODE = 'src/cluster/core/node-core.ts';
+const MEMBERSHIP = 'src/cluster/core/membership.ts';
+const RECOVERY = 'src/cluster/core/recovery.ts';
+const LOG_READER = 'src/cluster/core/log-reader.ts';
+const ORIGIN = 'src/cluster/core/origin.ts';
+const DECISIONS = 'src/cluster/core/decisions.ts';
 const INQUIRIES = 'src/cluster/core/inquiries.ts';
 const DUTIES = 'src/cluster/core/leader-duties.ts';
 const PROPOSALS = 'src/cluster/core/proposals.ts';
@@ -49,8 +54,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       [
         NODE,
-        'return this.#proposals.excludeStopped(event.peer);',
-        'return this.#settings.nodes.forEach((node) => this.#proposals.excludeStopped(node));',
+        'return proposals.excludeStopped(event.peer);',
+        'return this.#node.settings.nodes.forEach((node) => proposals.excludeStopped(node));',
       ],
     ],
   },
@@ -85,7 +90,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'waits for the COMMIT of a session that is gone',
     edits: [
-      [NODE, "if (this.#coordinator.isLost(gid)) this.#coordinate({ type: 'decided', gid, index });", ''],
+      [DECISIONS, "if (origin.coordinator.isLost(gid)) origin.step({ type: 'decided', gid, index });", ''],
       [COORDINATOR, 'if (t.lost) {', 'if (t.lost && t.index === 0) {'],
     ],
   },
@@ -107,8 +112,8 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'leaves without a word',
     edits: [
       [
-        NODE,
-        'const epoch = this.#isLeaving ? this.#logState.members.get(self) : this.#epoch;',
+        MEMBERSHIP,
+        'const epoch = this.#isLeaving ? this.#node.log.state.members.get(self) : this.#epoch;',
         'const epoch = this.#isLeaving ? undefined : this.#epoch;',
       ],
     ],
@@ -117,11 +122,11 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'asks to be let in again while it leaves',
     edits: [
       [
-        NODE,
-        "if (!this.#isLeaving) this.#effects.push({ type: 'recover' });",
-        "this.#effects.push({ type: 'recover' });",
+        RECOVERY,
+        "if (!membership.isLeaving) this.#node.emit({ type: 'recover' });",
+        "this.#node.emit({ type: 'recover' });",
       ],
-      [NODE, ' || this.#isHistoryGone || this.#isLeaving) return;', ' || this.#isHistoryGone) return;'],
+      [MEMBERSHIP, ' || this.#isHistoryGone || this.#isLeaving) return;', ' || this.#isHistoryGone) return;'],
     ],
   },
   {
@@ -193,7 +198,9 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'waits for votes on what is only partly decoded',
-    edits: [[NODE, 'this.#instant)) this.#announceToMembers(gid);', 'this.#instant)) this.#announceToAll(gid);']],
+    edits: [
+      [ORIGIN, 'this.#node.instant)) this.#announceToMembers(gid);', 'this.#node.instant)) this.#announceToAll(gid);'],
+    ],
   },
   {
     name: 'blames members for what they have not heard of',
@@ -278,7 +285,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'tells no coordinator of a decision while PostgreSQL is down',
     edits: [
-      [NODE, "if (this.#state !== 'recovering' || this.#coordinator.has(gid))", "if (this.#state !== 'recovering')"],
+      [DECISIONS, 'if (!membership.isRecovering || origin.coordinator.has(gid))', 'if (!membership.isRecovering)'],
     ],
   },
   {
@@ -309,7 +316,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'keeps what an ended epoch left',
-    edits: [[NODE, "this.#participate({ type: 'epoch-ended', node, epoch: ended });", '']],
+    edits: [[LOG_READER, "peers.step({ type: 'epoch-ended', node, epoch: ended });", '']],
   },
   {
     name: 'keeps own transactions when the epoch ends',
@@ -317,7 +324,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "takes an earlier run's admission for its own",
-    edits: [[NODE, 'const isOld = index <= this.#startedAt ||', 'const isOld =']],
+    edits: [[MEMBERSHIP, 'const isOld = index <= this.#node.log.startedAt ||', 'const isOld =']],
   },
   {
     name: 'finds no COMMIT twice',
@@ -340,13 +347,19 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'writes before it has what precedes its admission',
-    edits: [[NODE, "if (this.#state === 'member' && this.committed >= this.#epoch)", "if (this.#state === 'member')"]],
+    edits: [
+      [
+        MEMBERSHIP,
+        "if (this.#state === 'member' && this.#node.log.queue.committed >= this.#epoch)",
+        "if (this.#state === 'member')",
+      ],
+    ],
   },
   {
     name: 'depends on nothing',
     edits: [
       [
-        NODE,
+        ORIGIN,
         'this.#announcements.begin(event.gid, dependsOn);',
         'this.#announcements.begin(event.gid, 0 as LogIndex);',
       ],
@@ -378,9 +391,9 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'reports a commit for remote_apply when it is decided',
     edits: [
       [
-        NODE,
+        DECISIONS,
         'if (member) this.#reports.decided(index, command);',
-        "for (const to of this.#settings.nodes) if (to !== this.#settings.self) this.#send(to, { t: 'committed', index });",
+        "for (const to of this.#node.settings.nodes) if (to !== this.#node.settings.self) this.#node.send(to, { t: 'committed', index });",
       ],
     ],
   },
@@ -446,7 +459,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'votes are not given again after an admission',
-    edits: [[NODE, "if (this.#epoch === (index as number)) this.#participate({ type: 'admitted' });", '']],
+    edits: [[LOG_READER, "if (membership.epoch === (index as number)) peers.step({ type: 'admitted' });", '']],
     because: 'the origin announces every undecided transaction again, and so asks for the vote',
   },
   {
@@ -579,19 +592,19 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'takes writes while its live slot is being made',
     edits: [
       [
-        NODE,
-        "if (this.#state === 'member' && this.committed >= this.#epoch) return this.#unready;",
-        "if (this.#state === 'member' && this.committed >= this.#epoch) return undefined;",
+        MEMBERSHIP,
+        "if (this.#state === 'member' && this.#node.log.queue.committed >= this.#epoch) return this.#unready;",
+        "if (this.#state === 'member' && this.#node.log.queue.committed >= this.#epoch) return undefined;",
       ],
     ],
   },
   {
     name: 'asks to be let in though what it lacks is gone',
-    edits: [[NODE, ' || this.#isHistoryGone ||', ' ||']],
+    edits: [[MEMBERSHIP, ' || this.#isHistoryGone ||', ' ||']],
   },
   {
     name: 'stays a member though what it lacks is gone',
-    edits: [[NODE, 'const needsCopy = this.#isHistoryGone ?', 'const needsCopy = false ?']],
+    edits: [[MEMBERSHIP, 'const needsCopy = this.#isHistoryGone ?', 'const needsCopy = false ?']],
     noticedBy: 'test/unit/cluster-core/node-core.test.ts',
   },
   {
@@ -653,7 +666,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'sends groups before all nodes know them',
-    edits: [[NODE, 'this.#logState.version >= GROUPS_SINCE ?', 'GROUPS_SINCE > 0 ?']],
+    edits: [[ORIGIN, 'this.#node.log.state.version >= GROUPS_SINCE ?', 'GROUPS_SINCE > 0 ?']],
   },
   {
     name: 'a group that waits for long is waited for',

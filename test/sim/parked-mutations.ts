@@ -1,7 +1,7 @@
 const PARKED = 'src/commit/core/parked.ts';
 const PARTICIPANT = 'src/commit/core/participant.ts';
 const LOG_STATE = 'src/commit/core/log-state.ts';
-const NODE = 'src/cluster/core/node-core.ts';
+const PEERS = 'src/cluster/core/peer-transactions.ts';
 const FINISHER = 'src/cluster/core/finisher.ts';
 
 /** Deliberate faults in the clients' own two-phase commit; see mutations.ts. */
@@ -24,7 +24,7 @@ export const PARKED_MUTATIONS = [
   },
   {
     name: 'parked: a copy counts as a holder',
-    edits: [[NODE, "return held.filter((gid) => this.#participant.state(gid) !== 'prepared');", 'return [];']],
+    edits: [[PEERS, "return held.filter((gid) => this.#participant.state(gid) !== 'prepared');", 'return [];']],
   },
   {
     name: 'parked: SERIALIZABLE transactions go on at another node',

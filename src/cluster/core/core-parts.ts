@@ -1,0 +1,102 @@
+import type { LogState } from '../../commit/core/log-state.ts';
+import type { LogCommand } from '../../commit/core/types.ts';
+import type { Epoch, Gid, LogIndex } from '../../runtime/ids.ts';
+import { Decisions } from './decisions.ts';
+import { Finisher } from './finisher.ts';
+import { Inquiries } from './inquiries.ts';
+import { LOCK_LEASE } from './leader-duties.ts';
+import { LeaseAgent } from './lease/lease-agent.ts';
+import { LockAgent } from './lock-agent.ts';
+import { LogReader } from './log-reader.ts';
+import { Membership } from './membership.ts';
+import type { NodeContext } from './node-context.ts';
+import { Origin } from './origin.ts';
+import { PeerTransactions } from './peer-transactions.ts';
+import { Proposals } from './proposals.ts';
+import { Recovery } from './recovery.ts';
+import type { NodeEffect } from './types.ts';
+import { Voice } from './voice.ts';
+
+export interface CoreParts {
+  /** The node's state and epoch, and whether it accepts writes. */
+  readonly membership: Membership;
+  /** Compares PostgreSQL with the log after a start, a lost connection or an exclusion. */
+  readonly recovery: Recovery;
+  /** Applies log entries and snapshots. */
+  readonly logReader: LogReader;
+  /** Announces and proposes this node's transactions. */
+  readonly origin: Origin;
+  /** Replays other nodes' transactions, and votes. */
+  readonly peers: PeerTransactions;
+  /** Commits the decided transactions in log order. */
+  readonly decisions: Decisions;
+  /** Asks origins about transactions that stay undecided. */
+  readonly inquiries: Inquiries;
+  /** Ends client-prepared transactions. */
+  readonly finisher: Finisher;
+  /** Sends proposals to the leader, or validates them as the leader. */
+  readonly proposals: Proposals;
+  /** Obtains the voting right in elections. */
+  readonly voice: Voice;
+  /** Advisory locks. */
+  readonly locks: LockAgent;
+  /** The write lease. */
+  readonly leases: LeaseAgent;
+}
+
+/**
+ * A part receives the parts that were created before it, and callbacks for later ones. `knows` is true of a transaction
+ * that is in progress on this node.
+ */
+export function createCoreParts(node: NodeContext, knows: (gid: Gid) => boolean): CoreParts {
+  const { settings, log } = node;
+  const { self, heartbeatTimeout, resendAfter, decisionTimeout } = settings;
+  const view = {
+    logState: (): LogState => log.state,
+    readUpTo: (): LogIndex => log.readUpTo,
+    committed: (): LogIndex => log.queue.committed,
+    epoch: (): Epoch => membership.activeEpoch,
+    wall: (): number => node.wall,
+    propose: (command: LogCommand): void => proposals.proposeToLeader(command),
+    emit: (effect: NodeEffect): void => node.emit(effect),
+  };
+  const voice = new Voice(self, settings.voters, view.emit);
+  const proposals: Proposals = new Proposals(settings, {
+    ...view,
+    now: () => node.now,
+    rejected: (term, command, reason) => origin.onRejected(term, command, reason),
+  });
+  const locks = new LockAgent(
+    { self, resendAfter, lease: LOCK_LEASE * heartbeatTimeout, patience: decisionTimeout },
+    {
+      ...view,
+      knows: (waits) => log.state.locks.knows(waits),
+      waitsForOthers: (waiting) => log.state.locks.waitsForOthers(waiting),
+    },
+  );
+  const lostClientPrepared = (): Gid[] => peers.lostClientPrepared;
+  const membership = new Membership(node, { proposals, voice, locks, lostClientPrepared });
+  const leases = new LeaseAgent(settings, {
+    ...view,
+    acceptsWrites: () => membership.refusal === undefined,
+    handedOut: () => log.queue.handedOut,
+    isCommitting: (gid) => knows(gid) || log.state.hasDecided(gid),
+  });
+  const finisher = new Finisher(settings, {
+    ...view,
+    isDone: (gid, index) => log.queue.committed >= index && !knows(gid),
+  });
+  const origin: Origin = new Origin(node, { membership, proposals, leases, recover: () => recovery.onLacking() });
+  const peers = new PeerTransactions(node, { membership, origin });
+  const inquiries = new Inquiries(settings, {
+    coordinator: origin.coordinator,
+    participant: peers.participant,
+    epoch: () => membership.epoch,
+    readUpTo: view.readUpTo,
+    send: (to, message) => node.send(to, message),
+  });
+  const decisions = new Decisions(node, { membership, origin, peers, finisher, locks });
+  const recovery = new Recovery(node, { membership, origin, peers, decisions, locks });
+  const readers = { membership, origin, peers, decisions, recovery, finisher, locks, proposals, voice };
+  return { ...readers, inquiries, leases, logReader: new LogReader(node, readers) };
+}

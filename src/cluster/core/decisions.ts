@@ -1,0 +1,106 @@
+import { dueCommit, type DecidedCommit } from '../../commit/core/commit-queue.ts';
+import type { LogCommand } from '../../commit/core/types.ts';
+import type { Gid, LogIndex } from '../../runtime/ids.ts';
+import { CommitReports } from './commit-reports.ts';
+import type { Finisher } from './finisher.ts';
+import type { LockAgent } from './lock-agent.ts';
+import type { Membership } from './membership.ts';
+import type { NodeContext } from './node-context.ts';
+import type { Origin } from './origin.ts';
+import type { PeerTransactions } from './peer-transactions.ts';
+
+interface Parts {
+  readonly membership: Pick<Membership, 'state' | 'isRecovering' | 'onCommitted'>;
+  readonly origin: Pick<Origin, 'coordinator' | 'step' | 'onDecided' | 'releaseGroups'>;
+  readonly peers: Pick<PeerTransactions, 'participant' | 'step'>;
+  readonly finisher: Pick<Finisher, 'onEnd'>;
+  readonly locks: Pick<LockAgent, 'onCommitted'>;
+}
+
+/** Takes each COMMIT entry from the log to this node's PostgreSQL, and reports how far that has come. */
+export class Decisions {
+  readonly #node: NodeContext;
+  readonly #parts: Parts;
+  readonly #reports: CommitReports;
+
+  constructor(node: NodeContext, parts: Parts) {
+    this.#node = node;
+    this.#parts = parts;
+    this.#reports = new CommitReports(node.settings.self);
+  }
+
+  onDecision(index: LogIndex, command: Extract<LogCommand, { type: 'commit' }>, member: boolean): void {
+    const { membership, origin, finisher } = this.#parts;
+    if (command.finishedBy !== undefined) {
+      finisher.onEnd(index, command);
+      member &&= this.#node.log.state.parked.lackedBy(this.#node.settings.self) !== index;
+    }
+    if (index <= this.#node.log.queue.committed) return;
+    const { gid, members, database, time, dependsOn, notify } = command;
+    const entry = { index, gid, database, time, dependsOn, notify, ...(members !== undefined && { members }) };
+    if (!this.#node.log.queue.add(entry)) return;
+    if (member) this.#reports.decided(index, command);
+    if (origin.coordinator.isLost(gid)) origin.step({ type: 'decided', gid, index });
+    // What is prepared for others is not known while recovering: sorted out when it is.
+    if (!membership.isRecovering || origin.coordinator.has(gid)) this.#decide(entry, member);
+  }
+
+  /** After a recovery, passes on again the decisions that PostgreSQL has not committed. */
+  repeatPending(): void {
+    for (const entry of [...this.#node.log.queue.pending()]) this.#decide(entry, false);
+  }
+
+  #decide(entry: DecidedCommit, member: boolean): void {
+    const { origin, peers } = this.#parts;
+    const { gid, members, index, database, dependsOn } = entry;
+    if (origin.coordinator.has(gid)) {
+      origin.onDecided(gid, index);
+    } else {
+      peers.step({ type: 'decided', gid, members, index, database, dependsOn, member });
+    }
+  }
+
+  /** The log has been read up to the index of its state. */
+  onRead(): void {
+    const { log } = this.#node;
+    if (log.markRead()) this.#parts.peers.step({ type: 'log-applied', index: log.readUpTo });
+    this.#onProgress();
+  }
+
+  onCommitted(index: LogIndex): void {
+    this.#node.log.queue.done(index);
+    this.#parts.membership.onCommitted();
+    this.#onProgress();
+  }
+
+  /** The committed index may have moved on: by a commit, or past entries that commit nothing. */
+  #onProgress(): void {
+    const { membership, origin, peers, locks } = this.#parts;
+    if (membership.isRecovering) return;
+    const index = this.#node.log.queue.committed;
+    origin.releaseGroups(index);
+    peers.step({ type: 'committed', index });
+    origin.step({ type: 'committed', node: this.#node.settings.self, index });
+    for (const node of this.#reports.due(index)) this.#node.send(node, { t: 'committed', index });
+    locks.onCommitted();
+  }
+
+  /** Emits COMMIT PREPARED for the next decisions, as far as their transactions are prepared here. */
+  commitReady(): void {
+    const { membership, origin, peers } = this.#parts;
+    if (membership.isRecovering || membership.state === 'fenced') return;
+    const isPrepared = ({ gid }: DecidedCommit) =>
+      origin.coordinator.has(gid) || peers.participant.state(gid) === 'decided';
+    let entry: DecidedCommit | undefined;
+    while ((entry = this.#node.log.queue.next(isPrepared)) !== undefined)
+      this.#node.emit({ type: 'commit', entry: dueCommit(entry, this.#namesOf(entry)) });
+  }
+
+  #namesOf({ gid, index }: DecidedCommit): readonly Gid[] {
+    const { origin, peers } = this.#parts;
+    const names = origin.coordinator.has(gid) ? origin.coordinator.namesOf(gid) : peers.participant.namesOf(gid);
+    if (names.length === 0)
+      throw new Error(`I7 violated: nothing is left of ${gid}, and entry ${index} is not committed`);
+    return names;
+  }
+}

@@ -1,0 +1,197 @@
+import { Coordinator, type CoordinatorEffect, type CoordinatorEvent } from '../../commit/core/coordinator.ts';
+import { GROUPS_SINCE } from '../../commit/core/protocol-version.ts';
+import type { LogCommand } from '../../commit/core/types.ts';
+import { groupGid, parseGid } from '../../commit/gid.ts';
+import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { PeerMessage } from '../messages.ts';
+import { Announcements, GROUP_LIMITS } from './announcements.ts';
+import type { LeaseAgent } from './lease/lease-agent.ts';
+import type { Membership } from './membership.ts';
+import type { NodeContext } from './node-context.ts';
+import type { Proposals } from './proposals.ts';
+import type { NodeEvent } from './types.ts';
+
+interface Parts {
+  readonly membership: Pick<Membership, 'epoch' | 'isRecovering'>;
+  readonly proposals: Pick<Proposals, 'propose' | 'suspect'>;
+  readonly leases: Pick<LeaseAgent, 'committing' | 'proposed' | 'long'>;
+  readonly recover: () => void;
+}
+
+/** This node as an origin: it announces its transactions, and turns the coordinator's effects into the node's. */
+export class Origin {
+  readonly #node: NodeContext;
+  readonly #parts: Parts;
+  readonly #coordinator: Coordinator;
+  readonly #announcements: Announcements;
+  /** The number of groups that this run has formed. */
+  #groups = 0;
+  /** The time of the last `wake` that was requested. */
+  #wakeAt: number | undefined;
+
+  constructor(node: NodeContext, parts: Parts) {
+    this.#node = node;
+    this.#parts = parts;
+    this.#coordinator = new Coordinator(node.settings);
+    this.#announcements = new Announcements(node.settings.groups ?? GROUP_LIMITS);
+  }
+
+  get coordinator(): Omit<Coordinator, 'step'> {
+    return this.#coordinator;
+  }
+
+  step(event: CoordinatorEvent): void {
+    for (const effect of this.#coordinator.step(event)) this.#onCoordinatorEffect(effect);
+  }
+
+  onBegin(event: Extract<NodeEvent, { type: 'begin' }>): void {
+    const { dependsOn } = this.#node.log;
+    this.#announcements.begin(event.gid, dependsOn);
+    this.#parts.leases.committing(event.gid);
+    // Field by field, as V8 makes a copy of an event that comes in so many shapes in its slowest way.
+    const { type, gid, database, everywhere, serializable, held, parkAs } = event;
+    this.step({ type, gid, database, everywhere, serializable, held, parkAs, dependsOn, now: this.#node.now });
+  }
+
+  /** No member can vote before the decoder has the rest, so the coordinator does not wait for votes yet. */
+  onPartlyDecoded({ gid, database }: Extract<NodeEvent, { type: 'partly-decoded' }>): void {
+    if (!this.#coordinator.isUndecided(gid)) this.#node.emit({ type: 'release', gid });
+    else if (this.#announcements.sendEarly(gid, database, this.#node.instant)) this.#announceToMembers(gid);
+  }
+
+  /**
+   * The decoder has all changes of an own prepared transaction; `data` when they are small enough to travel at once.
+   */
+  onDecoded({ gid, database, data, alone }: Extract<NodeEvent, { type: 'decoded' }>): void {
+    const { membership, leases } = this.#parts;
+    // One that was named under an ended epoch, and is about to be aborted for it, must not take others with it.
+    // A long one is replayed by its stand-ins.
+    const isAlone = alone || parseGid(gid)?.epoch !== membership.epoch || leases.long.own.has(gid);
+    if (!this.#coordinator.isUndecided(gid) || !this.#announcements.complete(gid, database, data, isAlone))
+      this.#node.emit({ type: 'release', gid });
+    else if (this.#announcements.get(gid) !== undefined) this.#announceToAll(gid); // sent early, or decoded again
+  }
+
+  onDecided(gid: Gid, index: LogIndex): void {
+    this.#announcements.decided(gid, index, this.#node.instant);
+    this.step({ type: 'decided', gid, index });
+  }
+
+  /** This node has committed up to `index`, so the next group need not wait for those entries. */
+  releaseGroups(index: LogIndex): void {
+    this.#announcements.committed(index, this.#node.instant, this.#node.idle);
+  }
+
+  onRejected(term: number, command: LogCommand, reason: Extract<PeerMessage, { t: 'rejected' }>['reason']): void {
+    if (command.type === 'commit' || command.type === 'park') {
+      this.step({ type: 'rejected', gid: command.gid, term, attempt: command.attempt, reason });
+    }
+  }
+
+  onLinkUp(peer: NodeId): void {
+    for (const gid of this.#announcements.gids()) if (this.#coordinator.isUndecided(gid)) this.#announce(gid, peer);
+  }
+
+  /** The timer may be early, in which case `announceReady` must set it again. */
+  onWake(): void {
+    this.#wakeAt = undefined;
+  }
+
+  /** What is ready goes to the members, as far as it need not wait for more; see Announcements. */
+  announceReady(): void {
+    const now = this.#node.instant;
+    const canJoin =
+      this.#node.log.state.version >= GROUPS_SINCE ? (gid: Gid) => this.#coordinator.canJoin(gid) : undefined;
+    let unit: readonly Gid[] | undefined;
+    while ((unit = this.#announcements.next(canJoin, now, this.#node.idle)) !== undefined) {
+      if (unit.length === 1) {
+        this.#announcements.send(unit[0], now);
+        this.#announceToAll(unit[0]);
+        continue;
+      }
+      const gid = groupGid(unit, ++this.#groups);
+      this.#announcements.sendGroup(gid, unit, now);
+      this.step({ type: 'group', gid, members: unit, now: this.#node.now });
+      this.#announceToAll(gid);
+    }
+    const at = this.#announcements.waitsUntil;
+    if (at !== this.#wakeAt) this.#node.emit({ type: 'wake', after: at === undefined ? undefined : at - now });
+    this.#wakeAt = at;
+  }
+
+  #announceToAll(gid: Gid): void {
+    this.#announceToMembers(gid);
+    this.step({ type: 'announced', gid, now: this.#node.now });
+  }
+
+  #announceToMembers(gid: Gid): void {
+    for (const node of this.#node.log.state.members.keys())
+      if (node !== this.#node.settings.self) this.#announce(gid, node);
+  }
+
+  #announce(gid: Gid, to: NodeId): void {
+    const announcement = this.#announcements.get(gid);
+    if (announcement !== undefined) this.#node.send(to, { t: 'announce', gid, ...announcement });
+  }
+
+  #onCoordinatorEffect(effect: CoordinatorEffect): void {
+    const { membership, proposals, recover } = this.#parts;
+    switch (effect.type) {
+      case 'propose':
+        return this.#propose(effect);
+      case 'tell-aborted':
+        // Never proposed, so final whatever the log says: the receiver need not wait for any entry.
+        for (const node of this.#node.settings.nodes) {
+          if (node !== this.#node.settings.self)
+            this.#node.send(node, { t: 'not-active', gid: effect.gid, asOf: 0 as LogIndex });
+        }
+        return;
+      case 'announce':
+        return this.#announce(effect.gid, effect.to);
+      case 'announce-alone':
+        this.#announcements.sendAlone(effect.gid);
+        return this.#announceToAll(effect.gid);
+      case 'suspect': {
+        const reason = `no vote for ${effect.gid} within member.vote_timeout`;
+        return proposals.suspect(effect.node, effect.epoch, reason, true);
+      }
+      case 'release':
+        this.#announcements.release(effect.gid);
+        this.#node.emit(effect);
+        return;
+      case 'rollback-prepared':
+        if (!membership.isRecovering) this.#node.emit(effect);
+        return;
+      case 'answer':
+        if (effect.outcome.type === 'aborted' && effect.outcome.error.sqlstate === '40001') this.#announcements.lost();
+        this.#node.emit(effect);
+        return;
+      case 'confirm-held':
+        this.#node.emit(effect);
+        return;
+      case 'lacking':
+        return recover();
+    }
+  }
+
+  #propose(effect: Extract<CoordinatorEffect, { type: 'propose' }>): void {
+    const { membership, proposals, leases } = this.#parts;
+    const { gid, members, database, dependsOn, notify, serializable, attempt, parkAs } = effect;
+    // A snapshot may hide both its PARK and its ROLLBACK, and a second PARK would bring back what is gone.
+    if (parkAs !== undefined && parseGid(gid)?.epoch !== membership.epoch) return;
+    const time = this.#node.wall;
+    const command: LogCommand = {
+      ...(parkAs === undefined
+        ? { type: 'commit', gid, database, time, dependsOn, notify, attempt }
+        : { type: 'park', gid, database, time, ...parkAs, isSerializable: serializable !== undefined, attempt }),
+      ...(members !== undefined && { members }),
+      ...(serializable !== undefined && { serializable }),
+      ...(this.#node.log.state.parked.lackedBy(this.#node.settings.self) !== undefined && {
+        committed: this.#node.log.queue.committed,
+      }),
+    };
+    proposals.propose(effect.to, effect.term, command, effect.votes);
+    // Every member has their locks now, and a handover of the lease follows this proposal into the log.
+    for (const name of members ?? [gid]) leases.proposed(name);
+  }
+}

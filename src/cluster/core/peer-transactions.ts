@@ -1,0 +1,94 @@
+import { Participant, type ParticipantEffect, type ParticipantEvent } from '../../commit/core/participant.ts';
+import type { Gid, LogIndex } from '../../runtime/ids.ts';
+import type { PeerMessage } from '../messages.ts';
+import type { Membership } from './membership.ts';
+import type { NodeContext } from './node-context.ts';
+import type { Origin } from './origin.ts';
+
+interface Parts {
+  readonly membership: Pick<Membership, 'epoch' | 'isRecovering' | 'acceptsAnnouncements' | 'fence'>;
+  readonly origin: Pick<Origin, 'coordinator' | 'step'>;
+}
+
+/** This node's share in other nodes' transactions: it turns the participant's effects into replays and votes. */
+export class PeerTransactions {
+  readonly #node: NodeContext;
+  readonly #parts: Parts;
+  readonly #participant: Participant;
+
+  constructor(node: NodeContext, parts: Parts) {
+    this.#node = node;
+    this.#parts = parts;
+    const { settings, log } = node;
+    const { coordinator } = parts.origin;
+    this.#participant = new Participant(settings.self, {
+      hasEnded: (node, epoch) => log.state.hasEnded(node, epoch),
+      isSettled: (gid) => !coordinator.isUndecided(gid),
+      unitOf: (gid) => coordinator.unitOf(gid),
+      isOwn: (gid) => coordinator.has(gid),
+      isCommitted: (gid) => log.queue.has(gid),
+      isInLog: (gid) => log.queue.has(gid) || log.state.hasDecided(gid),
+      isParked: (gid) => log.state.parked.has(gid),
+    });
+  }
+
+  get participant(): Omit<Participant, 'step'> {
+    return this.#participant;
+  }
+
+  /** Parked transactions that the log takes this node to hold, and that are not here: its data are a copy. */
+  get lostClientPrepared(): Gid[] {
+    const held = this.#node.log.state.parked.heldBy(this.#node.settings.self).map(({ gid }) => gid);
+    return held.filter((gid) => this.#participant.state(gid) !== 'prepared');
+  }
+
+  step(event: ParticipantEvent): void {
+    for (const effect of this.#participant.step(event)) this.#onParticipantEffect(effect);
+  }
+
+  onAnnounce({ gid, members, database, dependsOn }: Extract<PeerMessage, { t: 'announce' }>): void {
+    if (this.#parts.membership.acceptsAnnouncements)
+      this.step({ type: 'announced', gid, members, database, dependsOn });
+  }
+
+  onNotActive(gid: Gid, asOf: LogIndex): void {
+    // A snapshot may hide its COMMIT at or before that index. The inquiry is repeated until the gap is filled.
+    if (asOf > 0 && this.#node.log.hasGap) return;
+    this.step({ type: 'not-active', gid, asOf });
+  }
+
+  #onParticipantEffect(effect: ParticipantEffect): void {
+    const { membership, origin } = this.#parts;
+    switch (effect.type) {
+      case 'vote':
+        // Without an epoch a vote says nothing; it is given again at admission. An earlier run of this node needs none.
+        if (membership.epoch !== 0 && effect.to !== this.#node.settings.self)
+          this.#node.send(effect.to, { t: 'vote', gid: effect.gid, epoch: membership.epoch, error: effect.error });
+        return;
+      case 'contend':
+        if (effect.to === this.#node.settings.self) {
+          return origin.step({ type: 'contended', gid: effect.loser, by: effect.winner, table: effect.table });
+        }
+        return this.#node.send(effect.to, {
+          t: 'contend',
+          loser: effect.loser,
+          winner: effect.winner,
+          table: effect.table,
+        });
+      case 'awaits':
+        return this.#node.send(effect.to, { t: 'progress', gid: effect.gid, isBlocked: true });
+      case 'abort':
+        return origin.step(effect);
+      case 'missing':
+        if (effect.member)
+          membership.fence(`I2 violated: log entry ${effect.index} commits ${effect.gid}, which is not prepared here`);
+        else this.#node.emit(effect);
+        return;
+      case 'rollback-prepared':
+        if (!membership.isRecovering) this.#node.emit(effect);
+        return;
+      default:
+        this.#node.emit(effect);
+    }
+  }
+}

@@ -1,0 +1,128 @@
+import type { Gid } from '../../runtime/ids.ts';
+import type { Decisions } from './decisions.ts';
+import type { LockAgent } from './lock-agent.ts';
+import type { Membership } from './membership.ts';
+import type { NodeContext } from './node-context.ts';
+import type { Origin } from './origin.ts';
+import type { PeerTransactions } from './peer-transactions.ts';
+import type { NodeEvent } from './types.ts';
+
+interface Parts {
+  readonly membership: Pick<
+    Membership,
+    'state' | 'isRecovering' | 'isLeaving' | 'endEpoch' | 'beginRecovery' | 'endRecovery'
+  >;
+  readonly origin: Pick<Origin, 'step'>;
+  readonly peers: Pick<PeerTransactions, 'step'>;
+  readonly decisions: Pick<Decisions, 'repeatPending' | 'onRead'>;
+  readonly locks: Pick<LockAgent, 'left'>;
+}
+
+/** Enters the state `recovering`, and leaves it by comparing what PostgreSQL has with the log. */
+export class Recovery {
+  readonly #node: NodeContext;
+  readonly #parts: Parts;
+  /** The prepared transactions that the scan of PostgreSQL found, kept while a gap in the log delays the comparison. */
+  #found: ReadonlyMap<Gid, string> | undefined;
+  /** Unprepared transactions whose sessions ended during the scan, which may still list them. */
+  readonly #lostMeanwhile = new Set<Gid>();
+  /** This node's transactions that clients prepared during the scan, which may lack them, with their databases. */
+  readonly #clientPreparedMeanwhile = new Map<Gid, string>();
+  #areMembersOutdated = false;
+
+  constructor(node: NodeContext, parts: Parts) {
+    this.#node = node;
+    this.#parts = parts;
+  }
+
+  /** True from a snapshot until the coordinator knows its members. It would otherwise wait for too few of them. */
+  get areMembersOutdated(): boolean {
+    return this.#areMembersOutdated;
+  }
+
+  // ---- how a recovery begins
+
+  /** The node finds out again what its PostgreSQL has, before it asks for a new admission. */
+  onEpochEnded(): void {
+    const { membership, peers } = this.#parts;
+    membership.endEpoch();
+    if (membership.isRecovering) return;
+    membership.beginRecovery();
+    peers.step({ type: 'left' });
+    if (!membership.isLeaving) this.#node.emit({ type: 'recover' });
+  }
+
+  /** The parts receive the snapshot's state only when the commits that it hides are known. */
+  onSnapshot(): void {
+    this.#areMembersOutdated = true;
+    this.onEpochEnded();
+  }
+
+  onPostgresDown(): void {
+    const { membership, peers, locks } = this.#parts;
+    this.#found = undefined;
+    if (membership.isRecovering) return;
+    membership.beginRecovery();
+    locks.left('its PostgreSQL is not available');
+    peers.step({ type: 'left' });
+  }
+
+  /** The coordinator has found that PostgreSQL may lack one of this node's decided transactions. */
+  onLacking(): void {
+    if (this.#parts.membership.isRecovering) return;
+    this.onPostgresDown();
+    this.#node.emit({ type: 'recover' });
+  }
+
+  // ---- what changes meanwhile
+
+  onSessionLost(gid: Gid): void {
+    if (this.#parts.membership.isRecovering) this.#lostMeanwhile.add(gid);
+  }
+
+  onClientPrepared(gid: Gid, database: string): void {
+    if (this.#parts.membership.isRecovering) this.#clientPreparedMeanwhile.set(gid, database);
+  }
+
+  /** A further snapshot has widened the gap for which the recovery may be waiting. */
+  onGapChanged(): void {
+    if (this.#found !== undefined) this.#rejoin(this.#found);
+  }
+
+  // ---- how it ends
+
+  onPostgresUp({ committed, progress, prepared }: Extract<NodeEvent, { type: 'postgres-up' }>): void {
+    const { membership } = this.#parts;
+    if (!membership.isRecovering) throw new Error(`PostgreSQL came up while ${membership.state}`);
+    this.#node.log.queue.recovered(committed, progress);
+    this.#rejoin(prepared);
+  }
+
+  onGapFilled({ from, to, entries }: Extract<NodeEvent, { type: 'gap-filled' }>): void {
+    const { queue } = this.#node.log;
+    if (this.#found === undefined || from !== queue.postgres || to !== queue.from) return;
+    queue.fill(entries);
+    this.#rejoin(this.#found);
+  }
+
+  /** What PostgreSQL has is known: compare it with the log, or find out first what the log had. */
+  #rejoin(found: ReadonlyMap<Gid, string>): void {
+    const { membership, origin, peers, decisions } = this.#parts;
+    const prepared = new Map(
+      [...found, ...this.#clientPreparedMeanwhile].filter(([gid]) => !this.#lostMeanwhile.has(gid)),
+    );
+    this.#found = prepared;
+    const { log } = this.#node;
+    if (log.hasGap) return this.#node.emit({ type: 'gap', from: log.queue.postgres, to: log.queue.from });
+    this.#lostMeanwhile.clear();
+    this.#clientPreparedMeanwhile.clear();
+    this.#found = undefined;
+    membership.endRecovery();
+    peers.step({ type: 'recovered', prepared });
+    origin.step({ type: 'recovered', prepared: new Set(prepared.keys()) });
+    decisions.repeatPending();
+    origin.step({ type: 'members', members: log.state.members });
+    this.#areMembersOutdated = false;
+    decisions.onRead();
+  }
+}
