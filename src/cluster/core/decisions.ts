@@ -41,7 +41,7 @@ export class Decisions {
     if (!this.#node.log.queue.add(entry)) return;
     if (member) this.#reports.decided(index, command);
     if (origin.coordinator.isLost(gid)) origin.step({ type: 'decided', gid, index });
-    // What is prepared for others is not known while recovering: sorted out when it is.
+    // A recovering node does not know which of its peers' transactions it has. `repeatPending` decides those.
     if (!membership.isRecovering || origin.coordinator.has(gid)) this.#decide(entry, member);
   }
 

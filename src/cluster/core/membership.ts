@@ -108,7 +108,7 @@ export class Membership {
    */
   get hasLeft(): boolean {
     const { members } = this.#node.log.state;
-    if (this.#state === 'joining') return false; // it has asked to be let in, and may yet be
+    if (this.#state === 'joining') return false; // its request for admission may still succeed
     return !members.has(this.#node.settings.self) || members.size <= this.#node.settings.minimumMembers;
   }
 
@@ -192,7 +192,7 @@ export class Membership {
    */
   #askForExclusion(): void {
     const { self } = this.#node.settings;
-    // One that leaves may have been let in without having noticed.
+    // A node that leaves may have ignored its last admission.
     const epoch = this.#isLeaving ? this.#node.log.state.members.get(self) : this.#epoch;
     if (epoch === undefined || epoch === 0) return;
     const needsCopy = this.#isHistoryGone ? 'the other nodes no longer have the history that it lacks' : undefined;
@@ -205,8 +205,8 @@ export class Membership {
     const { proposals, voice, lostClientPrepared } = this.#parts;
     if (!this.hasLeader || this.#fenced !== undefined || this.#isHistoryGone || this.#isLeaving) return;
     if (this.#state !== 'catching-up' && this.#state !== 'joining') return;
-    // A log that was lost holds admissions of an earlier life, which must not be taken for the answer: what lets its
-    // voice count comes after them.
+    // After the loss of its log, the node reads its old admissions again, and must not take one for the answer.
+    // The entry that restores its voting right follows them all.
     if (voice.problem !== undefined) return;
     if (!this.#admission.isTime(this.#node.now, this.#node.log.queue.length)) return;
     this.#state = 'joining';

@@ -97,12 +97,12 @@ export class NodeCore {
     return this.#parts.leases;
   }
 
-  /** Why this node's voice in elections does not count, for operators; undefined if it does, or is not needed yet. */
+  /** Why this node has no voting right, for operators. Undefined if it has one, or needs none yet. */
   get voiceless(): string | undefined {
     return this.#parts.voice.problem;
   }
 
-  /** Whether a transaction is under way here, as its origin or not. */
+  /** Whether a transaction is in progress here, as its origin or not. */
   knows(gid: Gid): boolean {
     const { origin, peers } = this.#parts;
     return origin.coordinator.has(gid) || peers.participant.state(gid) !== undefined;

@@ -64,8 +64,8 @@ export class Origin {
    */
   onDecoded({ gid, database, data, alone }: Extract<NodeEvent, { type: 'decoded' }>): void {
     const { membership, leases } = this.#parts;
-    // One that was named under an ended epoch, and is about to be aborted for it, must not take others with it.
-    // A long one is replayed by its stand-ins.
+    // A transaction of an ended epoch is about to be aborted, and must not abort a group with it.
+    // A long transaction is replayed by its stand-ins.
     const isAlone = alone || parseGid(gid)?.epoch !== membership.epoch || leases.long.own.has(gid);
     if (!this.#coordinator.isUndecided(gid) || !this.#announcements.complete(gid, database, data, isAlone))
       this.#node.emit({ type: 'release', gid });
@@ -97,7 +97,7 @@ export class Origin {
     this.#wakeAt = undefined;
   }
 
-  /** What is ready goes to the members, as far as it need not wait for more; see Announcements. */
+  /** Announces the decoded transactions, except those that wait for a group to fill (announcements.ts). */
   announceReady(): void {
     const now = this.#node.instant;
     const canJoin =
@@ -177,7 +177,7 @@ export class Origin {
   #propose(effect: Extract<CoordinatorEffect, { type: 'propose' }>): void {
     const { membership, proposals, leases } = this.#parts;
     const { gid, members, database, dependsOn, notify, serializable, attempt, parkAs } = effect;
-    // A snapshot may hide both its PARK and its ROLLBACK, and a second PARK would bring back what is gone.
+    // A snapshot may hide both its PARK and its ROLLBACK, and a second PARK would revive the transaction.
     if (parkAs !== undefined && parseGid(gid)?.epoch !== membership.epoch) return;
     const time = this.#node.wall;
     const command: LogCommand = {

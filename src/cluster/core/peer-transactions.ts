@@ -36,7 +36,7 @@ export class PeerTransactions {
     return this.#participant;
   }
 
-  /** Parked transactions that the log takes this node to hold, and that are not here: its data are a copy. */
+  /** Client-prepared transactions that the log expects here, but that a reclone has removed. */
   get lostClientPrepared(): Gid[] {
     const held = this.#node.log.state.parked.heldBy(this.#node.settings.self).map(({ gid }) => gid);
     return held.filter((gid) => this.#participant.state(gid) !== 'prepared');
@@ -61,7 +61,7 @@ export class PeerTransactions {
     const { membership, origin } = this.#parts;
     switch (effect.type) {
       case 'vote':
-        // Without an epoch a vote says nothing; it is given again at admission. An earlier run of this node needs none.
+        // A vote needs an epoch, so it is repeated at admission. An earlier run of this node needs no vote.
         if (membership.epoch !== 0 && effect.to !== this.#node.settings.self)
           this.#node.send(effect.to, { t: 'vote', gid: effect.gid, epoch: membership.epoch, error: effect.error });
         return;

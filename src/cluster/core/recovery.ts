@@ -105,7 +105,7 @@ export class Recovery {
     this.#rejoin(this.#found);
   }
 
-  /** What PostgreSQL has is known: compare it with the log, or find out first what the log had. */
+  /** Compares the prepared transactions with the log, or first asks for the entries that a snapshot hides. */
   #rejoin(found: ReadonlyMap<Gid, string>): void {
     const { membership, origin, peers, decisions } = this.#parts;
     const prepared = new Map(

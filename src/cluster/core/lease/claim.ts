@@ -32,9 +32,9 @@ export interface Claim {
  *
  *     exclusive ──recall──▶ reported ──share──▶ shared or unshared
  *
- * A grant returns it to `exclusive`. It returns to `reported` when its stand-ins are outdated, or are to be tried again.
+ * A grant returns it to `exclusive`. It returns to `reported` when its stand-ins are outdated, or are retried.
  */
-export type ClaimStage =
+type ClaimStage =
   /** The transaction may lock anything in its scopes at any time. */
   | 'exclusive'
   /** It takes new locks only in the scopes of `running`. */

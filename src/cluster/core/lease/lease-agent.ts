@@ -1,5 +1,5 @@
 /**
- * The write lease (docs/internals/lease.md). This folder decides; cluster/lease/ connects it to sessions and PostgreSQL.
+ * The write lease (docs/internals/lease.md). This folder decides, and cluster/lease/ performs the effects.
  *
  *   Which node holds the lease?                  commit/core/lease-holder.ts
  *   How long does each wait last, and why?       commit/core/lease-times.ts
