@@ -126,7 +126,11 @@ function createCommits(
   });
 }
 
-function createOutcomes(config: Config, { raft, links, compaction }: NodeParts, created: () => DataNode): Outcomes {
+function createOutcomes(
+  config: Config,
+  { raft, links, compaction, log }: NodeParts,
+  created: () => DataNode,
+): Outcomes {
   return new Outcomes({
     self: config.node,
     log: {
@@ -139,6 +143,7 @@ function createOutcomes(config: Config, { raft, links, compaction }: NodeParts, 
         return raft.status.leader;
       },
     },
+    logger: log,
     awaitsLeader: () => created().node.core.awaitsLeader,
     applied: () => created().node.core.logState.index,
     hasEnded: (node, epoch) => created().node.core.logState.hasEnded(node, epoch),

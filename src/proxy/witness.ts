@@ -176,6 +176,7 @@ export class Witness {
           firstIndex: raft.status.firstIndex,
           leader: null,
         },
+        logger: this.#log,
         awaitsLeader: () => false,
         applied: () => this.#node.core.logState.index,
         hasEnded: (id, epoch) => this.#node.core.logState.hasEnded(id, epoch),

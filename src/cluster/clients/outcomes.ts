@@ -5,6 +5,7 @@ import { parseGid, type GidParts } from '../../commit/gid.ts';
 import { NO_LEADER } from '../../commit/core/reports.ts';
 import type { Entry } from '../../consensus/core/entries.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { Logger } from '../../runtime/log.ts';
 import type { OutcomeMessage, TransactionOutcome } from '../messages.ts';
 
 /** Milliseconds after which a leader is asked again, or the next one. */
@@ -22,6 +23,7 @@ export interface OutcomesOptions {
     readonly firstIndex: LogIndex;
     readonly leader: NodeId | null;
   };
+  readonly logger: Pick<Logger, 'warn'>;
   /** There is no leader now, and will soon be one. */
   readonly awaitsLeader: () => boolean;
   /** How far this node has read the log. */
@@ -116,11 +118,18 @@ export class Outcomes {
     const isOpen = !hasEnded(node, epoch);
     if (isOpen && node === self && isUnderWay(gid)) return 'in progress';
     const asked = (isOpen ? [node] : [...(members?.() ?? [])]).filter((id) => id !== self);
-    const answers = await Promise.allSettled(asked.map((to) => this.#ask(to, { t: 'outcome', id: ++this.#id, gid })));
-    const outcomes = answers.map((one) =>
-      one.status === 'fulfilled' && one.value.t === 'outcome-is' ? one.value.outcome : undefined,
-    );
-    return outcomes.find((outcome) => (outcome ?? 'unknown') !== 'unknown') ?? 'unknown';
+    const outcomes = await Promise.all(asked.map((peer) => this.#askMember(gid, peer)));
+    return outcomes.find((outcome) => outcome !== 'unknown') ?? 'unknown';
+  }
+
+  async #askMember(gid: Gid, peer: NodeId): Promise<TransactionOutcome> {
+    try {
+      const answer = await this.#ask(peer, { t: 'outcome', id: ++this.#id, gid });
+      return answer.t === 'outcome-is' ? (answer.outcome ?? 'unknown') : 'unknown';
+    } catch (error) {
+      this.#options.logger.warn({ err: error, gid }, `could not ask node ${peer} for the outcome of a transaction`);
+      return 'unknown';
+    }
   }
 
   async #askOrigin(gid: Gid, origin: NodeId): Promise<TransactionOutcome> {

@@ -8,26 +8,29 @@ const [self, peer] = [nodeId(1), nodeId(2)];
 const gid = formatGid({ cluster: 'test', node: peer, epoch: 3 as Epoch, sequence: 1, clock: 1 });
 
 /** A node that leads, knows that the log is committed up to 9, and has read it up to `applied`. */
-function setUp() {
+function setUp(firstIndex = logIndex(1)) {
+  const warn = vi.fn();
   const log = { applied: logIndex(7), leader: self as NodeId | null, awaitsLeader: false };
   const outcomes = new Outcomes({
     self,
     log: {
       readIndex: () => Promise.resolve(logIndex(9)),
       entries: () => [],
-      firstIndex: logIndex(1),
+      firstIndex,
       get leader() {
         return log.leader;
       },
     },
     awaitsLeader: () => log.awaitsLeader,
     applied: () => log.applied,
+    logger: { warn },
+    members: () => [self, peer],
     hasEnded: () => true,
     isUnderWay: () => false,
     send: () => false,
     timeout: 1000,
   });
-  return { log, outcomes };
+  return { log, outcomes, warn };
 }
 
 describe('the outcome of a transaction', () => {
@@ -38,6 +41,15 @@ describe('the outcome of a transaction', () => {
     log.applied = logIndex(9);
     outcomes.onApplied();
     expect(await answer).toBe('aborted');
+  });
+
+  it('is unknown, with a warning, if the log is compacted and the other member does not answer', async () => {
+    const { log, outcomes, warn } = setUp(logIndex(8));
+    log.applied = logIndex(9);
+    expect(await outcomes.outcome(gid)).toBe('unknown');
+    expect(warn.mock.calls).toEqual([
+      [{ err: new Error('there is no link to node 2'), gid }, 'could not ask node 2 for the outcome of a transaction'],
+    ]);
   });
 
   it('is told by the next leader, if one is to be expected', async () => {
