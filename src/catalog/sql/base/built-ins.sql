@@ -12,7 +12,8 @@ END
 $do$;
 
 -- @define restore_built_in(name, parameters)
--- If a user's object depends on the wrapper, the wrapper stays. Without the proxy it behaves like the original.
+-- Drops the wrapper and restores the built-in function's name. If a user's object depends on the wrapper, the wrapper
+-- stays; without the proxy it behaves like the original.
 DO $do$
 BEGIN
   IF to_regprocedure('pg_catalog.{{name}}_here{{parameters}}') IS NULL THEN RETURN; END IF;

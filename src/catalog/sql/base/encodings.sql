@@ -1,9 +1,11 @@
--- The conversions of postgres/encoding/codec.ts, for text that travels as bytea: in logical messages, and on a client's
--- connection. Replay converts nothing in an SQL_ASCII database, so there `to_utf8` refuses text that is not UTF-8.
+-- SQL versions of the conversions in postgres/encoding/codec.ts. They are used for text that is sent as bytea, in
+-- logical messages or on a client's connection. A character that has no exact UTF-8 equivalent is escaped byte by byte.
+--
+-- Replay does not convert text in an SQL_ASCII database, so in such a database `to_utf8` refuses invalid UTF-8.
 
 -- @install
 
--- Returns null unless the conversion can be reversed.
+-- Converts text to UTF-8. Returns null unless converting back yields the same text.
 CREATE OR REPLACE FUNCTION multimaster.exact_utf8(content text) RETURNS bytea
 LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -24,7 +26,7 @@ BEGIN
   RETURN coalesce(multimaster.exact_utf8(content), (
     SELECT string_agg(coalesce(CASE
         WHEN get_byte(c.bytes, 0) < 128 THEN c.bytes
-        -- Two characters of EUC_JIS_2004 can be converted back to one.
+        -- Test the pair too: in EUC_JIS_2004, two adjacent characters can merge when they are converted back.
         WHEN multimaster.exact_utf8(c.previous || c.letter) IS NOT NULL OR multimaster.exact_utf8(c.previous) IS NULL
           THEN multimaster.exact_utf8(c.letter) END, (
         SELECT string_agg(decode(to_hex({{ESCAPE_UTF8}} + b / 64 * 256 + b % 64), 'hex'), '' ORDER BY i)
@@ -45,7 +47,8 @@ BEGIN
   IF getdatabaseencoding() <> 'MULE_INTERNAL' AND position(decode('f48f', 'hex') IN content) = 0 THEN
     RETURN convert_from(content, 'UTF8');
   END IF;
-  -- Each piece is an escape, or the text between two. A space follows each byte, so that a match begins at a byte.
+  -- Split the hexadecimal form into escapes and the text between them. A space is added after each byte, so that the
+  -- pattern matches only at byte boundaries.
   RETURN (
     SELECT convert_from(string_agg(CASE
         WHEN p.hex ~ '^f4 8f b[ab]' THEN set_byte('0', 0, get_byte(bytes, 2) % 4 * 64 + get_byte(bytes, 3) % 64)

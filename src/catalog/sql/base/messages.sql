@@ -1,12 +1,13 @@
--- The other nodes act on the proxy's logical messages with a superuser's rights, so only a superuser may emit one.
+-- Prevents ordinary roles from emitting the proxy's logical messages, on which other nodes act with superuser rights.
 --
--- PostgreSQL's function gets the suffix `_here` and is closed. A wrapper takes its name and its privileges. The wrapper
--- calls it directly for a superuser, which includes the proxy's SECURITY DEFINER functions, and for all other roles
--- through a function with the suffix `_checked`, which refuses the reserved prefixes. Both are in pg_catalog, because a
--- user's view may keep them when schema multimaster is gone.
+-- The built-in pg_logical_emit_message() is renamed with the suffix `_here`, and its privileges are revoked. A wrapper
+-- takes over its name and privileges. For a superuser, which includes the proxy's SECURITY DEFINER functions, the
+-- wrapper calls the original. For other roles it calls a function with the suffix `_checked`, which refuses the
+-- reserved prefixes. Both new functions are in pg_catalog, because a user's view may still need them after schema
+-- multimaster is dropped.
 --
--- A session emits its messages under the client's role, through `multimaster.emit_message`. A client can call that too,
--- so for a client it emits only what is true or without effect.
+-- A session emits its messages under the client's role, through `multimaster.emit_message`. A client can call that
+-- function too, but can only emit messages that are truthful or have no effect.
 
 -- @install
 
@@ -24,7 +25,8 @@ BEGIN
     WHEN '{{CHECKED_PREFIX}}' THEN is_allowed := multimaster.is_origin();
     WHEN '{{UNCHECKED_PREFIX}}' THEN is_allowed := NOT multimaster.is_origin();
     WHEN '{{MAY_SKIP_PREFIX}}' THEN
-      -- The session has only seen the name of the setting in a statement. That is no error.
+      -- The session emits this message whenever a statement mentions the setting. If the user is not allowed to change
+      -- the setting, the message is unnecessary, and is skipped without an error.
       is_allowed := EXISTS (
         SELECT FROM pg_stat_get_activity(pg_backend_pid()) a, pg_roles r
         WHERE pg_has_role(a.usesysid, r.oid, 'MEMBER')
@@ -56,7 +58,8 @@ BEGIN
           RAISE insufficient_privilege USING MESSAGE = 'permission denied for function pg_logical_emit_message';
         END IF;
         IF starts_with($2 COLLATE "C", '{{RESERVED_PREFIX}}') THEN
-          -- An older proxy emits under its clients' roles. Its installation closes the function that it does not know.
+          -- After a downgrade the prefixes must be allowed, because an older proxy emits them as the client. Such a
+          -- proxy is recognized by its installation, which revokes access to the function tested here.
           IF has_function_privilege(
             'public', to_regprocedure('multimaster.emit_message(text, bytea)')::oid, 'EXECUTE'
           ) THEN
@@ -88,7 +91,7 @@ BEGIN
     FOR grantee IN {{grantees(original.oid)}} LOOP
       EXECUTE format('REVOKE ALL ON FUNCTION %s FROM %s CASCADE', original.oid::regprocedure, grantee.name);
     END LOOP;
-    -- pg_dump writes the privileges of a built-in function only where they differ from its initial ones.
+    -- Record the new privileges as the initial privileges, so that pg_dump does not write the change into dumps.
     DELETE FROM {{initial_privileges}};
     INSERT INTO pg_init_privs (objoid, classoid, objsubid, privtype, initprivs)
     SELECT p.oid, p.tableoid, 0, 'i', p.proacl FROM pg_proc p WHERE p.oid = original.oid;
@@ -125,12 +128,12 @@ END
 $do$;
 
 -- @define may_emit_gid
--- The last name in a transaction counts. Only deferred triggers can run a client's code after the session has emitted
--- the true one.
+-- Whether a gid message may be emitted, which is only outside triggers. The last gid in a transaction is the one that
+-- counts, and only a deferred trigger could run a client's code after the session has emitted the real gid.
 pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0
 
 -- @define emit_originals
--- PostgreSQL's two functions, for text and for bytea. They have a fourth parameter from version 17 on.
+-- The two built-in variants of pg_logical_emit_message(), for text and bytea. PostgreSQL 17 adds a fourth parameter.
 SELECT p.oid, p.proname = 'pg_logical_emit_message' AS has_own_name, oidvectortypes(p.proargtypes) AS types,
   pg_get_function_arguments(p.oid) AS parameters,
   (SELECT string_agg('$' || n, ', ' ORDER BY n) FROM generate_series(1, p.pronargs) n) AS arguments

@@ -1,7 +1,9 @@
--- Own objects belong to extension plpgsql. So PostgreSQL refuses to drop them, whoever asks and with CASCADE too, and
--- no dump has them. A publication can't be made a member by a command, but is treated as one all the same.
+-- Protects the proxy's objects by making them members of extension plpgsql. PostgreSQL then refuses to drop them, even
+-- for a superuser or with CASCADE, and pg_dump omits them. No command adds a publication to an extension, but a row
+-- inserted into pg_depend has the same effect.
 --
--- What a member lets be done to it is refused by an event trigger and, for the rows of tables, by a trigger.
+-- Members of an extension can still be altered. An event trigger refuses that, and a trigger protects each table's
+-- rows.
 
 -- @install
 
@@ -14,6 +16,7 @@ BEGIN
 END
 $function$;
 
+-- Refuses a schema statement that has changed one of the proxy's objects.
 CREATE OR REPLACE FUNCTION multimaster.on_own_check() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -21,7 +24,7 @@ BEGIN
   IF to_regnamespace('multimaster') IS NULL THEN
     RAISE EXCEPTION 'cannot rename schema multimaster, which belongs to pgmm' USING ERRCODE = 'insufficient_privilege';
   END IF;
-  -- Not is_active(), which may just have been replaced.
+  -- This repeats the body of is_active(), because the statement being checked may have replaced that function.
   IF NOT EXISTS (
     SELECT FROM multimaster.installation i, pg_control_system() c WHERE i.system_identifier = c.system_identifier
   ) THEN
@@ -35,7 +38,7 @@ BEGIN
   ) THEN
     PERFORM multimaster.refuse_own(tg_tag);
   END IF;
-  -- These don't say which objects they have changed.
+  -- These commands do not report which objects they changed, so all of the proxy's objects are checked.
   IF tg_tag IN ('GRANT', 'REVOKE', 'REASSIGN OWNED', 'DROP OWNED', 'ALTER EXTENSION') AND EXISTS (
   {{unattached_objects}}) THEN
     PERFORM multimaster.refuse_own(tg_tag);
@@ -43,7 +46,8 @@ BEGIN
 END
 $function$;
 
--- Its members would go with the extension, this trigger among them: afterwards nobody could refuse.
+-- Refuses DROP EXTENSION plpgsql before it runs. The statement would also drop the event triggers, so no trigger could
+-- refuse it afterwards.
 CREATE OR REPLACE FUNCTION multimaster.on_own_start() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
@@ -59,7 +63,7 @@ BEGIN
 END
 $function$;
 
--- The proxy's own functions may: the line after the first says who runs the statement.
+-- Refuses a write to one of the proxy's tables, unless the call stack shows that a function of the proxy made it.
 CREATE OR REPLACE FUNCTION multimaster.on_own_rows() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -69,7 +73,7 @@ BEGIN
   IF NOT {{has_superuser_privileges}} THEN
     RAISE insufficient_privilege USING MESSAGE = format('permission denied for table %s', tg_table_name);
   END IF;
-  -- Only a superuser can set it.
+  -- The call stack must be in English. lc_messages is set after the check above, because only a superuser can set it.
   context := set_config('lc_messages', 'C', true);
   GET DIAGNOSTICS context = PG_CONTEXT;
   messages := set_config('lc_messages', messages, true);
@@ -93,7 +97,8 @@ BEGIN
       'CREATE TRIGGER multimaster_own BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
       'WHEN (%s) EXECUTE FUNCTION multimaster.on_own_rows()', own, $when${{needs_check}}$when$);
   END LOOP;
-  -- ALTER TABLE would wait for prepared transactions, which can end only after the installation.
+  -- Update the existing triggers directly in the catalog. ALTER TABLE would wait for prepared transactions, which can
+  -- finish only after the installation.
   WITH changed AS (
     UPDATE pg_trigger t SET tgqual = model.tgqual, tgenabled = 'A' FROM pg_trigger model
     WHERE model.tgrelid = 'multimaster.model'::regclass AND t.tgfoid = model.tgfoid
@@ -105,7 +110,7 @@ END
 $do$;
 
 -- @define owning_extension
--- What PostgreSQL itself keeps as one and leaves out of dumps: an extension that every database has.
+-- The OID of the extension that the proxy's objects are added to. Every database has plpgsql, and pg_dump omits it.
 (SELECT x.oid FROM pg_catalog.pg_extension x WHERE x.extname = 'plpgsql')
 
 -- @define own_objects
@@ -129,8 +134,8 @@ SELECT 'pg_catalog.pg_publication', p.oid, NULL FROM pg_catalog.pg_publication p
 d.refclassid = 'pg_catalog.pg_extension'::pg_catalog.regclass AND d.refobjid = {{owning_extension}} AND d.deptype = 'e'
 
 -- @define unattached_objects
--- Own objects that are no members, or whose privileges are not those that they became members with (pg_dump would tell
--- the difference).
+-- The proxy's objects that are not members of the extension, or whose privileges have changed since they were added to
+-- it. pg_dump would write such a change of privileges into a dump.
 SELECT o.catalog, o.object, m.is_member FROM ({{own_objects}}) o
   CROSS JOIN LATERAL (SELECT EXISTS (
     SELECT FROM pg_catalog.pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND {{is_membership}}
@@ -144,12 +149,13 @@ SELECT o.catalog, o.object, m.is_member FROM ({{own_objects}}) o
 pg_has_role(10::oid, 'USAGE')
 
 -- @define needs_check
--- Row security does not stop a member of pg_write_all_data that has BYPASSRLS.
+-- Whether on_own_rows() must check a write: by an ordinary role, or by a client's session outside replica mode. Row
+-- security is not enough, because it does not stop a member of pg_write_all_data that has BYPASSRLS.
 NOT {{has_superuser_privileges}}
   OR current_setting('multimaster.proxy', true) = 'on' AND current_setting('session_replication_role') <> 'replica'
 
 -- @export attach_own_objects
--- Makes members of own objects that are none yet, and of those anew whose privileges have changed.
+-- Adds the proxy's objects to the extension. A member whose privileges have changed is added again, to record them.
 DO $do$
 DECLARE
   one record;
@@ -170,7 +176,7 @@ END
 $do$;
 
 -- @export detach_own_objects
--- Lets go of all that is a member, so that it can be changed and dropped.
+-- Removes the proxy's objects from the extension, so that they can be replaced or dropped.
 DO $do$
 DECLARE
   one record;

@@ -1,10 +1,13 @@
--- A visible row is the transaction's own if its `xmin` is in progress, and the row is not frozen. Freezing sets a flag
--- that SQL does not show, and keeps the 32 bits of `xmin`. These appear to be in the future after 2^31 transactions,
--- and are assigned again after 2^32.
+-- Determines whether the current transaction wrote a row. That is true of a visible row if its `xmin` is in progress
+-- and the row is not frozen.
+--
+-- Frozen rows need care. Freezing sets a flag that SQL does not show, and leaves the 32-bit `xmin` unchanged. That
+-- value appears to be in the future after 2^31 transactions, and is assigned to a new transaction after 2^32.
 
 -- @install
 
--- Returns an ID a little above all that are assigned. A snapshot's xmax only follows those that have ended.
+-- Returns a transaction ID slightly above all assigned IDs, by probing until pg_xact_status() reports a future ID. The
+-- snapshot's xmax is not enough, because it advances only when transactions end.
 CREATE OR REPLACE FUNCTION multimaster.future_xid() RETURNS xid
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -20,8 +23,9 @@ EXCEPTION WHEN invalid_parameter_value THEN
 END
 $function$;
 
--- Reads the flag from the catalog's file (bufpage.h, htup_details.h). A row whose xmin is in use again was frozen 2^31
--- transactions ago, so a checkpoint has written it. The file may lack a new row, or have a former one in its place.
+-- Whether a catalog row is frozen, according to the flag in the catalog's data file (bufpage.h, htup_details.h). The
+-- file is recent enough: a row whose xmin has been reused was frozen 2^31 transactions ago, so a checkpoint has written
+-- it. For a new row, the file may have nothing at that position, or an earlier row.
 CREATE OR REPLACE FUNCTION multimaster.is_frozen_row(writer xid, catalog oid, place tid) RETURNS boolean
 LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -38,14 +42,15 @@ BEGIN
   tuple := {{uint16(item)}} - 32768;
   IF item >= {{uint16(12)}} OR get_byte(page, item + 2) & 1 = 1
     OR tuple NOT BETWEEN 0 AND block_size - 24 THEN RETURN false; END IF;
-  -- HEAP_XMIN_FROZEN in t_infomask, and t_xmin.
+  -- t_infomask must have HEAP_XMIN_FROZEN, and t_xmin must match, which shows that this is the same row.
   RETURN get_byte(page, tuple + 21) & 3 = 3
     AND writer::text::bigint = {{uint16(tuple)}}
       + 65536::bigint * {{uint16(tuple + 2)}};
 END
 $function$;
 
--- The low cost reflects that few rows of a scan get here.
+-- Whether this transaction wrote the row with the given xmin, tableoid and ctid. The declared cost is low, because the
+-- fragment is_recent filters out most rows before the call.
 CREATE OR REPLACE FUNCTION multimaster.is_own_row(writer xid, catalog oid, place tid) RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER COST 10 SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -57,11 +62,12 @@ BEGIN
     BEGIN
       IF pg_xact_status(full_xid::text::xid8) IS DISTINCT FROM 'in progress' THEN RETURN false; END IF;
     EXCEPTION WHEN invalid_parameter_value THEN
-      -- The ID is in the future.
+      -- pg_xact_status() raises this error for a transaction ID in the future.
       RETURN false;
     END;
   END IF;
-  -- Below 2^32, no ID was assigned twice. No caller may learn anything about the file of a user's table.
+  -- Below 2^32 no ID has been reused, so the frozen flag is irrelevant. The file of a user's table is never read,
+  -- because any role can call this function.
   IF full_xid < 4294967296 OR catalog >= 16384 THEN RETURN true; END IF;
   RETURN multimaster.is_frozen_row(writer, catalog, place) IS NOT TRUE;
 END
@@ -74,7 +80,8 @@ GRANT EXECUTE ON FUNCTION multimaster.future_xid() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.is_own_row(xid, oid, tid) TO PUBLIC;
 
 -- @define is_recent(xmin)
--- A quick test that all own rows pass, and few others. It tells whether an ID was assigned since this one.
+-- Whether `xmin` was assigned no earlier than this transaction's ID. This is a cheap filter: every row that the
+-- transaction wrote passes it, and few other rows do.
 CASE WHEN age({{xmin}}) > 0 THEN false
   ELSE age({{xmin}}) = 0 OR age({{xmin}}) > (SELECT age(multimaster.future_xid())) END
 
@@ -83,19 +90,20 @@ CASE WHEN age({{xmin}}) > 0 THEN false
   THEN multimaster.is_own_row({{xmin}}, {{catalog}}, {{ctid}}) ELSE false END)
 
 -- @export is_own_row(row)
--- Whether this transaction, or a subtransaction of it, has written a visible row of a system catalog. A subquery must
--- supply the columns tableoid, ctid and xmin.
+-- Whether this transaction or one of its subtransactions wrote a visible row of a system catalog. If `row` is a
+-- subquery, it must have the columns tableoid, ctid and xmin.
 {{is_own_version({{row}}.xmin, {{row}}.tableoid, {{row}}.ctid)}}
 
 -- @define may_be_own_row(row)
--- The same for a user's table, where COPY FREEZE can freeze the transaction's own rows. It is also true of a
--- frozen row whose `xmin` is in use again, so the caller may only raise an error. The next attempt has another ID.
+-- Whether this transaction may have written a row of a user's table. The frozen flag is ignored, because COPY FREEZE
+-- sets it on new rows. An old frozen row whose `xmin` has been reused therefore matches too, so use the result only to
+-- raise an error. A retry then succeeds, because it has a different transaction ID.
 {{is_own_version({{row}}.xmin, NULL, NULL)}}
 
 -- @export full_xid(xid, first)
--- The first 64-bit ID from `first` on that ends in the 32 bits of `xid`.
+-- Widens `xid` to 64 bits: the smallest ID at or after `first` whose low 32 bits equal `xid`.
 ({{first}} + (({{xid}}::text::bigint - {{first}}) & 4294967295))
 
 -- @define uint16(at)
--- Two bytes of `page`, in little-endian order.
+-- The little-endian 16-bit integer at offset `at` of the variable `page`.
 (get_byte(page, {{at}}) + 256 * get_byte(page, {{at}} + 1))

@@ -1,15 +1,16 @@
--- What runs in place of a client's statement (sql/perform.ts), with the client's rights and settings.
+-- Routines that the proxy calls in place of a client's statement (sql/perform.ts). They run with the client's
+-- privileges and settings.
 
 -- @install
 
--- CALL has done the work by evaluating the argument.
+-- Evaluates an expression without returning a row. The body is empty, because CALL has already evaluated the argument.
 CREATE OR REPLACE PROCEDURE multimaster.perform(evaluated boolean)
 LANGUAGE plpgsql AS $function$
 BEGIN
 END
 $function$;
 
--- The same for CREATE TABLE AS, whose command tag the session takes from the notice.
+-- Like perform(), but for CREATE TABLE AS. The notice gives the session the command tag to send to the client.
 CREATE OR REPLACE PROCEDURE multimaster.perform_counted(evaluated boolean)
 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -17,6 +18,7 @@ BEGIN
 END
 $function$;
 
+-- Runs a statement inside a function, so that the event triggers treat it as a nested statement (ddl/ddl.sql).
 CREATE OR REPLACE FUNCTION multimaster.execute_nested(statement text) RETURNS void
 LANGUAGE plpgsql AS $function$
 BEGIN

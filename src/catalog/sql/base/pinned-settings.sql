@@ -1,14 +1,14 @@
--- Pins the settings on every function that has a SET clause. A function without one must stay so, because it reads the
--- client's settings or runs the client's text; it must not have a backslash in a quoted string. The functions that
--- refresh a materialized view, and those of security/run-as.sql, run the user's statements.
+-- Adds fixed settings to every function of the proxy that already has a SET clause. A function without a SET clause is
+-- left alone, because it reads the client's settings or runs the client's SQL; such a function must not have a
+-- backslash in a quoted string. The refresh_* and run_as* functions are left alone too, because they run users'
+-- statements.
 --
--- A client, a role or a database may change these settings:
+-- A client, a role or a database could otherwise break the functions through these settings:
 --
--- - jit: The planner overestimates recursive and function scans, and would compile catalog queries for up to seconds.
--- - standard_conforming_strings: A function's body is read when it is called, and pg_get_expr() writes constants by
---   this setting.
+-- - jit: The planner overestimates recursive and function scans, and would spend seconds compiling catalog queries.
+-- - standard_conforming_strings: It affects how a body is parsed at call time, and how pg_get_expr() writes constants.
 -- - quote_all_identifiers: The functions compare the names that pg_identify_object() and event triggers report.
--- - plpgsql.extra_errors: SELECT INTO may find several rows.
+-- - plpgsql.extra_errors: Some functions rely on SELECT INTO accepting several rows.
 
 -- @install
 

@@ -1,8 +1,8 @@
--- The schema and its tables. Their rows describe this server only (object ids, this node's sequence classes), so a
--- change to a relation of schema `multimaster` must never be replayed on another node, although the publication
--- contains it.
+-- Schema `multimaster` and its basic tables. Their rows describe only this server, for example its OIDs and its share
+-- of each sequence. Changes to tables of this schema must therefore never be replayed on another node, although the
+-- publication includes them.
 --
--- Objects are held as regclass rather than oid, so that a dump names them.
+-- Columns use regclass rather than oid, so that a dump contains names instead of OIDs.
 
 -- @install
 
@@ -47,7 +47,8 @@ CREATE TABLE IF NOT EXISTS multimaster.membership (
 COMMENT ON TABLE multimaster.membership
   IS 'Which decision log of which node this server belongs to; see docs/reference/identity.md.';
 
--- A dump that was restored on some other server brings the event triggers along; they must not do anything there.
+-- Whether the proxy's objects were installed on this server. If a dump has brought the event triggers to another
+-- server, they must do nothing there.
 CREATE OR REPLACE FUNCTION multimaster.is_active() RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (
@@ -55,8 +56,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   )
 $function$;
 
--- Runs a statement without the origin's event triggers: neither ours, which refuse nested DDL, nor the user's. The
--- second setting keeps on_ddl_end, which fires always, from looking at its own work.
+-- Runs a statement without firing ordinary event triggers, whether the proxy's or a user's. on_ddl_end() fires even in
+-- replica mode, so multimaster.quiet makes it skip the statement, which it may have issued itself.
 CREATE OR REPLACE FUNCTION multimaster.execute_quietly(statement text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET session_replication_role = replica SET multimaster.quiet = on AS $function$
@@ -65,8 +66,8 @@ BEGIN
 END
 $function$;
 
--- For one schema statement of a client whose session fires no triggers, and back: 'replica' only where this function
--- has left that mode earlier in the same transaction.
+-- Switches a client's session from replica mode to 'origin' and back, so that the event triggers fire for one schema
+-- statement. Any role can call this function, so it sets 'replica' only if it left that mode in the same transaction.
 CREATE OR REPLACE FUNCTION multimaster.switch_triggers(mode text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

@@ -1,29 +1,30 @@
--- What the installed functions must remember of a session, in places that RESET ALL does not reach. Each is an SQL
--- expression or statement for any search_path.
+-- Marks by which the installed functions record facts about a session or transaction, mostly in ways that survive RESET
+-- ALL. Each fragment is an SQL expression or statement that works with any search_path.
 
 -- @define was_ever_set(name)
--- A custom setting stays defined until the backend exits, whatever is reset or rolled back.
+-- Whether a custom setting was ever set. It stays defined until the backend exits, even after a reset or a rollback.
 (pg_catalog.current_setting('{{name}}', true) IS NOT NULL)
 
 -- @export has_had_temporary
--- The session has made a temporary object.
+-- Whether the session has ever created a temporary object.
 {{was_ever_set(multimaster.has_temporary)}}
 
 -- @define has_had_own_kind
--- It has made one of PostgreSQL's own kind, which keeps a transaction that uses it from being prepared.
+-- Whether the session has ever created a native temporary object, as opposed to one that the proxy emulates. PostgreSQL
+-- cannot prepare a transaction that uses a native temporary object.
 {{was_ever_set(multimaster.own_temporary)}}
 
 -- @define uses_postgres_fdw
--- It has loaded the library.
+-- Whether the backend has loaded postgres_fdw, which defines this setting.
 {{was_ever_set(postgres_fdw.application_name)}}
 
 -- @export created_temporary_view
--- The transaction has made a temporary view, of which the proxy must learn.
+-- Whether the transaction has created a temporary view. The probe reports this to the session.
 (pg_catalog.current_setting('multimaster.made_view', true) OPERATOR(pg_catalog.=) 'on')
 
 -- @define message_mark
--- A lock ends with its transaction or savepoint, as a logical message does. So a lock on this catalog, which hardly
--- anybody reads, marks a transaction that has emitted one.
+-- A rarely used catalog. A lock on it marks a transaction that has emitted a logical message. A lock suits this purpose
+-- because a rollback, also to a savepoint, discards the lock together with the message.
 pg_catalog.pg_transform
 
 -- @define mark_message

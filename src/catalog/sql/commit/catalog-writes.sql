@@ -1,13 +1,16 @@
--- Refuses writes to system catalogs that the other nodes are not told of: in a function, a WITH query or through a
--- view, and by pg_import_system_collations(). No decoder sees them, and they fire no event trigger.
+-- Refuses writes to system catalogs that would not reach the other nodes: writes in a function, in a WITH query or
+-- through a view, and pg_import_system_collations(). Such writes are not decoded, and fire no event trigger.
 --
--- Such a write keeps its lock on the catalog until the transaction ends. A few schema statements do so too: so the
--- locks are noted behind each (`multimaster.locked_catalogs`), and any other is refused before the next one and at
--- COMMIT. The locks are read only where the count of changed rows is not `multimaster.catalog_rows` any more.
+-- A direct write is recognized by its lock on the catalog, which lasts until the transaction ends. A few schema
+-- statements keep such locks too. The locks held after each schema statement are therefore recorded as _explained_, in
+-- `multimaster.locked_catalogs`. Any other lock causes an error before the next schema statement or at COMMIT. To save
+-- time, pg_locks is read only if the count of changed catalog rows differs from `multimaster.catalog_rows`.
 --
--- In a catalog whose lock is accounted for, a write shows in two ways. UPDATE and DELETE keep locks on its indexes too,
--- which schema statements don't. And its count of changed rows has grown; but so it has by a schema statement that was
--- rolled back, and that of pg_class by TRUNCATE.
+-- If a catalog's lock is already explained, a direct write is recognized in two other ways:
+--
+-- - UPDATE and DELETE also keep locks on the catalog's indexes, which schema statements do not.
+-- - The catalog's count of changed rows has grown. This sign is weaker: a schema statement that was rolled back also
+--   raises the count, and TRUNCATE raises the count of pg_class.
 
 -- @install
 
@@ -15,7 +18,8 @@ CREATE TABLE IF NOT EXISTS multimaster.begun ();
 COMMENT ON TABLE multimaster.begun
   IS 'Always empty. It is read when a schema statement begins, which PostgreSQL counts.';
 
--- For the proxy's own functions, when they have written to a catalog. A second lock says so too, in case of RESET ALL.
+-- Records the locks on these catalogs as legitimate. The proxy's functions call this when they write to a catalog. For
+-- a single catalog, an additional ROW SHARE lock records the same fact in a way that survives RESET ALL.
 CREATE OR REPLACE FUNCTION multimaster.explain_locks(catalogs regclass[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -30,6 +34,7 @@ BEGIN
 END
 $function$;
 
+-- Records the transaction's current catalog locks and row counts as legitimate, as the baseline for the next check.
 CREATE OR REPLACE FUNCTION multimaster.note_catalog_locks() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -41,7 +46,8 @@ BEGIN
     RETURN;
   END IF;
   PERFORM set_config('multimaster.catalog_rows', changed, true);
-  -- With more changed rows of pg_class, a transaction has so many locks that reading them all takes too long.
+  -- A transaction that has changed thousands of relations holds so many locks that reading pg_locks is too slow. In
+  -- that case, every catalog with changed rows is recorded instead.
   IF {{changedRows('pg_class'::regclass)}} < 2000 THEN
     PERFORM set_config('multimaster.locked_catalogs',
       ({{explained_locks}} || jsonb_object_agg(l.relation, {{changedRows(l.catalog)}}))::text, true)
@@ -53,6 +59,7 @@ BEGIN
 END
 $function$;
 
+-- Raises an error if the transaction has written directly to a catalog since note_catalog_locks() last ran.
 CREATE OR REPLACE FUNCTION multimaster.refuse_catalog_writes() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -61,8 +68,9 @@ DECLARE
 BEGIN
   IF is_counted AND {{all_changed_rows}} = coalesce(nullif(current_setting('multimaster.catalog_rows', true), ''), '0')
   THEN RETURN; END IF;
-  -- A function in C can drop an object without an event trigger, which leaves only a lock on what is gone. Schema
-  -- statements leave such locks too. So either the transaction has run none, or rows were deleted after the last one.
+  -- A C function can drop an object without firing an event trigger. The only trace is a lock on an object that no
+  -- longer exists. DROP statements leave such locks too, so the check applies only if the transaction has run no schema
+  -- statement, or if catalog rows were deleted after its last schema statement.
   IF (CASE WHEN current_setting('multimaster.dropped_rows', true) <> ''
     THEN {{dropped_rows}}::text <> current_setting('multimaster.dropped_rows', true)
       AND {{statements_begun}} = current_setting('multimaster.begun', true)
@@ -73,10 +81,10 @@ BEGIN
           WHEN l.locktype = 'relation' THEN pg_table_is_visible(l.relation) IS NULL
           WHEN l.classid = ANY ({{SCHEMA_CATALOGS}}) THEN pg_describe_object(l.classid, l.objid, 0) IS NULL END)
         AND bool_or(CASE l.mode
-          -- RESET ALL has cleared the count.
+          -- Exception: a schema statement has run, but RESET ALL has cleared the count that was recorded after it.
           WHEN 'AccessShareLock' THEN l.relation = 'multimaster.begun'::regclass
             AND coalesce(current_setting('multimaster.dropped_rows', true), '') = ''
-          -- DROP EVENT TRIGGER and CLUSTER fire no event trigger either.
+          -- Exception: DROP EVENT TRIGGER and CLUSTER also drop objects without firing an event trigger.
           WHEN 'AccessExclusiveLock' THEN l.classid = 'pg_event_trigger'::regclass
             OR (SELECT i.indisclustered FROM pg_index i WHERE i.indexrelid = l.relation) END) IS NOT TRUE
       FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype IN ('relation', 'object')
@@ -94,13 +102,13 @@ BEGIN
       ELSE l.relation = l.catalog AND {{changedRows(l.catalog)}} > e.rows AND l.catalog <> 'pg_class'::regclass
         AND {{statements_begun}} = current_setting('multimaster.begun', true)
         AND (l.catalog <> 'pg_depend'::regclass OR NOT {{has_discarded}})
-        -- lo_unlink() takes the object's comment along.
+        -- lo_unlink() also deletes the comment of the large object from pg_description.
         AND (l.catalog <> 'pg_description'::regclass
           OR pg_stat_get_xact_tuples_deleted('pg_largeobject_metadata'::regclass) = 0) END
     AND ({{explained_locks}} ? l.catalog::text OR NOT EXISTS (
       SELECT FROM pg_locks m WHERE m.pid = pg_backend_pid() AND m.relation = l.catalog AND m.mode = 'RowShareLock'))
-    -- REASSIGN OWNED keeps the locks of some catalogs that have owners, and the other nodes are told of it
-    -- (roles/owners.sql).
+    -- REASSIGN OWNED keeps its locks on some catalogs that have an owner column. It is allowed, because
+    -- roles/owners.sql sends its changes to the other nodes.
     AND NOT (l.relation = l.catalog AND multimaster.owners_changed() AND l.relation <> 'pg_class'::regclass AND EXISTS (
       SELECT FROM pg_attribute a WHERE a.attrelid = l.relation AND a.attname ~ 'owner$'));
   IF FOUND THEN
@@ -113,10 +121,11 @@ BEGIN
 END
 $function$;
 
+-- Checks the catalog locks before each schema statement of a client, and records them after it.
 CREATE OR REPLACE FUNCTION multimaster.on_catalog_locks() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  -- The schema was renamed, which on_own_check() refuses.
+  -- The statement has renamed schema multimaster. Leave it to on_own_check() to raise the error.
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
   {{await_moves}}
   IF NOT {{is_client}} THEN RETURN; END IF;
@@ -128,8 +137,9 @@ BEGIN
 END
 $function$;
 
--- Like execute_quietly(), for a statement that changes no rows and drops nothing. A change of session_replication_role
--- discards all plans of the session, including those of the event triggers. PostgreSQL 17 has a setting that does not.
+-- Like execute_quietly(), for a statement that changes no rows and drops nothing. execute_quietly() changes
+-- session_replication_role, which discards all cached plans of the session, including those of the event triggers. From
+-- PostgreSQL 17 on, this function turns off event_triggers instead, which keeps the plans.
 CREATE OR REPLACE FUNCTION multimaster.execute_keeping_plans(statement text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -155,22 +165,24 @@ GRANT EXECUTE ON FUNCTION multimaster.refuse_catalog_writes() TO PUBLIC;
 (SELECT sum({{changedRows(c)}})::text FROM unnest({{SCHEMA_CATALOGS}}) c)
 
 -- @define locked_catalogs
--- The catalogs that the transaction has locked for writing, and the indexes of catalogs.
+-- The catalogs and catalog indexes that the transaction has locked for writing.
 SELECT l.relation, k.catalog FROM pg_locks l,
   LATERAL (SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = l.relation), l.relation)) k (catalog)
 WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation < 16384
   AND k.catalog = ANY ({{SCHEMA_CATALOGS}})
 
 -- @define explained_locks
--- By the object id of what is locked: how many rows of its catalog were changed when that was accounted for.
+-- The catalog locks that were recorded as legitimate, as a JSON object. Each key is the OID of a catalog or its index,
+-- and the value is the catalog's count of changed rows at the time of recording.
 coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb
 
 -- @define statements_begun
--- Goes up with every schema statement that begins; no rollback takes a count of scans back.
+-- A counter of the schema statements that have begun. It is a table's scan count, so a rollback does not undo it.
 pg_stat_get_xact_numscans('multimaster.begun'::regclass)::text
 
 -- @define has_discarded
--- DISCARD TEMP drops objects without an event trigger, and leaves this lock.
+-- Whether the transaction has run DISCARD TEMP, which drops objects without firing an event trigger. The command is
+-- recognized by its lock on the temporary schema.
 EXISTS (SELECT FROM pg_locks d WHERE d.pid = pg_backend_pid()
   AND d.classid = 'pg_namespace'::regclass AND d.objid = pg_my_temp_schema() AND d.mode = 'AccessExclusiveLock')
 
@@ -178,19 +190,20 @@ EXISTS (SELECT FROM pg_locks d WHERE d.pid = pg_backend_pid()
 (current_setting('multimaster.proxy', true) IS NOT DISTINCT FROM 'on')
 
 -- @define begin_statement
--- For PL/pgSQL, before a schema statement. Inside another schema statement the locks may be that one's.
+-- PL/pgSQL that checks for direct catalog writes before a schema statement, and counts the statement. The check is
+-- skipped inside another schema statement, whose own locks have not been recorded yet.
 IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
   PERFORM multimaster.refuse_catalog_writes();
 END IF;
 PERFORM FROM multimaster.begun;
 
 -- @define dropped_rows
--- Goes up when an object is dropped.
+-- A counter that increases whenever an object is dropped.
 (pg_stat_get_xact_tuples_deleted('pg_depend'::regclass)
   + pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass))
 
 -- @define has_changed_catalogs
--- Whether it has changed one of the catalogs that hold the schema, or one that unseen-changes.sql checks: by counters,
--- for any search_path.
+-- Whether the statistics counters show a change in a catalog of schema objects, or in a catalog that unseen-changes.sql
+-- checks. Works with any search_path.
 EXISTS (
   SELECT FROM pg_catalog.unnest({{PROBED_CATALOGS}}) c WHERE {{changedRows(c)}} OPERATOR(pg_catalog.>) 0)

@@ -1,10 +1,14 @@
--- Fires deferred triggers where PREPARE TRANSACTION does not, or would do so too late. SET CONSTRAINTS ALL IMMEDIATE
--- alone would check at once what the triggers write, so they are fired by name while the keys are still deferred.
--- PostgreSQL cannot fire a trigger and keep it deferred, so the transaction fails if they cause each other.
+-- Fires deferred triggers early, for transactions that are not prepared or in which PREPARE TRANSACTION would fire them
+-- too late. With SET CONSTRAINTS ALL IMMEDIATE alone, deferred keys would be checked as soon as a trigger writes a row.
+-- The triggers are therefore fired by name, while the keys remain deferred.
+--
+-- A trigger that was fired in this way is no longer deferred. The transaction therefore fails if one deferred trigger
+-- changes rows that activate another.
 
 -- @install
 
--- Lists for SET CONSTRAINTS: the deferrable triggers and keys of the tables that the transaction has changed.
+-- Returns the deferrable triggers and keys of the tables that the transaction has changed, as lists of names for SET
+-- CONSTRAINTS.
 CREATE OR REPLACE FUNCTION multimaster.deferrable_constraints(OUT triggers text, OUT keys text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -18,13 +22,14 @@ BEGIN
       SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'))
     GROUP BY 1
   ) c
-  -- A partial list would change the order in which they fire.
+  -- Return nulls unless the role can name every constraint. A partial list would change the firing order.
   HAVING bool_and(c.can_be_named);
 END
 $function$;
 
--- Counts the row changes that cause each initially deferred trigger of a list for SET CONSTRAINTS. The counts cannot
--- show whether an UPDATE meets a trigger's condition, and a trigger that updates its own table must have one.
+-- For each initially deferred trigger in `list`, counts the row changes that activate it. The statistics cannot show
+-- whether an UPDATE met a trigger's condition, so updates are not counted for a conditional trigger. They are also not
+-- counted for a trigger that updates its own table, which must have a condition to end the recursion.
 CREATE OR REPLACE FUNCTION multimaster.deferred_events(list text) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -60,7 +65,8 @@ BEGIN
 END
 $function$;
 
--- Fails if the triggers of the list have caused one of them, which has then fired inside the causing statement.
+-- Raises an error if firing the triggers in `list` activated one of them again, because that trigger then fired
+-- immediately instead of being deferred. `events` and `changed` are the counts from before the firing.
 CREATE OR REPLACE FUNCTION multimaster.refuse_caused(list text, events jsonb, changed numeric) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -68,7 +74,7 @@ DECLARE
 BEGIN
   SELECT t.* INTO caused FROM jsonb_each(multimaster.deferred_events(list)) e JOIN pg_trigger t ON t.oid = e.key::oid
   WHERE e.value > events -> e.key ORDER BY t.tgname LIMIT 1;
-  -- If nothing else was written, the trigger has seen the same rows as it would have later.
+  -- If only one row was changed, the trigger saw the same data as it would have seen when deferred.
   IF NOT FOUND OR multimaster.changed_user_rows() = changed + 1 THEN RETURN; END IF;
   RAISE EXCEPTION 'trigger "%" on table % cannot be deferred for rows that a deferred trigger changes',
     caused.tgname, caused.tgrelid::regclass USING ERRCODE = 'feature_not_supported', CONSTRAINT = caused.tgname,
@@ -78,7 +84,7 @@ BEGIN
 END
 $function$;
 
--- This function and the next run as the client, with the client's search path.
+-- Fires the deferred triggers in `list`. Like fire_deferred(), it runs with the client's role and search_path.
 CREATE OR REPLACE FUNCTION multimaster.fire_listed(list text) RETURNS void
 LANGUAGE plpgsql AS $function$
 DECLARE
@@ -90,6 +96,7 @@ BEGIN
 END
 $function$;
 
+-- Fires all deferred triggers, and then checks the deferred keys.
 CREATE OR REPLACE FUNCTION multimaster.fire_deferred() RETURNS void
 LANGUAGE plpgsql AS $function$
 DECLARE
@@ -98,13 +105,14 @@ DECLARE
 BEGIN
   WHILE pending.triggers OPERATOR(pg_catalog.<>) fired LOOP
     IF pending.keys IS NOT NULL THEN
-      -- A trial, whose rollback defers the keys again.
+      -- Check the keys in a subtransaction. Rolling it back makes them deferred again.
       BEGIN
         EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', pending.keys);
         RAISE SQLSTATE 'MM000';
       EXCEPTION
         WHEN SQLSTATE 'MM000' THEN NULL;
-        -- The outcome depends on whether a trigger precedes this check, so all must fire in their original order.
+        -- A key is violated, but a trigger that fires before the key's check might repair it. Leave the loop, and fire
+        -- all triggers and checks in their original order.
         WHEN integrity_constraint_violation THEN EXIT;
       END;
     END IF;
@@ -118,20 +126,22 @@ BEGIN
 END
 $function$;
 
+-- Whether a table that the transaction has changed has a deferrable trigger that may take an advisory lock. `functions`
+-- lists the functions that are known to take such locks.
 CREATE OR REPLACE FUNCTION multimaster.defers_locks(functions name[]) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   RETURN pg_current_xact_id_if_assigned() IS NOT NULL AND EXISTS (
     SELECT FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
     WHERE t.tgdeferrable AND NOT t.tgisinternal AND (p.proname = ANY (functions)
-      -- The proxy may not have analyzed a new function yet.
+      -- Search the source too, because the proxy may not have analyzed a new function yet.
       OR p.prosrc ~* 'pg_(try_)?advisory_' OR regexp_split_to_array(lower(p.prosrc), '\W+')::name[] && functions)
       AND t.tgrelid IN (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock'));
 END
 $function$;
 
--- An advisory lock must be claimed from the cluster before PREPARE TRANSACTION, so a trigger that may take one fires
--- before the probe. This function runs as the client, with the client's search path.
+-- Fires the deferred triggers before the probe if any of them may take an advisory lock, because the lock must be
+-- acquired from the cluster before PREPARE TRANSACTION. Runs with the client's role and search_path.
 CREATE OR REPLACE FUNCTION multimaster.fire_locking_triggers(functions name[]) RETURNS void
 LANGUAGE plpgsql AS $function$
 BEGIN

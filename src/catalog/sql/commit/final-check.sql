@@ -1,9 +1,11 @@
--- Deferred triggers run within PREPARE TRANSACTION, when the session has looked at the transaction already. To run them
--- before by SET CONSTRAINTS would also check at once what they write, which they may count on being put off. So the
--- session adds a deferred trigger of its own, behind theirs. That puts itself off again for as long as others have
--- written before it, since those may have caused more, and then looks at what they did.
+-- The final check ("last look" in SQL names) repeats the probe's checks after deferred triggers have run.
 --
--- Whether anybody has written shows in the number of the command, which a new row has as `cmin`.
+-- Deferred triggers run inside PREPARE TRANSACTION, which is after the probe. Firing them earlier with SET CONSTRAINTS
+-- would check their writes immediately, whereas they may rely on deferred constraints. The session therefore queues a
+-- deferred trigger of its own after the user's triggers. If those triggers wrote anything, they may have queued further
+-- triggers, so the proxy's trigger queues itself again. Once nothing more was written, it runs the checks.
+--
+-- Writes are detected by the transaction's command counter, which is read from the `cmin` of a new row.
 
 -- @install
 
@@ -18,7 +20,8 @@ BEGIN
 END
 $do$;
 
--- Answers the command that has written it. A scan of the table would make SERIALIZABLE transactions conflict.
+-- Inserts and deletes a row, and returns the command ID of the insert. The insert queues the final check unless
+-- `look.command` is null. Sequential scans are disabled, because they would make SERIALIZABLE transactions conflict.
 CREATE OR REPLACE FUNCTION multimaster.write_last_look(look multimaster.last_look) RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = origin SET enable_seqscan = off
 SET jit = off AS $function$
@@ -31,7 +34,8 @@ BEGIN
 END
 $function$;
 
--- Its value is null. "is_known": the session knows of such triggers; else the catalog is asked.
+-- Queues the final check, and returns null. `is_known` is true if the session knows that the database has deferrable
+-- triggers; otherwise the function searches pg_trigger for them.
 CREATE OR REPLACE FUNCTION multimaster.look_last(is_known boolean) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -48,13 +52,15 @@ BEGIN
 END
 $function$;
 
+-- The deferred trigger that runs the final check.
 CREATE OR REPLACE FUNCTION multimaster.on_last_look() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   command bigint := multimaster.write_last_look(NULL);
   obstacle text;
 BEGIN
-  -- Two rows of its own were inserted and deleted since.
+  -- Four commands are the proxy's own: two inserts and two deletes. Any more mean that another trigger has written, so
+  -- the check is queued again.
   IF command > new.command + 4 THEN
     PERFORM multimaster.write_last_look((command, true, new.catalog_rows, new.shared_rows));
     RETURN NULL;
@@ -72,7 +78,7 @@ BEGIN
       USING ERRCODE = 'feature_not_supported', HINT = 'Run SET CONSTRAINTS ALL IMMEDIATE before COMMIT.';
   END IF;
   IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
-  -- It counts for the rows before it.
+  -- A message with the session's state applies to the rows before it, so the triggers' rows need another message.
   IF current_setting('multimaster.session_told', true) <> '' THEN
     PERFORM multimaster.tell_session(t.names, t.of_user, t.path)
     FROM json_to_record(current_setting('multimaster.session_told')::json)
@@ -98,7 +104,7 @@ $do$;
 GRANT EXECUTE ON FUNCTION multimaster.look_last(boolean) TO PUBLIC;
 
 -- @export defers_triggers
--- Whether the database has a trigger of a user's that can be put off until COMMIT.
+-- Whether the database has a deferrable user-defined trigger.
 EXISTS (SELECT FROM pg_catalog.pg_trigger t
   WHERE t.tgdeferrable AND NOT t.tgisinternal AND NOT {{is_final_check}})
 

@@ -1,8 +1,8 @@
--- Refuses rows that hold a value of a row type which the same transaction has made or changed, and so locked.
--- PostgreSQL's decoder opens the type to write the value as text, and waits for the lock; the lock is kept until the
--- transaction is decided, which waits for the decoder, as all others do behind it.
+-- Refuses rows that contain a value of a row type that the same transaction has created or altered, and therefore
+-- locked. Such a row would cause a deadlock. Logical decoding must open the type to output the value, so it waits for
+-- the lock. The lock is held until the commit is decided, and that commit and all later commits wait for the decoder.
 --
--- Types lead to others that are made of them: arrays, domains, ranges, and row types with such a column.
+-- The check includes the types that contain the row type: arrays, domains, ranges and other row types.
 
 -- @install
 
@@ -52,7 +52,8 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.refuse_locked_types() TO PUBLIC;
 
 -- @define refuse_locked_types
--- For PL/pgSQL: where rows of pg_attribute or pg_class say that there may be such a type.
+-- PL/pgSQL that runs the check only if changes to pg_attribute (1249) or pg_class (1259) show that a row type may have
+-- been created or altered.
 IF pg_stat_get_xact_tuples_inserted(1249) + pg_stat_get_xact_tuples_updated(1249)
   + pg_stat_get_xact_tuples_updated(1259) > 0
 THEN

@@ -1,19 +1,21 @@
--- What every transaction is asked before it is prepared, in one short call: an empty text when it wrote nothing but
--- temporary tables, which it may not from here on; else synchronous_commit, behind what transactions/unprepared.sql
--- says of it, and the transaction's name stands in its WAL. Null when the session has to look closer
--- (session/commit/probe.ts): it did what must be attended to, or has used a sequence out of the range in which nothing
--- is to be done.
+-- The short probe: one call by which a session learns, before a commit, whether the transaction wrote. The result is:
 --
--- Sessions call `probe`, which starts no query for a confined transaction (sql/reach.ts), but one for each sequence of
--- `confined_to` that it has used. For all others that is null, and `written` goes through the counters of all catalogs
--- and sequences.
+-- - An empty string if the transaction wrote nothing, or only temporary tables. The probe then makes it read-only.
+-- - The value of synchronous_commit if it wrote. The probe has then written the gid to the WAL. A prefix from
+--   transactions/unprepared.sql is added if PostgreSQL may be unable to prepare the transaction.
+-- - Null if the session must run the full probe (session/commit/probe.ts), because the transaction used a feature that
+--   needs more work, or a sequence that may need an allocation.
 --
--- A condition is parsed and planned when it is first met, which is half of what a session's first write costs: so what
--- is seldom asked stands within another one.
+-- Sessions call `probe`. For a fast-path transaction (sql/reach.ts), `confined_to` lists the sequences that it may have
+-- used, and `probe` runs just one query for each that it did use. For other transactions `confined_to` is null, and
+-- `written` reads the counters of all catalogs and sequences.
 --
--- Without a search_path of its own, which would cost a third of it: so every name and operator says where it is from.
+-- The code is written for speed:
 --
--- Operators that are written as OPERATOR(...) all bind alike, from left to right.
+-- - Rarely needed conditions are nested inside others. PL/pgSQL parses and plans a condition when it first reaches it,
+--   which is half of the cost of a session's first write.
+-- - The functions do not set search_path, which would cost a third of a call, so every name and operator is qualified.
+--   Note that all operators written as OPERATOR(...) have the same precedence, and associate from left to right.
 
 -- @install
 
@@ -30,15 +32,15 @@ BEGIN
     RETURN '';
   END IF;
   IF {{needs_full_probe}} THEN RETURN NULL; END IF;
-  -- The only query of most calls: to start one costs more than what it asks.
+  -- Two checks share this query, because starting a query costs more than either check. Most calls run no other query.
   SELECT {{has_changed_catalogs}},
-    -- Size of pg_sequence (2224, which never changes), with some 600 sequences: to go through all locks of the server
-    -- takes as long as to ask so many.
+    -- Scan pg_sequence (OID 2224) only while it is small, with up to about 600 sequences. With more, it is faster to
+    -- find the used sequences in pg_locks, as is done below.
     CASE WHEN NOT (pg_catalog.pg_relation_size(2224) OPERATOR(pg_catalog.>) 131072)
       THEN ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE {{may_be_used}}) END
   INTO has_changed_catalogs, used;
   IF has_changed_catalogs THEN
-    -- 2620 is pg_trigger: a new trigger may be deferred (final-check.sql).
+    -- A new row in pg_trigger (OID 2620) also needs the full probe, as the trigger may be deferred (final-check.sql).
     IF {{unseen_rows(OPERATOR(pg_catalog.+))}} OPERATOR(pg_catalog.+) {{unreported_rows}}
       OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.>) 0
     THEN
@@ -50,7 +52,7 @@ BEGIN
     PERFORM multimaster.tell_digest();
   END IF;
   {{refuse_long_rows}}
-  -- Before the look at sequences, which locks them.
+  -- This test reads the transaction's locks, so it must precede the check of sequences, which locks them.
   IF {{may_be_unprepared}} THEN
     IF {{created_temporary_view}} THEN RETURN NULL; END IF;
     IF multimaster.changes_only_temporary() THEN
@@ -67,7 +69,7 @@ BEGIN
         WHERE s.seqrelid OPERATOR(pg_catalog.=) ANY (ARRAY(
           SELECT l.relation FROM pg_catalog.pg_locks l WHERE {{is_own_write_lock}})) AND ({{may_be_used}}));
     END IF;
-    -- One by one: PostgreSQL would plan a query for all of them anew at every call.
+    -- Check the sequences one at a time. PostgreSQL would replan a query over the whole array at every call.
     FOREACH one IN ARRAY used LOOP
       IF NOT ({{was_read(one)}}) THEN
         CONTINUE WHEN NOT EXISTS (
@@ -118,22 +120,23 @@ GRANT EXECUTE ON FUNCTION multimaster.written(text, boolean) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.probe(text, boolean, oid[]) TO PUBLIC;
 
 -- @define was_read(sequence)
--- A sequence's values are read from its page, unless the session has some in store.
+-- Whether the backend has read the sequence's page. nextval() always does, unless the session has cached values.
 pg_catalog.pg_stat_get_xact_blocks_fetched({{sequence}}) OPERATOR(pg_catalog.>) 0
 
 -- @define may_be_used
--- Of sequence `s`.
+-- Whether the transaction may have used sequence `s`. Using a cached value leaves no trace in the counters.
 {{was_read(s.seqrelid)}} OR s.seqcache OPERATOR(pg_catalog.>) 1
 
 -- @define find_quiet
--- Finds a row where nothing is to be done about sequence `one`. This look at its value counts as its use.
+-- Sets FOUND if the sequence in the variable `one` is within the range in which it needs no allocation. Reading the
+-- value here makes the sequence appear used to later checks.
 PERFORM FROM multimaster.sequence_run k
 WHERE k.sequence OPERATOR(pg_catalog.=) one AND k.filenode OPERATOR(pg_catalog.=) pg_catalog.pg_relation_filenode(one)
   AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.>=) k.quiet_low
   AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.<=) k.quiet_high;
 
 -- @define is_own_write_lock
--- The session has it locked, as nextval() leaves a sequence until the transaction ends.
+-- Whether `l` is a RowExclusiveLock of this session. nextval() holds that lock until the transaction ends.
 l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND l.mode OPERATOR(pg_catalog.=) 'RowExclusiveLock'
   AND l.locktype OPERATOR(pg_catalog.=) 'relation'
 
@@ -146,6 +149,6 @@ pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'r
 {{has_had_temporary}} OR {{uses_postgres_fdw}}
 
 -- @define emit_gid(answer)
--- Writes the transaction's name into its WAL. As an expression, since PERFORM would start a query.
+-- Writes the gid to the WAL, and yields `answer`. This is an expression because PERFORM would start a query.
 CASE WHEN NOT ({{may_emit_gid}}) OR {{hide_prepare}} IS NULL THEN NULL
   WHEN pg_catalog.pg_logical_emit_message_here(true, 'pgmm:gid', gid) IS NOT NULL THEN {{answer}} END

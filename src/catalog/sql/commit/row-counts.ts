@@ -1,8 +1,8 @@
 import { CATALOGS } from '../../../sql/catalog-writes.ts';
 
 /**
- * SQL for any search_path: the rows of these relations that the backend has changed, in this transaction or in one
- * whose counts it has not reported yet. A rollback takes nothing back.
+ * Returns SQL that counts the rows that the backend has changed in these relations. The count includes changes that
+ * were rolled back, and earlier transactions whose statistics have not been flushed. Works with any search_path.
  */
 export const changedRows = (...relations: readonly (number | string)[]): string =>
   `(${relations
@@ -11,21 +11,22 @@ export const changedRows = (...relations: readonly (number | string)[]): string 
     )
     .join(' OPERATOR(pg_catalog.+) ')})`;
 
-/** pg_largeobject_metadata, pg_largeobject. */
+/** The OIDs of pg_largeobject_metadata and pg_largeobject. */
 const LARGE_OBJECT_CATALOGS = [2995, 2613];
 export const LARGE_OBJECT_ROWS = changedRows(...LARGE_OBJECT_CATALOGS);
 
 /**
- * pg_authid, pg_auth_members, pg_db_role_setting, pg_database, pg_tablespace, pg_parameter_acl, pg_shdescription,
- * pg_shseclabel: system oids never change. And pg_event_trigger, which is each database's own, but as little seen.
+ * The fixed OIDs of the shared catalogs pg_authid, pg_auth_members, pg_db_role_setting, pg_database, pg_tablespace,
+ * pg_parameter_acl, pg_shdescription and pg_shseclabel. The last entry is pg_event_trigger: it is not shared, but its
+ * changes fire no event trigger either.
  */
 const SHARED = [1260, 1261, 2964, 1262, 1213, 6243, 2396, 3592, 3466];
 export const SHARED_ROWS = changedRows(...SHARED);
 
-/** What the fragments unseen_rows and unreported_rows count, beside the catalogs of the schema. 1214 is pg_shdepend. */
+/** The additional catalogs that the fragments unseen_rows and unreported_rows read counts of. 1214 is pg_shdepend. */
 const UNSEEN_CATALOGS = [...LARGE_OBJECT_CATALOGS, ...SHARED, 1214];
 
-/** For any search_path. */
+/** Returns an SQL array with the OIDs of CATALOGS and `others`. Works with any search_path. */
 function listOf(others: readonly number[]): string {
   const all = [...CATALOGS.map((name) => `pg_catalog.${name}`), ...others];
   return `'{${all.join(',')}}'::pg_catalog.regclass[]::pg_catalog.oid[]`;

@@ -1,6 +1,8 @@
--- Refuses rows that can be stored, and not be decoded: a bytea above 512 MB, or several values that are as long
--- together. PostgreSQL's own subscriptions stop at such a row for good. Asked of every transaction that has written;
--- the counters say in which tables to look. Where the old row travels as well it counts too.
+-- Refuses rows that PostgreSQL can store but cannot decode, because their text exceeds 1 GB: a bytea above 512 MB, or
+-- several values of that total length. Such a row stops PostgreSQL's own subscriptions permanently.
+--
+-- The check applies to every transaction that wrote, and the statistics counters show which tables to scan. An updated
+-- row counts twice under REPLICA IDENTITY FULL, because the old row is sent too.
 
 -- @install
 
@@ -50,31 +52,31 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.refuse_long_rows(bigint, bigint) TO PUBLIC;
 
 -- @define max_row_bytes
--- PostgreSQL keeps nothing longer in one piece (MaxAllocSize in memutils.h), less what else a message about a row has
--- in it.
+-- The longest row that can be decoded: PostgreSQL's allocation limit (MaxAllocSize in memutils.h), minus room for the
+-- rest of the row's message.
 1073000000
 
 -- @define long_row_min_pieces
--- Pieces that a value is stored in which is longer than that as text, at the least: compression makes a hundredth of it
--- at best.
+-- A lower bound for the number of TOAST chunks of an oversized row. Compression shrinks a value to about 1% at best.
 1000
 
 -- @define long_row_min_time
--- No server makes such a value in less.
+-- A lower bound for the time needed to write an oversized row. Shorter transactions skip the check.
 200 ms
 
 -- @define column_length
--- Of these the length is known without reading them; the text of a bytea has two digits for each byte.
+-- Builds the expression for the length of column `a` as text, in which a bytea takes two digits per byte.
+-- octet_length() does not have to fetch the value from the TOAST table.
 format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)'
   ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname)
 
 -- @define may_have_long_rows
--- With any search_path.
+-- Whether the transaction has run long enough to have written an oversized row. Works with any search_path.
 pg_catalog.clock_timestamp()
   OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '{{long_row_min_time}}'::pg_catalog.interval)
 
 -- @define refuse_long_rows
--- For PL/pgSQL.
+-- PL/pgSQL that checks for oversized rows, if the transaction may have written any.
 IF {{may_have_long_rows}} THEN
   PERFORM multimaster.refuse_long_rows({{max_row_bytes}}, {{long_row_min_pieces}});
 END IF;

@@ -1,19 +1,23 @@
--- What the open transaction changed that no decoder sees: large objects, and roles, databases and other objects of the
--- whole server, whose statements fire no event triggers. The latter only inside a function, a DO block or by hand,
--- where the session did not announce them. The session has the other nodes told of those (roles/shared-objects.sql);
--- what can be told at once is, as large objects are (large-objects/capture.sql).
+-- Finds the changes of the open transaction that logical decoding does not show:
 --
--- The backend's counters of changed rows say at little cost that nothing was. They may stem from an earlier transaction
--- whose counts were not reported yet, and aren't kept without track_counts: then the functions look. `announced`: what
--- shared_rows() said after the last schema statement that was announced in this transaction, and so whatever was
--- changed before is accounted for.
+-- - Large objects, which are sent to the other nodes from here (large-objects/capture.sql).
+-- - Shared objects such as roles and databases, whose statements fire no event trigger. These matter only if the
+--   session did not announce the change, because a function, a DO block or a direct catalog write made it. The probe
+--   reports them to the session, which then has them sent (roles/shared-objects.sql).
 --
--- Commands for roles, their settings and comments leave a lock on their catalog until the transaction ends, or the
--- subtransaction that is rolled back. The others leave a row that the transaction has made, unless it is one that they
+-- If the backend's counts of changed rows are zero, nothing has changed, and the check is cheap. A count above zero may
+-- come from an earlier transaction whose statistics have not been flushed, and without track_counts there are no
+-- counts. In these cases the functions search for evidence. Commands on roles, their settings and comments leave a lock
+-- on the catalog, unless they were rolled back. Other commands leave a row that the transaction wrote, unless they only
 -- delete.
+--
+-- The parameter `announced` is the result of shared_rows() after the transaction's last announced schema statement.
+-- Changes up to that count are already accounted for.
 
 -- @install
 
+-- Returns the count of changed rows in shared catalogs. Also records the owner changes and catalog locks so far as
+-- accounted for.
 CREATE OR REPLACE FUNCTION multimaster.shared_rows() RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -42,6 +46,9 @@ BEGIN
 END
 $function$;
 
+-- The main part of the full probe: refuses changes that cannot be replicated, and sends changes that are not decoded.
+-- Returns 'shared objects' if the session must send those and probe again, 'temporary tables' if nothing else was
+-- written, and otherwise null.
 CREATE OR REPLACE FUNCTION multimaster.unseen_change(announced bigint) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -55,7 +62,7 @@ BEGIN
   IF {{changedRows(1260, 1262)}} > 0 OR current_setting('track_counts') <> 'on' THEN
     PERFORM multimaster.refuse_lockout(); END IF;
   IF multimaster.changed_shared_objects(announced) THEN RETURN 'shared objects'; END IF;
-  -- Once, and behind the roles that may own them.
+  -- Large objects are sent only after the return above, so that they are sent once, and after any new owner roles.
   IF {{LARGE_OBJECT_ROWS}} > 0 OR current_setting('track_counts') <> 'on' THEN
     PERFORM multimaster.tell_large_objects();
   END IF;
@@ -68,7 +75,7 @@ BEGIN
     PERFORM set_config('transaction_read_only', 'on', true);
     RETURN 'temporary tables';
   END IF;
-  -- What was written without the checks of foreign keys is not checked elsewhere either.
+  -- Replica mode skips foreign key checks on the origin, so the other nodes must skip them too.
   IF current_setting('session_replication_role') = 'replica' THEN
     PERFORM multimaster.emit_message('pgmm:unchecked', '');
   END IF;
@@ -84,13 +91,14 @@ GRANT EXECUTE ON FUNCTION multimaster.changed_shared_objects(bigint) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.unseen_change(bigint) TO PUBLIC;
 
 -- @define unseen_rows(plus)
--- Above 0 where the functions of this file may find something. A count of blocks would not do: from PostgreSQL 16 on
--- the first row of a catalog fetches none. `plus` is the operator, as the caller's search_path needs it.
+-- The count of changed rows in the catalogs of large objects and shared objects. A count of fetched blocks would miss
+-- changes: from PostgreSQL 16 on, inserting a catalog's first row fetches no block. `plus` is the + operator, qualified
+-- if the caller's search_path requires that.
 {{LARGE_OBJECT_ROWS}} {{plus}} {{SHARED_ROWS}}
 
 -- @define unreported_rows
--- Above 0 where it has made tables, which all have columns in pg_attribute, or changed owners, which nobody may have
--- told the other nodes; or added to a row type.
+-- A count that is above zero if the transaction may have created a table, extended a row type or changed an owner,
+-- possibly without sending the change to the other nodes. 1249 is pg_attribute, and 1214 is pg_shdepend.
 pg_catalog.pg_stat_get_xact_tuples_inserted(1249)
   OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1214)
   OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1214)
