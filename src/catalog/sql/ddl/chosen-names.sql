@@ -1,18 +1,22 @@
--- Names that PostgreSQL chose: of indexes, constraints, sequences of columns, statistics. It takes one that nothing has
--- that it can see, so two nodes that create something at once may come to different ones. The origin tells what it made
--- (`pgmm:names`, behind the statement), and a node that made something else renames it. If the name is taken it
--- refuses: then one of the two transactions loses, as it would on one server.
+-- Keeps automatically generated names equal on all nodes: names of indexes, constraints, column sequences and
+-- statistics objects. PostgreSQL picks a name that no visible object has, so concurrent statements can lead to
+-- different names on different nodes.
+--
+-- The origin therefore sends its names in a `pgmm:names` message after the statement, and a node that chose another
+-- name renames the object. If the name is taken, the replay fails, and one of the two transactions is aborted, as it
+-- would be on a single server.
 
 -- @install
 
--- What the schema statement in progress has made beside what it names. Indexes can be made side by side on one table;
--- for the others the lock of the table sees to it that there is only one of a name.
+-- Returns the indexes, constraints, sequences and statistics objects that the transaction has created on the tables of
+-- the current schema statement. Several transactions can create indexes on one table at once; for the other kinds, the
+-- table's lock prevents two objects with the same name.
 CREATE OR REPLACE FUNCTION multimaster.names_made() RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   RETURN (
-    -- OFFSET 0, and a subquery for each column: the planner takes the commands for hundreds, and would read whole
-    -- catalogs for them.
+    -- OFFSET 0 and the scalar subqueries force index lookups. The planner expects hundreds of commands, and would
+    -- otherwise scan whole catalogs.
     WITH named AS (
       SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = c.objid), c.objid) AS oid
       FROM pg_event_trigger_ddl_commands() c
@@ -29,7 +33,8 @@ BEGIN
       SELECT 'index' AS kind, c.relname AS name, false AS not_null
       FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
       WHERE i.indrelid = t.oid AND {{is_own_row(c)}}
-        -- CLUSTER or REINDEX inside a function rebuilds an old index on this node alone.
+        -- Require new column rows too. CLUSTER or REINDEX inside a function rewrites the pg_class row of an existing
+        -- index, and does so only on this node.
         AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND {{is_own_row(a)}} OFFSET 0)
       UNION ALL
       SELECT 'constraint', k.conname, k.contype = 'n' FROM pg_constraint k
@@ -47,14 +52,15 @@ BEGIN
 END
 $function$;
 
--- Of an object that a statement has made in this transaction: what it would be called if something that is gone by now
--- had not had the name. Waits for whoever is about to have it, so that the conflict is seen.
+-- Renames an index or sequence that this transaction created to the origin's name, `wanted`, and returns whether that
+-- succeeded. The object got a numeric suffix here because another object, which may since have been dropped, had the
+-- name. The rename waits for any open transaction that is taking the name, so that the conflict is detected.
 CREATE OR REPLACE FUNCTION multimaster.take_name(kind text, schema text, relation text, wanted text) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   other name;
 BEGIN
-  -- That of an index goes with the index.
+  -- A constraint is not renamed here. If it has an index, renaming the index has renamed the constraint too.
   IF kind = 'constraint' THEN
     RETURN EXISTS (SELECT FROM pg_constraint k
       WHERE k.conrelid = to_regclass(format('%I.%I', schema, relation)) AND k.conname = wanted);
@@ -77,18 +83,18 @@ EXCEPTION WHEN duplicate_table OR unique_violation THEN
 END
 $function$;
 
--- On another node, after the same statement.
+-- Runs during replay, after a schema statement. Ensures that the new objects have the origin's names, or raises 40001.
 CREATE OR REPLACE FUNCTION multimaster.check_names(names jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   made record;
   owner regclass;
 BEGIN
-  -- Indexes before constraints.
+  -- The descending order puts indexes before constraints, because renaming an index also renames its constraint.
   FOR made IN
     SELECT m ->> 0 AS kind, m ->> 1 AS schema, m ->> 2 AS relation, (m ->> 3)::name AS name
     FROM jsonb_array_elements(names) m
-    -- NOT NULL has a name from PostgreSQL 18 on, and the origin may be newer than this server.
+    -- Skip NOT NULL constraints before PostgreSQL 18, where they have no name. The origin may have a newer version.
     WHERE (m ->> 4)::boolean IS NOT TRUE OR current_setting('server_version_num')::integer >= 180000
     ORDER BY m ->> 0 DESC
   LOOP

@@ -1,5 +1,6 @@
--- CLUSTER inside a function fires no event trigger, so it rewrites the table only on its own node. The index that it
--- marks is part of the schema, and the other nodes mark it too, unless a replayed statement has done so.
+-- Replicates the clustered mark of indexes. CLUSTER inside a function fires no event trigger, so it rewrites the table
+-- only on the origin. The mark that it sets on the index is part of the schema, so the other nodes must set it too,
+-- unless a replayed statement has already done so.
 
 -- @install
 
@@ -22,7 +23,8 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.send_clustered_indexes() TO PUBLIC;
 
 -- @define send_clustered_indexes
--- Rewriting a table inserts a row into pg_class, and marking an index updates one in pg_index.
+-- PL/pgSQL that sends the marks only if CLUSTER may have run. CLUSTER inserts a row into pg_class when it rewrites the
+-- table, and updates a row of pg_index when it marks the index.
 IF pg_stat_get_xact_tuples_inserted('pg_class'::regclass) > 0
   AND pg_stat_get_xact_tuples_updated('pg_index'::regclass) > 0 OR current_setting('track_counts') <> 'on'
 THEN PERFORM multimaster.send_clustered_indexes(); END IF;

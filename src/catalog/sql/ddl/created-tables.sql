@@ -1,6 +1,6 @@
--- Tables that a query has made which the other nodes can't run: it has the client's parameters, a prepared statement's
--- name or the variables of a function in it. Or no event trigger has seen them, as those that EXPLAIN ANALYZE makes
--- inside a function. The others are told what was made, and get its rows behind that (rows.sql).
+-- Replicates new tables whose original statement cannot be replayed. The statement may refer to parameters, a prepared
+-- statement or a function's variables, or it may have fired no event trigger, like EXPLAIN ANALYZE CREATE TABLE AS in a
+-- function. The other nodes receive a CREATE TABLE that is built from the catalogs, followed by the rows (rows.sql).
 
 -- @install
 
@@ -16,7 +16,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = relation AND d.classid = 'pg_class'::regclass
 $function$;
 
--- What a query makes has columns only; what is made like a temporary table may have constraints too.
+-- Returns the column and constraint list for CREATE TABLE. A table that a query created has only columns, but a table
+-- created with LIKE from a temporary table may have constraints too.
 CREATE OR REPLACE FUNCTION multimaster.describe_columns(relation regclass) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT concat_ws(', ', (
@@ -58,7 +59,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   WHERE c.oid = relation
 $function$;
 
--- The statements that repeat all that CREATE TABLE has made, to be run in the order of their steps.
+-- Returns the statements that recreate a new table with its sequences, indexes, statistics objects and comments. They
+-- must run in the order of `step`.
 CREATE OR REPLACE FUNCTION multimaster.describe_with_parts(relation regclass)
 RETURNS TABLE (step integer, statement text) LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   WITH serial AS (SELECT * FROM multimaster.column_sequences(relation) q WHERE NOT q.is_identity),
@@ -67,7 +69,7 @@ RETURNS TABLE (step integer, statement text) LANGUAGE sql STABLE SET search_path
   SELECT 1, format('CREATE SEQUENCE %s AS %s %s', q.sequence, q.type, q.options) FROM serial q
   UNION ALL SELECT 2, multimaster.describe_table(relation)
   UNION ALL SELECT 3, format('ALTER SEQUENCE %s OWNED BY %s.%I', q.sequence, relation, q.attname) FROM serial q
-  -- In some releases LIKE gives an identity a sequence of type bigint, whatever the type of its column.
+  -- In some releases, LIKE gives an identity column a bigint sequence regardless of the type of the column.
   UNION ALL SELECT 3, format('ALTER SEQUENCE %s AS %s MINVALUE %s MAXVALUE %s', q.sequence, q.type, s.seqmin, s.seqmax)
   FROM multimaster.column_sequences(relation) q JOIN pg_sequence s ON s.seqrelid = q.sequence
     JOIN pg_attribute a ON a.attrelid = relation AND a.attname = q.attname WHERE a.atttypid <> q.type
@@ -80,7 +82,7 @@ RETURNS TABLE (step integer, statement text) LANGUAGE sql STABLE SET search_path
   UNION ALL SELECT 4, pg_get_indexdef(i.oid) FROM indexes i WHERE NOT EXISTS (
     SELECT FROM pg_constraint k WHERE k.conrelid = relation AND k.conindid = i.oid AND k.contype <> 'f')
   UNION ALL SELECT 4, pg_get_statisticsobjdef(s.oid) FROM pg_statistic_ext s WHERE s.stxrelid = relation
-  -- The definition of a key lacks the options of its index.
+  -- pg_get_constraintdef() omits the storage parameters of the index of a primary key or unique constraint.
   UNION ALL SELECT 5, format('ALTER INDEX %s SET (%s)', i.oid::regclass, (
     SELECT string_agg(format('%I = %L', o.option_name, o.option_value), ', ') FROM pg_options_to_table(i.reloptions) o))
   FROM indexes i JOIN pg_constraint k ON k.conrelid = relation AND k.conindid = i.oid AND k.contype IN ('p', 'u')
@@ -97,7 +99,8 @@ RETURNS TABLE (step integer, statement text) LANGUAGE sql STABLE SET search_path
   ) o (kind, catalog, object) JOIN pg_description d ON d.classoid = o.catalog AND d.objoid = o.object
 $function$;
 
--- A table that an event trigger has seen has an identity that replay can go by.
+-- Returns the tables that this transaction created without firing an event trigger. They are recognized by their lack
+-- of a usable replica identity, which the event triggers would have set.
 CREATE OR REPLACE FUNCTION multimaster.unsettled_tables() RETURNS SETOF pg_class
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -108,7 +111,8 @@ BEGIN
 END
 $function$;
 
--- After an announced EXPLAIN ANALYZE CREATE TABLE AS, which fires no event trigger where it runs.
+-- Sets up the replica identity and the guard of new tables. The session calls this after a top-level EXPLAIN ANALYZE
+-- CREATE TABLE AS, which fires no event trigger on the origin.
 CREATE OR REPLACE FUNCTION multimaster.settle_new_tables() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -117,7 +121,7 @@ BEGIN
 END
 $function$;
 
--- Before a transaction ends: what of that kind nobody has announced.
+-- Before a commit, sends the definition and rows of each new table that neither the session nor an event trigger saw.
 CREATE OR REPLACE FUNCTION multimaster.tell_new_tables() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -1,25 +1,30 @@
--- What happens around DDL.
+-- The event triggers that capture schema statements for the other nodes.
 --
--- The proxy announces every top-level DDL statement of a client by `set_config('multimaster.ddl', <anything>, true)`
--- just before it; the announcement is used up when the statement starts. DDL that was not announced runs inside a
--- function, a DO block, a trigger or a query. Its text stands in the call stack, and goes into `multimaster.statement`
--- when it has succeeded: as a row that is deleted at once, which the decoder finds in the WAL, in its place among the
--- rows and in its transaction (`nested-statement.ts`). Only a superuser can write there, so nobody can forge what other
--- nodes run with a superuser's rights, and what a savepoint takes back is gone from the WAL as well. What concerns
--- temporary objects only stays here.
+-- The proxy sends a client's top-level schema statement to the other nodes itself. It _announces_ this to the triggers
+-- by setting `multimaster.ddl` just before the statement, and the start of the statement clears the setting.
 --
--- `multimaster.ddl_stack` remembers for every statement in progress how it began: `a`nnounced, `u`nannounced, or as a
--- part of CREATE or ALTER `e`xtension. An unannounced one that drops something permanent becomes `d`, one that names
--- both kinds `m`: the others are told of what was permanent.
+-- An unannounced statement runs inside a function, a DO block, a trigger or a query, and its text is taken from the
+-- call stack. When the statement has succeeded, the text is inserted into `multimaster.statement` and deleted at once.
+-- The decoder finds that row in the WAL, in order with the transaction's other changes (nested-statement.ts), unless a
+-- rollback to a savepoint has discarded it. Only a superuser can write to the table, so other roles cannot forge
+-- statements. Statements that affect only temporary objects are not sent.
 --
--- The proxy says by `multimaster.of_temporary` that a statement about to come names temporary tables only.
+-- `multimaster.ddl_stack` has one letter for each statement in progress:
 --
--- A client can set `multimaster.ddl` and `multimaster.of_temporary` too. So they count only for a top-level statement,
--- before which the proxy overwrites them.
--- The stack is sealed (security/seal.sql), and a statement that ends without its entry is refused.
+-- - a: announced, or for another reason not to be sent
+-- - u: unannounced
+-- - e: CREATE EXTENSION or ALTER EXTENSION, or a statement of the extension's script
+-- - d: unannounced, and has dropped permanent objects
+-- - m: unannounced, and has dropped a mix of permanent and temporary objects; only the permanent part is sent
 --
--- None of this runs under session_replication_role = replica, which is how DDL is replayed; keeping identities and
--- sequences in order (the ENABLE ALWAYS triggers) does.
+-- The proxy sets `multimaster.of_temporary` if the next statement names only temporary tables.
+--
+-- A client can also set `multimaster.ddl` and `multimaster.of_temporary`. They are therefore trusted only for a
+-- top-level statement, before which the proxy overwrites them. The stack is sealed against tampering
+-- (security/seal.sql), and a statement whose stack entry is missing at its end is refused.
+--
+-- Replay uses session_replication_role = replica, so it captures nothing. Only the ENABLE ALWAYS triggers fire during
+-- replay; they maintain replica identities and sequences.
 
 -- @install
 
@@ -37,8 +42,9 @@ BEGIN
 END
 $function$;
 
--- As whom, and with which settings, an unannounced statement runs. Must not be SECURITY DEFINER, nor SET anything. It
--- fires just before the trigger that reads what it leaves, so that nothing made by hand gets there.
+-- Stores the roles and settings of an unannounced statement in `multimaster.ddl_caller`. To see the caller's values,
+-- this function must have neither SECURITY DEFINER nor a SET clause. It fires immediately before the trigger that reads
+-- the setting, so it overwrites any value that a client has forged.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_caller() RETURNS event_trigger
 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -56,7 +62,7 @@ BEGIN
 END
 $function$;
 
--- On its way to the other nodes: the decoder finds it in the WAL.
+-- Sends a statement to the other nodes. The row is deleted at once, but the decoder finds the insert in the WAL.
 CREATE OR REPLACE FUNCTION multimaster.write_statement(body jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -68,8 +74,8 @@ BEGIN
 END
 $function$;
 
--- Tells the other nodes of a statement by the call stack that it stands in. A text with several statements is told once
--- for each of them, with its number among those that this text has run.
+-- Sends an unannounced statement to the other nodes, as the call stack that contains its text. An SQL string with
+-- several statements is sent once per statement, with a number that identifies the statement within the string.
 CREATE OR REPLACE FUNCTION multimaster.tell_statement(tag text, stack text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -77,13 +83,13 @@ DECLARE
   body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
   sources text[];
   texts jsonb := coalesce(nullif(multimaster.get_sealed('ddl_texts', transaction_timestamp()), ''), '{}')::jsonb;
-  -- For a statement that is written here, and not by the client.
+  -- The body for statements that are generated from the catalogs, which always use standard-conforming strings.
   described jsonb := jsonb_set(body, '{settings,standard_conforming_strings}', '"on"');
 BEGIN
   IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN
     PERFORM multimaster.refuse_nested(tag);
   END IF;
-  -- It may name a role that the same function has made.
+  -- Send changed roles first, because the statement may name a role that the same function has created.
   IF multimaster.changed_shared_objects(NULL) THEN PERFORM multimaster.tell_shared_objects(); END IF;
   IF tag = 'IMPORT FOREIGN SCHEMA' THEN
     PERFORM multimaster.write_statement(described || jsonb_build_object('number', 0,
@@ -95,7 +101,8 @@ BEGIN
     SELECT array_agg(DISTINCT p.prosrc) INTO sources FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
     WHERE l.lanname = 'sql' AND p.proname = substring(called FROM '^SQL function "([^\n]*)" statement');
   END IF;
-  -- A table that is made like a temporary one. At the top level it comes without a call stack.
+  -- The other nodes cannot run CREATE TABLE with LIKE of a temporary table, so the resulting definition is sent. The
+  -- proxy leaves such a statement unannounced even at the top level, where it has no call stack.
   IF tag = 'CREATE TABLE' AND (strpos(stack, E'\n') = 0 OR multimaster.copies_temporary(concat(called, sources[1])))
   THEN
     PERFORM multimaster.write_statement(
@@ -115,12 +122,13 @@ BEGIN
   ELSIF called !~ '^SQL statement "' THEN
     PERFORM multimaster.refuse_nested(tag);
   END IF;
-  -- No command tells whose privileges these were.
+  -- Event triggers do not report the objects of GRANT and REVOKE. Send the names of temporary relations along, so that
+  -- replay can skip a statement about them.
   IF tag IN ('GRANT', 'REVOKE') THEN
     body := body || jsonb_build_object('temporary', multimaster.temporary_names(concat(called, sources[1])));
   END IF;
   IF tag ~ '^(CREATE|ALTER) .*TABLE$' AND concat(called, sources[1]) ~* 'partition' THEN
-    -- The bound becomes a part of the client's text.
+    -- Replay inserts the bound into the client's SQL, so backslashes must be escaped for the client's settings.
     body := body || jsonb_build_object('bound', replace(multimaster.new_bound(tag), chr(92),
       repeat(chr(92), CASE body #>> '{settings,standard_conforming_strings}' WHEN 'off' THEN 2 ELSE 1 END)));
   END IF;
@@ -128,6 +136,7 @@ BEGIN
 END
 $function$;
 
+-- Classifies a schema statement when it starts, and pushes its letter onto `multimaster.ddl_stack`.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_start() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
@@ -151,7 +160,7 @@ BEGIN
     state := 'e';
   ELSIF NOT multimaster.is_active() OR tg_tag IN ('REINDEX', 'CLUSTER', 'VACUUM', 'ANALYZE') THEN
     state := 'a';
-  -- No command tells whose privileges, statistics or rules these were.
+  -- Event triggers do not report which tables these commands affect, so rely on the proxy's classification.
   ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS', 'DROP RULE') AND of_temporary = 'on' THEN
     state := 'a';
   ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS') AND of_temporary = 'some' THEN
@@ -159,12 +168,12 @@ BEGIN
       USING ERRCODE = '0A000', DETAIL = 'The other nodes have no such temporary objects.', HINT = 'Use two statements.';
   ELSE
     PERFORM multimaster.tell_owners();
-    -- Nobody could tell any more when they are gone.
+    -- Record which functions depend on temporary tables. After the DROP, the catalogs no longer show that.
     IF tg_tag ~ '^DROP (FUNCTION|PROCEDURE|ROUTINE)$' AND pg_my_temp_schema() <> 0 THEN
       PERFORM multimaster.set_sealed('passing_functions', statement_timestamp(),
         ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text);
     END IF;
-    -- For second-run.sql; without the line of this function.
+    -- Keep the call stack for second-run.sql, without its first line, which describes this function.
     context := coalesce(substring(called FROM '\n.*'), '');
     IF {{runs_extension_script}} THEN
       state := 'e';
@@ -177,8 +186,8 @@ BEGIN
 END
 $function$;
 
--- Functions that take or give the row type of a temporary table, or name it in a body that PostgreSQL parses at once
--- (BEGIN ATOMIC). They go with it, whatever their schema, so no other node has them.
+-- Returns the functions that depend on a temporary table: by using its row type in their signature, or by naming it in
+-- a BEGIN ATOMIC body. Such a function is dropped with the table, whatever its schema, so it is not replicated.
 CREATE OR REPLACE FUNCTION multimaster.passing_functions() RETURNS TABLE (function oid, relation oid)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT d.objid, t.typrelid FROM pg_depend s JOIN pg_class c ON s.classid = 'pg_class'::regclass AND c.oid = s.objid
@@ -216,22 +225,24 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   ), false)
 $function$;
 
--- Before anybody else's trigger of this event, which may run statements that build on this one.
+-- Sends an unannounced statement when it has finished. This trigger must fire before users' event triggers, because
+-- they may run statements that depend on this statement, and replay needs the same order.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_statement() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
   state text;
   called text;
 BEGIN
-  -- The schema was renamed, which on_own_check() refuses.
+  -- The statement has renamed schema multimaster. Leave it to on_own_check() to raise the error.
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
   state := right(multimaster.get_sealed('ddl_stack', statement_timestamp()), 1);
   IF state = 'e' THEN RETURN; END IF;
   GET DIAGNOSTICS called = PG_CONTEXT;
   IF tg_tag = 'CREATE VIEW' THEN PERFORM multimaster.allow_in_view_workshop(false); END IF;
   IF state IN ('a', '') THEN
-    -- The statement has run a function that cleared the stack, or restored that of an announced statement.
-    -- A statement can lose `multimaster.ddl_stack` by committing on its way, and an extension's script by RESET ALL.
+    -- Refuse the statement if a function that it called has cleared `multimaster.ddl_stack`, or has restored the value
+    -- of an announced statement. The listed commands can lose the setting legitimately: by committing internally, or by
+    -- a RESET ALL in an extension's script.
     IF (CASE WHEN {{is_nested}} THEN tg_tag <> 'REINDEX'
       ELSE state = '' AND NOT tg_tag ~ '^((CREATE|DROP) INDEX|ALTER TABLE|REINDEX|(CREATE|ALTER) EXTENSION)$' END)
     THEN
@@ -239,7 +250,7 @@ BEGIN
     END IF;
     RETURN;
   END IF;
-  -- It has used temporary tables, of which no event trigger hears.
+  -- A concurrent refresh uses native temporary tables internally, and no event trigger fires for them.
   IF tg_tag = 'REFRESH MATERIALIZED VIEW' AND called ~* '\mconcurrently\M|\nSQL function' THEN
     PERFORM multimaster.mark_own_kind();
   END IF;
@@ -249,7 +260,7 @@ BEGIN
   END IF;
   IF state = 'm' THEN
     PERFORM multimaster.tell_statement(tg_tag, format(E'\nSQL statement "%s"', current_setting('multimaster.dropped')));
-  -- No command tells what DROP OWNED does beside dropping.
+  -- DROP OWNED is always sent, because it also revokes privileges, which event triggers do not report.
   ELSIF state = 'd' OR tg_tag = 'DROP OWNED' OR EXISTS (
     SELECT FROM pg_event_trigger_ddl_commands() c
     WHERE lower(c.object_type) <> 'large object' AND NOT multimaster.is_temporary(c.classid, c.objid, c.schema_name)
@@ -264,10 +275,10 @@ BEGIN
       SELECT FROM pg_event_trigger_ddl_commands() c
         LEFT JOIN pg_class r ON c.classid = 'pg_class'::regclass AND r.oid = c.objid
       WHERE c.schema_name = 'pg_temp' AND coalesce(r.relpersistence, 't') = 't'
-        -- Those of temporary/functions.sql can be prepared.
+        -- The functions that temporary/functions.sql emulates do not prevent PREPARE TRANSACTION.
         AND called !~ 'multimaster\.create_temporary_function'
     ) THEN
-      -- See transactions/unprepared.sql.
+      -- The object is a native temporary object, so the transaction cannot be prepared (transactions/unprepared.sql).
       PERFORM multimaster.mark_own_kind(), set_config('multimaster.touches_own', 'on', true);
     END IF;
     PERFORM multimaster.refuse_mixed(c.objid) FROM pg_event_trigger_ddl_commands() c
@@ -277,8 +288,8 @@ BEGIN
 END
 $function$;
 
--- How many statements a text has run by now in this transaction, where it may have several. What a savepoint takes back
--- is not counted.
+-- Counts the schema statements that an SQL string with several statements has run in this transaction. Replay uses the
+-- count to pick the right statement from the string. A rollback to a savepoint restores the earlier count.
 CREATE OR REPLACE FUNCTION multimaster.count_statement(stack text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -292,6 +303,7 @@ BEGIN
 END
 $function$;
 
+-- Pops the finished statement from `multimaster.ddl_stack`, and sends the defaults that could differ between nodes.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_check() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -299,7 +311,8 @@ DECLARE
   relation oid;
 BEGIN
   PERFORM multimaster.note_owners();
-  -- Empty after a statement that commits on its way, such as CREATE INDEX CONCURRENTLY; those can't be nested.
+  -- The stack is empty after a statement that commits internally, such as CREATE INDEX CONCURRENTLY. Such a statement
+  -- cannot be nested.
   IF stack = '' THEN RETURN; END IF;
   PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp(), left(stack, -1));
   IF tg_tag = 'ALTER TABLE' THEN
@@ -319,12 +332,13 @@ BEGIN
     WHERE c.classid = 'pg_type'::regclass;
   ELSIF tg_tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
     PERFORM multimaster.refuse_firing_on_replay(tg_tag);
-    -- The proxy says it of what it announced.
+    -- Mark the end of the extension's script. The proxy emits this message only for statements that it announced.
     PERFORM pg_logical_emit_message(true, 'pgmm:end', '');
   END IF;
 END
 $function$;
 
+-- Records in `multimaster.ddl_stack` whether an unannounced statement has dropped permanent objects.
 CREATE OR REPLACE FUNCTION multimaster.on_drop_check() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -334,7 +348,7 @@ DECLARE
   passing oid[] := coalesce(nullif(multimaster.get_sealed('passing_functions', statement_timestamp()), ''), '{}');
 BEGIN
   IF pg_my_temp_schema() <> 0 THEN
-    -- Locks the temporary schema, which is how parking_obstacle() learns of the dropped object.
+    -- Lock the temporary schema. parking_obstacle() takes that lock as the sign that a temporary object was dropped.
     PERFORM pg_get_object_address('schema', ARRAY[pg_my_temp_schema()::regnamespace::text], '{}')
     FROM pg_event_trigger_dropped_objects() d WHERE d.is_temporary LIMIT 1;
   END IF;
@@ -348,7 +362,7 @@ BEGIN
     PERFORM set_config('multimaster.touches_own', 'on', true);
   END IF;
   IF permanent IS NULL THEN RETURN; END IF;
-  -- DROP OWNED names none of them.
+  -- A mixed DROP is rewritten to list only the permanent objects. DROP OWNED lists no objects, so it is sent unchanged.
   IF has_temporary AND tg_tag <> 'DROP OWNED' THEN
     PERFORM set_config('multimaster.dropped',
       concat(tg_tag, ' ', permanent, CASE WHEN current_query() ~* '\mcascade\M' THEN ' CASCADE' END), true);
@@ -360,32 +374,33 @@ BEGIN
 END
 $function$;
 
+-- Prepares the tables and sequences that a statement has created or altered for replication. Also fires during replay.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_end() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   touched record;
   names jsonb;
 BEGIN
-  -- This comes first, because any role can change the next setting.
+  -- This step precedes the test of multimaster.quiet, because any role could set that parameter to skip it.
   IF tg_tag IN ('CREATE INDEX', 'CREATE STATISTICS', 'ALTER SCHEMA', 'ALTER TYPE', 'ALTER EXTENSION') THEN
     PERFORM multimaster.exclude_lockers(tg_tag);
   END IF;
   IF current_setting('multimaster.quiet', true) = 'on' THEN
     IF NOT multimaster.is_origin() THEN RETURN; END IF;
-    -- Any role can set it, so with triggers on it counts for temporary objects only.
+    -- Any role can set multimaster.quiet, so outside replica mode it is honored only for temporary objects.
     IF NOT EXISTS (
       SELECT FROM pg_event_trigger_ddl_commands() c
       WHERE NOT multimaster.is_temporary(c.classid, c.objid, c.schema_name)
     ) THEN RETURN; END IF;
   END IF;
   IF NOT multimaster.is_active() THEN RETURN; END IF;
-  -- A client's session that fires no triggers: nobody would tell the other nodes.
+  -- Refuse a client's unannounced statement in replica mode, because the triggers that would send it do not fire.
   IF NOT multimaster.is_origin() AND current_setting('multimaster.proxy', true) = 'on'
     AND coalesce(current_setting('multimaster.ddl', true), '') = ''
   THEN
     PERFORM multimaster.refuse_nested(tg_tag);
   END IF;
-  -- What the script of an extension makes has names that are written there.
+  -- Skip these steps inside an extension's script, which spells out the names of its objects.
   IF multimaster.is_origin() AND right(current_setting('multimaster.ddl_stack', true), 1) IS DISTINCT FROM 'e' THEN
     IF {{has_had_temporary}} THEN
       PERFORM multimaster.refuse_temporary_parent(r.oid) FROM pg_event_trigger_ddl_commands() c
@@ -403,14 +418,14 @@ BEGIN
     PERFORM multimaster.fix_firing(c.objid) FROM pg_event_trigger_ddl_commands() c
     WHERE c.classid = 'pg_class'::regclass;
   END IF;
-  -- The decoder of PostgreSQL 15 goes on calling tables by the old name of their schema (pgoutput does not look at
-  -- pg_namespace before 16), until the publication changes: then it describes every table anew.
+  -- In PostgreSQL 15, pgoutput keeps using the old name of a renamed schema, because it does not watch pg_namespace. A
+  -- no-op update of the publication invalidates its cache, so that it describes every table again.
   IF tg_tag = 'ALTER SCHEMA' AND current_setting('server_version_num')::int < 160000 THEN
     UPDATE pg_publication SET pubname = pubname WHERE pubname = 'pgmm';
     PERFORM multimaster.explain_locks('{pg_publication}');
   END IF;
   FOR touched IN
-    -- A subquery for each: the planner takes the commands for hundreds, and would read all of pg_class.
+    -- The subquery forces index lookups. The planner expects hundreds of commands, and would scan all of pg_class.
     SELECT o.objid::regclass AS relation, (
       SELECT r.relkind FROM pg_class r
       WHERE r.oid = o.objid AND r.relkind IN ('r', 'p', 'S') AND r.relpersistence <> 't'
@@ -440,6 +455,7 @@ BEGIN
 END
 $function$;
 
+-- Deletes the proxy's records of dropped objects, and replaces lost replica identities. Also fires during replay.
 CREATE OR REPLACE FUNCTION multimaster.on_drop() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -447,7 +463,8 @@ DECLARE
   relation regclass;
 BEGIN
   IF NOT multimaster.is_active() THEN RETURN; END IF;
-  -- For commit/catalog-writes.sql: DROP INDEX CONCURRENTLY has begun in an earlier transaction.
+  -- Count the statement again for commit/catalog-writes.sql, because DROP INDEX CONCURRENTLY fired its start trigger in
+  -- an earlier transaction.
   IF tg_tag = 'DROP INDEX' THEN PERFORM FROM multimaster.begun; END IF;
   FOR dropped IN
     SELECT d.classid, d.objid, d.object_type, d.address_names FROM pg_event_trigger_dropped_objects() d
@@ -460,13 +477,14 @@ BEGIN
       DELETE FROM multimaster.sequence_run k WHERE k.sequence = dropped.objid;
       DELETE FROM multimaster.sequence_block k WHERE k.sequence = dropped.objid;
     ELSE
-      -- A primary key can go with a type or a function, in which case no command names the table.
+      -- Dropping a type or a function can cascade to a primary key. No reported command names the table in that case,
+      -- so its replica identity is fixed here.
       relation := to_regclass(format('%I.%I', dropped.address_names[1], dropped.address_names[2]));
       IF relation IS NOT NULL THEN PERFORM multimaster.fix_identity(relation); END IF;
     END IF;
   END LOOP;
   IF tg_tag = 'DROP INDEX' THEN
-    -- It may have been a table's replica identity, and nothing says whose.
+    -- The index may have been a replica identity. Its table is not reported, so search for tables that lost theirs.
     PERFORM multimaster.fix_identity(c.oid) FROM pg_class c WHERE c.relreplident = 'i' AND c.relpersistence = 'p'
       AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisreplident);
   END IF;
@@ -478,17 +496,17 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.passing_functions() TO PUBLIC;
 
 -- @define is_unannounced
--- Of a statement in progress that was not announced: it has to be told to the other nodes when it is done.
+-- Whether the current statement is unannounced, in which case the triggers must send it when it has finished.
 pg_catalog."right"(pg_catalog.current_setting('multimaster.ddl_stack', true), 1) OPERATOR(pg_catalog.~) '[udm]'
 
 -- @define runs_extension_script
--- These run the script of an extension, which is told before it runs.
+-- Whether the command may run an extension's script. Such a command is sent at its start instead of its end.
 tg_tag OPERATOR(pg_catalog.~) '^(CREATE|ALTER) EXTENSION$'
 
 -- @define is_nested
--- Whether the call stack `called` of an event trigger has a function or a script in it.
+-- Whether the statement runs inside a function or a script, according to the event trigger's call stack, `called`.
 called ~ '^[^\n]*\n(?!unnamed portal |portal ")'
 
 -- @define creates_temporary
--- Matches such a call stack if a function runs CREATE TEMPORARY. An SQL function does not show its text there.
+-- A pattern that finds CREATE TEMPORARY in a call stack. It misses SQL functions, whose text is not in the stack.
 \mcreate\s+(or\s+replace\s+)?((global|local)\s+)?temp(orary)?\M

@@ -1,9 +1,9 @@
--- What particular extensions need; see docs/reference/extensions.md.
+-- Special handling of individual extensions; see docs/reference/extensions.md.
 
 -- @install
 
--- pg_repack swaps the files of a table on its own node, which schema-digest.sql refuses. This stops it at its first
--- step.
+-- Stops pg_repack at its first step. It would swap a table's files on one node only, which schema-digest.sql would
+-- refuse only after all the work was done.
 CREATE OR REPLACE FUNCTION multimaster.refuse_repack() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -16,7 +16,8 @@ BEGIN
 END
 $function$;
 
--- On replay. The scheduler reads its jobs again when the cache entry of their table is invalidated.
+-- Makes pg_cron reload its jobs after a replay has changed them. The no-op update invalidates the relation cache entry
+-- of the job table, which the scheduler watches.
 CREATE OR REPLACE FUNCTION multimaster.reload_cron_jobs() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   UPDATE pg_class SET relname = relname
@@ -24,13 +25,13 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
 $function$;
 
 -- @define cron_history
--- The table in which the scheduler of pg_cron records its runs, directly on its own server; or null.
+-- The table in which pg_cron records its runs, bypassing the proxy. Null if pg_cron is not installed.
 (CASE WHEN EXISTS (SELECT FROM pg_extension e WHERE e.extname = 'pg_cron') THEN to_regclass('cron.job_run_details') END)
 
 -- @define hide_prepare
--- Before PostgreSQL 17, pg_stat_statements would keep an entry for each PREPARE TRANSACTION, as no two have the
--- same name. This switches that off until the end of the transaction. It needs a superuser, and its value is never
--- null.
+-- An expression that hides PREPARE TRANSACTION from pg_stat_statements, by turning off track_utility for the rest of
+-- the transaction. Before PostgreSQL 17, every gid would get an entry of its own. The expression needs superuser
+-- rights, and is never null.
 CASE
   WHEN pg_catalog.current_setting('pg_stat_statements.track_utility', true) OPERATOR(pg_catalog.=) 'on'
   AND pg_catalog.current_setting('server_version_num') OPERATOR(pg_catalog.<) '170000'

@@ -1,5 +1,5 @@
--- IMPORT FOREIGN SCHEMA asks the foreign server, which no replay may: its transaction could not be prepared then, and
--- the answer could be another one. The other nodes are told each table that it has made.
+-- Replicates IMPORT FOREIGN SCHEMA as one CREATE FOREIGN TABLE per imported table. Replay must not query the foreign
+-- server itself: it could get a different answer, and its transaction could then not be prepared.
 
 -- @install
 

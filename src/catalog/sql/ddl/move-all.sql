@@ -1,5 +1,5 @@
--- ALTER TABLE ALL IN TABLESPACE and its relatives. PostgreSQL tells event triggers nothing that the other nodes could
--- do the same by, so each is moved by a statement of its own.
+-- Implements ALTER TABLE, INDEX or MATERIALIZED VIEW ALL IN TABLESPACE. Event triggers do not report which relations
+-- these commands move, so each relation is moved by a separate statement that can be replicated.
 
 -- @install
 
@@ -16,7 +16,7 @@ BEGIN
   IF place IS NULL THEN
     RAISE EXCEPTION 'tablespace "%" does not exist', source USING ERRCODE = 'undefined_object';
   END IF;
-  -- What lies in the database's own says so by 0.
+  -- Relations in the database's default tablespace have reltablespace = 0.
   place := nullif(place, (SELECT d.dattablespace FROM pg_database d WHERE d.datname = current_database()));
   moved := ARRAY(
     SELECT c.oid::regclass FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace

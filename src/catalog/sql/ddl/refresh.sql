@@ -1,10 +1,11 @@
--- REFRESH MATERIALIZED VIEW CONCURRENTLY. PostgreSQL's own uses a temporary table, so its transaction can't be
--- prepared. Here the rows that have changed are changed, and nothing else, which readers don't wait for on any node: on
--- the others they arrive as rows (apply/filled-views.ts).
+-- Implements REFRESH MATERIALIZED VIEW CONCURRENTLY. PostgreSQL's implementation uses a temporary table, so its
+-- transaction cannot be prepared. This version deletes and inserts only the rows that differ, and blocks readers on no
+-- node. The other nodes receive ordinary row changes (replication/apply/filled-views.ts).
 
 -- @install
 
--- PostgreSQL folds a predicate without columns away.
+-- Whether the view has a unique index that permits a concurrent refresh. A predicate that refers to no column is
+-- accepted, because PostgreSQL reduces it to a constant.
 CREATE OR REPLACE FUNCTION multimaster.tells_rows_apart(view regclass) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (
@@ -14,7 +15,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   )
 $function$;
 
--- True in a security-restricted operation, which refuses DEALLOCATE before it looks for the statement.
+-- Whether a security-restricted operation is in progress. In that case, DEALLOCATE fails with a privilege error before
+-- PostgreSQL notices that the prepared statement does not exist.
 CREATE OR REPLACE FUNCTION multimaster.is_restricted() RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -28,7 +30,7 @@ $function$;
 
 DROP FUNCTION IF EXISTS multimaster.refresh_quietly(text, text);
 
--- Functions of the view may need the search_path of who refreshes it.
+-- Refreshes the view. `path` is the caller's search_path, which the functions in the view's query may depend on.
 CREATE OR REPLACE FUNCTION multimaster.refresh_concurrently(view regclass, path text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres
 SET extra_float_digits = 1
@@ -42,8 +44,8 @@ DECLARE
   query text := format('multimaster.%I', 'query of ' || view::oid);
   caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
 BEGIN
-  -- The session calls this at the top level (sql/ddl.ts). A DO block there has the same role.
-  -- In another function or in a security-restricted operation, the session's role need not be the caller.
+  -- Allow calls only from the top level (sql/ddl.ts) or from a top-level DO block. The ownership check below uses the
+  -- session's role, which need not be the real caller inside another function or a security-restricted operation.
   GET DIAGNOSTICS called = PG_CONTEXT;
   called := regexp_replace(called, chr(10) || 'PL/pgSQL function inline_code_block ', '');
   IF called ~ (chr(10) || '[^ ]+ function ') OR multimaster.is_restricted() THEN
@@ -62,19 +64,21 @@ BEGIN
       USING ERRCODE = 'object_not_in_prerequisite_state',
       HINT = 'Create a unique index with no WHERE clause on one or more columns of the materialized view.';
   END IF;
-  -- One at a time. Within this transaction it is a table, whose rows its owner can change.
+  -- Turn the view into a table within this transaction, so that its owner can change the rows. The lock allows only one
+  -- refresh at a time.
   owner := pg_get_userbyid(found_view.relowner);
   PERFORM multimaster.explain_locks('{pg_class}');
   UPDATE pg_class SET relkind = 'r', relhasrules = false, relreplident = 'f', relacl = NULL WHERE oid = view;
   PERFORM multimaster.execute_quietly(format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', view));
-  -- A plain view gets the stored query. To parse its text would run the constraints of domains in its constants.
+  -- Copy the stored query tree into a plain view. Parsing the query's text instead would evaluate the domain
+  -- constraints of its constants, which are user code.
   PERFORM multimaster.execute_quietly(format(
     'CREATE UNLOGGED TABLE %s AS TABLE %s WITH NO DATA; CREATE VIEW %s WITH (security_invoker) AS TABLE %1$s', fresh,
     view, query));
   UPDATE pg_rewrite SET ev_action = (SELECT r.ev_action FROM pg_rewrite r WHERE r.ev_class = view AND r.ev_type = '1')
   WHERE ev_class = query::regclass;
   PERFORM multimaster.explain_locks('{pg_rewrite}');
-  -- GRANT also makes this session read the rule again.
+  -- The GRANT also invalidates the cache entry of the plain view, so that this session reads the updated rule.
   PERFORM multimaster.grant_only('SELECT', query::regclass, owner),
     multimaster.grant_only('SELECT, INSERT', fresh::regclass, owner);
   PERFORM multimaster.run_as(owner, ARRAY[format('INSERT INTO %s TABLE %s', fresh, query)],
@@ -92,7 +96,7 @@ BEGIN
       found_view.relname
       USING ERRCODE = 'cardinality_violation', DETAIL = format('Row: %s', twice);
   END IF;
-  -- Where no unique index tells rows apart, the same one may be there several times.
+  -- Rows with nulls can be identical despite the unique index, so identical rows are numbered and matched by number.
   PERFORM multimaster.run_as(owner, ARRAY[format($query$
     DELETE FROM ONLY %1$s WHERE ctid IN (
       SELECT place FROM (SELECT ctid AS place, t::text AS image, row_number() OVER (PARTITION BY t::text) AS number

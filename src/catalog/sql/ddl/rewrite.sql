@@ -1,11 +1,11 @@
--- Changes of a table's rows by ALTER TABLE. They are not decoded: every node makes them itself when the statement is
--- replayed. Where that may come to other values, the origin sends its own behind it (rows.sql).
+-- Keeps rows equal on all nodes when ALTER TABLE changes them. Such changes are not decoded: each node computes them
+-- when it replays the statement. If the results could differ, the origin sends its values afterwards (rows.sql).
 
 -- @install
 
--- Of all that an expression calls, the least predictable: volatile, stable or immutable. Casts by way of text count as
--- what reads the text: 'now'::text::date is another day tomorrow. What enums read is in the catalogs, the same on every
--- node.
+-- Returns the highest volatility ('v', 's' or 'i') among the functions that an expression tree calls. A cast through
+-- text has the volatility of the target type's input function: 'now'::text::date changes from day to day. Enums are
+-- exempt, because their input function reads only catalogs that are equal on all nodes.
 CREATE OR REPLACE FUNCTION multimaster.expression_volatility(expression text) RETURNS "char"
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   WITH called AS (
@@ -18,7 +18,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   )
   SELECT CASE
     WHEN expression ~ '\{NEXTVALUEEXPR' OR bool_or(p.provolatile = 'v') THEN 'v'
-    -- The types are regclass and its relatives, whose numbers are each node's own.
+    -- The listed types are regclass and the other OID alias types, whose values differ between nodes.
     WHEN expression ~ '\{SQLVALUEFUNCTION|:consttype (24|220[2-6]|3734|3769|4089|4096|4191) '
       OR bool_or(p.provolatile = 's' OR {{is_user_function}}) THEN 's'
     ELSE 'i'
@@ -26,14 +26,15 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   FROM called LEFT JOIN pg_proc p USING (oid)
 $function$;
 
--- Whether a text of SQL has strings in it that stand for the moment in which they are read, where dates or times are.
+-- Whether SQL text has a string literal with a word such as 'now' or 'today', whose value as a date or time depends on
+-- when it is parsed.
 CREATE OR REPLACE FUNCTION multimaster.names_moment(query text) RETURNS boolean
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT query ~* '[''$]([^''$]*[^[:alpha:]''$])?(now|today|tomorrow|yesterday)([^[:alpha:]''$][^''$]*)?[''$]'
 $function$;
 
--- Whether an expression has dates or times as constants, also in arrays, ranges or rows. To be asked within CASE: the
--- planner would call it first, and it takes its time.
+-- Whether an expression tree has a date or time constant, also inside an array, range or row. This function is slow, so
+-- call it inside CASE; otherwise the planner may evaluate it before cheaper conditions.
 CREATE OR REPLACE FUNCTION multimaster.has_moment(expression text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   WITH RECURSIVE part (oid) AS (
@@ -50,13 +51,13 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   SELECT EXISTS (SELECT FROM part JOIN pg_type t USING (oid) WHERE t.typcategory = 'D')
 $function$;
 
--- False only if the table has no rows.
+-- Whether the table may have rows. A result of false is certain, but an empty table can yield true.
 CREATE OR REPLACE FUNCTION multimaster.has_rows(relation regclass) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
   found_any boolean;
 BEGIN
-  -- The rollback releases the locks.
+  -- Query the table in a subtransaction that is rolled back, to release the query's locks.
   {{begin_rolled_back}}
     IF multimaster.role_to_read(relation) IS NULL THEN
       EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %s)', relation) INTO found_any;
@@ -64,13 +65,13 @@ BEGIN
     {{end_rolled_back}}
   RETURN coalesce(found_any, pg_relation_size(relation) > 0);
 EXCEPTION WHEN data_corrupted THEN
-  -- In the middle of a rewrite the new indexes are empty files, which the planner can't read. So perhaps there are
-  -- rows.
+  -- During a rewrite, the new indexes are empty files, which the planner fails to read. Use the table's size instead.
   RETURN pg_relation_size(relation) > 0;
 END
 $function$;
 
--- Whether a type change may read stored text as a date or a time: 'now' in a row is another moment on each node.
+-- Whether a change of a column's type may convert stored text to a date or time. A stored 'now' would then become a
+-- different value on each node.
 CREATE OR REPLACE FUNCTION multimaster.may_read_moments(query text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT CASE WHEN query ~* '\musing\M'
@@ -79,14 +80,15 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
       SELECT string_agg(':consttype ' || t.oid, ' ')
       FROM regexp_matches(regexp_replace(query, '\mtime\s+zone\M', '', 'gi'),
         '([[:alpha:]_][[:alnum:]_$]*)|"((?:[^"]|"")+)"', 'g') m
-      -- Not the row type of the table that the statement names.
+      -- Ignore the row types of tables, or the name of the altered table would itself match.
       JOIN pg_type t ON t.typname = coalesce(lower(m[1]), replace(m[2], '""', '"'))::name
         AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = t.typrelid AND c.relkind <> 'c')
     )) ELSE false END
 $function$;
 
--- The USING clause of a type change can't be seen here, so the text has to do: whatever is written like a function
--- call must be predictable wherever a function of that name exists. In doubt it isn't.
+-- Whether a statement computes the same values on every node, judging by its text. Event triggers cannot see the parsed
+-- USING clause of a type change. Anything that looks like a call is checked against all functions of that name, and the
+-- result is false in case of doubt.
 CREATE OR REPLACE FUNCTION multimaster.text_is_predictable(query text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT query
@@ -114,14 +116,15 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     )
 $function$;
 
--- Columns that this transaction added or changed, whose default, or that of its domain, differs from call to call.
--- 'now' as a timestamp is stored as a constant, which this statement has read on this node.
+-- Returns the columns that this transaction added or changed and whose default, or domain default, may differ between
+-- nodes. That includes the literal 'now', which each node turns into a different constant. With `only_stored`, returns
+-- only columns whose value for existing rows is stored in attmissingval.
 CREATE OR REPLACE FUNCTION multimaster.unpredictable_columns(relation regclass, only_stored boolean)
 RETURNS SETOF pg_attribute
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT a.* FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
   LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum,
-    -- What is stored for a default that the same statement took away again was a constant of the column's type.
+    -- If the statement has already dropped the default, treat the stored value as a constant of the column type.
     LATERAL (SELECT concat(coalesce(d.adbin, t.typdefaultbin)::text,
       CASE WHEN a.atthasmissing AND d.adbin IS NULL THEN format(' :consttype %s', a.atttypid) END) AS expression) e
   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped
@@ -129,13 +132,13 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     AND (a.atthasmissing OR NOT only_stored)
     AND (a.attidentity <> '' OR multimaster.expression_volatility(e.expression) <> 'i'
       OR CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(e.expression) END
-      -- The same statement may have given it another default than the one that fills it.
+      -- After ADD COLUMN and SET DEFAULT in one statement, the catalog no longer has the default that filled the rows.
       OR CASE WHEN {{running_text}} ~* '\madd\M.*\mset\s+default\M'
         THEN NOT multimaster.text_is_predictable({{running_text}}) END)
 $function$;
 
--- 'now' and 'today' in a default are read when it is defined, and stay what they were then: at another time on every
--- node.
+-- Sends the origin's version of each new column default that may contain 'now' or 'today'. These literals become
+-- constants when the default is defined, so each node would otherwise store a different time.
 CREATE OR REPLACE FUNCTION multimaster.send_moments(relation regclass) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text_settings}} AS $function$
   SELECT multimaster.run_on_others_as(multimaster.owner_of(relation),
@@ -145,7 +148,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text
     AND CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(d.adbin::text) END
 $function$;
 
--- A domain keeps the time that 'now' was when it was defined, and gives it to columns that are added later.
+-- Sends the origin's version of a domain's default if it may contain 'now' or 'today'. Each node would otherwise store
+-- a different time, and use it for the columns that are added later.
 CREATE OR REPLACE FUNCTION multimaster.check_domain_default(domain regtype) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text_settings}} AS $function$
   SELECT multimaster.run_on_others_as(pg_get_userbyid(t.typowner),
@@ -154,7 +158,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text
     AND CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(t.typdefaultbin::text) END
 $function$;
 
--- On replay. Reading a value can run the constraints of domains, so the owner makes it the default of a new column.
+-- During replay, sets a column's attmissingval to the origin's value. Parsing the value can run domain constraints,
+-- which must not run as a superuser. The table's owner therefore parses it, as the default of a scratch table's column.
 CREATE OR REPLACE FUNCTION multimaster.set_stored_default(relation regclass, column_name name, value text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -169,14 +174,15 @@ BEGIN
     FROM pg_attribute a WHERE a.attrelid = relation AND a.attname = column_name;
     model := (SELECT a FROM pg_attribute a WHERE a.attrelid = model_table::regclass AND a.attnum = 1);
     {{end_rolled_back}}
-  -- The owner's code can have altered the model.
+  -- Compare the types too, because the owner's code may have altered the scratch table.
   UPDATE pg_attribute a SET attmissingval = model.attmissingval
   WHERE a.attrelid = relation AND a.attname = column_name AND a.atthasmissing
     AND model.atthasmissing AND model.atttypid = a.atttypid;
 END
 $function$;
 
--- A stable default such as now() rewrites nothing: its value is stored beside the column, once.
+-- Sends the origin's attmissingval of new columns, where it may differ between nodes. ADD COLUMN with a stable default
+-- such as now() does not rewrite the table: PostgreSQL evaluates the default once, and stores it in pg_attribute.
 CREATE OR REPLACE FUNCTION multimaster.check_stored_defaults(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text_settings}} AS $function$
 DECLARE
@@ -200,6 +206,7 @@ BEGIN
 END
 $function$;
 
+-- Records a table whose rewrite may produce different rows on each node. on_rows() in rows.sql then sends its rows.
 CREATE OR REPLACE FUNCTION multimaster.on_table_rewrite() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -210,16 +217,17 @@ BEGIN
   SELECT c.relpersistence INTO persistence FROM pg_class c
   WHERE c.oid = relation AND c.relnamespace <> pg_my_temp_schema();
   IF NOT FOUND OR NOT multimaster.is_active() OR NOT multimaster.has_rows(relation) THEN RETURN; END IF;
-  -- Until now the rows of an unlogged table were each node's own.
+  -- The bits of `reason` are 1 for a change of persistence, 2 for a new default and 4 for a change of type. The rows of
+  -- an unlogged table must be sent, because they have not been replicated so far.
   IF reason & 1 <> 0 AND persistence = 'u'
-    -- Whatever the reason: values that were stored beside new columns go into the rows now.
+    -- A rewrite for a change of type also copies the stored defaults (attmissingval) of new columns into the rows.
     OR reason & 6 <> 0 AND EXISTS (SELECT FROM multimaster.unpredictable_columns(relation, reason & 2 = 0))
     OR reason & 4 <> 0 AND NOT multimaster.text_is_predictable({{running_text}})
     OR reason & 4 <> 0 AND multimaster.may_read_moments({{running_text}})
   THEN
     PERFORM multimaster.set_sealed('rewritten', statement_timestamp(),
       ltrim(concat(multimaster.get_sealed('rewritten', statement_timestamp()), ' ', relation::oid)));
-    -- For second-run.sql; of the first table where the statement rewrites several.
+    -- Record the count of inserted rows before the statement's first rewrite. second-run.sql compares it afterwards.
     PERFORM set_config('multimaster.inserted',
       coalesce(nullif(current_setting('multimaster.inserted', true), ''), {{inserted_rows}}), true);
   END IF;
@@ -227,9 +235,9 @@ END
 $function$;
 
 -- @define is_user_function
--- Function `p` is a user's, and may be declared IMMUTABLE without being so.
+-- Whether function `p` is user-defined and not written in C. Such a function may be falsely declared IMMUTABLE.
 p.oid >= 16384 AND p.probin IS NULL
 
 -- @define exact_text_settings
--- Values become the text that replay reads them from again, whatever the client has set.
+-- SET clauses that make a function output values in a form that replay reads back exactly, whatever the client has set.
 SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3 SET lc_monetary = 'C'

@@ -1,16 +1,17 @@
--- What a schema statement makes of rows and values, where PostgreSQL does not decode it and the other nodes would come
--- to something else. The origin tells it behind the statement, in the same transaction. Nobody but a superuser can
--- write what tells it, so replay may trust it.
+-- Sends the rows and values that a schema statement has produced, if they are not decoded and replaying the statement
+-- could produce different results. The origin sends them after the statement, in the same transaction. Only a superuser
+-- can use the two mechanisms, so replay can trust them:
 --
--- - `run_on_others`: a statement that belongs to the one before, such as the value that 'now' stood for. A row of
---   `replayed_statement` that is there for a moment.
--- - `send_rows`: "these are now all the rows of this relation". A message names it, and a table made for this is
---   emptied, filled with them and dropped. Replay does the same to the relation itself (apply/sent-rows.ts), so the WAL
---   of the other nodes tells it as changes of that one.
+-- - `run_on_others` sends a follow-up statement, for example to set the value that 'now' had on the origin. The
+--   statement is inserted into `replayed_statement` and deleted at once, so that it appears in the WAL.
+-- - `send_rows` replaces all rows of a relation. A message names the relation, and then a scratch table is truncated,
+--   filled with the rows and dropped. Replay applies the truncation and the inserts to the named relation
+--   (replication/apply/sent-rows.ts), so the WAL of the other nodes shows them as changes of that relation.
 
 -- @install
 
--- Not altered again: a prepared transaction that has written to it can end only after the installation.
+-- ALTER TABLE runs only if necessary. It would wait for any prepared transaction that has written to the table, and
+-- such a transaction can finish only after the installation.
 DO $do$
 BEGIN
   CREATE TABLE IF NOT EXISTS multimaster.replayed_statement (statement text NOT NULL);
@@ -38,20 +39,21 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
     array_to_string(ARRAY(SELECT quote_nullable(a) FROM unnest(arguments) a), ', ')))
 $function$;
 
--- For a statement that has a user's expression, or rebuilds a user's table. A role of null stands for the proxy's.
+-- Like run_on_others(), but the statement runs as `role`, or as the proxy if `role` is null. Use this for a statement
+-- that contains a user's expression or rewrites a user's table.
 CREATE OR REPLACE FUNCTION multimaster.run_on_others_as(role name, statement text) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multimaster.run_on_others(CASE WHEN role IS NULL THEN statement
     ELSE multimaster.call_or_run('execute_quietly_as', ARRAY[role::text, statement, role::text], statement) END)
 $function$;
 
--- On replay. This node's WAL tells it as well, for those who read its history. It is not SECURITY DEFINER, because the
--- statement may change the session user.
+-- Replays a statement that the origin sent with run_on_others(). The statement is also written to this node's WAL, for
+-- nodes that catch up from it. The function is not SECURITY DEFINER, because the statement may change the session user.
 CREATE OR REPLACE FUNCTION multimaster.run_for_origin(statement text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM multimaster.execute_quietly_as(NULL, statement), multimaster.run_on_others(statement);
-  -- An owner's code may have taken some.
+  -- Release any session-level advisory locks that user code has taken during the statement.
   PERFORM pg_advisory_unlock_all();
 END
 $function$;
@@ -67,7 +69,8 @@ DECLARE
 BEGIN
   SELECT coalesce(string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum), '') INTO columns FROM pg_attribute a
   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
-  -- The owner makes a copy first. Between the message and the rows, its code could redirect them to another relation.
+  -- If reading the relation can run user code, its owner copies the rows before the message is emitted. User code that
+  -- ran between the message and the rows could redirect the rows to another relation.
   IF owner IS NOT NULL THEN
     origin := format('multimaster.%I', 'copy of ' || relation::oid);
     source := multimaster.query_for_owner(owner, relation, columns);
@@ -88,8 +91,8 @@ BEGIN
 END
 $function$;
 
--- Rows of an unlogged table are lost in a crash, on the node that has it; the others would go on without it. So there
--- are none.
+-- Converts an unlogged table or sequence to a logged one, on all nodes. A crash would reset an unlogged relation on one
+-- node only, and the nodes would then differ.
 CREATE OR REPLACE FUNCTION multimaster.make_logged(relation regclass, kind "char") RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -100,12 +103,13 @@ BEGIN
 END
 $function$;
 
+-- After a schema statement, converts unlogged relations, and sends the rows and defaults that replay cannot reproduce.
 CREATE OR REPLACE FUNCTION multimaster.on_rows() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   rewritten oid[] :=
     string_to_array(nullif(multimaster.get_sealed('rewritten', statement_timestamp()), ''), ' ')::oid[];
-  -- Inside a function the statement is told when it is done, behind the rows that it has written.
+  -- A nested statement is sent when it has finished, so the rows that it wrote precede it and must be sent again.
   nested boolean := coalesce(current_setting('multimaster.ddl_stack', true), '') ~ '[ud]$';
   touched record;
 BEGIN

@@ -1,12 +1,12 @@
--- The net under the replay of schema statements. At COMMIT the origin finds the objects whose catalog rows the
--- transaction has written, by a statement or from C, and sends a digest of each. A node whose object is missing or
--- different after the replay votes against the commit.
+-- Verifies that replayed schema changes have the same result on every node. At COMMIT, the origin finds the objects
+-- whose catalog rows the transaction has written, through SQL or from C, and sends a digest of each object's
+-- description. A node on which an object is missing or different after the replay votes against the commit.
 --
--- A description has names only, and no text that PostgreSQL prints, so that servers of different versions agree.
+-- Descriptions contain names but no deparsed SQL, so that different PostgreSQL versions produce the same digest.
 
 -- @install
 
--- PostgreSQL 17 has added MAINTAIN.
+-- Describes an object's owner and privileges. MAINTAIN is omitted, because servers before PostgreSQL 17 lack it.
 CREATE OR REPLACE FUNCTION multimaster.describe_privileges(owner oid, privileges aclitem[], kind "char") RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
   SELECT concat('owner ', owner::regrole, ': ', string_agg(DISTINCT concat_ws(' ', x.privilege_type, x.grantee::regrole,
@@ -40,7 +40,8 @@ BEGIN
 END
 $function$;
 
--- What the names in the expressions of a relation have meant. Versions of PostgreSQL record that differently.
+-- Lists the objects that the names in a relation's expressions were resolved to. PostgreSQL versions record
+-- dependencies differently, so the list is compared only between servers of the same version.
 CREATE OR REPLACE FUNCTION multimaster.describe_dependencies(relation oid) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
 BEGIN
@@ -56,7 +57,7 @@ BEGIN
 END
 $function$;
 
--- Null if there is no such object.
+-- Returns the description from which an object's digest is computed, or null if the object does not exist.
 CREATE OR REPLACE FUNCTION multimaster.describe_object(kind text, name text) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
 BEGIN
@@ -82,12 +83,13 @@ BEGIN
 END
 $function$;
 
--- Planning would take longer than running. OFFSET 0 keeps the plans from reading whole catalogs.
+-- Returns the objects whose catalog rows this transaction has written. Generic plans are forced, because planning would
+-- take longer than execution. OFFSET 0 keeps the plans from scanning whole catalogs.
 CREATE OR REPLACE FUNCTION multimaster.changed_objects() RETURNS TABLE (kind text, name text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off
 SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
-  -- An older snapshot may not show all parts of a relation.
+  -- Above READ COMMITTED, the snapshot may miss columns or constraints that other transactions have added since.
   sees_all boolean := current_setting('transaction_isolation') = 'read committed';
   classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE {{may_have_changed(pg_class)}} AND {{is_own_row(c)}});
   redefined oid[] := ARRAY(SELECT DISTINCT l.relation FROM pg_locks l
@@ -96,8 +98,8 @@ DECLARE
       AND l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'));
   swapped regclass;
 BEGIN
-  -- No statement leaves a relation with the file of another one of its shape. Once OIDs have wrapped around, the
-  -- number of a file can be the OID of an unrelated relation.
+  -- Detect two relations whose files were swapped, as pg_repack does and no SQL statement can. The relations must also
+  -- be of the same kind and width, because after OID wraparound a file number can equal an unrelated relation's OID.
   SELECT c.oid INTO swapped FROM {{relations_of(classes)}}
   WHERE CASE WHEN c.relfilenode <> c.oid AND c.relfilenode IN (SELECT unnest(classes)) THEN EXISTS (
     SELECT FROM pg_class o WHERE o.oid = c.relfilenode AND (o.relkind, o.relnatts) = (c.relkind, c.relnatts)
@@ -145,15 +147,16 @@ BEGIN
 END
 $function$;
 
--- The last such message of a transaction counts.
+-- Sends the digests of the changed objects. If a transaction sends several such messages, only the last is checked.
 CREATE OR REPLACE FUNCTION multimaster.tell_digest() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
 DECLARE
   objects json;
 BEGIN
-  -- The next transaction must not find this one's counts.
+  -- Flush the statistics after this transaction, so that its counts of changed rows do not carry over to the next.
   PERFORM pg_stat_force_next_flush();
-  -- The script of an extension runs on every node, perhaps in another version.
+  -- Send no digests after a change of an extension. Each node runs its own copy of the script, whose version may
+  -- differ.
   IF {{changedRows('pg_extension'::regclass)}} > 0 OR NOT multimaster.is_active() THEN RETURN; END IF;
   SELECT json_agg(json_build_array(o.kind, o.name, md5(multimaster.describe_object(o.kind, o.name)))) INTO objects
   FROM multimaster.changed_objects() o;
@@ -192,13 +195,14 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.tell_digest() TO PUBLIC;
 
 -- @define may_have_changed(catalog)
--- A catalog is scanned only if its count of changed rows says so. The subquery makes that a one-time filter.
+-- Whether the transaction may have changed the catalog. As a subquery, the condition becomes a one-time filter, which
+-- skips the scan of an unchanged catalog.
 (SELECT {{changedRows('{{catalog}}'::regclass)}} > 0 OR current_setting('track_counts') <> 'on')
 
 -- @define has_changed_part(catalog, column)
--- `catalog` has parts of relation `c`, and its `column` names the relation.
+-- Whether the transaction wrote a row of `catalog` that belongs to relation `c`. `column` has the relation's OID.
 EXISTS (SELECT FROM {{catalog}} x WHERE x.{{column}} = c.oid AND {{is_own_row(x)}} OFFSET 0)
 
 -- @define relations_of(oids)
--- The rows `c` of pg_class for an array of OIDs.
+-- A FROM item that yields the pg_class row of each OID in an array, under the alias `c`.
 unnest({{oids}}) u (oid), LATERAL (SELECT tableoid, ctid, xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c

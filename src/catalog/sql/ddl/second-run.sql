@@ -1,13 +1,14 @@
--- Schema statements that would come to something else when the other nodes run them, beside the rows and defaults that
--- rewrite.sql sends. Bounds of partitions are sent along (sql/partition-bounds.ts); the rest is refused.
+-- Handles schema statements that would have a different result when they run a second time, on another node.
+-- rewrite.sql covers rows and defaults. Of the remaining cases, partition bounds are sent with the statement
+-- (sql/partition-bounds.ts), and all others are refused.
 
 -- @install
 
--- Of the partition that the statement has made or attached.
+-- Returns the FOR VALUES clause of the partition that the current statement has created or attached.
 CREATE OR REPLACE FUNCTION multimaster.new_bound(tag text) RETURNS text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET extra_float_digits = 3 AS $function$
   SELECT pg_get_expr(c.relpartbound, c.oid) FROM pg_class c WHERE c.oid = (
-    -- OFFSET 0 avoids a test of each partition that the transaction has made before.
+    -- OFFSET 0 sorts the rows first, so that the costly test below stops at the newest match.
     SELECT p.inhrelid FROM (
       SELECT x.tableoid, x.ctid, x.xmin, x.inhrelid, x.cmin::text::bigint AS command
       FROM pg_event_trigger_ddl_commands() d JOIN pg_inherits x
@@ -16,7 +17,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET extra
     ) p WHERE {{is_own_row(p)}} ORDER BY p.command DESC LIMIT 1)
 $function$;
 
--- The expressions that the transaction has stored with an object, but for the defaults of columns and domains.
+-- Returns the definitions that this transaction has stored for an object, except for column and domain defaults.
 CREATE OR REPLACE FUNCTION multimaster.new_definitions(object oid) RETURNS SETOF text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $function$
   SELECT pg_get_ruledef(x.oid) FROM pg_rewrite x WHERE object IN (x.oid, x.ev_class) AND {{is_own_row(x)}}
@@ -33,7 +34,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $funct
     WHERE x.adrelid = object AND a.attgenerated <> '' AND {{is_own_row(x)}}
 $function$;
 
--- Before the event triggers of users, which may insert rows of their own.
+-- Refuses a statement that inserted rows during a table rewrite, or that stored 'now' or a similar literal in a
+-- definition. This trigger must fire before users' event triggers, whose own inserts would distort the count.
 CREATE OR REPLACE FUNCTION multimaster.on_second_run() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -50,7 +52,8 @@ BEGIN
     END IF;
   END IF;
   IF written !~* '[''{[(,]\s*(now|today|tomorrow|yesterday)\M(?!\s*\()' THEN RETURN; END IF;
-  -- Such a word has become a date or a time that the text does not have.
+  -- A word such as 'now' was converted to a constant if a definition contains a current date or time that the
+  -- statement's text does not contain.
   IF multimaster.is_active() AND EXISTS (
     SELECT FROM pg_event_trigger_ddl_commands() c, multimaster.new_definitions(c.objid) definition,
       (SELECT to_char(current_date + days, 'YYYY-MM-DD') FROM generate_series(-1, 1) days
@@ -67,10 +70,10 @@ END
 $function$;
 
 -- @define running_text
--- The client's text, and the call stack where a function runs the schema statement.
+-- The client's query, followed by the call stack if the schema statement runs inside a function.
 concat(current_query(), current_setting('multimaster.ddl_context', true))
 
 -- @define inserted_rows
--- Rows that this backend has inserted into tables of users.
+-- The number of rows that this backend has inserted into users' tables, according to its unflushed statistics.
 (SELECT sum(pg_stat_get_xact_tuples_inserted(c.oid))::text FROM pg_class c
   WHERE c.oid >= 16384 AND c.relkind = 'r' AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema()))

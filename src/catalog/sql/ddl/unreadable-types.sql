@@ -1,5 +1,5 @@
--- Types that PostgreSQL writes as text and can't read again: only its catalogs are made of them. What is copied from
--- there becomes text, on every node.
+-- Some types of the system catalogs, such as pg_node_tree, can be output as text but not read back, so their values
+-- cannot be replayed. If a table copies such a column from a catalog, every node changes the column's type to text.
 
 -- @install
 
@@ -14,7 +14,8 @@ DECLARE
   );
 BEGIN
   IF changes IS NULL THEN RETURN; END IF;
-  -- PostgreSQL 18 keeps this lock, and run_as() undoes the setting in which the event triggers note that.
+  -- In PostgreSQL 18, the ALTER TABLE keeps a lock on pg_depend. Record that lock as legitimate here, because run_as()
+  -- reverts the setting in which the event triggers record it.
   PERFORM multimaster.explain_locks('{pg_depend}');
   PERFORM multimaster.execute_quietly_as(multimaster.owner_of(relation),
     format('ALTER TABLE %s %s', relation, changes));

@@ -1,4 +1,5 @@
--- Refuses a schema statement that has run such a function for rows that are there: every node runs the statement.
+-- Refuses a schema statement that checks or indexes existing rows with a function that writes rows. Every node runs the
+-- statement, so the other nodes would repeat the writes in addition to replaying them.
 
 -- @install
 
@@ -31,22 +32,23 @@ END
 $function$;
 
 -- @define write_pattern
--- A statement that changes rows, also within a string that is executed.
+-- A pattern that finds a data-modifying statement in a function's source, including in dynamic SQL.
 \m(insert\s+into|delete\s+from|merge\s+into|truncate\s|update\s[^;]*\mset\M)
 
 -- @define call_pattern
--- A name before a parenthesis.
+-- A pattern that finds a possible function call: a name followed by an opening parenthesis.
 ([[:alpha:]_][[:alnum:]_$]*)"?\s*\(
 
 -- @define function_body
--- What function `p` says, without comments.
+-- The source of function `p`, without comments.
 pg_catalog.regexp_replace(coalesce(pg_catalog.pg_get_function_sqlbody(p.oid), p.prosrc),
   '--[^\n]*|/\*([^*]|\*+[^*/])*\*+/', ' ', 'g')
 
 -- @export writer_among(trees)
--- The name of a function that writes rows and that one of the expressions calls, by way of others too; else null.
--- `trees` is a query for them. A node that replays would write those rows once more. Only a VOLATILE function can
--- write, but any can call one. Whom a body calls, and whether it writes, is read from its text.
+-- The name of a function that writes rows and is called, directly or indirectly, by one of the expression trees that
+-- the query `trees` returns. Null if there is no such function. Replay would write those rows a second time.
+--
+-- Only a VOLATILE function can write, but any function can call it. Calls and writes are found by searching the source.
 (
   WITH RECURSIVE reached (oid) AS (
     SELECT m[1]::pg_catalog.oid FROM ({{trees}}) e (tree),
@@ -67,11 +69,12 @@ pg_catalog.regexp_replace(coalesce(pg_catalog.pg_get_function_sqlbody(p.oid), p.
   )) FROM reached r)
 
 -- @export checks_of(table)
--- The CHECK constraints of a table, by its oid.
+-- A query for the expression trees of a table's CHECK constraints. `table` is an OID.
 SELECT k.conbin FROM pg_catalog.pg_constraint k WHERE k.conrelid = {{table}} AND k.contype = 'c'
 
 -- @export computed_with(table)
--- What else is computed with its rows: indexes, generated columns, and the constraints of domains in its columns.
+-- A query for the expression trees, other than the table's CHECK constraints, that are evaluated when a row is written:
+-- those of indexes, generated columns, and the constraints of the columns' domains.
 SELECT pg_catalog.unnest(ARRAY[i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text])
 FROM pg_catalog.pg_index i WHERE i.indrelid = {{table}}
 UNION ALL

@@ -1,14 +1,16 @@
--- CREATE INDEX CONCURRENTLY and DETACH PARTITION CONCURRENTLY cannot run inside security/run-as.sql, and a function
--- that they call outside PostgreSQL's own security-restricted operation could reset the session user to the proxy's. A
--- job therefore runs them only if they call no such function.
+-- Keeps jobs from running user code with the proxy's privileges. CREATE INDEX CONCURRENTLY and DETACH PARTITION
+-- CONCURRENTLY cannot run through security/run-as.sql. If they called a user's function outside PostgreSQL's own
+-- security-restricted operation, that function could reset the session user to the proxy's superuser. A job therefore
+-- runs these statements only if they call no such function.
 --
--- That depends on what the statement's names mean. A _guard_ lists those names, and an event trigger checks it in the
--- statement's own transaction, before parse analysis. The trigger locks the objects and their catalog rows, so nobody
--- can rename or change them between the check and their use.
+-- Which functions are called depends on the objects that the statement's names resolve to. A _job guard_ lists those
+-- names, and an event trigger checks them in the statement's own transaction, before parse analysis. The trigger locks
+-- the objects and their catalog rows, so no other session can rename or change them between the check and their use.
 
 -- @install
 
--- Until the end of the transaction, the qualified name means this relation. The caches must agree with the locked rows.
+-- Locks a relation and its catalog rows, so that the qualified `name` refers to it until the transaction ends. The name
+-- is then verified both in the locked rows and through the catalog caches, which the statement will use.
 CREATE OR REPLACE FUNCTION multimaster.pin_relation(relation regclass, name text, mode text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -35,7 +37,8 @@ BEGIN
 END
 $function$;
 
--- The first check keeps the role from locking another role's table.
+-- Pins a table that `role` must own. Ownership is checked before locking, so that the role cannot lock another role's
+-- table, and again afterwards, because the owner may have changed.
 CREATE OR REPLACE FUNCTION multimaster.pin_own_table(name text, role name) RETURNS regclass
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -48,8 +51,8 @@ BEGIN
 END
 $function$;
 
--- True if reading a constant of the type runs only a superuser's code, whatever its owner does to it. A composite type
--- can get an attribute of a domain, and a domain can get a constraint.
+-- Whether parsing a constant of this type runs only a superuser's code, however the owner alters the type. Domains and
+-- composite types never qualify: the owner can add a constraint to a domain, or a domain attribute to a composite type.
 CREATE OR REPLACE FUNCTION multimaster.has_plain_input(type oid) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -82,7 +85,8 @@ BEGIN
 END
 $function$;
 
--- The relations that DETACH PARTITION plans with. It queries those that a foreign key connects, under a stronger lock.
+-- Returns the relations that DETACH PARTITION uses, with the lock mode for each. `is_queried` is true for relations
+-- that the statement queries to check a foreign key. The referencing tables need a stronger lock.
 CREATE OR REPLACE FUNCTION multimaster.detach_relations(parent regclass, part regclass)
 RETURNS TABLE (relation regclass, is_queried boolean, mode text)
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
@@ -95,7 +99,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   WHERE k.confrelid = part
 $function$;
 
--- The statement simplifies partition keys and the partition's CHECK constraints, and looks for referencing rows.
+-- Raises an error if DETACH PARTITION could run user code. The statement can do so when it simplifies partition keys
+-- and the partition's CHECK constraints, and when it searches for referencing rows.
 CREATE OR REPLACE FUNCTION multimaster.refuse_detach(parent regclass, part regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -124,7 +129,8 @@ BEGIN
 END
 $function$;
 
--- Makes has_user_code() true for the table, and every session plan its statements again.
+-- Records that an index build is about to begin, which makes has_user_code() true for the table. The no-op update of
+-- pg_class makes every session replan its statements on the table.
 CREATE OR REPLACE FUNCTION multimaster.announce_index(name text, role name) RETURNS oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -136,7 +142,8 @@ BEGIN
 END
 $function$;
 
--- For the event trigger. Any role can change the setting, so it counts only with its seal.
+-- Checks the session's job guard; an event trigger calls this. Any role can change the setting, so the guard is ignored
+-- unless its seal is valid.
 CREATE OR REPLACE FUNCTION multimaster.check_job_guard() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -165,7 +172,7 @@ BEGIN
       FROM pg_class p, pg_class t WHERE p.oid = part AND t.oid = target);
   END IF;
   PERFORM multimaster.pin_relation(part, guard ->> 'partition', 'SHARE UPDATE EXCLUSIVE');
-  -- A table can get a partition until it is locked.
+  -- Read the list again after each lock, because a partition can be added to a table until the table is locked.
   LOOP
     SELECT r.relation, array_agg(r.mode) AS modes INTO other FROM multimaster.detach_relations(target, part) r
     WHERE r.relation <> ALL (pinned) GROUP BY r.relation ORDER BY r.relation LIMIT 1;
@@ -181,5 +188,5 @@ $function$;
 multimaster.seal_of(concat_ws(' ', 'job guard', pg_backend_pid(), {{guard}}))
 
 -- @export set_job_guard
--- Makes the following statements of the session check a guard, which is given as JSON.
+-- Sets the job guard against which the session's later statements are checked. $1 is the guard, as JSON.
 SELECT set_config('multimaster.job_guard', {{job_guard_seal($1::text)}} || $1::text, false)

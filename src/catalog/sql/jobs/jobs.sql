@@ -1,9 +1,9 @@
--- Jobs: what every node runs for itself, as it takes no transaction (src/jobs). That one was ordered, what came of it
--- on each node, and what follows from that, is written by coordinated transactions that call these functions; so all
--- nodes have it, in log order, one that was away when it returns.
+-- The tables and functions of jobs (src/jobs): statements that every node runs for itself, because they cannot run in a
+-- transaction. Replicated transactions call these functions to queue a job, to report each node's result, and to record
+-- the next step. All nodes therefore have the same records in log order, and an absent node gets them in catch-up.
 --
--- `job_state` is this node's own. A job's end is written only when all members have come to its goal, and waits, on a
--- node that catches up, until that one has, too: whatever the log holds behind it may need what the job has made.
+-- `job_state` is local to each node. A job is ended only when all members have reached its goal. A node in catch-up
+-- replays that end only after it has reached the goal too, because later transactions may depend on the job's result.
 
 -- @install
 
@@ -40,14 +40,14 @@ CREATE TABLE IF NOT EXISTS multimaster.job_state (
   failure text
 );
 
--- This node's own as well: the table that a job detaches a partition from, until its end.
+-- The parent table of each unfinished DETACH PARTITION job. The rows are local to this node.
 CREATE TABLE IF NOT EXISTS multimaster.job_parent (
   job text PRIMARY KEY,
   relation regclass NOT NULL,
   name text NOT NULL
 );
 
--- The table that a job's target is for its client.
+-- Resolves the name of a job's target table with the client's search_path and role.
 CREATE OR REPLACE FUNCTION multimaster.target_of_job(command jsonb) RETURNS regclass
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -60,8 +60,9 @@ BEGIN
 END
 $function$;
 
--- Behind a replayed schema statement. Each node detaches when its own readers let it, so a change of the parent would
--- reach the partition on some nodes only; nothing could take that back.
+-- Runs after a replayed schema statement, and refuses it if it changed a table from which a job is detaching a
+-- partition. The nodes detach at different times, as each waits for its own readers. The change would therefore apply
+-- to the partition on some nodes only, which could not be undone.
 CREATE OR REPLACE FUNCTION multimaster.refuse_beside_detach() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -80,8 +81,8 @@ BEGIN
 END
 $function$;
 
--- One after the other in the whole cluster, as each waits for the row that the one before has changed: every node has
--- them in the same order.
+-- Queues a job. The update of the counter row serializes these calls across the cluster, so every node has the jobs in
+-- the same order.
 CREATE OR REPLACE FUNCTION multimaster.order_job(id text, queue text, origin integer, command text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -101,13 +102,15 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   INSERT INTO multimaster.job_report VALUES (job, node, goal, failure) ON CONFLICT DO NOTHING
 $function$;
 
--- Whoever finds the job elsewhere than at goal 'before' comes too late.
+-- Changes a job's goal from `before` to `next`. Does nothing if another transaction has already changed the goal.
 CREATE OR REPLACE FUNCTION multimaster.lead_job(job text, before text, next text, outcome text) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   UPDATE multimaster.job j SET goal = next, outcome = coalesce(j.outcome, lead_job.outcome)
   WHERE j.id = job AND j.goal = before AND NOT j.ended
 $function$;
 
+-- Ends a job whose goal is `last`. Raises an error if this node has yet to reach that goal, unless the job has failed
+-- at the goal 'do'.
 CREATE OR REPLACE FUNCTION multimaster.end_job(job text, last text, outcome text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -126,8 +129,9 @@ BEGIN
 END
 $function$;
 
--- What a client's backend runs while it waits for a job, until it is cancelled. "statement" is for pg_stat_activity,
--- and the lock for pg_blocking_pids(). In short transactions, as a concurrent build waits for every older snapshot.
+-- Runs in a client's backend while the client waits for a job, until it is cancelled. `statement` only serves to show
+-- the job in pg_stat_activity, and waiting for the advisory lock shows the job's backend in pg_blocking_pids(). The
+-- procedure commits often, because a concurrent index build waits for every older snapshot.
 CREATE OR REPLACE PROCEDURE multimaster.await_job(statement text, is_of_database boolean)
 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -138,7 +142,7 @@ BEGIN
         BEGIN
           SET LOCAL lock_timeout = '50ms';
           IF is_of_database THEN PERFORM pg_catalog.pg_advisory_xact_lock_shared({{job_lock_key}}); END IF;
-          -- Nobody works here now. This gives the lock back.
+          -- There was no job to wait for on this server. The exception rolls back the block, which releases the lock.
           RAISE no_data_found;
         EXCEPTION
           WHEN no_data_found THEN PERFORM pg_catalog.pg_sleep(0.05);
@@ -147,7 +151,7 @@ BEGIN
       EXCEPTION WHEN query_canceled THEN RETURN;
       END;
     END LOOP;
-    -- A backend notices that its proxy is gone only when it says something.
+    -- A backend notices that the proxy has disconnected only when it sends a message.
     RAISE INFO 'waiting for a job';
   END LOOP;
 END
@@ -158,11 +162,11 @@ $function$;
 GRANT EXECUTE ON PROCEDURE multimaster.await_job(text, boolean) TO PUBLIC;
 
 -- @define job_lock_key
--- An advisory lock of this server only, which the backend has that works on a job of the database.
+-- The key of the advisory lock that a backend holds while it runs a job of the database. The lock is not replicated.
 1885826413, 6975330
 
 -- @export take_job_lock
--- It is only there to be seen, so a job goes on without it where somebody else has taken it.
+-- Takes the job's advisory lock. The lock only serves monitoring, so the job continues if another session holds it.
 DO $do$ BEGIN
   SET LOCAL lock_timeout = '100ms';
   PERFORM pg_catalog.pg_advisory_lock({{job_lock_key}});

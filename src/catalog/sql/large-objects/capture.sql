@@ -1,16 +1,16 @@
--- Logical decoding shows nothing of large objects. So before a transaction is prepared, the rows of
--- `multimaster.large_object` tell what it has done to them: each is there for a moment, on its way through the WAL.
--- Only a superuser can write there, so replay may trust it.
+-- Captures changes to large objects, which logical decoding does not show. Before a transaction is prepared, each
+-- change is inserted into `multimaster.large_object` and deleted at once, so that it appears in the WAL. Only a
+-- superuser can write to that table, so replay can trust it. A change has one of these forms:
 --
--- - `{"removed": [oid, …]}`: lo_unlink leaves a lock on the object until the transaction ends.
--- - `{"object": oid, "owner": …, "acl": …, "comment": …}`: it was made, or one of those was changed.
--- - `{"object": oid, "pages": [[number, length], …]}`: these were written; `content` has them one behind the other.
--- - `{"object": oid, "kept": …}`: these are all the pages it has now; lo_truncate removes some, and always writes the
---   one at the cut.
+-- - `{"removed": [oid, ...]}`: the objects were removed. They are found by the lock that lo_unlink() leaves.
+-- - `{"object": oid, "owner": ..., "acl": ..., "comment": ...}`: the object is new, or one of these properties changed.
+-- - `{"object": oid, "pages": [[number, length], ...]}`: the pages were written. `content` has their concatenated data.
+-- - `{"object": oid, "kept": ...}`: only these pages remain. A truncated object is always noticed, because
+--   lo_truncate() writes the page at the new end.
 --
--- Who changes an object updates its row in pg_largeobject_metadata here, and so does replay: of two nodes that change
--- the same one at a time, one loses. A lock would not do: REPEATABLE READ would not notice that the object has got
--- pages which it does not see, and tell the others that they are gone.
+-- Both the origin and replay update the pg_largeobject_metadata row of a changed object, so that concurrent changes on
+-- two nodes conflict. Locking the row would not be enough. A REPEATABLE READ transaction would not notice pages that
+-- were added after its snapshot, and would report them to the other nodes as removed.
 
 -- @install
 
@@ -24,12 +24,13 @@ BEGIN
 END
 $do$;
 
+-- Sends one change to the other nodes, through the WAL.
 CREATE OR REPLACE FUNCTION multimaster.tell_large_object(change jsonb, content bytea) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   told uuid := gen_random_uuid();
 BEGIN
-  -- Which does not keep PostgreSQL 15 from changing them.
+  -- PostgreSQL 15 lets a read-only transaction change large objects, so the change has to be refused here.
   IF current_setting('transaction_read_only') = 'on' THEN
     RAISE EXCEPTION 'cannot change large objects in a read-only transaction'
       USING ERRCODE = 'read_only_sql_transaction';
@@ -39,11 +40,12 @@ BEGIN
 END
 $function$;
 
+-- Finds and sends all changes that the transaction has made to large objects.
 CREATE OR REPLACE FUNCTION multimaster.tell_large_objects() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   is_counted boolean := current_setting('track_counts') = 'on';
-  -- An upper limit: what a savepoint took back counts as well.
+  -- An upper bound for the number of written pages. It includes writes that were rolled back to a savepoint.
   written bigint := pg_stat_get_xact_tuples_inserted('pg_largeobject'::regclass)
     + pg_stat_get_xact_tuples_updated('pg_largeobject'::regclass);
   behind bigint := pg_relation_size('pg_largeobject') / current_setting('block_size')::int;
@@ -57,7 +59,7 @@ BEGIN
   SELECT jsonb_agg(l.objid::bigint ORDER BY l.objid) INTO removed FROM pg_locks l
   WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_largeobject'::regclass
     AND l.mode = 'AccessExclusiveLock'
-    -- It may have been made anew.
+    -- The object must be missing, or have been created again by this transaction.
     AND NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = l.objid AND NOT ({{is_own_row(m)}}));
   IF removed IS NOT NULL THEN
     PERFORM multimaster.tell_large_object(jsonb_build_object('removed', removed), NULL);
@@ -66,13 +68,14 @@ BEGIN
     jsonb_build_object('object', m.oid::bigint, 'owner', pg_get_userbyid(m.lomowner),
     'acl', m.lomacl::text, 'comment', obj_description(m.oid, 'pg_largeobject')), NULL)
   FROM pg_largeobject_metadata m WHERE {{is_own_row(m)}};
-  -- The pages of new objects are found by the index: wherever there was room for them, nothing else is read for most
-  -- transactions.
+  -- Find the pages of new objects through the index, wherever they are stored. For most transactions that accounts for
+  -- all written pages, and the scan further below is skipped.
   made := ARRAY(SELECT m.oid FROM pg_largeobject_metadata m WHERE {{is_own_row(m)}});
   FOR one IN SELECT m.loid FROM unnest(made) m (loid) LOOP
     last := -1;
     LOOP
-      -- The limit comes first, or a plan that sorts would test all remaining pages each time.
+      -- LIMIT is applied before the costly is_own test. Otherwise a plan with a sort would test all remaining pages in
+      -- every iteration.
       SELECT max(p.pageno) AS last, count(*) FILTER (WHERE p.is_own) AS count,
         jsonb_agg(jsonb_build_array(p.pageno, length(p.data)) ORDER BY p.pageno) FILTER (WHERE p.is_own) AS pages,
         string_agg(p.data, '' ORDER BY p.pageno) FILTER (WHERE p.is_own) AS content INTO piece
@@ -92,7 +95,8 @@ BEGIN
     END LOOP;
   END LOOP;
   changed := made;
-  -- Of others nothing tells where they are. New rows are at the end of the table in most cases.
+  -- Pages written to existing objects can only be found by a scan. Scan backwards, because new rows are usually at the
+  -- end of the table, and stop when all written pages have been found.
   WHILE behind > 0 AND (written > 0 OR NOT is_counted) LOOP
     FOR one IN
       SELECT p.loid, count(*) AS count,
@@ -125,8 +129,9 @@ BEGIN
 END
 $function$;
 
--- ALTER, GRANT and COMMENT ON LARGE OBJECT may be about one that the same transaction has made, of which the others
--- hear at its end. So they are told then, too: by the object's own row, which a comment does not touch.
+-- Marks a large object as changed after ALTER, GRANT or COMMENT ON LARGE OBJECT. These statements cannot be replayed in
+-- place, because the other nodes receive a new object only at the end of its transaction. Their effect is sent then
+-- too, for each object whose metadata row was written. COMMENT does not write that row, hence the no-op update.
 CREATE OR REPLACE FUNCTION multimaster.note_large_object(tag text, object oid) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -142,9 +147,9 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.tell_large_objects() TO PUBLIC;
 
 -- @define pages_per_piece
--- How many pages of a large object go together: 256 kB.
+-- The number of large object pages that are sent in one row: 256 kB.
 128
 
 -- @define blocks_per_scan
--- How many blocks of pg_largeobject are looked through at a time.
+-- The number of blocks of pg_largeobject that one query scans.
 256

@@ -1,5 +1,5 @@
--- Carries out what the rows of `multimaster.large_object` tell (capture.sql), as a superuser; this node's own WAL
--- tells it as well, for those who read its history.
+-- Replays the changes to large objects that capture.sql has recorded, as a superuser. Each change is also written to
+-- this node's WAL, for nodes that catch up from it.
 
 -- @install
 
@@ -12,7 +12,7 @@ DECLARE
 BEGIN
   PERFORM multimaster.tell_large_object(change, content);
   IF change ? 'removed' THEN
-    -- One that the same transaction had made was never here.
+    -- Skip missing objects: an object that the transaction both created and removed never existed on this node.
     FOR gone IN
       SELECT m.oid FROM pg_largeobject_metadata m
       WHERE m.oid = ANY (ARRAY(SELECT r::oid FROM jsonb_array_elements_text(change -> 'removed') r))
@@ -25,7 +25,8 @@ BEGIN
     PERFORM multimaster.define_large_object(object, change ->> 'owner', change ->> 'acl', change ->> 'comment');
     RETURN;
   END IF;
-  -- Once in a transaction, of which each piece of the content comes here.
+  -- Update the metadata row, so that concurrent changes conflict. This function runs for every batch of pages, but one
+  -- update per transaction is enough.
   SELECT {{is_own_row(m)}} INTO is_marked FROM pg_largeobject_metadata m WHERE m.oid = object;
   IF NOT is_marked THEN
     UPDATE pg_largeobject_metadata m SET lomowner = m.lomowner WHERE m.oid = object;
@@ -47,14 +48,15 @@ BEGIN
     WHERE page.pageno NOT IN (SELECT present.pageno FROM present);
   END IF;
 EXCEPTION WHEN unique_violation THEN
-  -- Two nodes gave the same number to different objects, or made the same page: another try finds the other one's.
+  -- Two nodes assigned the same OID to different objects, or created the same page. A retry will see the other node's
+  -- object or page.
   RAISE EXCEPTION 'could not serialize access due to concurrent change of large object %', object
     USING ERRCODE = 'serialization_failure';
 END
 $function$;
 
--- Each server counts its object ids for itself. Two that have come to the same number would give it to different
--- objects again and again: so whoever hears of one near its own leaps ahead, by chance.
+-- Advances this server's OID counter by a random amount if another node has just used an OID close to it. Each server
+-- has its own counter, and two counters that run in step would assign the same OIDs again and again.
 CREATE OR REPLACE FUNCTION multimaster.keep_away(object oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -85,8 +87,8 @@ BEGIN
     SELECT m.lomacl AS acl, known.comment INTO known FROM pg_largeobject_metadata m WHERE m.oid = object;
   END IF;
   IF known.acl::text IS DISTINCT FROM acl THEN
-    -- The statements note which roles have privileges; who has granted them, and in which order, only the value itself
-    -- says.
+    -- REVOKE and GRANT maintain the dependencies on roles, but cannot reproduce the grantors or the order of the
+    -- entries. The ACL is therefore overwritten afterwards.
     FOR command IN
       SELECT DISTINCT format('REVOKE ALL ON LARGE OBJECT %s FROM %s CASCADE', object,
         multimaster.grantee_name(x.grantee)) FROM aclexplode(known.acl) x

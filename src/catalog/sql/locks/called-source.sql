@@ -1,8 +1,9 @@
--- Reads functions as the transaction sees them, which side-effect analysis (safety.ts) cannot.
+-- Reads the source of functions inside a client's transaction. Unlike the proxy's analysis (safety.ts), these queries
+-- see the functions that the transaction itself has created or replaced.
 
 -- @install
 
--- Returns the source of the users' functions of this name, and of all that they name, directly or through others.
+-- Returns the source of all user-defined functions named `root`, and of those that they name directly or indirectly.
 CREATE OR REPLACE FUNCTION multimaster.reached_source(root name) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -26,7 +27,7 @@ BEGIN
 END
 $function$;
 
--- Fails if one of the functions may take an advisory lock for the session and release it. Its value is null.
+-- Raises an error if one of the functions may both take and release a session-level advisory lock. Returns null.
 CREATE OR REPLACE FUNCTION multimaster.refuse_releasing(functions name[]) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -51,7 +52,7 @@ GRANT EXECUTE ON FUNCTION multimaster.refuse_releasing(name[]) TO PUBLIC;
 n.nspname NOT IN ('pg_catalog', 'information_schema', 'multimaster')
 
 -- @export called_names
--- Names of what a body calls that is kept as a tree. PostgreSQL's own functions that turn it, or a view, into text lock
--- every relation in it, and a client that changes the schema just then could lose a deadlock to this look.
+-- The names of the functions that the SQL-standard body of function `p` calls, read from the stored tree. Deparsing the
+-- body would lock every relation in it, and could deadlock with a client that is changing the schema.
 (SELECT pg_catalog.string_agg(f.proname, ' ') FROM pg_catalog.regexp_matches(p.prosqlbody::text,
   ':(?:funcid|opfuncid|aggfnoid|winfnoid) (\d+)', 'g') m JOIN pg_catalog.pg_proc f ON f.oid = m[1]::pg_catalog.oid)

@@ -1,12 +1,13 @@
--- A deferred trigger whose source shows no advisory lock fires after the probe, when the proxy can no longer claim a
--- lock from the cluster. The trigger of commit/final-check.sql fails the transaction if it has taken one nevertheless.
+-- Refuses advisory locks that are taken after the probe, when the proxy can no longer acquire them from the cluster. A
+-- deferred trigger fires that late if its source shows no advisory lock. If it takes a lock nevertheless, the final
+-- check (commit/final-check.sql) aborts the transaction.
 --
--- The parameter multimaster.probed_locks has the array of advisory locks that the probe has seen. It is empty if such
--- locks are local.
+-- The setting multimaster.probed_locks has the array of advisory locks that the probe saw. It is an empty string if
+-- advisory locks are local to each node.
 
 -- @install
 
--- Its value is null.
+-- Records the advisory locks that the session holds at the time of the probe. Returns null.
 CREATE OR REPLACE FUNCTION multimaster.record_advisory_locks() RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -28,7 +29,8 @@ BEGIN
       l.objsubid = 2 AS is_pair, l.mode = 'ShareLock' AS is_shared
     FROM {{own_advisory_locks}} AND {{advisory_lock_id}} NOT IN (SELECT unnest(probed))
   LOOP
-    -- A session lock would survive the rollback, and the next attempt would take it for a claimed one.
+    -- Release a session-level lock. It would survive the rollback, and a retry would assume that the cluster had
+    -- granted it.
     WHILE (CASE
       WHEN late.is_pair AND late.is_shared THEN pg_advisory_unlock_shared(late.high, late.low)
       WHEN late.is_pair THEN pg_advisory_unlock(late.high, late.low)

@@ -1,12 +1,13 @@
--- Reads the keys of locked rows for replication/row-locks/row-keys.ts. Under FOR KEY SHARE, other transactions may
--- have updated a row since, so `currtid2` finds its current version.
+-- Reads the keys of locked rows for replication/row-locks/row-keys.ts. A row that is locked FOR KEY SHARE may since
+-- have been updated by another transaction, so `currtid2` finds its current version.
 --
--- A query of the table queues behind an ALTER TABLE that waits for the holder of the rows. PostgreSQL lets only that
--- holder pass, and a prepared transaction runs no queries. The rows are then read through an _alias_: a copy of the
--- table's catalog rows, which has another OID and so another lock, but the same file and shared buffers. The alias is
--- always rolled back, so no other session sees it. It has no index, constraint or policy, and thus no code of a user.
+-- If an ALTER TABLE is waiting for the transaction that locked the rows, a query on the table queues behind it. Only
+-- that transaction could bypass the queue, but once prepared it cannot run queries. The rows are then read through an
+-- _alias_: a copy of the table's catalog rows. The alias has another OID and therefore another lock, but the same file
+-- and shared buffers. It is always rolled back, so no other session sees it. It has no index, constraint or policy, so
+-- reading it runs no user code.
 --
--- CREATE TABLE must not make the alias: PostgreSQL prunes a new table without regard to other sessions' snapshots.
+-- The alias must not come from CREATE TABLE: PostgreSQL prunes a new table without regard to other sessions' snapshots.
 
 -- @install
 
@@ -28,8 +29,8 @@ BEGIN
     RETURN;
   END IF;
   {{assign_column_texts}}
-  -- The owner may lack the privilege for currtid2(), so a row can move between that call and the query.
-  -- How often the owner is asked for rows that other transactions keep updating.
+  -- The owner may lack the privilege for currtid2(), so that call is separate from the owner's query. A concurrent
+  -- update can move a row between the two, in which case both are retried.
   FOR attempt IN 1..100 LOOP
     moved := ARRAY(SELECT currtid2(relation::text, p) FROM unnest(places) p);
     IF answer IS NULL OR moved <> places AND json_array_length(answer) < cardinality(places) THEN
@@ -37,7 +38,7 @@ BEGIN
       answer := multimaster.ask_owner(owner, relation, format('t.ctid AS place, ARRAY[%s]::text[] AS texts', texts),
         format('SELECT coalesce(json_agg(texts), ''[]'') FROM source WHERE place = ANY (%L::tid[])', places), 'survey');
     ELSE
-      -- The owner's code may have taken some, and no rollback releases them.
+      -- Release any session-level advisory locks that the owner's code has taken. A rollback would not release them.
       PERFORM pg_advisory_unlock_all();
       OPEN locked NO SCROLL FOR EXECUTE format('SELECT %s FROM json_array_elements($1) r', fields) USING answer;
       RETURN;
@@ -58,12 +59,12 @@ DECLARE
   fields text;
   answer json;
 BEGIN
-  -- The owner's code may have taken some before open_locked_rows() failed.
+  -- Release any advisory locks that the owner's code took before open_locked_rows() failed.
   PERFORM pg_advisory_unlock_all();
   {{assign_column_texts}}
   {{begin_rolled_back}}
-    -- The holder's lock protects the file, but the holder may end at any time. Whoever then drops or
-    -- replaces the file has to change this row first.
+    -- The table lock of transaction `holder` protects the file, but that transaction may end at any time. Lock the
+    -- pg_class row too, because any command that drops or replaces the file must change that row first.
     PERFORM FROM pg_class c WHERE c.oid = relation AND c.relkind = 'r' FOR SHARE;
     IF NOT FOUND OR NOT EXISTS (
       SELECT FROM pg_locks l WHERE l.granted GROUP BY l.virtualtransaction
@@ -75,7 +76,7 @@ BEGIN
     END IF;
     {{ALIAS_CLASS}}
     {{ALIAS_COLUMNS}}
-    -- Nothing would remove the statistics of the alias. A scan by ctid prunes no page.
+    -- Collect no statistics for the alias, because nothing would remove them. Force a TID scan, which prunes no pages.
     SET LOCAL track_counts = off;
     SET LOCAL enable_seqscan = off;
     SET LOCAL enable_tidscan = on;
@@ -83,15 +84,15 @@ BEGIN
       'WHERE ctid = ANY (ARRAY(SELECT currtid2($1, p) FROM unnest($2) p))', texts, alias)
       INTO answer USING alias::text, places;
     {{end_rolled_back}}
-  -- The transaction has an ID now, but nothing to keep.
+  -- Creating the alias has assigned a transaction ID, but the commit has nothing that needs to be flushed.
   SET LOCAL synchronous_commit = off;
   OPEN locked NO SCROLL FOR EXECUTE format('SELECT %s FROM json_array_elements($1) r', fields) USING answer;
 END
 $function$;
 
 -- @define assign_column_texts
--- Assigns `texts`, the expressions for the columns as text, and `fields`, which read those from a JSON array. concat()
--- calls the type's output function, whereas a cast to text can be the owner's.
+-- Assigns two SQL lists: `texts` converts the columns to text, and `fields` reads those values from a JSON array.
+-- concat() is used because it calls the type's output function, whereas a cast to text could run the owner's code.
 SELECT
   string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
   string_agg(format('r ->> %s', c.n - 1), ', ' ORDER BY c.n)

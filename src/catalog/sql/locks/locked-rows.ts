@@ -1,4 +1,7 @@
-/** Copies the rows of `relation` in a catalog, whose columns depend on the release. `$2` is the OID of the alias. */
+/**
+ * Returns PL/pgSQL that copies the catalog rows of `relation` for its alias (locked-rows.sql). The column list is built
+ * at run time, because it depends on the PostgreSQL version. In `changes`, `$2` is the OID of the alias.
+ */
 const copyRows = (catalog: string, key: string, changes: Readonly<Record<string, string>>): string => `EXECUTE (
       SELECT format('INSERT INTO ${catalog} SELECT %s FROM ${catalog} WHERE ${key} = $1',
         string_agg(coalesce(changes ->> a.attname, a.attname), ', ' ORDER BY a.attnum))
