@@ -1,5 +1,5 @@
-// PostgreSQL does not keep a function in C from writing, whatever its volatility. These conditions are SQL for a user's
-// function `p` in language `l`.
+// SQL conditions that classify functions written in C. PostgreSQL does not prevent such a function from writing,
+// whatever its declared volatility. In each condition, `p` is a row of pg_proc and `l` is its row of pg_language.
 
 /** Libraries whose functions drop no object, and whose stable functions neither write nor run the caller's SQL. */
 const KNOWN_LIBRARIES: readonly string[] = [
@@ -8,23 +8,35 @@ const KNOWN_LIBRARIES: readonly string[] = [
   ...['postgis', 'postgis_raster', 'postgis_sfcgal', 'postgis_topology', 'vector'],
 ];
 
-/** The map algebra of PostGIS evaluates the caller's expressions. */
+/**
+ * Whether the function is in a library that is not known to be safe. The map algebra functions of PostGIS count as
+ * unknown, because they evaluate the caller's expressions.
+ */
 export const IS_UNKNOWN_CODE = `(p.probin !~ '^([$]libdir/)?(${KNOWN_LIBRARIES.join('|')})(-[0-9.]+)?$'
   OR p.prosrc ~* '^RASTER_.*mapalgebra' AND p.probin IS NOT NULL)`;
 
-/** A function that returns nothing is called for its effect. */
+/** Whether the function is volatile. A C function that returns void counts too: it is called for its side effect. */
 export const IS_VOLATILE = `(p.provolatile = 'v'
   OR l.lanname IN ('c', 'internal') AND p.prorettype = 'pg_catalog.void'::pg_catalog.regtype)`;
 
-/** Operators are recognized by name, so a doubt about one type's `=` would slow down nearly every statement. */
+/**
+ * The functions of user-defined operators and casts, which are trusted even in an unknown library. Operators are
+ * recognized by name, so distrusting one type's `=` would slow down nearly every statement.
+ */
 const OF_OPERATORS_AND_CASTS = `SELECT oprcode::pg_catalog.oid FROM pg_catalog.pg_operator WHERE oid >= 16384
   UNION ALL SELECT castfunc FROM pg_catalog.pg_cast WHERE oid >= 16384`;
 
-/** Built-in functions for XML read views, and are declared stable. */
+/**
+ * The C symbols of the built-in functions that may write. The *_to_xml functions are declared stable, but they read
+ * views, which can call any function.
+ */
 const WRITING_SYMBOLS = `SELECT b.prosrc FROM pg_catalog.pg_proc b
   WHERE b.oid < 16384 AND (b.provolatile = 'v' OR b.proname ~ '_to_xml')`;
 
-/** Whether a transaction that calls the function must be checked for writes. Bodies in other languages are not read. */
+/**
+ * Whether a transaction that calls the function must be checked for writes. For languages other than `c` and
+ * `internal`, only the declared volatility is considered, not the body.
+ */
 export const MAY_WRITE = `(${IS_VOLATILE} OR CASE l.lanname
   WHEN 'c' THEN ${IS_UNKNOWN_CODE} AND p.oid NOT IN (${OF_OPERATORS_AND_CASTS})
   WHEN 'internal' THEN p.prosrc IN (${WRITING_SYMBOLS}) ELSE false END)`;

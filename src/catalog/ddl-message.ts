@@ -6,30 +6,32 @@ import { signed, verified } from './signature.ts';
 import { SLOT } from './sql/constants.ts';
 import { NEWER_SETTINGS, SEQUENCES } from './statement-settings.ts';
 
-/** What a peer must know to run a DDL statement as its origin did. */
+/** A schema statement, with the roles and settings that a peer needs to run it as the origin did. */
 export interface DdlStatement {
   /** One statement, as the client wrote it. */
   readonly statement: string;
-  /** current_user at the origin: becomes the owner of what is created. */
+  /** current_user on the origin. This role owns the objects that the statement creates. */
   readonly role: string;
-  /** session_user, which a statement may name as an owner. */
+  /** session_user on the origin. A statement can refer to it, as in OWNER TO SESSION_USER. */
   readonly sessionRole: string;
   /** The settings that can change what the statement means, by name. */
   readonly settings: Readonly<Record<string, string>>;
-  /** The proxy itself wrote it, about a job for one: it runs as whom each node's proxy is. */
+  /** True if the proxy generated the statement, for example to queue a job. Each node runs it as its proxy's role. */
   readonly own?: true;
 }
 
 /**
- * How far the numbers of two schema statements that a client sends in one transaction are apart: what functions and
- * triggers run in between is numbered where it is replayed.
+ * The distance between the ordinals of consecutive top-level schema statements in a transaction. The gap leaves room
+ * for the schema statements that functions and triggers run in between, which get their ordinals during replay.
  */
 export const ORDINAL_STEP = 2 ** 30;
 
 /**
- * The transactional logical message that carries a DDL statement inside its own transaction, before its effects. Anyone
- * may emit a logical message, and peers replay with a superuser's rights: so each is signed with the cluster's secret,
- * for one place in one transaction. An unsigned or a copied message is refused, and the transaction with it.
+ * Encodes and decodes the logical message that carries a schema statement. The message is part of the statement's
+ * transaction, and precedes the statement's changes in the WAL.
+ *
+ * Peers replay on a superuser's connection, so a forged message would be dangerous. Each message is therefore signed
+ * with the cluster's secret, for one gid and one ordinal. An unsigned or copied message makes the replay fail.
  */
 export class DdlMessages {
   readonly #secret: string;
@@ -38,13 +40,13 @@ export class DdlMessages {
     this.#secret = secret;
   }
 
-  /** `ordinal` rises within the transaction. */
+  /** Returns the signed message. `ordinal` must increase from one statement of the transaction to the next. */
   encode(gid: string, ordinal: number, ddl: DdlStatement): string {
     const { statement, role, sessionRole, settings, own } = ddl;
     return signed(this.#secret, 'ddl', JSON.stringify({ gid, ordinal, statement, role, sessionRole, settings, own }));
   }
 
-  /** Undefined when the content was not signed for this very place. */
+  /** Returns the statement, or undefined if the message was not signed for this gid and ordinal. */
   decode(content: Buffer, gid: string, ordinal: number): DdlStatement | undefined {
     const body = verified(this.#secret, 'ddl', content);
     if (body === undefined) return undefined;
@@ -54,8 +56,8 @@ export class DdlMessages {
 }
 
 /**
- * The ordinal that a message says it has, before anything is verified; undefined where there is none. Ordinals rise
- * from message to message, with gaps where a savepoint was rolled back.
+ * Returns the ordinal in a message, if any, without verifying the signature. A reader cannot derive the ordinal by
+ * counting messages, because a rollback to a savepoint leaves gaps.
  */
 export function statedOrdinal(content: Buffer): number | undefined {
   const text = content.toString('utf8');
@@ -64,13 +66,14 @@ export function statedOrdinal(content: Buffer): number | undefined {
 }
 
 /**
- * The statements that replay a DDL statement inside the apply session's transaction, and leave the session as it was.
+ * Returns the SQL that replays a schema statement in the apply session's transaction, and then restores the session's
+ * settings.
  */
 export function replayStatements(ddl: DdlStatement): string[] {
   if (ddl.own === true) return [ddl.statement];
   const { [SEQUENCES]: sequences = '', search_path: path = 'pg_catalog, pg_temp', ...others } = ddl.settings;
-  // The origin has checked the bodies of functions, which may name tables that only its session has: replay leaves that
-  // off.
+  // Replay leaves check_function_bodies off. The origin has already checked the body, which may name temporary tables
+  // that exist only in the client's session.
   const settings = Object.entries({ ...NEWER_SETTINGS, ...others }).filter(
     ([name]) => name !== 'check_function_bodies',
   );
@@ -79,16 +82,18 @@ export function replayStatements(ddl: DdlStatement): string[] {
   const exists = 'pg_catalog.current_setting(v.name, true) IS NOT NULL';
   return [
     `SELECT pg_catalog.set_config('${SEQUENCES}', ${literal(sequences)}, true)`,
-    // One that this server does not have yet changes nothing here.
+    // The WHERE clause skips settings that this server's version does not have.
     `SELECT pg_catalog.set_config(v.name, v.setting, true) FROM (VALUES ${values}) v (name, setting) WHERE ${exists}`,
     ...(storesRole(ddl.statement) ? unrestricted(ddl, path) : restricted(ddl, path)),
-    // NULL stands for what the session began with.
+    // A null value resets a setting to the value that it had at the start of the session.
     `SELECT pg_catalog.set_config(v.name, NULL, true) FROM pg_catalog.unnest(${literal(`{${names}}`)}::pg_catalog.text[]) v (name) WHERE ${exists}`,
     `SELECT pg_catalog.set_config('${SEQUENCES}', '', true)`,
   ];
 }
 
-/** Runs the statement under the client's role, which its functions cannot leave (sql/run-as.ts). */
+/**
+ * Runs the statement as the client's role, which the functions that it calls cannot change (sql/security/run-as.sql).
+ */
 function restricted({ statement, role, sessionRole }: DdlStatement, path: string): string[] {
   const statements = [...readyForBounds(statement).map((call) => `SELECT ${call}`), statement];
   return [
@@ -98,7 +103,7 @@ function restricted({ statement, role, sessionRole }: DdlStatement, path: string
   ];
 }
 
-/** Only for a statement that calls no function. */
+/** Runs the statement after SET ROLE. A function could undo that, so the statement must not call any function. */
 function unrestricted({ statement, role, sessionRole }: DdlStatement, path: string): string[] {
   return [
     `SET LOCAL SESSION AUTHORIZATION ${quote(sessionRole)}`,

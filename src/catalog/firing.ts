@@ -1,22 +1,22 @@
 import type { ClientBase } from 'pg';
 import { FIRING_ON_REPLAY } from './sql/fragments.ts';
 
-/** A trigger or rule that fires where another node's transaction is replayed. */
+/** A trigger or rule that would fire during replay, and so repeat its effects on every node. */
 export interface FiringOnReplay {
-  /** Such as `trigger audit of table public.orders`. */
+  /** A description of the object, such as `trigger audit of table public.orders`. */
   readonly what: string;
-  /** Makes it fire where the client's own statement runs, and there only. */
+  /** The fix: SQL that makes the trigger or rule fire only on the origin. */
   readonly cure: string;
 }
 
-/** What there is of that in a database that is to be, or is, one of a cluster. */
+/** Lists the triggers and rules that would fire during replay. The database need not belong to a cluster yet. */
 export async function findFiringOnReplay(client: ClientBase): Promise<FiringOnReplay[]> {
   const { rows } = await client.query<FiringOnReplay>(FIRING_ON_REPLAY);
-  // The event triggers that refuse schema statements past the proxy don't fire in such a session.
+  // The fix is run directly on PostgreSQL. Replica mode disables the event triggers that would refuse it there.
   return rows.map(({ what, cure }) => ({ what, cure: `SET session_replication_role = replica;  ${cure};` }));
 }
 
-/** An event trigger on login, which PostgreSQL has from 17 on. */
+/** A login event trigger (PostgreSQL 17 and later). `why` explains the problem, and `cure` is SQL that fixes it. */
 export interface LoginTrigger {
   readonly why: string;
   readonly cure: string;
@@ -27,7 +27,7 @@ SELECT pg_catalog.format('event trigger %I fires on login: where it writes nobod
   pg_catalog.format('SET session_replication_role = replica;  ALTER EVENT TRIGGER %I DISABLE;', e.evtname) AS cure
 FROM pg_catalog.pg_event_trigger e WHERE e.evtevent = 'login' AND e.evtenabled <> 'D' ORDER BY e.evtname`;
 
-/** Those that were there before the database was the cluster's; through a proxy none can be made. */
+/** Lists the enabled login triggers. The proxy refuses to create them, but they may be older than the cluster. */
 export async function findLoginTriggers(client: ClientBase): Promise<LoginTrigger[]> {
   return (await client.query<LoginTrigger>(LOGIN_TRIGGERS)).rows;
 }

@@ -1,11 +1,11 @@
 import type pg from 'pg';
 
-/** One statement in a transaction of its own; rows as node-postgres gives them. */
+/** Runs one statement in a transaction of its own. */
 type Query = <Row extends pg.QueryResultRow>(sql: string, values?: unknown[]) => Promise<pg.QueryResult<Row>>;
 
 /**
- * Switches the guard of the database on, with the address that refused clients are sent to, or off. In force at once
- * where triggers are; `fixGuard` brings and takes those.
+ * Turns the database's guard on, or off if `proxy` is undefined. `proxy` is the address that refused clients are told
+ * to use. The change applies at once to tables that have the guard's trigger; `fixGuard` adds or drops the triggers.
  */
 export async function switchGuard(query: Query, proxy: string | undefined): Promise<void> {
   if (proxy === undefined) {
@@ -20,14 +20,14 @@ export async function switchGuard(query: Query, proxy: string | undefined): Prom
 }
 
 /**
- * Gives every table its trigger, or takes it away, one table at a time. Answers how many are in use and have to be
- * tried again; a transaction in doubt may hold one for as long as it is.
+ * Adds or drops the guard's trigger on every table that needs it, one table at a time. Returns the number of tables
+ * that were locked and must be retried. A transaction in doubt keeps its table locks until it is resolved.
  */
 export async function fixGuard(query: Query): Promise<number> {
   const { rows } = await query<{ oid: number }>('SELECT u::pg_catalog.oid AS oid FROM multimaster.unguarded() u');
   let left = 0;
   for (const { oid } of rows) {
-    // It may have been dropped since: then it is looked for in vain, and is done.
+    // A table that was dropped after the query above counts as done.
     const done = await query<{ done: boolean }>('SELECT multimaster.fix_guard($1::pg_catalog.oid) AS done', [oid]);
     if (!done.rows[0].done) left += 1;
   }

@@ -2,16 +2,20 @@ import type { Gid } from '../runtime/ids.ts';
 import { signed, verified } from './signature.ts';
 
 /**
- * Bytes of running transactions that PostgreSQL decodes before it sends what it has of the largest. The message is
- * padded to this size, which drives its transaction out.
+ * The decoder's logical_decoding_work_mem, in bytes. When open transactions exceed it, PostgreSQL streams the largest
+ * of them. The message of an unprepared transaction is padded to this size, so that the transaction is streamed while
+ * it is still open.
  */
 export const STREAM_FROM = 256 * 1024;
 
-/** Any role can write messages: so the name is signed, and for one transaction id only. */
+/**
+ * Returns the message that announces an unprepared transaction. To prevent forgery, the gid is signed, and the
+ * signature is valid for one transaction ID only.
+ */
 export const encodeHeld = (secret: string, xid: bigint, gid: Gid): string =>
   `${signed(secret, purpose(BigInt.asUintN(32, xid)), gid)};`;
 
-/** Undefined where no proxy has written the message for this transaction. */
+/** Returns the gid in the message, or undefined if no proxy signed the message for this transaction ID. */
 export const decodeHeld = (secret: string, xid: number, content: Buffer): Gid | undefined =>
   verified(secret, purpose(xid), content.subarray(0, Math.max(content.indexOf(';'), 0))) as Gid | undefined;
 

@@ -7,15 +7,15 @@ import { INSTALLING } from './sql/constants.ts';
 import { fragment, MODULES } from './sql/library.ts';
 import { EVENT_TRIGGERS } from './sql/triggers/event-triggers.ts';
 
-/**
- * Raised when the database is not fit for a cluster, or its objects were installed by something that this program can't
- * replace.
- */
+/** The database is unsuitable for a cluster, or has an installation that this program cannot upgrade. */
 class CatalogError extends Error {
   override readonly name = 'CatalogError';
 }
 
-/** Goes up when the tables of schema `multimaster` change; functions are replaced whenever their text differs. */
+/**
+ * The version of the tables in schema `multimaster`. Functions need no version: they are replaced whenever FINGERPRINT
+ * changes.
+ */
 const CATALOG_VERSION = 1;
 /** The publication that every slot of the proxy reads. */
 export const PUBLICATION = 'pgmm';
@@ -23,7 +23,7 @@ export const PUBLICATION = 'pgmm';
 const ENSURE_SECRET = fragment('ensure_secret');
 const DETACH_OWN_OBJECTS = fragment('detach_own_objects');
 
-/** One part of every module that has it, each under a heading. */
+/** Returns the SQL of the given part of every module, each preceded by a comment that names the module. */
 function sections(part: keyof CatalogModule): string[] {
   return Object.entries(MODULES).flatMap(([name, { [part]: sql }]) =>
     sql === undefined ? [] : [`-- ==== ${name}: ${part}\n${sql}\n`],
@@ -40,14 +40,14 @@ const FINGERPRINT = createHash('sha256')
   .digest('hex')
   .slice(0, 16);
 
-/** How long an installation waits for a table that somebody else is using. */
+/** How long an installation waits for a table that another session has locked. */
 const LOCK_TIMEOUT = '30s';
 
 export interface CatalogOptions {
   readonly nodeId: NodeId | number;
-  /** The most nodes there can be; see `sequences.stride`. */
+  /** The maximum number of nodes; see the setting `sequences.stride`. */
   readonly stride: number;
-  /** The proxy logs in with one. */
+  /** Whether the proxy logs in to PostgreSQL with a password. */
   readonly hasPassword?: boolean;
 }
 
@@ -60,9 +60,10 @@ interface Installed {
 }
 
 /**
- * Brings the objects of schema `multimaster` into the database that `client`, a superuser outside a transaction, is
- * connected to. Does nothing where all is as it should be, so it can be run at every start. What it does is local:
- * every node runs it for itself. Its rows are written under schema `multimaster`, which no node replays.
+ * Installs or upgrades schema `multimaster` in the database of `client`, which must be a superuser's connection with no
+ * open transaction. The function is idempotent, so it can run at every start.
+ *
+ * Every node installs for itself. The rows written here are in schema `multimaster`, whose changes are not replayed.
  */
 export async function installCatalog(client: ClientBase, options: CatalogOptions): Promise<void> {
   await client.query('BEGIN');
@@ -100,7 +101,7 @@ DO $do$ BEGIN
 END $do$`;
 
 /**
- * A database that was copied from another one of the cluster has taken along the jobs of that one, and maybe the
+ * Deletes the rows that a new database inherited from its template: the template's jobs, and possibly the record of the
  * server's identity.
  */
 export async function forgetTemplate(client: ClientBase): Promise<void> {
@@ -108,15 +109,15 @@ export async function forgetTemplate(client: ClientBase): Promise<void> {
 }
 
 /**
- * Only the schema with its tables and functions, into a database that has none, for what is restored there to find.
- * Nothing of it does anything before `installCatalog`.
+ * Creates only schema `multimaster` with its tables and functions, so that a dump that refers to them can be restored
+ * into a new database. The objects stay inactive until `installCatalog` runs.
  */
 export async function createCatalog(client: ClientBase): Promise<void> {
   const settings = 'SET LOCAL session_replication_role = replica; SET LOCAL search_path = pg_catalog';
   await client.query(`BEGIN; ${settings}; ${ENSURE_SECRET} ${INSTALL_SQL} COMMIT`);
 }
 
-/** Removes everything again, and gives tables and sequences back the definitions that their owners gave them. */
+/** Removes the proxy's objects, and restores the original definitions of users' tables and sequences. */
 export async function uninstallCatalog(client: ClientBase): Promise<void> {
   await client.query('BEGIN');
   try {
@@ -196,9 +197,11 @@ async function ensureTrigger(client: ClientBase, trigger: (typeof EVENT_TRIGGERS
 }
 
 /**
- * All tables, each partition leaf for itself: with publish_via_partition_root TRUNCATE of a leaf is lost. On 18
- * generated columns are published, or a table with REPLICA IDENTITY FULL and such a column can't be updated; replay
- * ignores them.
+ * Creates the publication of all tables, or replaces it if its options are wrong.
+ *
+ * - Partitions are published under their own names, because publish_via_partition_root omits TRUNCATE of a partition.
+ * - From PostgreSQL 18 on, generated columns are published, although replay ignores them. Otherwise a table with such a
+ *   column and REPLICA IDENTITY FULL could not be updated.
  */
 async function ensurePublication(client: ClientBase): Promise<void> {
   const { rows } = await client.query<{ version: number; as_wanted: boolean | null }>(
@@ -219,11 +222,14 @@ async function ensurePublication(client: ClientBase): Promise<void> {
 }
 
 /**
- * Tables and sequences that were there before the triggers. On a node that is new here, a sequence also goes beyond
- * what its table holds: the node's own rows may have come back as a copy, without its sequences' positions.
+ * Adapts the tables and sequences that existed before the event triggers did.
  *
- * Otherwise only catalogs are read: a transaction in doubt may hold a lock on any table or sequence, and its end may
- * have to wait for the very start that this is a part of.
+ * `isNewNode` is true at the first installation, and after the node ID or the server has changed. Sequences are then
+ * also advanced past the values in their tables, because a copy of the data can contain this node's rows without the
+ * positions of its sequences.
+ *
+ * An ordinary start reads only catalogs, to avoid a deadlock: a transaction in doubt may hold a lock on any table or
+ * sequence, and may be unable to finish until the proxy has started.
  */
 async function fixExisting(client: ClientBase, moved: boolean): Promise<void> {
   await client.query('SELECT multimaster.fix_all_firing()');

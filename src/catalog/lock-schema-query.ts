@@ -2,13 +2,13 @@ import type { Role } from '../sql/scopes/schema.ts';
 import { IS_VOLATILE } from './compiled-functions.ts';
 import { HARMLESS_LIBRARIES } from './reach.ts';
 
-/** The rows of a query as JSON, in which an oid would be a string and an int8 is a number. */
+/** Returns a query's rows as a JSON array. The queries cast OIDs to int8, because an oid becomes a string in JSON. */
 const rows = (query: string): string => `(SELECT coalesce(pg_catalog.json_agg(r), '[]') FROM (${query}) r)`;
 
 const OWN_SCHEMA = `coalesce(pg_catalog.to_regnamespace('multimaster')::oid, 0)`;
 const LOOSE_COLLATIONS = 'SELECT oid FROM loose_collation';
 
-/** The roles that have one of these privileges on relation `c`, or on a column of it. */
+/** SQL for the roles that have any of the given privileges on relation `c` or on one of its columns. */
 const grantees = (privileges: string): string => `ARRAY(
   SELECT DISTINCT g.grantee::int8 FROM (
     SELECT c.relacl UNION ALL SELECT attacl FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attacl IS NOT NULL
@@ -16,8 +16,8 @@ const grantees = (privileges: string): string => `ARRAY(
   WHERE g.privilege_type = ANY ('{${privileges}}'))`;
 
 /**
- * One statement, so that all parts have one snapshot. It returns expressions as stored trees, because turning them
- * into SQL would lock their tables.
+ * Reads the catalog data from which the scopes of statements are derived. It is a single statement, so that all parts
+ * use one snapshot. Expressions are returned as stored trees, because deparsing them would lock their tables.
  */
 export const LOCK_CATALOG = String.raw`
 WITH relation AS (
@@ -112,7 +112,7 @@ interface Named {
 
 type OfRelations<Row> = readonly Readonly<Row & { relation: number }>[];
 
-/** `numbers` are those of columns, and a `tree` is a pg_node_tree. */
+/** The result of LOCK_CATALOG. Each `numbers` field has column numbers, and each `tree` is a pg_node_tree as text. */
 export interface LockCatalog {
   readonly roles: Role[];
   readonly relations: readonly (Named & {
@@ -159,7 +159,7 @@ export interface LockCatalog {
     assigned: string | null;
     transitionTables: string[];
   }>;
-  /** Those of casts and domains have the relation 0. */
+  /** Stored expressions. For casts and domain constraints, which belong to no relation, `relation` is 0. */
   readonly expressions: OfRelations<{ use: 'read' | 'write' | 'rule' | 'partition'; tree: string }>;
   readonly types: readonly (Named & { isEnum: boolean; base: number; altersValues: boolean; tree: string | null })[];
   readonly functions: readonly (Named & {
@@ -172,6 +172,6 @@ export interface LockCatalog {
     tree: string;
   })[];
   readonly operators: readonly { name: string; function: number }[];
-  /** Names by object id. The proxy's own functions have an empty one. */
+  /** The names of built-in functions, by OID. The proxy's own functions are included with an empty name. */
   readonly builtins: Readonly<Record<string, string>>;
 }

@@ -18,13 +18,13 @@ const BUILTIN_TYPES: LockSchema['types'] = [
 
 const RELATION_KINDS: Partial<Record<string, Relation['kind']>> = { r: 'table', p: 'partitioned', v: 'view' };
 
-/** Functions of pg_catalog that are more than reads, or that the proxy replaces, but that lock no row. */
+/** Functions of pg_catalog that lock no row, although they have side effects or are wrapped by the proxy. */
 const LOCKS_NO_ROW = new RegExp(
   '^(?:nextval|setval|set_config|txid_current|pg_(?:current_xact_id|export_snapshot|notify|listening_channels|' +
     '(?:try_)?advisory_|logical_emit_message|(?:cancel|terminate)_backend))',
 );
 
-/** Casts and concatenation keep different values different. */
+/** Casts and concatenation. A default such as nextval() remains unique when these functions are applied to it. */
 const KEEPS_FRESH = /^(?:int[248]|numeric|text|varchar|regclass|textcat|textanycat|anytextcat)$/;
 
 const FUNCTIONS = /:(?:funcid|opfuncid|aggfnoid|winfnoid) ([1-9]\d*)/g;
@@ -39,7 +39,10 @@ function byRelation<One extends { readonly relation: number }>(rows: readonly On
   return (oid) => groups.get(oid) ?? [];
 }
 
-/** Reads catalogs only, waits for no table lock and runs no user's code. Needs an own session, which has JIT off. */
+/**
+ * Loads the description of the schema from which the scopes of statements are derived. The query reads only catalogs,
+ * waits for no table lock and runs no user code. `client` must be one of the proxy's connections, which have JIT off.
+ */
 export async function loadLockSchema(client: ClientBase): Promise<LockSchema> {
   const { rows } = await client.query<LockCatalog>({ name: 'lock schema', text: LOCK_CATALOG });
   return new SchemaBuilder(rows[0]).build();
@@ -172,7 +175,7 @@ class SchemaBuilder {
     return numbers.flatMap((number) => this.#columnsOf(relation).find((row) => row.number === number)?.name ?? []);
   }
 
-  /** The columns that an expression reads. The number 0 is the whole row. */
+  /** Returns the columns that an expression reads. Attribute number 0 is a whole-row reference. */
   #inputs(relation: number, tree: string): string[] {
     const numbers = numbersIn(tree, /:varattno (\d+)/g);
     return numbers.includes(0) ? this.#columnsOf(relation).map(({ name }) => name) : this.#names(relation, numbers);

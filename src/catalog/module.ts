@@ -15,11 +15,11 @@
  * `pg_catalog` and `session_replication_role` to `replica`.
  */
 export interface CatalogModule {
-  /** Creates the objects. An upgrade runs it again, over the objects of another version. */
+  /** Creates the objects. An upgrade runs this SQL again, so it must work if another version's objects exist. */
   readonly install?: string;
   /**
-   * Opens objects of this module to ordinary roles, one object to a line. It runs after `install` of all modules.
-   * An object that is not named here is closed. Each needs a reason in test/postgres/open-objects.ts.
+   * Grants ordinary roles access to objects of this module, one object per line. This SQL runs after the `install` part
+   * of all modules. Other objects are inaccessible. Each grant needs a reason in test/postgres/open-objects.ts.
    */
   readonly grants?: string;
   /**
@@ -46,7 +46,7 @@ const invalid = (file: string, problem: string): Error => new Error(`invalid SQL
 
 /** The modules and fragments of a set of files. The constructor validates all of them. */
 export class SqlLibrary {
-  /** By file name, in the order of the files. */
+  /** The modules by file name, in the order in which the files were given. */
   readonly modules: Readonly<Record<string, CatalogModule>>;
   readonly #fragments = new Map<string, Section>();
   readonly #values: ReadonlyMap<string, Values[string]>;
@@ -79,7 +79,7 @@ export class SqlLibrary {
     return this.#resolve(fragment.file, name, args);
   }
 
-  /** Inserted text is never scanned again, so an argument from TypeScript may contain anything. */
+  /** Replaces placeholders. Inserted text is not scanned again, so an argument from TypeScript may contain anything. */
   #expand(file: string, text: string, bound: ReadonlyMap<string, string>): string {
     const opening = /\{\{(\w*)/g;
     let result = '';
@@ -126,7 +126,7 @@ function parseSections(file: string, content: string): Section[] {
   });
 }
 
-/** Splits the list in parentheses at `start`, if there is one. `end` is the position after it. */
+/** Splits the parenthesized argument list that begins at `start`, if any. `end` is the position after the list. */
 function parseArguments(text: string, start: number): { args: string[]; end: number } {
   const args: string[] = [];
   if (text[start] !== '(') return { args, end: start };

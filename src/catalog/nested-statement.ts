@@ -7,20 +7,20 @@ import type { DdlStatement } from './ddl-message.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from './statement-settings.ts';
 
 /**
- * A schema statement that ran inside a function, a DO block or a trigger, as the event triggers (`sql/ddl.ts`) leave it
- * in the WAL.
+ * A schema statement that ran inside a function, a DO block or a trigger, in the form in which the event triggers
+ * (sql/ddl/ddl.sql) write it to the WAL.
  */
 interface NestedStatement {
   readonly tag: string;
   /** The call stack from the statement outwards, as PostgreSQL describes it (PG_CONTEXT). */
   readonly stack: string;
-  /** The body of the SQL function that it is a statement of. */
+  /** If the statement is part of an SQL function, the body of that function. */
   readonly source?: string;
-  /** How many schema statements the same text has run before in the transaction. */
+  /** For an SQL string with several statements: how many schema statements it has already run in this transaction. */
   readonly number: number;
-  /** FOR VALUES of the partition that it has made or attached. */
+  /** The FOR VALUES clause of the partition that the statement created or attached. */
   readonly bound?: string | null;
-  /** Of GRANT and REVOKE: names in the text that the session's temporary relations have. */
+  /** For GRANT and REVOKE: the words of the statement that are names of the session's temporary relations. */
   readonly temporary?: readonly string[] | null;
   readonly role: string;
   readonly sessionRole: string;
@@ -28,15 +28,15 @@ interface NestedStatement {
 }
 
 /**
- * Reads what the event triggers wrote. Throws a PgError where the text can't be told for certain: never runs another
- * one.
+ * Converts the event triggers' record into a statement to replay. Throws a PgError if the text of the statement cannot
+ * be determined with certainty, so that replay never runs the wrong statement.
  */
 export function readNestedStatement(body: string): DdlStatement {
   const nested = JSON.parse(body) as NestedStatement;
   const { role, sessionRole, settings, bound } = nested;
   const { text: source, statement } = nested.source === undefined ? ofText(nested) : ofFunction(nested, nested.source);
-  // A function may run as its owner, whom the caller could not become: so the session's user is named where the text
-  // means him.
+  // In a SECURITY DEFINER function, `role` can be a role that the session user cannot switch to. Replay therefore uses
+  // `role` as the session user too, and SESSION_USER in the text is replaced by the original user's name.
   const sql = grantsOnTemporary(nested, statement) ? NOTHING : withSessionUser(source, statement, sessionRole);
   if (sessionValues(sql, STATEMENT_SETTINGS).length > 0) throw unknownText(`${nested.tag} … FROM CURRENT`);
   return {
@@ -54,7 +54,10 @@ const MIXED_GRANT = new PgError('0A000', 'temporary and permanent tables cannot 
   hint: 'Use two statements.',
 });
 
-/** Here such a name would mean a permanent table. */
+/**
+ * Whether a GRANT or REVOKE names only temporary relations. Such a statement must not be replayed, because on this node
+ * the names could resolve to permanent tables.
+ */
 function grantsOnTemporary({ temporary, settings }: NestedStatement, { node }: RawStatement): boolean {
   const relations = [...descendants(node['objects'], 'RangeVar')];
   const found = relations.filter((relation) => {
@@ -64,7 +67,7 @@ function grantsOnTemporary({ temporary, settings }: NestedStatement, { node }: R
   });
   if (found.length === 0) return false;
   if (found.length < relations.length) throw MIXED_GRANT;
-  // A permanent table comes first where the path names the temporary schema after another one.
+  // If search_path lists pg_temp after another schema, an unqualified name may have resolved to a permanent table.
   if (/,.*\bpg_temp\b/.test(settings['search_path']) && found.some((one) => text(one, 'schemaname') === ''))
     throw AMBIGUOUS_GRANT;
   return true;
@@ -80,12 +83,12 @@ interface Found {
 }
 
 const OPENING = 'SQL statement "';
-/** What can stand behind a statement in the stack: what called it. */
+/** Matches a statement's closing quote in the call stack. The caller's line or the end of the stack follows it. */
 const CALLER = /^"(?:$|\n(?:PL\/|SQL |COPY |parallel worker|[A-Z][A-Za-z/]* function ))/;
 
 /**
- * The text stands between quotes, and may hold any itself. Of the places where it can end, the right one gives whole
- * statements; where several do, nobody can tell.
+ * Extracts the statement from the call stack. PostgreSQL puts the SQL in double quotes without escaping the quotes
+ * inside it, so each possible closing quote is tried. Exactly one of the candidates must parse.
  */
 function ofText({ stack, number, tag }: NestedStatement): Found {
   const found: { text: string; statements: readonly RawStatement[] }[] = [];
@@ -115,9 +118,7 @@ const unknownText = (tag: string): PgError =>
     hint: 'Send it as a separate statement.',
   });
 
-/**
- * Statements that event triggers are silent about, or that ours leave alone, among those that can stand in a function.
- */
+/** Statement types that fire no event trigger, or that the proxy's event triggers ignore. */
 const SILENT = new Set([
   ...[
     'SelectStmt',
@@ -155,7 +156,7 @@ const SILENT = new Set([
   ...['CreateTableSpaceStmt', 'DropTableSpaceStmt', 'AlterTableSpaceOptionsStmt', 'AlterSystemStmt'],
   ...['CreateEventTrigStmt', 'AlterEventTrigStmt'],
 ]);
-/** Kinds of objects for which event triggers are silent. */
+/** Object types whose statements fire no event trigger. */
 const GLOBAL = new Set([
   ...['OBJECT_DATABASE', 'OBJECT_TABLESPACE', 'OBJECT_ROLE', 'OBJECT_EVENT_TRIGGER', 'OBJECT_PARAMETER_ACL'],
 ]);
@@ -166,7 +167,7 @@ function firesEventTriggers({ name, node }: RawStatement): boolean {
   return !SILENT.has(name) && !OBJECT_KEYS.some((key) => GLOBAL.has(text(node, key)));
 }
 
-/** The statement alone, with the name of a user in the place of SESSION_USER where that names a role. */
+/** Returns the text of the statement, with `user` substituted wherever SESSION_USER is used as a role name. */
 function withSessionUser(source: string, { node, start, end }: RawStatement, user: string): string {
   const bytes = Buffer.from(source);
   const parts: Buffer[] = [];
@@ -178,7 +179,7 @@ function withSessionUser(source: string, { node, start, end }: RawStatement, use
   return Buffer.concat([...parts, bytes.subarray(at, Buffer.byteLength(source.slice(0, end)))]).toString();
 }
 
-/** Where it stands, in bytes. */
+/** Yields the byte offset of each SESSION_USER that is used as a role name. */
 function* sessionUsers(tree: unknown): Generator<number> {
   if (typeof tree !== 'object' || tree === null) return;
   const node = tree as Node;

@@ -2,18 +2,24 @@ import type { ClientBase } from 'pg';
 import type { Reach } from '../sql/reach.ts';
 import { MAY_WRITE } from './compiled-functions.ts';
 
-/** Volatile functions of PostgreSQL's that change nothing. */
+/** Built-in volatile functions that change nothing. */
 const HARMLESS = 'random,random_normal,clock_timestamp,timeofday,gen_random_uuid,uuidv4,uuidv7,currval,lastval';
-/** Libraries of contrib with none but such. */
+/** Contrib libraries whose functions change nothing, even if they are volatile. */
 export const HARMLESS_LIBRARIES = '$libdir/uuid-ossp,$libdir/pgcrypto';
 
-/** In the tree of an expression: nextval() (1574) of a constant regclass (2205), whose sequence pg_depend knows. */
+/**
+ * Matches a call of nextval() (OID 1574) with a regclass constant (OID 2205) in an expression tree. The sequence of
+ * such a call is recorded in pg_depend.
+ */
 const KNOWN_NEXTVAL = String.raw`:funcid 1574 [^{]*\{CONST :consttype 2205 `;
 
-/** In the place of a relation: it is a type's, which any statement may meet. */
+/** Used instead of a relation's OID for code that any statement may run, such as a domain's constraint or a cast. */
 const ANYWHERE = 0;
 
-/** Reads catalogs only: to turn a definition into text would lock its table. */
+/**
+ * The query of side-effect analysis. It finds the functions that may write, the relations whose use may call them, and
+ * each table's sequences. It searches stored expression trees, because deparsing them would lock their tables.
+ */
 const REACH = String.raw`
 WITH RECURSIVE function AS (
   SELECT p.oid, p.proname, l.lanname NOT IN ('c', 'internal') AS is_interpreted
@@ -79,11 +85,15 @@ interface Row {
 }
 
 /**
- * PostgreSQL cuts longer names, and folds other letters by the locale: a text can have those in more than one spelling.
+ * Matches names that can be recognized reliably in a statement. PostgreSQL truncates long names and folds non-ASCII
+ * letters according to the locale, so a statement can spell such names in several ways.
  */
 const HAS_ONE_SPELLING = /^[ -~]{1,59}$/;
 
-/** Undefined where no statement of this database can be told to be confined. To be repeated after DDL. */
+/**
+ * Runs side-effect analysis, which must be repeated after a schema change. Returns undefined if no statement in this
+ * database can use the fast path.
+ */
 export async function loadReach(client: ClientBase): Promise<Reach | undefined> {
   const [{ is_anywhere: isAnywhere, unbounded, sequences }] = (await client.query<Row>(REACH)).rows;
   const names = [...unbounded, ...sequences.map(([table]) => table)];

@@ -2,7 +2,7 @@ import type { ClientBase, QueryConfig, QueryResultRow } from 'pg';
 import type { SessionDependence } from '../sql/names.ts';
 import { EXPRESSIONS, sessionDependence } from './sql/fragments.ts';
 
-/** Differs whenever one of these rows is added, changed or removed. */
+/** SQL for a fingerprint of catalog rows, which changes whenever one of the rows is inserted, updated or deleted. */
 const stateOf = (rows: readonly string[]): string =>
   `(SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtidextended(ctid, xmin::pg_catalog.text::pg_catalog.int8)))
     FROM (${rows.map((which) => `SELECT ctid, xmin FROM pg_catalog.${which}`).join(' UNION ALL ')}) r)`;
@@ -15,28 +15,32 @@ const STATES = `SELECT
 const VERSIONS = { name: 'expressions', text: `SELECT ARRAY(SELECT e.version FROM (${EXPRESSIONS}) e) AS versions` };
 const OF_ALL = { name: 'session dependence', text: sessionDependence() };
 const OF_SOME = { name: 'session dependence of some', text: sessionDependence('e.version = ANY ($1)') };
-/** So many expressions are looked for one by one. */
+/** The maximum number of new expressions that are analyzed individually. With more, all expressions are analyzed. */
 const SOME = 100;
 
-/** Functions; and views, rules, policies, constraints of domains, casts and operators, which call them. */
+/**
+ * A group of catalogs that a cached result depends on. 'functions' is pg_proc. 'callers' has the objects that call
+ * functions: views, rules, policies, domain constraints, casts and operators.
+ */
 type Catalogs = 'functions' | 'callers';
 
 /**
- * Answers about functions, views and expressions, kept for as long as their catalogs stay the same. Most schema
- * statements change none of them, and reading all of them anew costs every node many times what such a statement does.
+ * Caches the results of queries about functions, views and expressions until their catalogs change. Most schema
+ * statements change none of these catalogs, and repeating the queries would cost every node far more than the
+ * statement.
  */
 export class RememberedAnswers {
   readonly #client: ClientBase;
   readonly #answers = new Map<string, { readonly state: string; readonly rows: QueryResultRow[] }>();
   #states: Readonly<Record<Catalogs, string>> = { functions: '', callers: '' };
-  /** What the expressions of these versions depend on, with functions in this state. */
+  /** The last result of `sessionDependence`, with the pg_proc fingerprint and expression versions it is valid for. */
   #dependence: { functions: string; versions: ReadonlySet<string>; found: SessionDependence | undefined } | undefined;
 
   constructor(client: ClientBase) {
     this.#client = client;
   }
 
-  /** To be called before the questions: what changes behind it is noticed by the next call. */
+  /** Reads the catalogs' fingerprints. Call this before the queries, so that the next call detects any later change. */
   async refresh(): Promise<void> {
     [this.#states] = (
       await this.#client.query<Record<Catalogs, string>>({ name: 'catalog states', text: STATES })
@@ -52,7 +56,10 @@ export class RememberedAnswers {
     return rows;
   }
 
-  /** Where expressions were only added, only those are read: all of a large schema take a tenth of a second. */
+  /**
+   * Returns the session state that stored expressions depend on. If expressions were only added since the last call,
+   * only the new expressions are analyzed, because a full analysis of a large schema takes about 100 ms.
+   */
   async sessionDependence(): Promise<SessionDependence | undefined> {
     const { functions } = this.#states;
     const [{ versions }] = (await this.#client.query<{ versions: string[] }>(VERSIONS)).rows;

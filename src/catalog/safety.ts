@@ -8,26 +8,26 @@ import { CALLED, DEFERRED_MAKERS, DEFERS_TRIGGERS, NOT_BUILT_IN } from './sql/fr
 import { isUnsafeBuiltin } from './unsafe-functions.ts';
 
 /**
- * Which names make a statement more than a read, in one database. Names are bare and as the catalog spells them: a name
- * is unsafe if it is so in any schema, since which schema a name resolves to is the session's secret. Built-in
- * functions are not listed: see isUnsafeBuiltin.
+ * The names in one database that prevent a statement from being treated as a plain read. Names are unqualified, and
+ * spelled as in the catalog. A name is unsafe if it is unsafe in any schema, because the proxy does not know how a
+ * session resolves it. Built-in functions are not listed; see `isUnsafeBuiltin`.
  */
 export interface FunctionSafety {
-  /** Functions outside pg_catalog of which some overload is volatile, or calls by name something that is. */
+  /** User-defined functions with an overload that is volatile, or whose body names an unsafe function. */
   readonly volatileNames: ReadonlySet<string>;
-  /** Operators outside pg_catalog that such a function, or an unsafe built-in, stands behind. */
+  /** User-defined operators that are implemented by a function of `volatileNames` or by an unsafe built-in. */
   readonly volatileOperators: ReadonlySet<string>;
-  /** Types whose casts or domain checks run such a function. */
+  /** Types whose casts or domain constraints call an unsafe function. */
   readonly volatileTypes: ReadonlySet<string>;
-  /** Views, and tables with row security, whose reading runs such a function, directly or through other views. */
+  /** Views, and tables with row security, that call an unsafe function when read, directly or through other views. */
   readonly taintedRelations: ReadonlySet<string>;
-  /** Of all those, the ones that take advisory locks, or may: by name, as their bodies mention it. */
+  /** The functions and relations that may take advisory locks, according to the names in their definitions. */
   readonly hiddenAdvisory: HiddenLocks;
   /** The routines whose calls are migrations. */
   readonly migrating: readonly Routine[];
-  /** Some function, rule or view locks rows or tables, as far as its text tells. */
+  /** Whether the definition of any function, rule or view appears to lock rows or tables. */
   readonly hidesLocks: boolean;
-  /** What is computed with rows may depend on the session that writes them. */
+  /** The session state that expressions such as checks and generated columns may read when a row is written. */
   readonly dependsOnSession: SessionDependence | undefined;
   readonly defersTriggers: DefersTriggers;
 }
@@ -36,14 +36,14 @@ interface FunctionRow {
   readonly oid: number;
   readonly name: string;
   readonly volatile: boolean;
-  /** The text of a body that is not C, where names of other functions may stand. */
+  /** The source to search for names of other functions. Null if the function is volatile or written in C. */
   readonly body: string | null;
 }
 
-/** What PostgreSQL itself has needs no look, and would take the longest. */
+/** The first OID of user-defined objects. Built-in objects need no analysis, and would take most of the time. */
 const FIRST_OF_USERS = 16_384;
 
-/** An aggregate is as volatile as what it is made of. */
+/** Lists the user-defined functions. An aggregate is volatile if one of its user-defined support functions is. */
 const FUNCTIONS = `
 SELECT p.oid::int8::float8 AS oid, p.proname AS name,
   CASE WHEN p.prokind = 'a' THEN EXISTS (
@@ -58,7 +58,7 @@ JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
 JOIN pg_catalog.pg_language l ON l.oid = p.prolang
 WHERE p.oid >= ${FIRST_OF_USERS} AND (${NOT_BUILT_IN} OR l.lanname = 'c')`;
 
-/** What expressions call, by the catalog that holds them. The kinds are resolved to functions below. */
+/** Lists the functions, operators and relations that each view, policy, domain, cast and operator refers to. */
 const CALLS = `
 WITH expression (source, owner, content) AS (
   SELECT 'relation', r.ev_class, r.ev_action::text FROM pg_catalog.pg_rewrite r
@@ -82,9 +82,9 @@ SELECT 'operator', o.oid::int8::float8, 'funcid', o.oprcode::oid::int8::float8
 FROM pg_catalog.pg_operator o JOIN pg_catalog.pg_namespace n ON n.oid = o.oprnamespace WHERE ${NOT_BUILT_IN}`;
 
 /**
- * Bodies are searched for the words: those of a dynamic statement stand there, too, and what stands there for something
- * else costs time only. In the tree of a rule or view, locking clauses are rowMarks; a foreign key's own are not
- * (RowMarkClause in parsenodes.h).
+ * Whether any function, rule or view may lock rows or tables. Function bodies are searched for the key words, which
+ * also finds dynamic SQL; a false match costs only time. In a stored tree, a locking clause appears as rowMarks
+ * (RowMarkClause in parsenodes.h). The locks of foreign key checks do not appear there.
  */
 const HIDES_LOCKS = `
 SELECT EXISTS (
@@ -104,7 +104,7 @@ interface CallRow {
   readonly oid: number;
 }
 
-/** Reads what the database's functions and views say about themselves. To be repeated after DDL. */
+/** Analyzes the definitions of the database's functions and views. Must be repeated after a schema change. */
 export async function loadSafety(client: ClientBase, known = new RememberedAnswers(client)): Promise<FunctionSafety> {
   await known.refresh();
   const functions = await known.ask<FunctionRow>(FUNCTIONS, 'functions', 'callers');
@@ -128,7 +128,7 @@ export async function loadSafety(client: ClientBase, known = new RememberedAnswe
 interface CalledFunction {
   readonly oid: number;
   readonly name: string;
-  /** Decided by its schema, because the proxy replaces some built-in functions. */
+  /** Whether the function is in pg_catalog. The OID is no guide, because the proxy replaces some built-ins. */
   readonly isBuiltIn: boolean;
 }
 
@@ -156,7 +156,8 @@ JOIN pg_catalog.pg_language l ON l.oid = p.prolang
 WHERE l.lanname NOT IN ('c', 'internal') AND p.prokind <> 'a' AND ${NOT_BUILT_IN}`;
 
 /**
- * Functions that run without being named by a statement: those that anything but another function or a view depends on.
+ * Lists the functions that can run without being named in a statement, such as trigger functions. A function qualifies
+ * if any object other than a function or a view depends on it.
  */
 const FIRED = `
 SELECT DISTINCT p.proname AS name FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_proc p ON p.oid = d.refobjid
@@ -165,7 +166,7 @@ WHERE d.refclassid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.classid <> 
     SELECT FROM pg_catalog.pg_rewrite r WHERE d.classid = 'pg_catalog.pg_rewrite'::pg_catalog.regclass AND r.oid = d.objid AND r.ev_type = '1'
   )`;
 
-/** Functions that call one of PostgreSQL's for advisory locks, or one another that does, and views over them. */
+/** Finds the functions that call an advisory lock function, directly or indirectly, and the views that use them. */
 async function loadHiddenAdvisory(
   client: ClientBase,
   known: RememberedAnswers,
@@ -210,7 +211,7 @@ async function namesOf(
   return new Set(rows.map(({ name }) => name));
 }
 
-/** Names of what mentions a lock function, one of `names`, or another of these. */
+/** Returns the functions whose bodies name an advisory lock function, directly or through other functions. */
 function closeOverNames(bodies: readonly { readonly name: string; readonly body: string }[]): Set<string> {
   const found = new Set<string>();
   if (!bodies.some(({ body }) => mentionsLocks(body))) return found;
@@ -223,7 +224,7 @@ function closeOverNames(bodies: readonly { readonly name: string; readonly body:
   return found;
 }
 
-/** The bodies of these functions, with those of the others among them that they call. */
+/** Returns the body of each function in `names`, joined with the bodies of all functions in `names` that it reaches. */
 function wholeBodies(
   rows: readonly { readonly name: string; readonly body: string }[],
   names: ReadonlySet<string>,
@@ -239,8 +240,9 @@ function wholeBodies(
 }
 
 /**
- * A function that is declared stable or immutable may all the same call one that is not: PostgreSQL keeps only its own
- * statements from writing. So a name in a body taints it, and so does dynamic SQL.
+ * Returns the names of the unsafe functions. A stable or immutable function can call a volatile function, because
+ * PostgreSQL makes only the function's own statements read-only. A function is therefore also unsafe if its body names
+ * an unsafe function or uses EXECUTE.
  */
 function closeOverBodies(functions: readonly FunctionRow[]): Set<string> {
   const names = new Set(functions.filter(({ volatile }) => volatile).map(({ name }) => name));
@@ -257,7 +259,7 @@ function closeOverBodies(functions: readonly FunctionRow[]): Set<string> {
   return names;
 }
 
-/** The object ids of functions that are unsafe, and of built-in operators in front of unsafe ones. */
+/** Returns a key such as `function 16400` for each unsafe function, user-defined or built-in. */
 function unsafeFunctions(
   functions: readonly FunctionRow[],
   volatileNames: ReadonlySet<string>,
@@ -268,7 +270,10 @@ function unsafeFunctions(
   return new Set([...ofUsers, ...builtIn].map(({ oid }) => `function ${oid}`));
 }
 
-/** `relation 16400`, `operator …`, `type …`: whatever calls an unsafe function, or a tainted view or operator. */
+/**
+ * Returns the relations, operators and types that call an unsafe function, directly or through a view or an operator.
+ * Each is a key such as `relation 16400`.
+ */
 function closeOverViews(calls: readonly CallRow[], unsafe: ReadonlySet<string>): Set<string> {
   const tainted = new Set<string>();
   for (let before = -1; before !== tainted.size;) {

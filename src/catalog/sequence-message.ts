@@ -3,24 +3,26 @@ import { literal } from '../runtime/sql-text.ts';
 import { signed, verified } from './signature.ts';
 
 /**
- * What multimaster.claim_values() and multimaster.extend_values() say that the other nodes must know
- * (sql/sequences/blocks.sql): by node, the values it holds.
+ * The allocations that multimaster.claim_values() and multimaster.extend_values() return for the other nodes
+ * (sql/sequences/blocks.sql). `blocks` lists the values of the sequence that each node has.
  */
 const CLAIMS = z.array(
   z.object({
     sequence: z.string(),
     fresh: z.boolean(),
     blocks: z.array(z.tuple([z.int(), z.string(), z.boolean()])),
-    /** The node that continues the sender's block (sql/sequence-order.ts). Sent from protocol version 8 on. */
+    /**
+     * In a handover, the node that continues the sender's block (sql/sequences/order.sql). Sent from protocol version 8
+     * on.
+     */
     recipient: z.int().optional(),
   }),
 );
 type Claims = z.infer<typeof CLAIMS>;
 
 /**
- * The transactional logical message by which a transaction tells the other nodes who hands out which values of
- * sequences from here on. Signed like a schema statement, for this one transaction: anybody may emit a message, and
- * this one moves sequences of others.
+ * Encodes and replays the logical message in which a transaction allocates sequence values to nodes. The message
+ * changes sequences on the other nodes, so it must not be forged. Like a schema statement, it is signed for one gid.
  */
 export class SequenceMessages {
   readonly #secret: string;
@@ -29,12 +31,12 @@ export class SequenceMessages {
     this.#secret = secret;
   }
 
-  /** `claims` is a JSON array, as PostgreSQL has answered it. */
+  /** Returns the signed message. `claims` is the JSON array of allocations that PostgreSQL returned. */
   encode(gid: string, claims: string): string {
     return signed(this.#secret, 'sequences', JSON.stringify({ gid, claims: CLAIMS.parse(JSON.parse(claims)) }));
   }
 
-  /** The statements that replay it; undefined when the content was not signed for this transaction. */
+  /** Returns the statements that replay the message, or undefined if it was not signed for this gid. */
   replay(content: Buffer, gid: string, mayRefuse = false): string[] | undefined {
     const body = verified(this.#secret, 'sequences', content);
     if (body === undefined) return undefined;
@@ -52,15 +54,18 @@ function replayStatements({ sequence, fresh, blocks, recipient }: Claims[number]
   ];
 }
 
-/** What multimaster.claim_values() found in the sequences that a transaction has used. */
+/** The result of multimaster.claim_values(), which checks the sequences that a transaction has used. */
 export interface SequenceClaims {
-  /** For the other nodes, as JSON; undefined where there is nothing to tell. */
+  /** The allocations to send to the other nodes, as JSON, or undefined if there are none. */
   readonly told: string | undefined;
-  /** The name of a sequence that has returned values of another node. */
+  /** The name of a sequence that has returned values that are allocated to another node. */
   readonly lost: string | undefined;
-  /** The OIDs of those that need new values. */
+  /** The OIDs of the sequences that need a new block. */
   readonly due: readonly number[];
-  /** Those that another transaction must claim, because this one's snapshot may be too old. `set`: by setval(). */
+  /**
+   * The sequences whose values must be allocated in a separate transaction, because the snapshot of this transaction
+   * may be too old. In each entry, `apart` is the OID, and `set` is true if setval() moved the sequence.
+   */
   readonly apart: readonly { readonly apart: number; readonly sequence: string; readonly set: boolean }[];
 }
 
@@ -70,10 +75,10 @@ type Finding =
   | { readonly due: number }
   | SequenceClaims['apart'][number];
 
-/** Undefined if the text is no result of multimaster.claim_values(). */
+/** Parses a result of multimaster.claim_values(). Returns undefined for any other text. */
 export function readClaims(answer: string | null): SequenceClaims | undefined {
   if (answer?.startsWith('[') !== true) return undefined;
-  // An array that is not ASCII comes as one string: its UTF-8 in hexadecimal.
+  // If the JSON has non-ASCII characters, it arrives as an array of one string: its UTF-8 bytes in hexadecimal.
   const json = answer.startsWith('["') ? Buffer.from(answer.slice(2, -2), 'hex').toString() : answer;
   const findings = JSON.parse(json) as Finding[];
   const told = findings.filter((one) => 'blocks' in one);

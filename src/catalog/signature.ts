@@ -1,14 +1,14 @@
 import { createHmac, timingSafeEqual } from 'node:crypto';
 
 /**
- * A text with a signature before it that only who knows the cluster's secret can make; one that was made for another
- * purpose is none.
+ * Returns `body` preceded by a signature, an HMAC with the cluster's secret. The signature covers `purpose`, so it
+ * cannot be reused for another kind of message.
  */
 export function signed(secret: string, purpose: string, body: string): string {
   return `${sign(secret, purpose, body)} ${body}`;
 }
 
-/** The text, if its signature is genuine. */
+/** Returns the body of a signed message, or undefined if the signature is invalid. */
 export function verified(secret: string, purpose: string, content: Buffer): string | undefined {
   const text = content.toString('utf8');
   const space = text.indexOf(' ');

@@ -1,15 +1,15 @@
 /**
- * How the sequences are made that a statement creates (sql/sequences/blocks.sql): a setting of the proxy's own, which
- * pg_settings does not list.
+ * The setting that selects how a statement's new sequences are divided among the nodes (sql/sequences/blocks.sql). It
+ * is a custom setting, so pg_settings does not list it.
  */
 export const SEQUENCES = 'multimaster.sequences';
 
 /**
- * Settings that can change what a schema statement means or makes, or what the values are that it stores: they travel
- * with it. A test goes through all that PostgreSQL 15 to 18 have, so that a new one is judged.
+ * The settings that are sent with a schema statement, because they can change its meaning, the objects that it creates
+ * or the values that it stores. A test requires every setting of PostgreSQL 15 to 18 to be classified.
  */
 const SETTINGS: readonly string[] = [
-  // How the text is read.
+  // Settings that affect how the statement and its literals are parsed.
   ...[
     'search_path',
     'standard_conforming_strings',
@@ -19,18 +19,18 @@ const SETTINGS: readonly string[] = [
     'xmloption',
   ],
   ...['DateStyle', 'IntervalStyle', 'TimeZone', 'timezone_abbreviations', 'lc_monetary', 'lc_numeric', 'lc_time'],
-  // What is made where it says nothing.
+  // Defaults for options that the statement omits.
   ...['default_table_access_method', 'default_toast_compression', 'default_text_search_config', 'password_encryption'],
   'default_tablespace',
-  // What is refused.
+  // Settings that decide whether a statement is refused.
   ...['check_function_bodies', 'allow_system_table_mods', 'allow_in_place_tablespaces', 'row_security'],
-  // How values become text.
+  // Settings that affect how values are converted to text.
   ...['bytea_output', 'extra_float_digits', 'quote_all_identifiers', 'xmlbinary'],
 ];
 
 /**
- * Those that came later than PostgreSQL 15.0, in minor versions too, and their defaults: sent only where they differ,
- * as one node may be older than another.
+ * Settings that were added after PostgreSQL 15.0, in major or minor releases, with their defaults. Another node's
+ * server may not have them, so they are sent only if they differ from the default.
  */
 export const NEWER_SETTINGS: Readonly<Record<string, string>> = {
   composite_type_mismatch: 'error',
@@ -41,6 +41,6 @@ export const NEWER_SETTINGS: Readonly<Record<string, string>> = {
 
 export const STATEMENT_SETTINGS: readonly string[] = [...SETTINGS, ...Object.keys(NEWER_SETTINGS), SEQUENCES];
 
-/** What is left to be sent. */
+/** Returns the settings to send, omitting each of NEWER_SETTINGS that has its default value. */
 export const withoutDefaults = (settings: Readonly<Record<string, string>>): Record<string, string> =>
   Object.fromEntries(Object.entries(settings).filter(([name, value]) => NEWER_SETTINGS[name] !== value));

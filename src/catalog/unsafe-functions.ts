@@ -1,18 +1,18 @@
 /**
- * Built-in functions that write, that reach beyond their own transaction, or that run a query they are given: a
- * statement that calls one is never treated as a plain read. Volatile built-ins that are missing here (random(),
- * clock_timestamp(), pg_sleep(), reading functions of all kinds) change nothing.
+ * Built-in functions that write, have effects outside their transaction, or run a query that is passed to them. A
+ * statement that calls any of them is never treated as a plain read. The volatile built-ins that are not listed, such
+ * as random(), clock_timestamp() and pg_sleep(), change nothing.
  */
 const NAMES = [
   // Sequences.
   ...['nextval', 'setval', 'setval_here'],
-  // Transaction ids: they assign one.
+  // Functions that assign a transaction ID or export a snapshot.
   ...['txid_current', 'pg_current_xact_id', 'pg_export_snapshot'],
-  // Settings of the session, such as the proxy's own.
+  // set_config() can change any setting of the session, including those that the proxy relies on.
   ...['set_config'],
-  // Notifications, and large objects by the fastpath's names.
+  // Notifications, and the large object functions whose names lack the prefix lo_.
   ...['pg_notify', 'loread', 'lowrite'],
-  // They run a query that is in a string, or behind a cursor, or one over a whole table, schema or database.
+  // Functions that run a query given as a string or a cursor, or that read a whole table, schema or database.
   ...['query_to_xml', 'query_to_xmlschema', 'query_to_xml_and_xmlschema', 'cursor_to_xml', 'cursor_to_xmlschema'],
   ...['table', 'schema', 'database'].flatMap((source) => [`${source}_to_xml`, `${source}_to_xml_and_xmlschema`]),
   ...['ts_rewrite', 'ts_stat'],
@@ -23,7 +23,7 @@ const NAMES = [
   ...['pg_create_logical_replication_slot', 'pg_create_physical_replication_slot', 'pg_drop_replication_slot'],
   ...['pg_copy_logical_replication_slot', 'pg_copy_physical_replication_slot', 'pg_replication_slot_advance'],
   ...['pg_logical_slot_get_changes', 'pg_logical_slot_get_binary_changes', 'pg_sync_replication_slots'],
-  // The server as a whole, and other sessions.
+  // Functions that affect the whole server or other sessions.
   ...[
     'pg_backup_start',
     'pg_backup_stop',
@@ -37,7 +37,7 @@ const NAMES = [
   ...['pg_import_system_collations', 'pg_extension_config_dump', 'pg_stat_force_next_flush', 'system'],
 ];
 
-/** Whole families, by how their names begin. */
+/** Name prefixes of whole families of unsafe functions. */
 const PREFIXES = [
   'lo_',
   'pg_advisory_',
@@ -48,7 +48,7 @@ const PREFIXES = [
   'binary_upgrade_',
   'dblink',
 ];
-/** Members of those families that only read. */
+/** Functions that match one of PREFIXES but only read. */
 const EXCEPTIONS = new Set([
   ...['lo_get', 'pg_replication_origin_oid', 'pg_replication_origin_progress'],
   ...['pg_replication_origin_session_is_setup', 'pg_replication_origin_session_progress'],
@@ -56,7 +56,7 @@ const EXCEPTIONS = new Set([
 
 const names: ReadonlySet<string> = new Set(NAMES);
 
-/** Whether a built-in function (by its bare, folded name) must not run in a statement that is treated as a read. */
+/** Whether a built-in function must not run in a plain read. `name` is unqualified and case-folded. */
 export function isUnsafeBuiltin(name: string): boolean {
   if (names.has(name)) return true;
   return !EXCEPTIONS.has(name) && PREFIXES.some((prefix) => name.startsWith(prefix));

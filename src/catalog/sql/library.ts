@@ -87,7 +87,7 @@ const FILES: readonly string[] = [
   'temporary/functions.sql',
   'base/own-objects.sql',
   'replay/session-state.sql',
-  // These modules change the objects of all others.
+  // These modules come last, because they alter the objects of all other modules.
   'base/pinned-settings.sql',
   'security/own-privileges.sql',
   // These files have only fragments.
@@ -99,7 +99,7 @@ const FILES: readonly string[] = [
   'triggers/trigger-functions.sql',
 ];
 
-// The files are read together with the code, because an upgrade may replace the package beneath a running proxy.
+// The files are read when this module is loaded, because an upgrade may replace the package while the proxy runs.
 const library = new SqlLibrary(
   readSqlFiles(new URL('./', import.meta.url), FILES, { isBuilt: import.meta.url.endsWith('.js') }),
   VALUES,

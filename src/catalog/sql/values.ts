@@ -81,7 +81,8 @@ export const VALUES: Values = {
   SEQUENCES,
   TAG_NOTICE,
 
-  // The UTF-8 of an escape, as a number, is this plus the two high bits of its byte times 256, plus the other six.
+  // The base for escapes (postgres/encoding/codec.ts). Read as a number, the UTF-8 encoding of the escape for byte b is
+  // ESCAPE_UTF8 + (b >> 6) * 256 + (b & 63).
   ESCAPE_UTF8: Buffer.from(String.fromCodePoint(ESCAPE_BASE)).readUInt32BE(),
   RELEASED_HINT: literal(RELEASED.hint),
   RELEASED_REASON: literal(RELEASED.reason),
