@@ -75,7 +75,7 @@ BEGIN
         CONTINUE WHEN NOT EXISTS (
           SELECT FROM pg_catalog.pg_locks l WHERE {{is_own_write_lock}} AND l.relation OPERATOR(pg_catalog.=) one);
       END IF;
-      {{find_quiet}}
+      {{check_sequence_range}}
       IF NOT FOUND THEN RETURN NULL; END IF;
     END LOOP;
   END IF;
@@ -106,7 +106,7 @@ BEGIN
   END IF;
   FOREACH one IN ARRAY confined_to LOOP
     CONTINUE WHEN NOT (looks_after_sequences AND {{was_read(one)}});
-    {{find_quiet}}
+    {{check_sequence_range}}
     IF NOT FOUND THEN RETURN NULL; END IF;
   END LOOP;
   RETURN {{emit_gid(pg_catalog.current_setting('synchronous_commit'))}};
@@ -127,7 +127,7 @@ pg_catalog.pg_stat_get_xact_blocks_fetched({{sequence}}) OPERATOR(pg_catalog.>) 
 -- Whether the transaction may have used sequence `s`. Using a cached value leaves no trace in the counters.
 {{was_read(s.seqrelid)}} OR s.seqcache OPERATOR(pg_catalog.>) 1
 
--- @define find_quiet
+-- @define check_sequence_range
 -- Sets FOUND if the sequence in the variable `one` is within the range in which it needs no allocation. Reading the
 -- value here makes the sequence appear used to later checks.
 PERFORM FROM multimaster.sequence_run k

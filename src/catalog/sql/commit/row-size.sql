@@ -56,7 +56,7 @@ GRANT EXECUTE ON FUNCTION multimaster.refuse_long_rows(bigint, bigint) TO PUBLIC
 -- rest of the row's message.
 1073000000
 
--- @define long_row_min_pieces
+-- @define long_row_min_chunks
 -- A lower bound for the number of TOAST chunks of an oversized row. Compression shrinks a value to about 1% at best.
 1000
 
@@ -78,5 +78,5 @@ pg_catalog.clock_timestamp()
 -- @define refuse_long_rows
 -- PL/pgSQL that checks for oversized rows, if the transaction may have written any.
 IF {{may_have_long_rows}} THEN
-  PERFORM multimaster.refuse_long_rows({{max_row_bytes}}, {{long_row_min_pieces}});
+  PERFORM multimaster.refuse_long_rows({{max_row_bytes}}, {{long_row_min_chunks}});
 END IF;

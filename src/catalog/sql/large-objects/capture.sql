@@ -83,7 +83,7 @@ BEGIN
         SELECT o.pageno, o.data, {{is_own_row(o)}} AS is_own FROM (
           SELECT tableoid, ctid, xmin, x.pageno, x.data FROM pg_largeobject x
           WHERE x.loid = one.loid AND x.pageno > last AND {{is_recent(x.xmin)}} ORDER BY x.pageno
-          LIMIT {{pages_per_piece}}
+          LIMIT {{pages_per_batch}}
         ) o OFFSET 0
       ) p HAVING count(*) > 0;
       EXIT WHEN NOT FOUND;
@@ -104,7 +104,7 @@ BEGIN
         string_agg(p.data, '' ORDER BY p.pageno) AS content
       FROM (
         SELECT o.loid, o.pageno, o.data,
-          (row_number() OVER (PARTITION BY o.loid ORDER BY o.pageno) - 1) / {{pages_per_piece}} AS part
+          (row_number() OVER (PARTITION BY o.loid ORDER BY o.pageno) - 1) / {{pages_per_batch}} AS part
         FROM pg_largeobject o
         WHERE o.ctid >= format('(%s,0)', greatest(behind - {{blocks_per_scan}}, 0))::tid
           AND o.ctid < format('(%s,0)', behind)::tid AND {{is_own_row(o)}}
@@ -146,7 +146,7 @@ $function$;
 
 GRANT EXECUTE ON FUNCTION multimaster.tell_large_objects() TO PUBLIC;
 
--- @define pages_per_piece
+-- @define pages_per_batch
 -- The number of large object pages that are sent in one row: 256 kB.
 128
 
