@@ -25,9 +25,9 @@ WITH RECURSIVE function AS (
   SELECT p.oid, p.proname, l.lanname NOT IN ('c', 'internal') AS is_interpreted
   FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = p.prolang
   WHERE CASE
-    -- Those for XML read views, and are declared stable.
+    -- The XML export functions are declared stable, but they read views, which can call any function.
     WHEN p.oid < 16384 THEN (p.provolatile = 'v' OR p.proname ~ '_to_xml') AND p.proname <> ALL ('{${HARMLESS}}')
-    -- Whatever a user's function is declared to be, it may call one that writes.
+    -- Regardless of its declared volatility, a user-defined function may call a function that writes.
     ELSE l.lanname NOT IN ('c', 'internal') OR p.prokind = 'a'
       OR ${MAY_WRITE} AND coalesce(p.probin, '') <> ALL ('{${HARMLESS_LIBRARIES}}') END
 ), expression (relation, tree) AS (
@@ -54,7 +54,7 @@ WITH RECURSIVE function AS (
   UNION SELECT t.tgrelid FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid
     WHERE p.oid >= 16384 AND (p.pronamespace::regnamespace::text, p.proname) <> ('multimaster', 'on_bypass')
   UNION SELECT confrelid FROM pg_catalog.pg_constraint WHERE 'd' IN (confupdtype, confdeltype)
-  -- No counter tells that a cached value was used.
+  -- The probe cannot detect the use of a cached sequence value, because no statistics counter shows it.
   UNION SELECT u.relation FROM sequence u JOIN pg_catalog.pg_sequence s ON s.seqrelid = u.oid WHERE s.seqcache > 1
   UNION SELECT ${ANYWHERE} FROM function f WHERE f.oid IN (
     SELECT oprcode::oid FROM pg_catalog.pg_operator WHERE oid >= 16384
@@ -64,7 +64,7 @@ WITH RECURSIVE function AS (
   UNION SELECT l.source FROM relation r JOIN leads l ON l.target = r.oid
 ), counted (relation, sequence) AS (
   SELECT relation, oid FROM sequence
-  -- A partition has its parent's identity.
+  -- A partition uses the sequence of its parent's identity column.
   UNION SELECT i.inhrelid, c.sequence FROM counted c JOIN pg_catalog.pg_inherits i ON i.inhparent = c.relation
 )
 SELECT EXISTS (SELECT FROM relation WHERE oid = ${ANYWHERE}) AS is_anywhere,
