@@ -1,5 +1,5 @@
--- What the status says, for SQL: the proxy hands it to PostgreSQL before a statement that names one of these views
--- (session/features/questions.ts), as it does for the functions in transactions/outcome.sql.
+-- Views of the proxy's status. Before a statement that names one of these views, the proxy stores the status in a
+-- setting (session/features/questions.ts). The functions in transactions/outcome.sql work in the same way.
 
 -- @install
 

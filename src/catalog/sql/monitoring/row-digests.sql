@@ -1,6 +1,8 @@
--- What the comparison in the background reads (src/comparison). A _chunk_ is the part of a table whose keys lie above
--- `after` and up to `through`, where null is no bound. If `most` is given, the function chooses `through` so that the
--- chunk has that many rows. The result is a Chunk of comparison/chunk.ts, or null if there is no such table.
+-- The digests by which the nodes compare their data in the background (src/comparison).
+--
+-- A _chunk_ is the part of a table whose keys are greater than `after` and at most `through`; a null bound means no
+-- limit. If `most` is given, a digest function chooses `through` so that the chunk has that many rows. The result is a
+-- Chunk of comparison/chunk.ts.
 
 -- @install
 
@@ -12,7 +14,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   ORDER BY 1
 $function$;
 
--- The transaction may write catalog rows, and must be rolled back.
+-- Returns the digests of a chunk, or null if there is no such table. Reading as the table's owner may write catalog
+-- rows, so the caller must roll back the transaction.
 CREATE OR REPLACE FUNCTION multimaster.digest_rows(name text, after text[], through text[], most int) RETURNS json
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET row_security = off SET constraint_exclusion = off
 SET max_parallel_workers_per_gather = 0 AS $function$
@@ -24,7 +27,8 @@ DECLARE
 BEGIN
   IF relation IS NULL THEN RETURN NULL; END IF;
   owner := multimaster.role_to_read(relation);
-  -- A constant of a built-in type runs no code of a user's.
+  -- Only a primary key of built-in types divides the table into chunks, because parsing a bound of another type could
+  -- run a user's code.
   SELECT string_agg(format('t.%I AS k%s, ', a.attname, u.n), '' ORDER BY u.n) AS columns,
     string_agg('k' || u.n, ', ' ORDER BY u.n) AS names,
     string_agg(format('k%s::text', u.n), ', ' ORDER BY u.n) AS texts,
@@ -52,6 +56,7 @@ BEGIN
 END
 $function$;
 
+-- Returns the text of a condition that compares the key columns with "bound", or 'true' if there is no bound.
 CREATE OR REPLACE FUNCTION multimaster.key_condition(names text, types text[], operator text, bound text[]) RETURNS text
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT coalesce('(' || names || ') ' || operator || ' ('
@@ -59,8 +64,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
   FROM unnest(bound, types) WITH ORDINALITY b (value, type, n) WHERE bound IS NOT NULL
 $function$;
 
--- The same for the definitions of the database's objects. Each has a bucket under its name. Null while a job runs,
--- which each node does at its own pace.
+-- Like digest_rows(), but for the definitions of relations and functions. Each object is a bucket of its own,
+-- identified by its name. Returns null while a job runs, because the nodes finish a job at different times.
 CREATE OR REPLACE FUNCTION multimaster.digest_schema(after text[], through text[], most int) RETURNS json
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
 BEGIN

@@ -1,8 +1,9 @@
 -- The text by which `pgmm verify` and the background comparison compare a row.
 
 -- @export compared_row(relation)
--- The text of `ROW(a, b)` with the columns of a relation by name, so that their order does not matter. Two nodes
--- have the same row if this expression has the same text there.
+-- Builds the expression `ROW(a, b, ...)` from the columns of a relation. The columns are sorted by name, so their
+-- physical order does not matter. A row is equal on two nodes if the value of that expression has the same text on
+-- both.
 'ROW(' || coalesce((
   SELECT string_agg(concat_ws(', ', quote_ident(a.attname), {{binary_form(a.atttypid, quote_ident(a.attname))}}), ', '
     ORDER BY a.attname)

@@ -1,6 +1,6 @@
--- Rows travel as text. Where the text of an extension's type may drop digits, a trigger compares the binary form of
--- each value with that of its text, and refuses a value that the other nodes would get differently. The trigger is
--- marked as internal, like the guard's. Other tables have none.
+-- Rows are replicated as text, and the text of an extension's type may lose digits. A table with a column of such a
+-- type gets a trigger that converts each value to text and back. If that changes the binary form, the trigger refuses
+-- the value, because the other nodes would store a different one. The trigger is marked as internal, like the guard's.
 
 -- @install
 
@@ -29,7 +29,7 @@ BEGIN
 END
 $function$;
 
--- Puts the trigger on a table and its heirs, or takes it off.
+-- Creates or drops the on_inexact() trigger of a table and of its child tables, as their column types require.
 CREATE OR REPLACE FUNCTION multimaster.fix_exact(relation regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $function$
 DECLARE
@@ -37,7 +37,7 @@ DECLARE
 BEGIN
   PERFORM multimaster.fix_exact(i.inhrelid) FROM pg_inherits i WHERE i.inhparent = relation
     AND (SELECT c.relkind = 'r' AND c.relpersistence = 'p' FROM pg_class c WHERE c.oid = i.inhrelid);
-  -- Most tables have built-in types only, and are spared the planning of the second query.
+  -- Most tables have only built-in types. This cheap test saves them the planning of the query below.
   IF EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.atttypid >= 16384) THEN
     is_needed := {{has_inexact_column(relation)}};
   END IF;
@@ -56,13 +56,15 @@ END
 $function$;
 
 -- @define exact_output
--- The output functions of extensions whose text is known to be exact, by their names in C.
+-- The C names of output functions that extensions use and that are known to lose no precision.
 '{LWGEOM_out,geography_out,RASTER_out,vector_out,halfvec_out,sparsevec_out,hstore_out,textout,ltree_out,cube_out}'
 
 -- @define binary_form(type, value)
--- The text of an expression for the binary form of a value, or null where the value's text will do. `type` and
--- `value` are SQL for the type's OID and for the text of the value. A type without a binary form, such as box2d, may
--- have a cast to one with it. Only functions written in C are called, and nothing of schema multimaster.
+-- Builds an expression that returns the binary form of a value. The result is null if the value's text form is
+-- sufficient. `type` evaluates to the OID of the type, and `value` to the SQL text that refers to the value.
+--
+-- A type without a binary form, such as box2d, is first cast to a type that has one, if there is such a cast. The
+-- expression calls only C functions, and uses nothing in schema multimaster.
 CASE WHEN {{type}} >= 16384 THEN (
   WITH RECURSIVE part (oid, in_array) AS (
     SELECT {{type}}, false

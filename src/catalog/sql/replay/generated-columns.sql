@@ -1,17 +1,20 @@
--- Stored generated columns by functions of users. Every node computes them, as PostgreSQL takes no value for them, and
--- before version 18 decodes none. So a trigger on such a table adds up checksums of the rows that are written, at the
--- origin and on replay, in the setting `multimaster.checksums`. The origin tells its sums, and replay fails where it
--- has others. The trigger is marked as internal, like the guard's. Other tables have none, and pay nothing.
+-- Verifies stored generated columns that call user-defined functions, which may be wrongly declared IMMUTABLE. Every
+-- node must compute such a column itself: PostgreSQL accepts no value for it, and before version 18 does not decode it.
+--
+-- A trigger on the table adds up checksums of the written rows in the setting `multimaster.checksums`, both on the
+-- origin and during replay. The origin sends its sums, and a replay fails if its own sums differ. The trigger is marked
+-- as internal, like the guard's. Tables without such a column have no trigger and no overhead.
 
 -- @install
 
+-- Whether the table needs checksums, because a stored generated column calls a user-defined function.
 CREATE OR REPLACE FUNCTION multimaster.has_doubtful_column(relation regclass) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   RETURN EXISTS (
     SELECT FROM pg_attribute a JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
     WHERE a.attrelid = relation AND CASE WHEN a.attgenerated = 's' THEN {{calls_user_function(d.adbin)}} END
-  -- What the script of an extension puts into its tables is each node's own.
+  -- The tables of extensions are exempt, because an extension's script fills them separately on each node.
   ) AND NOT EXISTS (
     SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = relation AND d.deptype = 'e');
 END
@@ -22,13 +25,14 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{checksum_settings}} AS 
 DECLARE
   sums jsonb := {{checksums}};
 BEGIN
-  -- PERFORM would start a query for each row.
+  -- This is an assignment because PERFORM would start a query for each row.
   sums := {{add_checksum(tg_relid::regclass::text, {{row_checksum(new)}})}};
   RETURN NULL;
 END
 $function$;
 
--- For a table whose rows are all sent: replay inserts them.
+-- Adds the checksums of all rows of a table whose whole contents are being sent. A replay inserts those rows, so its
+-- trigger adds the same checksums.
 CREATE OR REPLACE FUNCTION multimaster.add_all_checksums(relation regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{checksum_settings}} AS $function$
 DECLARE
@@ -36,13 +40,15 @@ DECLARE
   added numeric;
 BEGIN
   IF NOT multimaster.has_doubtful_column(relation) THEN RETURN; END IF;
-  -- Always as the owner, who can define the cast of a row to text. COALESCE keeps the row from being expanded.
+  -- The query always runs as the table's owner, because the owner can define the cast from the row type to text.
+  -- COALESCE keeps t.* from being expanded into columns.
   added := multimaster.ask_owner(multimaster.owner_of(relation), relation, 'coalesce(t.*) AS whole',
     $query$SELECT coalesce(sum({{row_checksum(whole)}}), 0) FROM source$query$);
   PERFORM {{add_checksum(relation::text, added)}};
 END
 $function$;
 
+-- Sends the sums to the other nodes in a logical message, and resets them.
 CREATE OR REPLACE FUNCTION multimaster.tell_checksums() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -51,7 +57,8 @@ BEGIN
 END
 $function$;
 
--- Only of tables that both nodes have a sum of: one of them may not have the trigger yet.
+-- During replay, fails if this node's sums differ from the origin's, which are in "told". A table is compared only if
+-- both nodes have a sum for it, because one node may not have created the trigger yet.
 CREATE OR REPLACE FUNCTION multimaster.compare_checksums(told bytea) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -67,7 +74,7 @@ BEGIN
 END
 $function$;
 
--- Puts the trigger on a table and its heirs, or takes it off.
+-- Creates, enables or drops the checksum trigger of a table and of its child tables, as their columns require.
 CREATE OR REPLACE FUNCTION multimaster.fix_generated(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -92,7 +99,8 @@ BEGIN
 END
 $function$;
 
--- At the start of a proxy. Where a transaction in doubt has the table locked, it is left to the next start.
+-- Updates a table's checksum and exactness triggers when a proxy starts. Returns false if the table is locked, for
+-- example by a transaction in doubt. The next start then tries again.
 CREATE OR REPLACE FUNCTION multimaster.fix_generated_unless_locked(relation regclass) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $function$
 BEGIN
@@ -109,13 +117,14 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.tell_checksums() TO PUBLIC;
 
 -- @export calls_user_function(tree)
--- Whether expression `tree` calls a function that is IMMUTABLE only by the word of a user.
+-- Whether expression `tree` calls a user-defined function that is not written in C. Such a function may be wrongly
+-- declared IMMUTABLE.
 EXISTS (
   SELECT FROM pg_catalog.regexp_matches({{tree}}::pg_catalog.text, ':(?:op)?funcid ([0-9]{5,})', 'g') m
   WHERE (SELECT p.oid >= 16384 AND p.probin IS NULL FROM pg_catalog.pg_proc p WHERE p.oid = m[1]::pg_catalog.oid))
 
 -- @define checksum_settings
--- The same text of a value in every session.
+-- SET clauses that give a value the same text, and thus the same checksum, in every session.
 SET datestyle = ISO SET timezone = UTC SET intervalstyle = postgres SET extra_float_digits = 3
 SET bytea_output = hex SET lc_monetary = 'C'
 
@@ -126,6 +135,6 @@ SET bytea_output = hex SET lc_monetary = 'C'
 coalesce(nullif(current_setting('multimaster.checksums', true), ''), '{}')::jsonb
 
 -- @define add_checksum(table, more)
--- Keeps the variable `sums`, with more added to that of a table.
+-- Adds `more` to the sum of `table` in the JSON variable `sums`, and stores the result in multimaster.checksums.
 set_config('multimaster.checksums',
   (sums || jsonb_build_object({{table}}, coalesce((sums -> ({{table}}))::numeric, 0) + {{more}}))::text, true)

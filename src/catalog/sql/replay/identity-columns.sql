@@ -1,7 +1,9 @@
--- Lets an UPDATE of replay set a column that is GENERATED ALWAYS AS IDENTITY. DELETE and INSERT could set it too, but a
--- statement that waits for the row would then skip it. Only a BEFORE trigger can, so the transaction adds one that
--- nobody else sees, and removes it before PREPARE. It writes `pg_trigger` itself, because CREATE TRIGGER would lock out
--- all other writers.
+-- Lets a replayed UPDATE set a column that is GENERATED ALWAYS AS IDENTITY. DELETE and INSERT could set the column too,
+-- but a concurrent statement that waits for the row would then skip it.
+--
+-- In an UPDATE, only a BEFORE trigger can set such a column. The replay therefore adds a trigger and removes it before
+-- PREPARE, so that no other transaction sees it. The trigger is inserted directly into `pg_trigger`, because CREATE
+-- TRIGGER would lock out all other writers.
 
 -- @install
 
@@ -11,8 +13,8 @@ DECLARE
   wanted text := coalesce(current_setting('{{IDENTITY_VALUES}}', true), '');
 BEGIN
   IF wanted = '' OR pg_trigger_depth() > 1 THEN RETURN new; END IF;
-  -- Any role's code can change the setting during a replay, so the role must be one that could replace the row, and
-  -- must not come from a SECURITY DEFINER function.
+  -- During a replay, the code of any role can change the setting read above. So the current role must have the
+  -- privileges to delete and reinsert the row anyway, and must not have got them from a SECURITY DEFINER function.
   IF NOT pg_has_role(session_user, current_user, 'MEMBER') OR NOT EXISTS (
     SELECT FROM pg_class c WHERE c.oid = ANY (tg_relid || ARRAY(SELECT pg_partition_ancestors(tg_relid)::oid))
       AND (pg_has_role(c.relowner, 'USAGE')
@@ -24,7 +26,8 @@ BEGIN
 END
 $function$;
 
--- Makes PostgreSQL read a table's triggers again. A change of a foreign key does so without a lock (inval.c).
+-- Invalidates a table's relcache entry, so that PostgreSQL reloads its triggers. Inserting and deleting a dummy foreign
+-- key in pg_constraint does so without locking the table (inval.c).
 CREATE OR REPLACE FUNCTION multimaster.invalidate_table(relation oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -40,6 +43,7 @@ BEGIN
 END
 $function$;
 
+-- Adds the on_identity() trigger to a table, until close_identity().
 CREATE OR REPLACE FUNCTION multimaster.open_identity(relation regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -47,7 +51,7 @@ DECLARE
   leaf oid;
 BEGIN
   EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', relation);
-  -- The table, or its partitions.
+  -- The trigger goes on the table itself or, if the table is partitioned, on each leaf partition.
   FOR leaf IN SELECT c.oid FROM pg_class c WHERE c.relkind = 'r'
     AND c.oid = ANY (relation || ARRAY(SELECT p.relid FROM pg_partition_tree(relation) p))
   LOOP
@@ -66,8 +70,9 @@ $function$;
 
 DROP FUNCTION IF EXISTS multimaster.close_identity(regclass);
 
--- Searches all triggers, because a partition may have been detached or dropped since. Fails unless each was in effect
--- all the time: VACUUM clears relhastriggers if it sees no trigger.
+-- Removes the triggers that open_identity() has added. It scans all of pg_trigger, because a partition may have been
+-- detached or dropped since. It fails unless each trigger was in effect the whole time: a concurrent VACUUM cannot see
+-- the uncommitted trigger, and may have cleared relhastriggers.
 CREATE OR REPLACE FUNCTION multimaster.close_identity() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = on AS $function$
 DECLARE
@@ -85,9 +90,11 @@ END
 $function$;
 
 -- @define sets_identity
--- Whether `open_identity` has added trigger `t`. An owner can rename a trigger, but cannot use this function.
+-- Whether trigger `t` was added by open_identity(). The test is by function, because a table's owner can give a trigger
+-- any name, but cannot create a trigger with this function.
 (t.tgfoid = 'multimaster.on_identity'::pg_catalog.regproc)
 
 -- @define identity_trigger_name
--- The name is unique among concurrent transactions, and records the version of the table's row `c` in `pg_class`.
+-- The name of the trigger on the table whose `pg_class` row is `c`. The transaction ID makes the name unique among
+-- concurrent transactions, and the row's xmin lets close_identity() detect that the row has changed.
 concat_ws(' ', 'multimaster_identity', pg_current_xact_id(), c.xmin)

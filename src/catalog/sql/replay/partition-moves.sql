@@ -1,8 +1,10 @@
--- The functions for replication/apply/partition-moves.ts. Only the last one locks a table of a user.
+-- Functions for replaying the move of a row to another partition (replication/apply/partition-moves.ts). Of these, only
+-- lock_move_sources() locks a user's table.
 
 -- @install
 
--- Returns the lowest table above both partitions, or null if its owner cannot move a row by an UPDATE of it.
+-- Returns the lowest common ancestor of two partitions. Returns null if an UPDATE of that table, run as its owner,
+-- cannot be used to move a row between them.
 CREATE OR REPLACE FUNCTION multimaster.table_to_move(source regclass, target regclass) RETURNS oid
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -11,7 +13,7 @@ DECLARE
   ancestor oid := above[level];
   owner oid := (SELECT c.relowner FROM pg_class c WHERE c.oid = ancestor);
 BEGIN
-  -- The UPDATE can run the code of every partition.
+  -- The UPDATE can run the code of every partition, so each must belong to the same owner or to a superuser.
   IF EXISTS (
     WITH RECURSIVE below (relation) AS (
       SELECT ancestor UNION ALL SELECT i.inhrelid FROM below b JOIN pg_inherits i ON i.inhparent = b.relation)
@@ -20,7 +22,7 @@ BEGIN
   ) OR EXISTS (
     SELECT FROM unnest(ARRAY[source, target]) p (relation)
     WHERE {{generated_columns(p.relation)}} <> {{generated_columns(ancestor)}}
-  -- PostgreSQL refuses to move a row out of a referenced table that lies in between.
+  -- PostgreSQL refuses the move if a foreign key references a table between the source and the ancestor.
   ) OR level > 2 AND EXISTS (
     SELECT FROM pg_constraint k WHERE k.confrelid = ANY (above[2:level - 1]) AND k.conparentid = 0
   ) THEN RETURN NULL; END IF;
@@ -28,7 +30,8 @@ BEGIN
 END
 $function$;
 
--- Returns the columns of the partition keys above a partition, with the equality operators that prune the others.
+-- Returns the partition key columns of a partition's ancestors, each with the equality operator that allows partition
+-- pruning.
 CREATE OR REPLACE FUNCTION multimaster.partition_keys(relation regclass) RETURNS TABLE (name name, equals text)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT a.attname, format('OPERATOR(%s.%s)', o.oprnamespace::regnamespace, o.oprname)
@@ -42,7 +45,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   JOIN pg_operator o ON o.oid = m.amopopr
 $function$;
 
--- Locks the partitions whose deleted rows may have moved to "target", if its triggers or checks can write in between.
+-- Locks the partitions from which rows may have moved to "target", if a trigger or CHECK constraint of the target can
+-- write. Such writes are decoded between the DELETE and the INSERT of a move, so replay cannot combine the two into an
+-- UPDATE. "check_writes" is true if a CHECK constraint can write.
 CREATE OR REPLACE FUNCTION multimaster.lock_move_sources(sources oid[], target oid, check_writes boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -66,10 +71,10 @@ ARRAY(
   SELECT a.attname FROM pg_attribute a WHERE a.attrelid = {{relation}} AND a.attgenerated <> '' ORDER BY 1)
 
 -- @define may_write_pattern
--- Matches the source of a function that may write something that logical decoding shows.
+-- Matches the source of a function that may make changes that logical decoding shows.
 '[[:<:]]((insert|update|delete|merge|truncate|execute|create|alter|drop)[[:space:]("]'
 '|lo_|lowrite|pg_logical_emit_message)'
 
 -- @define prose_pattern
--- Matches a line of comment, and the message of RAISE, in a string constant of SQL.
+-- Matches comment lines and the messages of RAISE in a function's source. Their words must not count as statements.
 E'^[ \t]*--.*|[[:<:]]raise( +[a-z]+)? +''[^'']*'''

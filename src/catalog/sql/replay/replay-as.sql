@@ -1,8 +1,10 @@
--- What replication/apply/role-pipeline.ts calls for a table that reaches a user's code.
+-- Functions that replay changes as an ordinary role, for tables whose use can run a user's code. The caller is
+-- replication/apply/role-pipeline.ts.
 
 -- @install
 
--- Keeps the schemas in which only the role, or one with all its privileges, can create objects.
+-- Reduces a search path to the schemas that the role can trust. In those, objects can be created only by the role
+-- itself and by roles that have all its privileges.
 CREATE OR REPLACE FUNCTION multimaster.trusted_path(role name, path text) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 BEGIN
@@ -19,6 +21,7 @@ BEGIN
 END
 $function$;
 
+-- Whether the role has all of "privileges" on the table, and is not restricted by row security.
 CREATE OR REPLACE FUNCTION multimaster.may_write(role name, relation regclass, privileges text[]) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 BEGIN
@@ -32,12 +35,15 @@ $function$;
 
 DROP FUNCTION IF EXISTS multimaster.replay_as(name, text[], text, name, name, regclass, text[]);
 
--- Runs statements about an owner's tables, and returns their numbers of rows. Given a question instead, it returns the
--- answer, which is an array of numbers.
+-- Runs statements on the tables of "owner", and returns their row counts. If the query "question" is given instead,
+-- returns its result, which is an array of numbers.
 --
--- "path" is the search path of the client, whose role is "writer". The owner uses a schema of it only if that cannot
--- give the writer the owner's rights. If "relation" is given, a superuser owns it, so its code is safe for the writer.
--- The writer then runs the statements if it has the privileges; if not, it wrote through a function or view.
+-- "writer" is the role of the client on the origin, and "path" is its search path. The owner searches a schema of that
+-- path only if doing so cannot give the writer the owner's privileges.
+--
+-- "relation" is given only if a superuser owns the table, so that the table's code is safe for the writer. The
+-- statements then run as the writer, provided that it has "privileges". A writer without them wrote through a function
+-- or view, and the statements run as the owner.
 CREATE OR REPLACE FUNCTION multimaster.replay_as(owner name, statements text[], path text, writer name,
   session_role name, relation regclass, privileges text[], question text) RETURNS bigint[]
 LANGUAGE plpgsql AS $function$
@@ -56,7 +62,7 @@ BEGIN
   result := multimaster.run_as(owner, statements,
     coalesce(question, $$SELECT pg_catalog.current_setting('multimaster.checksums', true)$$),
     current_setting('{{SLOT}}'), session_role, concat(coalesce(nullif(path, ''), 'pg_catalog'), ', pg_temp'));
-  -- The operation has restored the settings, but not the advisory locks.
+  -- run_as() restores the settings, but does not release advisory locks that the role's code has taken.
   nothing := pg_advisory_unlock_all();
   IF question IS NOT NULL THEN RETURN result.answer; END IF;
   nothing := set_config('multimaster.checksums', coalesce(result.answer, ''), true);
@@ -64,7 +70,8 @@ BEGIN
 END
 $function$;
 
--- Lets an owner reach all rows of its table, although it has revoked its own privileges or forced row security.
+-- Creates a view through which an owner can read and write all rows of its table, even if it has revoked its own
+-- privileges or forced row security.
 CREATE OR REPLACE FUNCTION multimaster.create_owner_view(view text, relation regclass, owner name) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -74,8 +81,9 @@ BEGIN
 END
 $function$;
 
--- A security-restricted operation cannot defer the check of a key, so this disables it until fix_deferrable(). The
--- origin has checked the key against every transaction but those of other nodes, and the lock conflicts with those.
+-- Disables the checks of a table's deferrable keys during replay, until fix_deferrable() is called. A
+-- security-restricted operation cannot defer such a check. Skipping it is safe: the origin has checked the keys against
+-- all transactions except concurrent ones on other nodes, and the table lock conflicts with those.
 CREATE OR REPLACE FUNCTION multimaster.waive_keys(relation regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

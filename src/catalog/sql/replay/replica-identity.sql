@@ -1,10 +1,12 @@
--- Replica identities. A published table without one can't be updated (55000), and each partition leaf needs its own. So
--- a table without an immediate, valid primary key that is sent as a whole gets REPLICA IDENTITY FULL, and DEFAULT again
--- once it has one. An identity that the user chose and that works is left alone. Deferrable keys are made to hold on
--- replay.
+-- Gives every table and leaf partition a replica identity, because an UPDATE of a published table without one fails
+-- with 55000. A table without a usable primary key (see is_identity) gets REPLICA IDENTITY FULL, and returns to DEFAULT
+-- once it has such a key. A usable identity that the user has chosen is left unchanged.
+--
+-- This file also makes replay check deferrable keys.
 
 -- @install
 
+-- Sets a table's replica identity, and records the original one so that it can be restored.
 CREATE OR REPLACE FUNCTION multimaster.set_identity(relation regclass, original "char", clause text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -14,8 +16,8 @@ BEGIN
 END
 $function$;
 
--- PostgreSQL 18 can't update a table with FULL and a virtual generated column: such a table uses any index that will
--- do.
+-- Returns the REPLICA IDENTITY clause for a table without a usable primary key, normally FULL. PostgreSQL 18 cannot
+-- update a table that has both FULL and a virtual generated column, so such a table uses any suitable unique index.
 CREATE OR REPLACE FUNCTION multimaster.full_identity(relation regclass) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT coalesce((
@@ -32,8 +34,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   ), 'FULL')
 $function$;
 
--- Before PostgreSQL 18 the other nodes are not told of generated columns: what a key that has one leaves of it can be
--- several rows'.
+-- Whether a unique index can serve as replica identity. Before PostgreSQL 18 it must have no generated column: such
+-- columns are not decoded, and the rest of the key could match several rows.
 CREATE OR REPLACE FUNCTION multimaster.is_identity(index oid) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT i.indimmediate AND i.indisvalid AND (
@@ -58,12 +60,13 @@ BEGIN
   SELECT EXISTS (
     SELECT FROM pg_index i WHERE i.indrelid = relation AND i.indisprimary AND multimaster.is_identity(i.indexrelid)
   ) INTO has_key;
-  -- Read only where it matters: SERIALIZABLE transactions that make unrelated tables would conflict over these rows.
+  -- "ours" is true if the proxy has set the current identity. multimaster.identity is read only when necessary, because
+  -- the read would make SERIALIZABLE transactions that create unrelated tables conflict.
   ours := false;
   IF has_key AND current IN ('f', 'i') THEN
     SELECT EXISTS (SELECT FROM multimaster.identity k WHERE k.relation = fix_identity.relation) INTO ours;
   END IF;
-  -- A table whose NOTHING became DEFAULT has got its present identity from the user.
+  -- If the proxy only changed NOTHING to DEFAULT, then the user has chosen the current FULL or USING INDEX.
   IF has_key AND current IN ('f', 'i') AND ours THEN
     DELETE FROM multimaster.identity k WHERE k.relation = fix_identity.relation AND k.original = 'n';
     ours := NOT FOUND;
@@ -91,8 +94,8 @@ BEGIN
 END
 $function$;
 
--- A DEFERRABLE key lets duplicates into its index and leaves them to a trigger of its own, which must fire on replay
--- too.
+-- Makes replay check a table's deferrable keys. The index of such a key accepts duplicates, and an internal trigger
+-- rejects them later. That trigger fires during replay only if it is ENABLE ALWAYS.
 CREATE OR REPLACE FUNCTION multimaster.fix_deferrable(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -1,19 +1,22 @@
--- Leaves in the transaction's WAL what its session is like, for the rows before it: by that the other nodes compute
--- what is computed with a row. `names` and `of_user`: see above; null where nobody has looked since the schema changed.
--- `path`: the schemas that are searched, as this function has a search_path of its own. A client can pass any
--- arguments, so the function reads the roles and the values of settings itself.
+-- CHECK constraints, generated columns and index expressions can depend on the settings, search path and role of the
+-- session that writes a row. The origin sends this state, so that the other nodes evaluate them in the same way.
 --
--- The parameter multimaster.session_told has the arguments of the transaction's last call of
--- multimaster.tell_session(), as JSON. A client can write it. OIDs from 16384 on are not PostgreSQL's own.
+-- The setting multimaster.session_told has the arguments of the transaction's last call of tell_session(), as JSON. A
+-- client can change it. Objects with OIDs from 16384 on are not built in.
 
 -- @install
 
+-- Sends the session's state in a logical message, which applies to the rows written before it. "names" and "of_user"
+-- are the result of session_dependence, or null if that query has not run since the last schema change. "path" is the
+-- caller's search path, which this function's SET clause hides. A client can pass any arguments, so the function reads
+-- the roles and the values of the settings itself.
 CREATE OR REPLACE FUNCTION multimaster.tell_session(names text[], of_user boolean, path name[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
   IF names IS NULL THEN
-    -- In a migration the schema is always new, and most transactions write no rows.
+    -- The analysis below is skipped if no user table was written. In a series of schema changes the proxy's cached
+    -- analysis is always out of date, and most of those transactions write no rows.
     IF NOT EXISTS (
       SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation >= 16384
         AND NOT EXISTS (SELECT FROM pg_class c
@@ -36,7 +39,7 @@ BEGIN
     ),
     'path', (SELECT coalesce(string_agg(quote_ident(p.schema), ', ' ORDER BY p.n), '')
       FROM unnest(path) WITH ORDINALITY p (schema, n)
-      -- Searched first where it is not named, so that replay's own statements mean the same.
+      -- An unlisted pg_catalog is searched first, so no user object can hide a name that replay relies on.
       WHERE p.schema <> 'pg_catalog' AND p.schema NOT LIKE 'pg\_temp%'),
     'writer', {{outer_role}},
     'role', CASE WHEN of_user THEN {{outer_role}} END,
@@ -52,18 +55,22 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.tell_session(text[], boolean, name[]) TO PUBLIC;
 
 -- @define text_of_any
--- These turn what they are given into text, as COERCEVIAIO does: `text || anynonarray`, and the other way round. A
--- pattern in session_dependence has the same OIDs.
+-- The OIDs of the functions behind `text || anynonarray` and `anynonarray || text`. They convert their argument to
+-- text, as a COERCEVIAIO node does. A pattern in session_dependence repeats these OIDs.
 2003, 2004
 
 -- @define clock_functions
--- now() and its relatives give a point in time, which depends on no session.
+-- The OIDs of now(), transaction_timestamp(), statement_timestamp() and clock_timestamp(). These functions are not
+-- immutable, but no setting affects their results.
 1299, 2647, 2648, 2649
 
 -- @define text_depends(tree)
--- Whether a tree has a value that is turned into text, or read from it, by settings or the search_path: functions of
--- such types are not immutable, but for bytea's. Those of enums are stable because labels can be renamed, those of
--- domains because of their constraints, which are looked at for themselves. Arrays are like their elements.
+-- Whether an expression tree uses a type whose conversion to or from text depends on settings or on search_path. Such a
+-- type has an input or output function that is not immutable. An array counts as its element type. The exceptions are:
+--
+-- - bytea depends on a setting, although its functions are immutable.
+-- - The functions of an enum are stable only because labels can be renamed.
+-- - The input function of a domain is stable only because of its constraints, which are examined separately.
 EXISTS (
   SELECT FROM pg_catalog.regexp_matches({{tree}}, ':(?:[a-z_]*type(?:id)?|typeId) (\d+)', 'g') m
   JOIN pg_catalog.pg_type a ON a.oid = m[1]::pg_catalog.oid
@@ -74,12 +81,13 @@ EXISTS (
 )
 
 -- @define catalog_row_version(row)
--- Differs between the rows of catalogs, and between the versions of one.
+-- A hash that identifies one version of one catalog row.
 pg_catalog.hashtidextended({{row}}.ctid,
   ({{row}}.tableoid::pg_catalog.int8 << 32) | {{row}}.xmin::pg_catalog.text::pg_catalog.int8)
 
 -- @export row_expressions
--- What is computed with rows. Only `content` takes time to read.
+-- A query for the expressions that are evaluated when a row is written: CHECK constraints of tables and domains,
+-- generated columns, index expressions and predicates, and partition keys. Only the column `content` is costly to read.
 SELECT {{catalog_row_version(k)}} AS version, k.conbin::pg_catalog.text AS content, false AS is_generated
 FROM pg_catalog.pg_constraint k
   WHERE k.contype = 'c' AND k.oid >= 16384
@@ -96,18 +104,21 @@ SELECT {{catalog_row_version(p)}}, p.partexprs::pg_catalog.text, false FROM pg_c
 WHERE p.partexprs IS NOT NULL
 
 -- @export session_dependence(only)
--- Whether something that is computed with a row (a CHECK, a generated column, an expression or predicate of an index or
--- a partition key, a domain's constraint) may depend on the session that writes it: `names` is null where nothing does,
--- and else has the settings that are asked for by name; `of_user`: current_user or a relative of it is.
+-- A query that finds out whether any of row_expressions may depend on the session that writes the row. `only` is a
+-- condition on `e` that selects the expressions to examine. The result columns are:
 --
--- Functions in C that are declared immutable are taken at their word: those of extensions such as citext and PostGIS
--- are everywhere. Others can call what they find by search_path, or turn values into text. pg_settings does not list
--- the settings of applications, so their names are read from the constants in trees, which stand there byte by byte
--- behind the four of their length, and from the text of functions. `only`: a condition on `e`, one of row_expressions.
+-- - `names`: null if no expression depends on the session, and otherwise the settings that are read by name.
+-- - `of_user`: whether current_user, session_user or a synonym is used.
+--
+-- C functions that are declared immutable are trusted, because those of extensions such as citext and PostGIS are very
+-- common. Other user-defined functions can resolve names by search_path, or convert values to text.
+--
+-- pg_settings does not list custom settings, so their names are taken from the source of functions and from the text
+-- constants in expression trees. A tree shows a constant as a list of bytes, of which the first four are the length.
 WITH expression (content, is_generated) AS MATERIALIZED (
   SELECT e.content, e.is_generated FROM ({{row_expressions}}) e WHERE {{only}}
 ), dependent (content) AS MATERIALIZED (
-  -- CURRENT_DATE, CURRENT_USER and so on; all but CURRENT_TIMESTAMP.
+  -- The first pattern matches CURRENT_DATE, CURRENT_USER and similar keywords, except CURRENT_TIMESTAMP.
   SELECT e.content FROM expression e WHERE e.content ~ '\{SQLVALUEFUNCTION :op ([0-25-9]|1\d) '
     OR e.content ~ '\{COERCEVIAIO |:(funcid|opfuncid) (2003|2004) ' AND {{text_depends(e.content)}} OR EXISTS (
     SELECT FROM pg_catalog.regexp_matches(e.content, ':(?:funcid|opfuncid) (\d+)', 'g') m
@@ -116,7 +127,7 @@ WITH expression (content, is_generated) AS MATERIALIZED (
       OR l.lanname NOT IN ('c', 'internal') AND p.oid >= 16384
   )
   UNION ALL
-  -- Their checksums are told with the session, whatever the function's language.
+  -- A generated column with a checksum counts in any language, because tell_session() also sends the checksums.
   SELECT g.content FROM expression g WHERE CASE WHEN g.is_generated THEN {{calls_user_function(g.content)}} END
 ), body (content, tree) AS MATERIALIZED (
   SELECT p.prosrc, p.prosqlbody::pg_catalog.text FROM pg_catalog.pg_proc p
@@ -132,7 +143,7 @@ WITH expression (content, is_generated) AS MATERIALIZED (
       FROM pg_catalog.regexp_split_to_table(pg_catalog.btrim(m[1]), ' ') WITH ORDINALITY b (code, n)
       WHERE b.n > 4 AND b.code::pg_catalog.int4 BETWEEN 33 AND 126)
     FROM tree t, pg_catalog.regexp_matches(t.content, ':consttype 25 [^{}]*:constvalue \d+ \[([-\d ]+)\]', 'g') m
-    -- What an expression of the catalog calls by number: current_setting(text) and current_setting(text, boolean).
+    -- These are the OIDs of current_setting(text) and current_setting(text, boolean).
     WHERE t.content ~ ':funcid (2077|3294) '
   UNION
   SELECT m[1] FROM body b, pg_catalog.regexp_matches(b.content, 'current_setting\s*\(\s*''([^'']+)''', 'gi') m
@@ -144,7 +155,7 @@ SELECT CASE WHEN EXISTS (SELECT FROM dependent) THEN
     OR EXISTS (SELECT FROM body b WHERE b.content ~* '\m(current_user|session_user|current_role|user)\M') AS of_user
 
 -- @define value_settings
--- Settings of PostgreSQL's that a value can depend on, beyond search_path, and that change nothing in how replay reads
--- the values that it is sent.
+-- The built-in settings that are sent for replay, in addition to search_path. Each can affect the result of an
+-- expression, and none changes how replay parses the values that it receives.
 '{DateStyle,IntervalStyle,TimeZone,bytea_output,xmlbinary,lc_numeric,lc_time,'
 'default_text_search_config,transform_null_equals,application_name}'

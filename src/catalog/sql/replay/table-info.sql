@@ -1,9 +1,11 @@
 -- Describes a table for replay (replication/apply/table-info.ts). Planning these queries takes far longer than running
--- them. A function keeps their plans, and an owner's code cannot replace it as it could a prepared statement.
+-- them, so they are in a function, which caches its plans. A prepared statement would cache them too, but a table
+-- owner's code could replace it.
 
 -- @install
 
--- Returns null if there is no such table. "inserted" are the columns that an INSERT will name, or null.
+-- Returns the description as JSON, or null if there is no such table. "inserted" lists the columns that an INSERT will
+-- name, or is null.
 CREATE OR REPLACE FUNCTION multimaster.table_info(schema_name name, table_name name, inserted name[]) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
@@ -31,11 +33,11 @@ BEGIN
       FROM pg_constraint k
       JOIN pg_class p ON p.oid = k.confrelid
       JOIN pg_namespace pn ON pn.oid = p.relnamespace
-      -- A partitioned parent has one more constraint per partition, of the same child: the root's is enough.
+      -- A key that references a partitioned table has an extra constraint for each partition. These are skipped.
       LEFT JOIN pg_constraint root ON root.oid = k.conparentid AND root.conrelid = k.conrelid
       WHERE k.conrelid = relation AND k.contype = 'f' AND root.oid IS NULL
         AND NOT to_jsonb(k) @> '{"conenforced": false}'
-        -- ALTER TABLE ... DISABLE TRIGGER ALL
+        -- A key is not checked after ALTER TABLE ... DISABLE TRIGGER ALL.
         AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
           AND t.tgenabled = 'D' AND t.tgfoid = '"RI_FKey_check_ins"'::regproc));
   END IF;
@@ -88,7 +90,8 @@ BEGIN
         AND NOT {{has_condition}}),
     'hasChecksums', EXISTS (
       SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND {{adds_checksums}}),
-    -- Whether table `c` may call functions of users: most do not, and an exact answer takes a millisecond.
+    -- A cheap test of whether the table may call user-defined functions. Most tables do not, and the exact test takes a
+    -- millisecond.
     'callsFunctions', c.relchecks > 0
       OR EXISTS (SELECT FROM pg_attribute a
         WHERE a.attrelid = c.oid AND (a.attgenerated <> '' OR a.atttypid >= 16384))
@@ -103,7 +106,8 @@ $function$;
 multimaster.may_write({{role}}, {{table}}, '{SELECT,INSERT,UPDATE,DELETE}')
 
 -- @define quoted(name)
--- `name` is an expression. Every name is quoted, as in the statements of replay.
+-- Puts the value of expression `name` in double quotes. Unlike quote_ident(), this quotes every name, as the statements
+-- of replay do.
 '"' || replace({{name}}, '"', '""') || '"'
 
 -- @define table_access(table, columns)
@@ -123,7 +127,7 @@ multimaster.may_write({{role}}, {{table}}, '{SELECT,INSERT,UPDATE,DELETE}')
   WHERE r.oid = {{table}}.relowner AND s.oid = {{table}}.relnamespace)
 
 -- @define operator_name(oid)
--- An operator by its oid, as `OPERATOR(schema.name)`.
+-- The name of the operator with this OID, in the form `OPERATOR(schema.name)`.
 (
   SELECT format('OPERATOR(%I.%s)', n.nspname, o.oprname)
   FROM pg_operator o JOIN pg_namespace n ON n.oid = o.oprnamespace WHERE o.oid = {{oid}})
@@ -138,7 +142,7 @@ multimaster.may_write({{role}}, {{table}}, '{SELECT,INSERT,UPDATE,DELETE}')
   JOIN pg_attribute a ON a.attrelid = {{table}} AND a.attnum = u.attnum)
 
 -- @define indexed_columns
--- Key columns of usable B-tree indexes, with their operator class.
+-- A query for the key columns of the valid, non-partial B-tree indexes of table `c`, with their operator classes.
 SELECT u.attnum, u.n, u.opclass, i.indisreplident, i.indisprimary
 FROM pg_index i
 JOIN pg_class ic ON ic.oid = i.indexrelid
@@ -148,7 +152,7 @@ ROWS FROM (unnest(i.indkey::int2[]), unnest(i.indclass::oid[]))
 WHERE i.indrelid = c.oid AND i.indisvalid AND i.indpred IS NULL AND u.opclass IS NOT NULL
 
 -- @define below_domains
--- The type below the domains of column `a`.
+-- A query for the base type of column `a`, after resolving all levels of domains.
 WITH RECURSIVE below (type, modifier, domain) AS (
     SELECT a.atttypid, a.atttypmod, NULL::oid
     UNION ALL SELECT t.typbasetype, t.typtypmod, t.oid FROM below b JOIN pg_type t ON t.oid = b.type
@@ -162,7 +166,7 @@ FROM pg_constraint k JOIN pg_trigger t ON t.tgconstraint = k.oid AND t.tgrelid =
 WHERE k.conrelid = c.oid AND k.contype IN ('p', 'u', 'x') AND k.condeferrable
 
 -- @define before_insert_of_row
--- Bits of `pg_trigger.tgtype`.
+-- The bits of `pg_trigger.tgtype` for BEFORE INSERT ... FOR EACH ROW.
 7
 
 -- @define before_update_of_row

@@ -1,25 +1,28 @@
--- What a consumer of logical changes gets through a proxy; see docs/how-to/change-streams.md. `plan_stream` chooses the
--- options for the output plugin, both for the replication protocol and for the SQL functions, which have wrappers.
--- `filter_change` does for those functions what session/features/change-stream/ does for the protocol.
+-- Hides the proxy's own changes from consumers of logical decoding (docs/how-to/change-streams.md). plan_stream()
+-- chooses the options of the output plugin, both for the replication protocol and for the wrappers of the
+-- pg_logical_slot_*_changes() functions. filter_change() filters the output of those functions, as
+-- session/features/change-stream/ does for the protocol.
 
 -- @install
 
--- "options" alternate between names and values. "wants" lists what the consumer has asked for: messages, empty
--- transactions, and the changes that subscriptions have made.
+-- Adjusts the plugin options that a consumer has given, in which names and values alternate. "wants" lists the optional
+-- output that the consumer has requested: 'messages', 'empty' for empty transactions, and 'subscribed' for the changes
+-- that subscriptions have applied.
 CREATE OR REPLACE FUNCTION multimaster.plan_stream(slot name, INOUT options text[], OUT plugin name, OUT wants text[])
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   asked jsonb := (
     SELECT coalesce(jsonb_object_agg(options[i], coalesce(options[i + 1], 'on')), '{}')
       FROM generate_series(1, cardinality(options), 2) i);
-  -- Every commit has an origin of the proxy's.
+  -- Whether the consumer wants only changes without a replication origin. The plugin would then send nothing, because
+  -- every commit has one of the proxy's origins. So the option is turned off, and the filter emulates it.
   is_local boolean := coalesce(lower(asked ->> 'origin') = 'none'
     AND current_setting('server_version_num')::int >= 160000
     OR asked ->> 'only-local' ~* {{true_pattern}}, false);
   replaced jsonb;
 BEGIN
   plugin := (SELECT s.plugin FROM pg_replication_slots s WHERE s.slot_name = slot);
-  -- PostgreSQL has the error.
+  -- If there is no such logical slot, PostgreSQL reports the error when the slot is read.
   IF plugin IS NULL THEN RETURN; END IF;
   CASE plugin
     WHEN 'pgoutput' THEN replaced := CASE WHEN is_local
@@ -44,7 +47,8 @@ BEGIN
 END
 $function$;
 
--- "step" is keep, drop, begin or commit. The other results are the state for the next call.
+-- Classifies one record of a plugin's output. "step" is 'keep', 'drop', 'begin' or 'commit'; the last two let the
+-- caller omit an empty transaction. The other results are the state for the next call.
 CREATE OR REPLACE FUNCTION multimaster.filter_change(plugin name, wants text[], data bytea,
   OUT step text, INOUT own_relations bytea[], INOUT is_streamed boolean, INOUT is_subscribed boolean)
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
@@ -108,7 +112,8 @@ GRANT EXECUTE ON FUNCTION multimaster.filter_change(name, text[], bytea, bytea[]
 {{restore_built_in(pg_logical_slot_peek_binary_changes, (name, pg_lsn, integer, text[]))}}
 
 -- @define wrap_slot_function(name, type, bytes)
--- PostgreSQL's function checks the caller's REPLICATION attribute, so the wrapper runs as the caller.
+-- Wraps a function that reads a slot, so that its output is filtered. The wrapper is not SECURITY DEFINER, because the
+-- built-in function must check the caller's REPLICATION attribute.
 {{rename_built_in({{name}}, (name, pg_lsn, integer, text[]))}}
 
 CREATE OR REPLACE FUNCTION pg_catalog.{{name}}(slot_name name, upto_lsn pg_lsn, upto_nchanges integer,
@@ -118,7 +123,7 @@ DECLARE
   plan record;
   state record;
   change record;
-  -- The beginning of a transaction of which nothing has passed yet.
+  -- The BEGIN record, which is buffered until a change of its transaction passes the filter.
   opening record;
   is_empty boolean := false;
 BEGIN

@@ -1,5 +1,6 @@
--- Subscriptions that a proxy runs (docs/how-to/subscriptions.md). PostgreSQL keeps their definitions and takes each for
--- disabled, as its own worker would write past the proxy. The tables here are the same on all nodes.
+-- Subscriptions that a proxy runs (docs/how-to/subscriptions.md). Their definitions are in pg_subscription, where they
+-- are always disabled, because PostgreSQL's apply worker would bypass the proxy. The tables below have their real
+-- state, and are equal on all nodes.
 
 -- @install
 
@@ -15,7 +16,8 @@ COMMENT ON COLUMN multimaster.subscription.id
 COMMENT ON COLUMN multimaster.subscription.tables
   IS 'For each table the "part" under which its copy is noted; null without copy_data.';
 
--- Apart from the definition, so that ALTER SUBSCRIPTION has no conflict with the rows that come in.
+-- Progress is stored in a separate table, so that ALTER SUBSCRIPTION does not conflict with the transactions that apply
+-- changes.
 CREATE TABLE IF NOT EXISTS multimaster.subscription_progress (
   key text,
   part text,
@@ -33,7 +35,8 @@ SELECT k.name, k.enabled,
       ORDER BY 1) AS tables_to_copy
 FROM multimaster.subscription k JOIN pg_subscription s ON s.subname = k.name AND {{is_in_this_database}};
 
--- In the place of pg_subscription.subenabled (sql/enabled-subscriptions.ts).
+-- Whether the user has enabled a subscription. The proxy substitutes this function for pg_subscription.subenabled in
+-- clients' queries (sql/enabled-subscriptions.ts).
 CREATE OR REPLACE FUNCTION multimaster.is_enabled(subscription oid, subenabled boolean) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT is_enabled.subenabled OR EXISTS (
@@ -41,7 +44,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     WHERE s.oid = is_enabled.subscription AND k.enabled)
 $function$;
 
--- See subscriptions/definition.ts. Null where there is none of this name.
+-- Returns a subscription's definition for subscriptions/definition.ts, or null if no subscription has this name.
 CREATE OR REPLACE FUNCTION multimaster.subscription_definition(wanted text) RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT jsonb_build_object('name', s.subname, 'conninfo', s.subconninfo, 'slot', s.subslotname,
@@ -54,11 +57,13 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   WHERE s.subname = wanted AND {{is_in_this_database}}
 $function$;
 
--- From here on it may be enabled. Without "published" its tables stay as they are.
+-- Registers a subscription as run by the proxies, after which it can be enabled. "published" replaces its list of
+-- tables, unless it is null.
 CREATE OR REPLACE FUNCTION multimaster.take_subscription(taken text, new_key text, published jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  -- A lock of the cluster's, as every node runs this: two nodes must not give one subscription two keys.
+  -- Every node runs this no-op update, so it acts as a cluster-wide lock. It keeps two nodes from giving one
+  -- subscription different keys.
   UPDATE pg_subscription s SET subname = s.subname WHERE s.subname = taken AND {{is_in_this_database}};
   INSERT INTO multimaster.subscription (key, name)
   SELECT new_key, taken WHERE NOT EXISTS (SELECT FROM multimaster.subscription k WHERE k.name = taken);
@@ -69,7 +74,8 @@ BEGIN
 END
 $function$;
 
--- Before a client's ENABLE in a transaction block. Where the client may not enable it, PostgreSQL refuses that next.
+-- Registers a subscription on all nodes, before a client's ALTER SUBSCRIPTION ... ENABLE in a transaction block. Does
+-- nothing if the client lacks the privilege, because PostgreSQL then refuses that statement.
 CREATE OR REPLACE FUNCTION multimaster.take_subscription_everywhere(taken name) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -83,7 +89,8 @@ BEGIN
 END
 $function$;
 
--- In the transaction that brings the rows. Of two nodes that would bring the same ones, one fails here.
+-- Advances a subscription's position from "before" to "after", in the transaction that applies those changes. If two
+-- nodes apply the same changes, one of them fails here.
 CREATE OR REPLACE FUNCTION multimaster.advance_subscription(its_key text, its_part text, before pg_lsn, after pg_lsn)
 RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -96,8 +103,9 @@ BEGIN
 END
 $function$;
 
--- Before and after a schema statement. As in PostgreSQL, a subscription's state belongs to the local relation: it takes
--- a new name along, and ends with the table. The setting has the object ids that the names meant at the last call.
+-- Updates the subscriptions' lists of tables after renames and drops. As in PostgreSQL, the state of a subscribed table
+-- follows a rename, and is dropped with the table. The function runs before and after a schema statement. The sealed
+-- setting "subscribed" has the OIDs that the names referred to at the previous call.
 CREATE OR REPLACE FUNCTION multimaster.follow_subscribed_tables() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -119,13 +127,14 @@ BEGIN
 END
 $function$;
 
--- ALTER SUBSCRIPTION finds them as the user has left them, so PostgreSQL judges it as on one server. Its launcher sees
--- only what is committed.
+-- Sets pg_subscription.subenabled to the real state for the duration of ALTER SUBSCRIPTION, so that PostgreSQL
+-- validates the statement as on a single server. The flag is cleared again before the commit, so the logical
+-- replication launcher never sees it.
 CREATE OR REPLACE FUNCTION multimaster.on_subscription() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  -- See jobs/job-guard.sql. It has no event trigger of its own, because an older proxy does not start beside an unknown
-  -- one.
+  -- This check is unrelated to subscriptions (jobs/job-guard.sql). It shares this event trigger, because an older proxy
+  -- refuses to start if it finds an event trigger that it does not know.
   IF tg_event = 'ddl_command_start' AND current_setting('multimaster.job_guard', true) <> '' THEN
     PERFORM multimaster.check_job_guard();
   END IF;

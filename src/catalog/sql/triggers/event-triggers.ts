@@ -1,14 +1,17 @@
-/** The event triggers, in the order of their names, which is the order in which they fire. */
+/** An event trigger that the proxy installs. */
 export interface EventTrigger {
   readonly name: string;
   readonly event: 'ddl_command_start' | 'ddl_command_end' | 'sql_drop' | 'table_rewrite';
-  /** The function in schema multimaster. */
+  /** The name of the trigger's function in schema multimaster. */
   readonly calls: string;
-  /** Fires during replay too; the others fire only where the client's own statement runs. */
+  /** Whether the trigger is ENABLE ALWAYS, and so also fires during replay. Otherwise it fires only on the origin. */
   readonly always: boolean;
 }
 
-/** An underscore sorts before the letters that others' names begin with. */
+/**
+ * PostgreSQL fires the triggers of an event in the order of their names. A leading underscore sorts before lowercase
+ * letters, so those triggers fire before the event triggers of users.
+ */
 export const EVENT_TRIGGERS: readonly EventTrigger[] = [
   { name: 'multimaster_04_catalogs', event: 'ddl_command_start', calls: 'on_catalog_locks', always: true },
   { name: '_multimaster_00_catalogs', event: 'ddl_command_end', calls: 'on_catalog_locks', always: true },
@@ -32,5 +35,5 @@ export const EVENT_TRIGGERS: readonly EventTrigger[] = [
   { name: 'multimaster_71_subscription', event: 'ddl_command_end', calls: 'on_subscription', always: true },
 ];
 
-/** As a list in SQL. */
+/** The names of the event triggers, as a comma-separated list of SQL literals. */
 export const TRIGGER_NAMES = EVENT_TRIGGERS.map(({ name }) => `'${name}'`).join(', ');

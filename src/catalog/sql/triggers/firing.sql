@@ -1,10 +1,14 @@
--- A trigger that is ENABLE ALWAYS or REPLICA fires for clients as on one server, and has a condition that keeps it from
--- firing once more on replay. Rules and the triggers of foreign keys can't have one: their ENABLE ALWAYS is kept as
--- "here, as ever", and ENABLE REPLICA as "never here". What an extension brings about without ALTER TABLE is refused.
+-- Keeps triggers and rules that are ENABLE ALWAYS or ENABLE REPLICA from firing during replay, which would repeat their
+-- effects.
+--
+-- A user's trigger gets an additional WHEN condition, not_replayed, and fires for clients as on a single server. Rules
+-- and the triggers of foreign keys cannot get such a condition. For them, ENABLE ALWAYS is changed to ENABLE, and
+-- ENABLE REPLICA to DISABLE. An extension that sets these modes by other means than ALTER TABLE is refused.
 
 -- @install
 
--- The user's own, without that of the proxy. Null where there is none.
+-- Splits the WHEN condition of a trigger. "own" is the user's condition, or null if there is none. "is_kept" is true if
+-- the proxy has added not_replayed, which keeps the trigger from firing during replay.
 CREATE OR REPLACE FUNCTION multimaster.trigger_condition(trigger oid, OUT own text, OUT is_kept boolean)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
 SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = postgres
@@ -15,8 +19,9 @@ SET extra_float_digits = 1 AS $function$
     starts_with(whole, '(' || ours || ' AND ') is_joined
 $function$;
 
--- No statement changes the condition of a partition's trigger or of a constraint trigger: it is taken from one that is
--- made for a moment.
+-- Adds not_replayed to a trigger's WHEN condition, or removes it if "wanted" is false. No SQL statement can change the
+-- condition of a partition's trigger or of a constraint trigger. So the function creates a model trigger with the new
+-- condition, rolls that back, and copies the model's expression tree into pg_trigger.
 CREATE OR REPLACE FUNCTION multimaster.keep_from_replay(trigger oid, wanted boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = postgres AS $function$
@@ -33,7 +38,8 @@ BEGIN
   IF wanted OR condition.own IS NOT NULL THEN
     relation := found_one.tgrelid;
     EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
-    -- The constants of a condition can run the constraints of domains, and a partition key can call functions.
+    -- CREATE TRIGGER runs as the owner if it can call a user's code. Parsing the constants of a condition can run the
+    -- constraints of domains, and a partition key can call functions.
     IF condition.own IS NOT NULL OR (multimaster.current_class(relation)).relkind = 'p' THEN
       owner := multimaster.owner_of(relation);
     END IF;
@@ -46,23 +52,25 @@ BEGIN
       'EXECUTE FUNCTION suppress_redundant_updates_trigger()',
       relation, CASE found_one.tgtype & 1 WHEN 1 THEN 'ROW' ELSE 'STATEMENT' END,
       concat_ws(' AND ', CASE WHEN wanted THEN {{not_replayed}} END, '(' || condition.own || ')')));
-    -- A whole row has no pointers into the TOAST table, whose rows are about to be rolled back.
+    -- Selecting the row as one value detoasts it. Pointers into the TOAST table would be invalid after the rollback.
     model := (SELECT t FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'pgmm: model');
     {{end_rolled_back}}
   END IF;
   UPDATE pg_trigger t SET tgqual = model.tgqual WHERE t.oid = trigger;
-  -- So that every session reads the table's triggers anew.
+  -- This update invalidates the table's relcache entry, so that every session reloads its triggers.
   UPDATE pg_class c SET relhastriggers = true WHERE c.oid = found_one.tgrelid;
   PERFORM multimaster.explain_locks('{pg_trigger, pg_class}');
 END
 $function$;
 
+-- Keeps the triggers and rules of a table from firing during replay.
 CREATE OR REPLACE FUNCTION multimaster.fix_firing(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   one record;
 BEGIN
-  -- Not pg_partition_tree(), which locks what the statement has left alone.
+  -- The query reads pg_inherits, because pg_partition_tree() would lock tables that the user's statement has not
+  -- locked.
   PERFORM multimaster.keep_from_replay(t.oid, {{fires_as_replica}}) FROM {{users_triggers}}
   WHERE ({{fires_as_replica}} OR {{has_condition}}) AND t.tgrelid = ANY (ARRAY(
     WITH RECURSIVE family (member) AS (
@@ -96,7 +104,8 @@ BEGIN
 END
 $function$;
 
--- Locks only the tables that have something to be fixed: see fixExisting in install.ts.
+-- Adds not_replayed to every user trigger that needs it. Only the tables of those triggers are locked; see fixExisting
+-- in catalog/install.ts.
 CREATE OR REPLACE FUNCTION multimaster.fix_all_firing() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -106,31 +115,33 @@ END
 $function$;
 
 -- @uninstall
--- Gives triggers back the conditions that their owners gave them.
+-- Restores the original WHEN conditions of users' triggers.
 
 DO $do$
 BEGIN
-  -- An earlier version has given none.
+  -- A version without this function has added no conditions.
   IF to_regproc('multimaster.keep_from_replay') IS NULL THEN RETURN; END IF;
   PERFORM multimaster.keep_from_replay(t.oid, false) FROM {{users_triggers}} WHERE {{has_condition}};
 END
 $do$;
 
 -- @define fires_as_replica
--- A trigger `t` that fires under session_replication_role = replica, and is not one of the proxy's checks.
+-- Whether trigger `t` fires under session_replication_role = replica, and is not one of the proxy's checks.
 t.tgenabled IN ('A', 'R') AND NOT {{adds_checksums}} AND NOT {{calls_own(on_own_rows)}}
 
 -- @define checks_key
--- Such a trigger checks a deferrable key.
+-- Whether trigger `t` checks a deferrable primary key, unique or exclusion constraint.
 EXISTS (
   SELECT FROM pg_catalog.pg_constraint k
   WHERE k.oid = t.tgconstraint AND k.conrelid = t.tgrelid AND k.contype IN ('p', 'u', 'x'))
 
 -- @export firing_on_replay
--- What fires where another node's transaction is replayed (ENABLE ALWAYS and ENABLE REPLICA), and the statement that
--- makes it fire on the origin only. Its work is in the replayed transaction already. What must fire is left out: the
--- checks of deferrable keys and generated columns, and the event triggers that keep identities and sequences in order.
--- So are the triggers that users make, which get a condition.
+-- A query for the internal triggers, rules and event triggers that would fire during replay (ENABLE ALWAYS or REPLICA),
+-- and so repeat changes that the replayed transaction already contains. `what` describes the object, and `cure` is the
+-- statement that makes it fire on the origin only.
+--
+-- The checks of deferrable keys and generated columns must fire, and are left out, as are the proxy's event triggers.
+-- Users' table triggers are left out because they get the condition not_replayed instead.
 SELECT pg_catalog.format('trigger %I of table %s', t.tgname, c.oid::pg_catalog.regclass) AS what,
   pg_catalog.format('ALTER TABLE %s ENABLE TRIGGER %I', c.oid::pg_catalog.regclass, t.tgname) AS cure
 FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid
@@ -146,25 +157,30 @@ FROM pg_catalog.pg_event_trigger e WHERE e.evtenabled IN ('A', 'R') AND e.evtnam
 ORDER BY 1
 
 -- @define not_replayed
--- False for the rows that the proxy writes itself, all under session_replication_role = replica: in a session that is
--- no client's, or quietly in one that is. True on a server that is no node, where a dump may take it. Written as
--- PostgreSQL writes it, so that it is known again.
+-- The text of a WHEN condition that is false for the rows that the proxy itself writes. The proxy writes them under
+-- session_replication_role = replica, either on its own connections, or in a client's session with multimaster.quiet
+-- on.
+--
+-- The condition is always true without schema multimaster, because a dump can carry it to a server outside the cluster.
+-- It is spelled exactly as pg_get_triggerdef() prints it, so that trigger_condition() can recognize it.
 '((current_setting(''session_replication_role''::text) <> ''replica''::text)'
 ' OR ((current_setting(''multimaster.proxy''::text, true) = ''on''::text)'
 ' AND (current_setting(''multimaster.quiet''::text, true) IS DISTINCT FROM ''on''::text))'
 ' OR (to_regnamespace(''multimaster''::text) IS NULL))'
 
 -- @define has_condition
--- Whether trigger `t` has that condition, by the bytes of its constant 'multimaster.quiet', as the catalog lists them.
--- pg_get_triggerdef() could tell as well, but waits for a lock on the table.
+-- Whether trigger `t` has the condition not_replayed. The test searches the expression tree for the bytes of the
+-- constant 'multimaster.quiet'. pg_get_triggerdef() would show the condition too, but waits for a lock on the table.
 coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false)
 
 -- @define users_triggers
--- Triggers `t` that can have it. Nothing is replayed into views and foreign tables.
+-- A FROM item for the user triggers `t` that may need the condition not_replayed. Views and foreign tables are left
+-- out, because no rows are replayed into them.
 pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
   AND NOT t.tgisinternal AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't'
 
 -- @define condition_pattern
--- In what pg_get_triggerdef() answers: the condition. Names and constants may hold any words.
+-- A regular expression that captures the WHEN condition in the output of pg_get_triggerdef(). It skips quoted names and
+-- string constants, which can contain any keywords.
 E'^(?:[^"'']|"[^"]*"|''[^'']*'')* FOR EACH (?:ROW|STATEMENT) '
 'WHEN \\(((?:[^"'']|"[^"]*"|''[^'']*'')*)\\) EXECUTE FUNCTION '

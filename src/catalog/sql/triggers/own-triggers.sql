@@ -1,10 +1,13 @@
--- The proxy's triggers on the tables of users are marked as internal, and PostgreSQL lets only a superuser say DISABLE
--- or ENABLE TRIGGER ALL of a table that has such. So they are ordinary ones while another role's statement runs, and
--- are switched on again behind it. An event trigger is not told the table before the statement: it reads the text.
+-- Lets a table's owner run ALTER TABLE ... DISABLE TRIGGER ALL and ENABLE TRIGGER ALL. PostgreSQL reserves these for
+-- superusers if the table has internal triggers, and the proxy's triggers are internal. So they are marked as ordinary
+-- triggers during the statement, and are made internal and enabled again afterwards.
+--
+-- At ddl_command_start an event trigger cannot ask for the table, so the name is taken from the statement's text.
 
 -- @install
 
--- Finds the table as the statement will: so it is not SECURITY DEFINER, and has no search_path of its own.
+-- This function must resolve the table's name as the statement will, so it is not SECURITY DEFINER and does not set
+-- search_path.
 CREATE OR REPLACE FUNCTION multimaster.on_all_triggers() RETURNS event_trigger
 LANGUAGE plpgsql AS $function$
 DECLARE
@@ -28,17 +31,18 @@ BEGIN
 END
 $function$;
 
+-- Marks the proxy's triggers on a table as ordinary triggers, until hide_own_triggers().
 CREATE OR REPLACE FUNCTION multimaster.show_own_triggers(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF {{is_superuser_session}}
-    -- Past the proxy the guard stays out of reach.
+    -- A session that bypasses the proxy must not be able to disable the guard.
     OR multimaster.is_origin() AND current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on'
     OR NOT EXISTS (SELECT FROM pg_class c JOIN pg_trigger t ON t.tgrelid = c.oid
       WHERE c.oid = relation AND {{is_own_trigger}} AND t.tgisinternal
         AND pg_has_role(session_user, c.relowner, 'MEMBER'))
   THEN RETURN; END IF;
-  -- As the statement will: nobody else changes these rows then.
+  -- The user's statement will take the same lock. Taking it now prevents concurrent changes of these pg_trigger rows.
   EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
   UPDATE pg_trigger t SET tgisinternal = false WHERE t.tgrelid = relation AND {{is_own_trigger}};
   PERFORM multimaster.explain_locks('{pg_trigger}'),
@@ -47,7 +51,8 @@ BEGIN
 END
 $function$;
 
--- That of generated columns is switched on by fix_generated().
+-- Marks the triggers of show_own_triggers() as internal again, and enables them. The checksum trigger of generated
+-- columns is enabled by fix_generated() instead.
 CREATE OR REPLACE FUNCTION multimaster.hide_own_triggers() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -74,5 +79,5 @@ GRANT EXECUTE ON FUNCTION multimaster.hide_own_triggers() TO PUBLIC;
 {{identifier_pattern}}(?:\s*\.\s*{{identifier_pattern}})?
 
 -- @define all_triggers_pattern
--- Gives the name of the table.
+-- A regular expression that matches ALTER TABLE ... ENABLE or DISABLE TRIGGER ALL, and captures the table's name.
 \malter\s+table\s+(?:if\s+exists\s+)?(?:only\s+)?({{qualified_name_pattern}})[^;]*able\s+trigger\s+all\M

@@ -1,8 +1,8 @@
 -- Fragments that recognize, name and drop the proxy's triggers on the tables of users.
 
 -- @define calls_own(name)
--- Whether trigger `t` calls this function of the proxy, which need not be installed. A name proves nothing: an
--- owner can rename any trigger of its table, but cannot create one with such a function.
+-- Whether trigger `t` calls the proxy's function `name`; false if that function is not installed. The trigger's name
+-- would prove nothing: an owner can rename any trigger of its table, but cannot create one with such a function.
 (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.{{name}}'))
 
 -- @define adds_checksums
@@ -18,7 +18,7 @@
 {{calls_own(on_last_look)}}
 
 -- @define free_trigger_name(name)
--- This name for a new trigger of `relation`, with a suffix if a trigger of the owner has it.
+-- A name for a new trigger on `relation`: `name`, with a random suffix if the table already has a trigger of that name.
 concat('{{name}}', (
   SELECT '_' || gen_random_uuid() FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = '{{name}}'))
 

@@ -1,10 +1,12 @@
--- Statements about event triggers fire none. Where a function or a DO block runs them, the other nodes are told what
--- has come of it, together with roles: see roles/shared-objects.sql, also for `known`.
+-- Replicates the changes that a function or DO block makes to users' event triggers. Statements about event triggers
+-- fire no event trigger. So the resulting definitions are sent to the other nodes, together with the changes of roles.
+-- roles/shared-objects.sql describes that, and the parameter `known`.
 
 -- @install
 
 DROP FUNCTION IF EXISTS multimaster.changed_event_triggers(bigint);
--- Those that the transaction has made, changed or dropped. DROP leaves a lock on what is gone.
+-- Returns the event triggers that the transaction has created, altered or dropped, or null. Dropped triggers are found
+-- by the lock that DROP keeps.
 CREATE OR REPLACE FUNCTION multimaster.changed_event_triggers() RETURNS oid[]
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT array_agg(c.oid) FROM (
@@ -18,7 +20,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
     + pg_stat_get_xact_tuples_deleted('pg_event_trigger'::regclass) > 0 OR current_setting('track_counts') <> 'on'
 $function$;
 
--- The name of one that a statement with this tag would fire, or null. REINDEX fires them from PostgreSQL 17 on.
+-- Returns the name of a user's event trigger that a statement with this tag would fire, or null. REINDEX fires event
+-- triggers from PostgreSQL 17 on.
 CREATE OR REPLACE FUNCTION multimaster.event_trigger_for(tag text) RETURNS name
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT e.evtname FROM pg_event_trigger e
@@ -29,6 +32,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   ORDER BY 1 LIMIT 1
 $function$;
 
+-- Sends statements that reproduce the transaction's changes of event triggers on the other nodes.
 CREATE OR REPLACE FUNCTION multimaster.tell_event_triggers(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -75,14 +79,17 @@ GRANT EXECUTE ON FUNCTION multimaster.event_trigger_for(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.changed_event_triggers() TO PUBLIC;
 
 -- @define is_extension_trigger
--- Event trigger `e` comes and goes with an extension, whose script runs on every node.
+-- Whether event trigger `e` belongs to an extension. The extension's script creates such a trigger on every node.
 EXISTS (
   SELECT FROM pg_depend m WHERE m.classid = 'pg_event_trigger'::regclass AND m.objid = e.oid AND m.deptype = 'e')
 
 -- @define drop_missing_event_triggers
--- Run by the other nodes; the arguments of format() are the names that the origin has, and those that it has given up.
--- A name that came and went within the transaction only they still know. A node with an older release has no
--- is_own_row(). The status of `xmin` is enough here, because a trigger that the origin does not have is a recent one.
+-- A PL/pgSQL block by which the other nodes drop the event triggers that the origin no longer has. It is a format()
+-- string with two arguments: the origin's current names, and the former names of the triggers that it has changed.
+--
+-- A trigger that the transaction both created and dropped is in neither list, so the other nodes find it by its `xmin`.
+-- They cannot use is_own_row(), which an older release lacks. The status of `xmin` is enough here, because a trigger
+-- that the origin does not have is too recent to be frozen.
 DECLARE
   gone name;
 BEGIN
