@@ -1,12 +1,13 @@
--- REASSIGN OWNED inside a function or a DO block fires no event trigger. What it changes is who owns what: the other
--- nodes are told that of everything the transaction has touched, before the next schema statement, which may be DROP
--- OWNED, and before its end.
+-- Replicates REASSIGN OWNED inside a function or DO block, which fires no event trigger. Instead of that statement, the
+-- other nodes receive ALTER ... OWNER TO for every object whose catalog row the transaction has written. These
+-- statements are sent before the next schema statement, which may be DROP OWNED, and at the end of the transaction.
 --
--- `multimaster.owners`: how many rows of pg_shdepend had changed after the last schema statement, which has told its
--- own.
+-- The setting `multimaster.owners` counts the changed rows of pg_shdepend (OID 1214) that replicated statements account
+-- for. A different current count means that owners may have changed in another way.
 
 -- @install
 
+-- Records that all changes of pg_shdepend so far have been replicated.
 CREATE OR REPLACE FUNCTION multimaster.note_owners() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -23,14 +24,15 @@ BEGIN
 END
 $function$;
 
+-- Sends the owners of the objects that the transaction has changed to the other nodes.
 CREATE OR REPLACE FUNCTION multimaster.tell_owners() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   catalog record;
   one record;
 BEGIN
-  -- The counters may stem from an earlier transaction, or a savepoint that was taken back: without such locks there is
-  -- nothing to look for.
+  -- The counters may include an earlier transaction or a subtransaction that was rolled back. A change of owner that is
+  -- still in effect leaves one of these locks, so without them the catalogs need not be searched.
   IF pg_current_xact_id_if_assigned() IS NULL OR NOT multimaster.owners_changed()
     OR NOT EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.database <> 0
       AND (l.mode = 'AccessExclusiveLock' OR l.mode = 'RowExclusiveLock' AND l.relation < 16384))

@@ -1,9 +1,10 @@
--- The other nodes get the roles of a schema statement by name, and no lock keeps a role from being renamed. By COMMIT
--- the name may stand for nobody there, or for another role. So the roles are noted whose names occur in what is sent,
--- and the transaction is to be tried again where another one has renamed one of them.
+-- A replicated schema statement refers to roles by name, and no lock keeps a role from being renamed. By the time of
+-- the replay, the name may belong to no role or to a different one. So a transaction records the roles whose names
+-- occur in the statements that it sends, and fails with 40001 at COMMIT if another transaction has renamed one of them.
 
 -- @install
 
+-- Records the OID and current name of each role whose name occurs in the text "sent".
 CREATE OR REPLACE FUNCTION multimaster.note_roles(sent text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -20,7 +21,7 @@ DECLARE
   renamed text;
 BEGIN
   SELECT n.value INTO renamed FROM jsonb_each_text({{named_roles}}) n JOIN pg_authid r ON r.oid = n.key::oid
-  -- The function knows what is newer than the snapshot of REPEATABLE READ.
+  -- pg_get_userbyid() also sees a rename that is newer than a REPEATABLE READ snapshot.
   WHERE CASE WHEN n.value <> r.rolname OR n.value <> pg_get_userbyid(r.oid) THEN NOT {{is_own_row(r)}} END;
   IF NOT FOUND THEN RETURN; END IF;
   RAISE EXCEPTION 'could not serialize access due to concurrent renaming of role "%"', renamed
@@ -39,7 +40,7 @@ GRANT EXECUTE ON FUNCTION multimaster.refuse_renamed_roles() TO PUBLIC;
 coalesce(nullif(current_setting('multimaster.named_roles', true), ''), '{}')::jsonb
 
 -- @define refuse_renamed_roles
--- A statement for the look at COMMIT, under any search_path.
+-- A PL/pgSQL statement for the probe at COMMIT. It works under any search_path.
 IF pg_catalog.current_setting('multimaster.named_roles', true) OPERATOR(pg_catalog.<>) '' THEN
   PERFORM multimaster.refuse_renamed_roles();
 END IF;

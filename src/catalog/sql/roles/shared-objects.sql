@@ -1,13 +1,15 @@
--- Roles, their memberships, settings and comments, and the privileges for databases, as a function or a DO block may
--- change them: no event trigger tells of that. So the other nodes are told what has come of it (`run_on_others`):
--- before the next schema statement, which may name a new role, and before the end of the transaction.
+-- Replicates the changes that a function or DO block makes to roles, memberships, settings, comments on shared objects,
+-- and database privileges. No event trigger fires for these. So the `tell_*` functions read the resulting catalog rows,
+-- and send statements that reproduce them (`run_on_others`). They run before the next schema statement, which may name
+-- a new role, and at the end of the transaction.
 --
--- `known`: what another connection finds meanwhile, which is how it was before. Only that tells what was renamed or is
--- gone; without it, new and changed things are told alone.
+-- The parameter `known` is the result of shared_objects() on another connection, which still sees the catalogs without
+-- this transaction's changes. It is needed to find renamed and dropped objects. If it is null, only new and changed
+-- objects are sent.
 
 -- @install
 
--- Asked over another connection.
+-- Lists the shared objects. The proxy calls this on another connection, to get the state before a client's changes.
 CREATE OR REPLACE FUNCTION multimaster.shared_objects() RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT jsonb_build_object(
@@ -24,7 +26,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   )
 $function$;
 
--- The attributes of a role, as ALTER ROLE takes them.
+-- Returns the attributes of a role in the syntax of ALTER ROLE.
 CREATE OR REPLACE FUNCTION multimaster.describe_role(role pg_authid) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $function$
   SELECT concat_ws(' ',
@@ -38,6 +40,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS
     'PASSWORD ' || quote_nullable(role.rolpassword), 'VALID UNTIL ' || quote_literal(role.rolvaliduntil))
 $function$;
 
+-- Sends the dropped, renamed, created and altered roles to the other nodes. The sealed setting "told_roles" maps each
+-- role's OID to the name under which this transaction last sent it.
 CREATE OR REPLACE FUNCTION multimaster.tell_roles(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -46,7 +50,8 @@ DECLARE
   before text;
   gone record;
 BEGIN
-  -- DROP ROLE leaves a lock on what is gone. A dropped or renamed role comes before a new one that may take its name.
+  -- Dropped roles are found by the lock that DROP ROLE keeps. Drops and renames are sent first, because a new role may
+  -- reuse the old name.
   FOR gone IN
     SELECT coalesce(told ->> l.objid::text, known -> 'roles' ->> l.objid::text) AS name FROM pg_locks l
     WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_authid'::regclass
@@ -62,7 +67,7 @@ BEGIN
     ORDER BY coalesce(told -> a.oid::text, known -> 'roles' -> a.oid::text) IS NULL, a.oid
   LOOP
     before := known -> 'roles' ->> role.oid::text;
-    -- Told without knowing that it had another name.
+    -- An earlier call without "known" could not detect the rename, and has sent this role as a new one.
     IF before <> told ->> ('first ' || role.oid) THEN
       RAISE EXCEPTION 'role "%" cannot be renamed before a schema statement of the same function', before
         USING ERRCODE = '0A000', HINT = 'Send ALTER ROLE ... RENAME as a separate statement.';
@@ -85,6 +90,7 @@ BEGIN
 END
 $function$;
 
+-- Sends the revoked and granted role memberships to the other nodes.
 CREATE OR REPLACE FUNCTION multimaster.tell_members(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -100,7 +106,7 @@ BEGIN
   FOR one IN
     SELECT format('%I', r.rolname) AS role, format('%I', m.rolname) AS member,
       format('%I', g.rolname) AS grantor, a.admin_option AS admin,
-      -- Of PostgreSQL 16 and later: named only where they are not what they are without.
+      -- The INHERIT and SET options exist from PostgreSQL 16 on. They are sent only if they differ from the defaults.
       (SELECT string_agg(o.key || ' ' || o.value, ', ') FROM jsonb_each_text(to_jsonb(a)) o
         WHERE o.key = 'inherit_option' AND o.value::boolean <> m.rolinherit
           OR o.key = 'set_option' AND NOT o.value::boolean) AS options
@@ -119,7 +125,8 @@ BEGIN
 END
 $function$;
 
--- ALTER ROLE ... SET and ALTER DATABASE ... SET. As rows: no statement takes a list of names as it is kept there.
+-- Sends the effects of ALTER ROLE ... SET and ALTER DATABASE ... SET. The other nodes write pg_db_role_setting
+-- directly, because those statements do not accept a list value, such as a search_path, in its stored form.
 CREATE OR REPLACE FUNCTION multimaster.tell_settings(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -152,6 +159,7 @@ BEGIN
 END
 $function$;
 
+-- Sends the changed and removed comments on shared objects to the other nodes.
 CREATE OR REPLACE FUNCTION multimaster.tell_comments(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -165,6 +173,7 @@ BEGIN
 END
 $function$;
 
+-- Sends statements that rebuild the ACL of each database that the transaction has changed.
 CREATE OR REPLACE FUNCTION multimaster.tell_database_privileges(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -182,7 +191,7 @@ BEGIN
     PERFORM multimaster.run_on_others(
       format('GRANT %s ON DATABASE %I TO %s%s', x.privilege_type, one.datname, multimaster.grantee_name(x.grantee),
       CASE WHEN x.is_grantable THEN ' WITH GRANT OPTION' END))
-    -- Once for all its grantors, in the order of the list.
+    -- Each privilege is granted once, however many grantors it has, and in the order of the ACL.
     FROM aclexplode(one.acl) WITH ORDINALITY x
     GROUP BY x.grantee, x.privilege_type, x.is_grantable ORDER BY min(x.ordinality);
   END LOOP;
@@ -195,7 +204,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     ELSE (SELECT quote_ident(a.rolname) FROM pg_authid a WHERE a.oid = grantee) END
 $function$;
 
--- Everybody may call it, and the other nodes run what comes of it with a superuser's rights: so it takes nobody's word.
+-- Sends all changes of shared objects to the other nodes. Any role may call this function, and the other nodes run the
+-- resulting statements as a superuser. So "objects", the result of shared_objects(), must come with a valid seal.
 CREATE OR REPLACE FUNCTION multimaster.tell_shared_objects(objects text DEFAULT NULL, seal text DEFAULT NULL)
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -206,7 +216,8 @@ BEGIN
     RAISE EXCEPTION 'the changes of roles or databases differ from those that the proxy has found'
       USING ERRCODE = 'insufficient_privilege';
   END IF;
-  -- What was there before can't be told from what others have made since.
+  -- These changes cannot be replicated. Deletions are among them above READ COMMITTED: a row of "known" that the
+  -- snapshot lacks may have been deleted by this transaction, or inserted by a concurrent one.
   IF current_setting('transaction_isolation') <> 'read committed'
     AND pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass)
       + pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass)
@@ -231,5 +242,5 @@ $function$;
 
 -- @grants
 
--- The session that ends the transaction calls this.
+-- A client's session calls this at the end of a transaction.
 GRANT EXECUTE ON FUNCTION multimaster.tell_shared_objects(text, text) TO PUBLIC;

@@ -1,12 +1,13 @@
--- Refuses a transaction that would lock the proxies out of their servers. It would do so on all nodes at once, and no
--- node could replay the statement that undoes it. What the proxies' configuration can follow, a new password, passes
--- with a warning.
+-- Refuses a transaction that would lock the proxies out of their servers. The lockout would affect all nodes at once,
+-- and no node could replay a statement that undoes it. A new password causes only a warning, because the operator can
+-- put it into the proxies' configuration.
 
 -- @install
 
 CREATE TABLE IF NOT EXISTS multimaster.own_role (name name PRIMARY KEY);
 COMMENT ON TABLE multimaster.own_role IS 'The role that the proxy connects as.';
--- Only once: a prepared transaction that has read the table can end only after the installation.
+-- ALTER TABLE runs only if the column is missing. It would wait for any prepared transaction that has read the table,
+-- and such a transaction can end only after the installation.
 DO $do$
 BEGIN
   IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'multimaster.own_role'::regclass AND attname = 'password')
@@ -18,6 +19,8 @@ $do$;
 COMMENT ON COLUMN multimaster.own_role.password
   IS 'A hash of its entry in pg_authid when the proxy connected; null where the proxy has no password.';
 
+-- Validates the transaction's change of the proxy's role. A removed or expired password is an error. A new password or
+-- a future expiry causes a warning.
 CREATE OR REPLACE FUNCTION multimaster.judge_own_password() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -32,7 +35,7 @@ BEGIN
       USING ERRCODE = 'feature_not_supported', DETAIL = 'The proxy connects as that role.',
         HINT = 'First set postgres.user to another superuser on every node, and restart the proxies one by one.';
   END IF;
-  -- A transaction may be looked at more than once.
+  -- This function can run several times in one transaction, but should warn only once.
   IF current_setting('multimaster.password_judged', true) = 'on' THEN RETURN; END IF;
   PERFORM set_config('multimaster.password_judged', 'on', true);
   IF role.is_new THEN
@@ -78,11 +81,11 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.refuse_lockout() TO PUBLIC;
 
 -- @export password_hash
--- Of role `r`.
+-- A hash of the stored password in `pg_authid` row `r`.
 sha256(convert_to(r.rolpassword, getdatabaseencoding()))
 
 -- @export record_own_role(password)
--- At every start of a proxy.
+-- Records the role that the proxy connects as, and the hash of its password. This runs at every start of a proxy.
 DELETE FROM multimaster.own_role WHERE name <> session_user;
 INSERT INTO multimaster.own_role AS o
 SELECT r.rolname, {{password}} FROM pg_authid r WHERE r.rolname = session_user

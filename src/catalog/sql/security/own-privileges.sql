@@ -1,8 +1,10 @@
--- Closes schema `multimaster` to every role but superusers. The `grants` of the modules then open single objects.
+-- Revokes access to schema `multimaster` from all roles but superusers. The `grants` sections of the modules then grant
+-- access to individual objects.
 --
 -- A database's default privileges can give any role any privilege on a new object, so all privileges are revoked.
--- `pg_read_all_data` and `pg_write_all_data` need no privileges, but they are subject to row security, and a table
--- without policies has no rows for them. Dumps leave these tables out (base/own-objects.sql), so pg_dump does not mind.
+-- `pg_read_all_data` and `pg_write_all_data` need no privileges, but they are subject to row security. The tables
+-- therefore get row security without policies, which hides all rows. That does not make pg_dump fail, because dumps
+-- leave these tables out (base/own-objects.sql).
 
 -- @install
 
@@ -22,7 +24,7 @@ BEGIN
 END
 $do$;
 
--- ALTER TABLE would wait for prepared transactions that have used a table, and those can end only after the
--- installation.
+-- Row security is enabled directly in pg_class. ALTER TABLE would wait for prepared transactions that have used a
+-- table, and those can end only after the installation.
 UPDATE pg_class SET relrowsecurity = true
 WHERE relnamespace = 'multimaster'::regnamespace AND relkind = 'r' AND NOT relrowsecurity;

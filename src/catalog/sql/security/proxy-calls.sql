@@ -1,6 +1,10 @@
--- A session adds its statements under the client's role, so privileges cannot tell them from the client's. The call is
--- the proxy's if the statement has the mark and no other function is between it and the call. A procedure that waits at
--- a gate runs the session's statements itself, and `ask_proxy` then seals that it has received a marked one.
+-- Restricts a function to calls by the proxy. The proxy adds its statements to a session under the client's role, so
+-- privileges cannot distinguish them from the client's. Instead, they begin with PROXY_MARK, which the proxy erases
+-- from the client's statements. A call is accepted if a marked statement makes it directly, not through another
+-- function.
+--
+-- At a gate (transactions/gate.sql), a procedure executes the proxy's statements, so current_query() does not show the
+-- mark. There ask_proxy() records in a sealed setting that the statement was marked.
 
 -- @install
 
@@ -13,7 +17,7 @@ END
 $function$;
 
 -- @define require_proxy(name)
--- PL/pgSQL for a SECURITY DEFINER function that only the proxy may call.
+-- A PL/pgSQL block that fails unless the proxy or a superuser has called the enclosing SECURITY DEFINER function.
 DECLARE
   stack text;
 BEGIN

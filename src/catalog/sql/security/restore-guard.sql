@@ -7,7 +7,8 @@ WHERE p.oid >= 16384 AND starts_with(p.proconfig[cardinality(p.proconfig)], 'sta
   AND {{condition}}
 
 -- @export install_restore_guard(trusts_roles)
--- With `trusts_roles`, functions are not blocked. A dump gives a function its owner right after creating it.
+-- Creates the guard's functions and event triggers. A restored function is blocked after ALTER FUNCTION, by which a
+-- dump sets its owner right after creating it. If `trusts_roles` is true, no function is blocked.
 CREATE FUNCTION multimaster.copy_block(function oid DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -19,7 +20,7 @@ BEGIN
     AND NOT (SELECT r.rolsuper FROM pg_roles r WHERE r.oid = p.proowner);
 END
 $function$;
--- Reading a constant of a range type runs its canonical function.
+-- The canonical functions of range types stay blocked, because parsing a range constant runs them.
 CREATE FUNCTION multimaster.copy_unblock() RETURNS void LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   {{unblock_functions(p.oid NOT IN (SELECT r.rngcanonical::oid FROM pg_range r))}}
 $function$;

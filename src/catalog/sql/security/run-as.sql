@@ -5,19 +5,20 @@
 -- can leave a setting, a prepared statement or a deferred trigger behind for its caller. PostgreSQL prevents all of
 -- that in a _security-restricted operation_, and the cheapest one is `brin_summarize_range()`: it evaluates the index
 -- expression as the table's owner, restores all settings, and releases its locks at once. A _role table_ is therefore a
--- one-row table of the role, with a BRIN index whose expression runs the statements. The manual does not promise this
--- behavior, so `check_run_as` tests it at each start.
+-- one-row table that the role owns, with a BRIN index whose expression runs the statements. PostgreSQL's manual does
+-- not promise this behavior, so `check_run_as` tests it at each start.
 --
--- A role table has the kind of a TOAST table and no entry in `pg_shdepend`. It thus appears in no dump or list of
+-- A role table has the relkind of a TOAST table and no entry in `pg_shdepend`. It thus appears in no dump or list of
 -- tables, its owner cannot alter or lock it, and it does not prevent DROP ROLE.
 --
--- Two connections must not use a role table at the same time. Role tables are kept under the name of a _slot_. Where
--- connections share a slot, a transaction claims a table that is free, or adds one. Without a slot, the table is
--- created for one call, which takes some milliseconds.
+-- Two connections must not use a role table at the same time. A _slot_ is a named pool of role tables that are kept for
+-- reuse; it is unrelated to replication slots. If connections share a slot, a transaction reserves a free table or adds
+-- one. Without a slot, a table is created for one call, which takes some milliseconds.
 --
--- The functions whose names begin with `run_as` do not pin settings, because the statements need the caller's.
+-- The functions whose names begin with `run_as` do not pin settings (base/pinned-settings.sql), because the statements
+-- need the caller's settings.
 --
--- SQLSTATE PGMM3 ends the subtransaction of a question.
+-- `ask_as` raises and catches SQLSTATE PGMM3 to roll back its subtransaction.
 
 -- @install
 
@@ -28,7 +29,8 @@ BEGIN
 END
 $function$;
 
--- The work arrives in one cursor and the results leave in another, because the operation restores all settings.
+-- Executes the statements inside the security-restricted operation. The statements arrive in one cursor and the results
+-- are returned in another. A setting could not carry the results, because the operation restores all settings.
 CREATE OR REPLACE FUNCTION multimaster.run_as_inside() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -42,7 +44,7 @@ DECLARE
   counts bigint[] := '{}';
   answer text;
 BEGIN
-  -- CREATE INDEX, VACUUM and REINDEX evaluate the expression too.
+  -- CREATE INDEX, VACUUM and REINDEX also evaluate the index expression. They have no seal, and must run nothing.
   IF NOT multimaster.run_as_is_sealed(current_user) THEN RETURN; END IF;
   FETCH work INTO statements, question, path;
   CLOSE work;
@@ -53,11 +55,13 @@ BEGIN
     counts := pg_catalog.array_append(counts, affected);
   END LOOP;
   IF question IS NOT NULL THEN EXECUTE question INTO answer; END IF;
-  -- This fails if the role's code has opened a cursor of that name, which the caller would then run.
+  -- OPEN fails if the role's code has already opened a cursor of that name. Otherwise the caller would run that
+  -- cursor's query with its own privileges.
   OPEN results FOR SELECT counts, answer;
 END
 $function$;
 
+-- The index expression of a role table. It is declared IMMUTABLE only because an index requires that.
 CREATE OR REPLACE FUNCTION multimaster.run_as_key(key integer) RETURNS integer
 LANGUAGE plpgsql IMMUTABLE AS $function$
 BEGIN
@@ -66,7 +70,8 @@ BEGIN
 END
 $function$;
 
--- Returns false if the table is empty, as it is after a crash.
+-- Starts the security-restricted operation on the index of a role table. Returns false if nothing ran because the table
+-- is empty, as an unlogged table is after a crash.
 CREATE OR REPLACE FUNCTION multimaster.run_as_enter(role name, index oid) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -90,7 +95,7 @@ BEGIN
 END
 $function$;
 
--- Default privileges apply to the proxy's relations too.
+-- Revokes all privileges on a relation that the proxy has created. Default privileges may have granted some.
 CREATE OR REPLACE FUNCTION multimaster.revoke_all(relation regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -100,7 +105,8 @@ BEGIN
 END
 $function$;
 
--- Returns the index. The name is random, because a prepared transaction may have created one for the same slot.
+-- Creates a role table and returns its index. The name has a random part, because a prepared transaction may have
+-- created a table for the same slot and role. Also drops the slot's tables whose roles no longer exist.
 CREATE OR REPLACE FUNCTION multimaster.create_role_table(role oid, slot text) RETURNS oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET default_tablespace = '' AS $function$
 DECLARE
@@ -121,7 +127,7 @@ BEGIN
 END
 $function$;
 
--- Returns the index of a role table of the slot that no other transaction uses. Creates one if necessary.
+-- Returns the index of a role table in the slot that no other transaction is using. Creates a table if none is free.
 CREATE OR REPLACE FUNCTION multimaster.run_as_index(role oid, slot text) RETURNS oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
@@ -131,12 +137,12 @@ DECLARE
 BEGIN
   FOR relation IN SELECT c.oid FROM {{role_tables(prefix, prefix || '~')}}
   LOOP
-    -- The slots that match belong to one connection each.
+    -- An apply or subscription slot belongs to a single connection, so its tables need no lock.
     IF slot !~ '^(apply|subscription)' THEN
-      -- The first key of the advisory locks by which transactions claim role tables: "pgmm" in ASCII.
+      -- An advisory lock reserves the table for this transaction. The first key is "pgmm" in ASCII.
       CONTINUE WHEN NOT pg_try_advisory_xact_lock(1885826413, relation::integer);
     END IF;
-    -- The transaction that had claimed the table may have dropped it.
+    -- The transaction that last reserved the table may have dropped it.
     SELECT i.indexrelid INTO index FROM pg_index i WHERE i.indrelid = relation;
     IF FOUND THEN RETURN index; END IF;
   END LOOP;
@@ -144,9 +150,11 @@ BEGIN
 END
 $function$;
 
--- Runs the statements and then the question as the role. Returns the number of rows of each statement, and the first
--- value of the question. The role can falsify both. If session_role is given, which PostgreSQL does not allow inside a
--- SECURITY DEFINER function, it is the session user meanwhile. A superuser needs no role table.
+-- Runs the statements and then the query "question" as the role. Returns the row count of each statement, and the first
+-- value of the query. The role's code can falsify both. A superuser needs no role table.
+--
+-- "session_role", if given, is the session user during the call. PostgreSQL does not allow that change inside a
+-- SECURITY DEFINER function.
 CREATE OR REPLACE FUNCTION multimaster.run_as(role name, statements text[], question text DEFAULT NULL,
   slot text DEFAULT NULL, session_role name DEFAULT NULL, path text DEFAULT 'pg_catalog, pg_temp',
   OUT counts bigint[], OUT answer text)
@@ -199,7 +207,7 @@ DECLARE
   is_answered boolean := false;
   answer text;
 BEGIN
-  -- A slot's role table must outlast the rollback.
+  -- This empty call creates the slot's role table outside the subtransaction, so that the table survives the rollback.
   IF slot IS NOT NULL THEN PERFORM multimaster.run_as(role, '{}', slot => slot); END IF;
   BEGIN
     answer := (multimaster.run_as(role, '{}', question, slot, session_role)).answer;
@@ -212,7 +220,8 @@ BEGIN
 END
 $function$;
 
--- Fails unless this server restricts the code that run_as() runs. Any role that is not a superuser will do.
+-- Fails unless this server restricts the code that run_as() runs. The test uses pg_monitor, but any role that is not a
+-- superuser would do.
 CREATE OR REPLACE FUNCTION multimaster.check_run_as() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -242,11 +251,12 @@ GRANT EXECUTE ON FUNCTION multimaster.run_as_key(integer) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.run_as_enter(name, oid) TO PUBLIC;
 
 -- @define run_as_seal(role)
--- Any role may call the functions that run inside the operation, so they act only on this seal.
+-- The seal (seal.sql) by which run_as() authorizes a call for `role` in this transaction. Any role may execute the
+-- helper functions of run_as(), so they run no statements without this seal.
 multimaster.seal_of(concat_ws(' ', 'run_as', {{role}}, pg_backend_pid(), extract(epoch FROM now())))
 
 -- @define role_tables(from, to)
--- The role tables `c` whose names lie between two texts.
+-- FROM and WHERE clauses for the role tables `c` whose names sort between `from` and `to`.
 pg_class c
   WHERE c.relname > ({{from}})::name AND c.relname < ({{to}})::name
     AND c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 't'

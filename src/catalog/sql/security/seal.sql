@@ -1,16 +1,18 @@
--- A seal is a hash of a text and of a secret that only superusers can read. It proves that the proxy or one of its
+-- A _seal_ is a hash of a text and of a secret that only superusers can read. It proves that the proxy or one of its
 -- functions wrote the text.
 --
 -- Any role can change any setting `multimaster.*`. So a setting that a function must trust has a seal in a second
--- setting, for one backend and one statement or transaction. A client can still clear such a setting, or restore a
--- value that it had earlier in that time. Neither must give it a right.
+-- setting. The seal is valid for one backend and one statement or transaction. A client can still clear a sealed
+-- setting, or restore a value that the setting had earlier in that period. Neither action may gain the client a
+-- privilege.
 --
--- The secret is the file pgmm_secret in the data directory. No table would do: a role with BYPASSRLS and
--- pg_read_all_data can read them all.
+-- The secret is in the file pgmm_secret in the data directory. A table would not be safe, because a role with BYPASSRLS
+-- and pg_read_all_data can read every table.
 --
--- Only the proxy's functions may write a sealed setting `multimaster.*`. set_sealed() sets it until the end of the
--- transaction. get_sealed() returns its value, or an empty string if it has no valid seal. `since` says how long a
--- value is valid, and must be the same in all calls for one setting: statement_timestamp() or transaction_timestamp().
+-- Only the proxy's functions may call set_sealed(), which sets a value until the end of the transaction. get_sealed()
+-- returns the value, or an empty string if its seal is not valid. `since` is statement_timestamp() or
+-- transaction_timestamp(), and limits the seal to that statement or transaction. All calls for one setting must use the
+-- same of the two.
 
 -- @install
 
@@ -49,14 +51,15 @@ $function$;
 multimaster.seal_of(concat_ws(' ', 'setting', name, pg_backend_pid(), extract(epoch FROM since), value))
 
 -- @define secret_bytes
--- The length of a UUID.
+-- The secret is a random UUID in text form.
 36
 
 -- @define has_secret
 coalesce((pg_stat_file('pgmm_secret', true)).size >= {{secret_bytes}}, false)
 
 -- @export ensure_secret
--- Runs at each start, because a power failure may have emptied the file. The databases of a server share it.
+-- Writes the secret file if it is missing or too short. This runs at each start, because a power failure may have
+-- emptied the file. All databases of a server share the file, so a lock on a shared catalog serializes its writers.
 DO $do$
 BEGIN
   IF NOT {{has_secret}} THEN

@@ -1,12 +1,13 @@
--- How the proxy's functions read and alter a user's table. Planning any query of a table runs the functions in its
--- indexes and statistics, so the query runs as the owner (run-as.sql) unless the table has no such code
--- (user-code.sql). A role of null stands for the proxy's own.
+-- Lets the proxy's functions read and alter a user's table safely. Planning any query of a table can run the functions
+-- in its indexes and statistics. The query therefore runs as the owner (run-as.sql), unless the table has no such code
+-- (user-code.sql). In these functions, a null role means the proxy's own role.
 
 -- @install
 
 DROP FUNCTION IF EXISTS multimaster.execute_as_owner(regclass, text);
 
--- The row as it is now, which the snapshot of a REPEATABLE READ transaction need not show.
+-- Returns the current pg_class row of a relation. Fails with 40001 if the transaction's snapshot does not show the
+-- current version, as can happen under REPEATABLE READ.
 CREATE OR REPLACE FUNCTION multimaster.current_class(relation regclass) RETURNS pg_class
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -20,7 +21,7 @@ BEGIN
 END
 $function$;
 
--- Null for a superuser. The caller has locked the relation.
+-- Returns the owner of a relation, or null if the owner is a superuser. The caller must have locked the relation.
 CREATE OR REPLACE FUNCTION multimaster.owner_of(relation regclass) RETURNS name
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -31,9 +32,12 @@ BEGIN
 END
 $function$;
 
--- Locks a relation and its name, and returns the role that must plan a query of it. The query must not cast a value of
--- a user's type. Whoever waits for a stronger lock may be waiting for the transaction that needs this answer, so the
--- function prefers the owner to a wait.
+-- Locks a relation and its name, and returns the role that must plan a query of it (null for the proxy's role). The
+-- query must not cast a value of a user-defined type.
+--
+-- Using the proxy's role requires ROW SHARE locks. If these are not available at once, the function returns the owner
+-- rather than wait: the session ahead in the lock queue may itself be waiting for the transaction that needs this
+-- query.
 CREATE OR REPLACE FUNCTION multimaster.role_to_read(relation regclass) RETURNS name
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -45,7 +49,8 @@ BEGIN
     LOCK TABLE multimaster.schema_names IN ROW SHARE MODE NOWAIT;
   EXCEPTION WHEN lock_not_available THEN
     may_be_proxy := false;
-    -- The owner of the schema could give the name to its own view, which must not gain it any privilege.
+    -- Without this lock, the schema's owner could rename the schema and make the relation's name refer to its own view.
+    -- That is harmless only if it already has the privileges of the relation's owner.
     IF NOT is_current OR NOT EXISTS (
       SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
       WHERE c.oid = relation AND pg_has_role(multimaster.true_owner(n.nspowner), c.relowner, 'USAGE'))
@@ -68,9 +73,9 @@ BEGIN
 END
 $function$;
 
--- Returns a query by which the owner reads these columns of every row of the relation, whose alias is "t". If
--- privileges or row security prevent that, the query reads a new view of the proxy's, which the caller must drop or
--- roll back.
+-- Returns a query with which the owner can read "columns" from every row of the relation, whose alias is "t". If
+-- privileges or row security would prevent that, the query reads a new view that the proxy owns. The caller must then
+-- drop the view or roll back.
 CREATE OR REPLACE FUNCTION multimaster.query_for_owner(owner name, relation regclass, columns text,
   OUT query text, OUT view regclass)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -81,7 +86,7 @@ BEGIN
   query := format('SELECT %s FROM ONLY %s t', columns, relation);
   IF owner IS NULL THEN RETURN; END IF;
   class := multimaster.current_class(relation);
-  -- The user mapping of a foreign table would be that of the view's owner.
+  -- A foreign table is never read through a view, which would use the user mapping of the view's owner.
   IF class.relkind = 'f' OR NOT class.relforcerowsecurity AND has_table_privilege(owner, relation, 'SELECT')
     AND has_schema_privilege(owner, class.relnamespace, 'USAGE')
   THEN RETURN; END IF;
@@ -101,7 +106,8 @@ BEGIN
 END
 $function$;
 
--- Returns the first value of a SELECT that reads "source", which has these columns of the relation.
+-- Runs the SELECT "question" as the owner, and returns its first value. The SELECT reads from a CTE named "source",
+-- which has the given columns of the relation.
 CREATE OR REPLACE FUNCTION multimaster.ask_owner(owner name, relation regclass, columns text, question text,
   slot text DEFAULT NULL) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -120,8 +126,9 @@ BEGIN
 END
 $function$;
 
--- The same for a client's transaction, which keeps no lock. "types" maps the columns that the caller has seen to the
--- OIDs of their types. If they have changed before the lock, the question may call a user's cast.
+-- Like ask_owner(), but for use in a client's transaction: it chooses the role itself, and keeps no lock. "types" maps
+-- column names to the type OIDs that the caller has seen. If a type changed before the lock was taken, the query could
+-- call a user-defined cast, so it then runs as the owner.
 CREATE OR REPLACE FUNCTION multimaster.ask_table(relation regclass, types jsonb, columns text, question text)
 RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -140,7 +147,9 @@ BEGIN
 END
 $function$;
 
--- Only a query shows these values. It has to name the sequence, whose owner could give that name to a view.
+-- Returns the state of a sequence. Only a SELECT from the sequence shows these values, and it must use the sequence's
+-- name. The owner could give that name to a view, so the name is locked first, or else the query goes through
+-- ask_table().
 CREATE OR REPLACE FUNCTION multimaster.read_sequence(
   relation regclass, OUT last_value bigint, OUT log_cnt bigint, OUT is_called boolean
 ) LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -149,7 +158,7 @@ DECLARE
   is_name_locked boolean := true;
   answer text[];
 BEGIN
-  -- The caller keeps only this lock.
+  -- This lock on the sequence is kept after the call. The locks below are released by a rollback.
   {{lock_unplanned}}
   {{begin_rolled_back}}
     BEGIN
@@ -171,7 +180,8 @@ BEGIN
 END
 $function$;
 
--- Like execute_quietly(). No trigger or foreign key would see what the role's code writes, so it must write no rows.
+-- Like execute_quietly(), but runs the statement as the role. Fails if the role's code writes any rows, because
+-- triggers and foreign keys are disabled meanwhile.
 CREATE OR REPLACE FUNCTION multimaster.execute_quietly_as(role name, statement text, session_role name DEFAULT NULL)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 SET session_replication_role = replica SET multimaster.quiet = on AS $function$
@@ -191,8 +201,8 @@ END
 $function$;
 
 -- @define begin_rolled_back
--- PL/pgSQL: runs the statements up to end_rolled_back, and rolls back everything but the variables that they have
--- assigned.
+-- Begins a PL/pgSQL block that end_rolled_back ends. The block's subtransaction is always rolled back, so only its
+-- assignments to variables remain.
 DECLARE
   is_done boolean := false;
 BEGIN
@@ -209,11 +219,14 @@ RAISE EXCEPTION 'could not serialize access due to a concurrent change of relati
   USING ERRCODE = 'serialization_failure';
 
 -- @define lock_unplanned
--- LOCK refuses materialized views and sequences. PostgreSQL locks what an unused query names, but does not plan it.
+-- Takes ACCESS SHARE on the relation named in the variable `locked`. LOCK TABLE refuses materialized views and
+-- sequences, so this uses an unreferenced CTE. PostgreSQL locks its relation but does not plan it, so no user code
+-- runs.
 EXECUTE format('WITH unused AS (SELECT FROM ONLY %s) SELECT', locked);
 
 -- @define written_rows
--- How many rows the backend has written in each user's table that it has locked for writing, and that still exists.
+-- An array with the backend's counts of inserted, updated and deleted rows. It has an element for each user table that
+-- the backend has locked for writing and changed, and that still exists.
 ARRAY(
   SELECT concat(l.relation, n.counts)
   FROM pg_locks l, LATERAL (SELECT ARRAY[pg_stat_get_xact_tuples_inserted(l.relation),

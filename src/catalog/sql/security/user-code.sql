@@ -1,18 +1,21 @@
--- Decides whether a statement about a relation needs run-as.sql. Most tables reach no code that an ordinary role can
--- have written, and the proxy then uses its own role, which is faster.
+-- Decides whether a statement about a relation needs run-as.sql. Most tables cannot run any code that an ordinary role
+-- has written, and the proxy then uses its own role, which is faster.
 --
--- The answer is valid only while the relation is locked. ROW SHARE suffices for queries, because `exclude_lockers`
--- raises the lock of the statements that add an expression under a weaker one. Writes need ROW EXCLUSIVE. A
--- statement also needs its names to keep their meaning, and PostgreSQL renames schemas and types without a lock.
+-- The decision is valid only while the relation is locked. Writes need ROW EXCLUSIVE. ROW SHARE suffices for queries,
+-- because `exclude_lockers` takes a conflicting lock for the statements that would add an expression under a weaker
+-- one.
 --
--- An event trigger may have an old snapshot, so an object that it cannot see counts as a user's.
+-- The names in a statement must also keep their meaning, but PostgreSQL renames schemas and types without a lock. Locks
+-- on the empty tables `schema_names` and `type_names` fill that gap.
+--
+-- An event trigger may run with an old snapshot, so an object that the snapshot does not show counts as user code.
 
 -- @install
 
 CREATE TABLE IF NOT EXISTS multimaster.schema_names ();
 CREATE TABLE IF NOT EXISTS multimaster.type_names ();
 
--- Resolves pg_database_owner.
+-- Returns the owner of the current database if "owner" is pg_database_owner, and otherwise "owner" itself.
 CREATE OR REPLACE FUNCTION multimaster.true_owner(owner oid) RETURNS oid
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -28,10 +31,12 @@ BEGIN
 END
 $function$;
 
--- This node's own: the table on which a job is about to create an index with an expression (jobs/index-build.ts).
+-- Lists the table on which a job is about to create an expression index (jobs/index-build.ts). The rows are not
+-- replicated.
 CREATE TABLE IF NOT EXISTS multimaster.index_build (relation oid PRIMARY KEY);
 
--- Only immutable C functions that everybody may call are harmless: query_to_xml() is built in, and runs any query.
+-- Whether an expression tree can run a user's code. Only immutable built-in or C functions that PUBLIC may execute are
+-- harmless. Being built in is not enough: query_to_xml(), for example, runs any query.
 CREATE OR REPLACE FUNCTION multimaster.is_user_expression(tree text) RETURNS boolean
 LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -49,8 +54,9 @@ BEGIN
 END
 $function$;
 
--- An owner can add a constraint, an attribute or a cast to a type without locking the tables that use it. The
--- statements of replay use no cast of an enum.
+-- Whether using a type can run a user's code. Any type of an ordinary role counts, because its owner can add a
+-- constraint, an attribute or a cast without locking the tables that use it. Enums are exempt, because replay uses none
+-- of their casts.
 CREATE OR REPLACE FUNCTION multimaster.is_user_type(type oid) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -67,7 +73,8 @@ BEGIN
 END
 $function$;
 
--- "columns" are those that an INSERT names; null if the statement inserts nothing.
+-- Whether a statement about the relation can run a user's code. "columns" lists the columns that an INSERT names, whose
+-- defaults are not evaluated. It is null if the statement inserts nothing.
 CREATE OR REPLACE FUNCTION multimaster.has_user_code(relation regclass, columns name[] DEFAULT NULL) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 BEGIN
@@ -86,7 +93,7 @@ BEGIN
 END
 $function$;
 
--- Returns the role that must run statements about the relation, or null if the proxy may.
+-- Returns the role that must run statements about the relation, or null if the proxy's own role is safe.
 CREATE OR REPLACE FUNCTION multimaster.role_for(relation regclass, columns name[] DEFAULT NULL) RETURNS name
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -106,9 +113,11 @@ BEGIN
 END
 $function$;
 
--- Fails if the role is no longer safe for the relation (its owner is, and the proxy, given as null, may be), or if its
--- types have other names. It is declared IMMUTABLE so that a prepared statement calls it only when it is planned, which
--- it is after each change of a schema's name, of the relation or of "watched".
+-- Confirms a cached choice of role, where null means the proxy's role. Fails if the relation now needs a different
+-- role, or if the names of its column types differ from "types".
+--
+-- The function is declared IMMUTABLE so that a prepared statement calls it only during planning. PostgreSQL plans the
+-- statement again after a schema is renamed, and after any change of the relation or of the table "watched".
 CREATE OR REPLACE FUNCTION multimaster.check_role(relation regclass, columns name[], role name, types text DEFAULT NULL,
   watched regclass DEFAULT NULL) RETURNS boolean
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
@@ -125,7 +134,8 @@ BEGIN
 END
 $function$;
 
--- It is volatile in order to take a new snapshot, after the lock.
+-- The test behind check_role(). It is a separate, volatile function so that it takes a new snapshot after the relation
+-- has been locked.
 CREATE OR REPLACE FUNCTION multimaster.is_role_for(relation regclass, columns name[], role name, types text)
 RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -135,8 +145,10 @@ BEGIN
 END
 $function$;
 
--- For the event trigger: takes the locks that conflict with those of replay. A concurrent index build, which no longer
--- has the lock of a new index, is left to its job.
+-- Called by an event trigger after a statement that may have renamed a schema or type, or added a user's expression to
+-- a table. Takes a lock that conflicts with the replays that rely on the old state.
+--
+-- CREATE INDEX CONCURRENTLY is left to its job. It is recognized by no longer holding the lock on the new index.
 CREATE OR REPLACE FUNCTION multimaster.exclude_lockers(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -150,13 +162,13 @@ BEGIN
         WHEN 'schema' THEN (SELECT n.nspowner FROM pg_namespace n WHERE n.oid = c.objid)
         WHEN 'extension' THEN (SELECT e.extowner FROM pg_extension e WHERE e.oid = c.objid)
         WHEN 'type' THEN (SELECT t.typowner FROM pg_type t WHERE t.oid = c.objid) END))
-        -- A new label leaves the row of the type alone.
+        -- Adding a label to an enum does not change its pg_type row, and needs no lock.
         AND (c.object_type IN ('schema', 'extension') OR c.object_type = 'type' AND EXISTS (
           SELECT FROM pg_type t WHERE t.oid = c.objid AND t.typtype = 'e' AND {{is_own_row(t)}}))
       LIMIT 1);
     IF relation IS NULL THEN RETURN; END IF;
     EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', relation);
-    -- This invalidates the plans that call check_role().
+    -- This no-op update invalidates the plans that call check_role().
     UPDATE pg_class c SET relname = c.relname WHERE c.oid = relation;
     PERFORM multimaster.explain_locks('{pg_class}');
     RETURN;

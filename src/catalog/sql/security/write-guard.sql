@@ -1,13 +1,13 @@
--- `guard: on`: ordinary roles and background workers can't write straight on this server.
--- Every session of the proxy carries a setting
--- (session/frontend/startup.ts); a trigger per statement on every permanent table looks for it, and so do the event
--- triggers. Its WHEN clause is all that a statement through the proxy pays for. Replay runs under
--- session_replication_role = replica and pays nothing.
+-- With `guard: on`, ordinary roles and background workers cannot write directly to this server, bypassing the proxy.
 --
--- The triggers are marked as internal, as those of foreign keys are: they are this node's own affair, so neither dumps
--- nor `\d` show them, and nobody but a superuser switches them off.
+-- Every session of the proxy has the setting multimaster.proxy (session/frontend/startup.ts). A statement-level trigger
+-- on every permanent table tests that setting, and so do the event triggers. For a statement through the proxy, the
+-- only overhead is the trigger's WHEN clause. Replay has none, because it runs with session_replication_role = replica.
 --
--- This guards against accidents: who gives his session the setting by hand gets what he asked for.
+-- The triggers are local to this node, and are marked as internal like those of foreign keys. Neither dumps nor `\d`
+-- show them, and only a superuser can disable them.
+--
+-- The guard prevents accidents only. A user can bypass it deliberately by setting multimaster.proxy.
 
 -- @install
 
@@ -17,12 +17,13 @@ CREATE TABLE IF NOT EXISTS multimaster.guard (
 );
 COMMENT ON TABLE multimaster.guard IS 'Has a row while the guard is on: where the proxy of this server is.';
 
--- Where to go instead; null when this session may write here.
+-- Returns the address of the proxy if the guard refuses this session's writes, and otherwise null.
 CREATE OR REPLACE FUNCTION multimaster.way_through_proxy() RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT g.proxy FROM multimaster.guard g
   WHERE current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' AND multimaster.is_active()
-    -- A superuser may repair a node by hand. Work that starts inside the server has nobody to see a warning.
+    -- Superusers may write, so that they can repair a node by hand. That does not extend to pg_cron and background
+    -- workers, where no person would see a warning.
     AND (NOT {{is_superuser_session}} OR current_setting('application_name') = 'pg_cron'
       OR (SELECT a.backend_type <> 'client backend' FROM pg_stat_get_activity(pg_backend_pid()) a))
 $function$;
@@ -41,7 +42,8 @@ BEGIN
 END
 $function$;
 
--- Security definer: called with the privileges of whoever changes the table.
+-- The guard's trigger function. It is SECURITY DEFINER because the role that changes the table may not execute
+-- refuse_bypass().
 CREATE OR REPLACE FUNCTION multimaster.on_bypass() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -50,7 +52,8 @@ BEGIN
 END
 $function$;
 
--- Every schema statement asks for the tables that it concerns: that must not take longer the more there are.
+-- Returns the tables whose guard trigger must be created or dropped. Every schema statement checks its own tables
+-- through "only_this". That case has a separate query, so that its cost does not grow with the number of tables.
 CREATE OR REPLACE FUNCTION multimaster.unguarded(only_this regclass DEFAULT NULL) RETURNS SETOF regclass
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT c.oid::regclass FROM pg_class c WHERE c.oid = only_this AND {{is_unguarded}}
@@ -58,19 +61,20 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   SELECT c.oid::regclass FROM pg_class c WHERE only_this IS NULL AND {{is_unguarded}}
 $function$;
 
--- Puts the trigger on a table, or takes it off. False when somebody uses the table: it must not be waited for for long,
--- as others would wait behind.
+-- Creates or drops the guard trigger of a table. Returns false if the table is in use. The lock timeout is short,
+-- because other sessions would queue behind the lock request.
 CREATE OR REPLACE FUNCTION multimaster.fix_guard(relation regclass) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $function$
 BEGIN
   IF NOT EXISTS (SELECT FROM multimaster.unguarded(relation)) THEN RETURN true; END IF;
-  -- Only here, as the end of such a block takes the longer the more locks the transaction holds.
+  -- The subtransaction begins only after the test above, because the cost of ending it grows with the number of locks
+  -- that the transaction holds.
   BEGIN
     IF NOT EXISTS (SELECT FROM multimaster.guard) THEN
       {{drop_triggers({{is_guard}})}}
       RETURN true;
     END IF;
-    -- The rows of an unlogged table are each node's own.
+    -- pg_cron writes its history directly on each server. An unlogged table is not replicated, and needs no guard.
     IF relation = {{cron_history}} THEN
       PERFORM multimaster.execute_quietly(format('ALTER TABLE %s SET UNLOGGED', relation));
       RETURN true;
@@ -89,7 +93,7 @@ END
 $function$;
 
 -- @define is_unguarded
--- Whether a table `c` has no trigger while the guard is on, or has one while it is off.
+-- Whether table `c` lacks the guard trigger while the guard is on, or has it while the guard is off.
 c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
   AND c.relnamespace NOT IN ('multimaster'::regnamespace, 'pg_catalog'::regnamespace,
     'information_schema'::regnamespace)
