@@ -1,18 +1,25 @@
--- Sequences in blocks: a sequence is what its owner declared, and which node hands out which of its values stands in a
--- table that all nodes have alike.
+-- Divides the values of each sequence among the nodes in blocks (docs/internals/sequences.md). A sequence keeps the
+-- definition that its owner gave it. The table sequence_block, which is equal on all nodes, has each node's ranges in
+-- its column "held". There is one row for each node, so concurrent allocations conflict like updates of a row.
 --
--- A node's nextval() asks nobody. At COMMIT the session looks at the sequences that its transaction has used
--- (`claim_values`): as long as their values lie in what the node holds, that is all. With its first value a block
--- becomes *used*: the transaction writes that down here, and tells the others in its own changes. Blocks that are not
--- used are in nobody's way: who needs their values takes them, and their nodes get others further ahead. So a sequence
--- that one node uses counts on without a gap; and who holds what is decided as conflicts over a row are, one row a
--- node.
+-- nextval() is local, and does not check the blocks. At COMMIT, claim_values() checks the sequences that the
+-- transaction has used. Usually their values lie in the node's block, and nothing needs to be done. With its first
+-- value a block becomes _used_: the transaction records that, and sends the record with its changes. A node may take
+-- the values of another node's unused block, and that node then gets a block further ahead. A sequence that only one
+-- node uses therefore has no gaps.
 --
--- Near the end of a block the proxy takes the next one in a separate transaction (renewal.sql). If another
--- node uses the values that follow, the sequence continues behind all blocks.
+-- Near the end of a block, the proxy allocates the next one in a separate transaction (renewal.sql). If another node
+-- uses the values that follow, the sequence continues beyond all blocks.
 --
--- To have one direction only, positions are values times the sign of the increment, as numeric, in ranges without their
--- upper bound: neighbours merge, and nothing overflows.
+-- The files of this folder use these terms:
+--
+-- - A _position_ is a value times the sign of the increment, so positions always ascend. They are of type numeric,
+--   which cannot overflow. Ranges exclude their upper bound, so adjacent ranges merge.
+-- - The _run_ is the gapless series of values that this server is returning. The local table sequence_run has its
+--   start.
+-- - The _quiet range_ is the range of values for which a COMMIT has nothing to allocate or send.
+-- - An _allocation message_ carries changed rows of sequence_block to the other nodes. In names, "claim" means
+--   allocate.
 
 -- @install
 
@@ -40,7 +47,8 @@ COMMENT ON COLUMN multimaster.sequence_run.filenode
 COMMENT ON COLUMN multimaster.sequence_run.quiet_low
   IS 'Up to quiet_high nothing has to be done about what this server hands out.';
 
--- "next" is what nextval() would answer, bounds or not.
+-- Returns the definition and current state of a sequence as positions (values times the sign of the increment). "next"
+-- is the position that nextval() would return if the sequence had no bounds.
 CREATE OR REPLACE FUNCTION multimaster.sequence_now(
   relation regclass, OUT sign integer, OUT step numeric, OUT start numeric, OUT low numeric, OUT high numeric,
   OUT next numeric, OUT called boolean
@@ -61,8 +69,8 @@ CREATE OR REPLACE FUNCTION multimaster.own_node() RETURNS integer
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS 'SELECT i.node_id FROM multimaster.installation i';
 
--- How many values a node takes at once that has used so many without a gap: enough that it seldom happens, few of what
--- there is.
+-- Returns the number of values in a new block, for a node that has taken "used" values without a gap. Blocks grow with
+-- use so that allocations are rare, but are limited to a small fraction of the sequence's range.
 CREATE OR REPLACE FUNCTION multimaster.block_length(relation regclass, used numeric) RETURNS numeric
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -80,8 +88,9 @@ BEGIN
 END
 $function$;
 
--- Where this server's sequence stands, after a change of what it holds or of its definition. In the last quarter of a
--- block the next one is due.
+-- Records in sequence_run that this server's gapless run of values begins at "first". It must be called after a change
+-- of the node's blocks or of the sequence's definition. The quiet range, in which COMMIT has nothing to do, ends before
+-- the last quarter of the block, so that the next block is allocated in time.
 CREATE OR REPLACE FUNCTION multimaster.note_run(relation regclass, first numeric) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -104,10 +113,12 @@ BEGIN
 END
 $function$;
 
--- Lets this server's sequence go on at "place", or have no more values where that is null. A sequence that was put
--- somewhere counts as called wherever possible, which tells it from one that was restarted. Unless nobody but this
--- session uses the server ("is_alone"), it waits for all transactions that have used it, and takes effect with the one
--- that it is a part of; what sessions have in their caches is forgotten.
+-- Moves this server's sequence so that its next value is at position "place". A null place exhausts the sequence.
+-- is_called is set wherever possible, which distinguishes a moved sequence from one that a user has restarted.
+--
+-- "is_alone" means that no other session can use the sequence, so setval() is enough. Otherwise the move uses ALTER
+-- SEQUENCE, which waits for all transactions that have used the sequence, takes effect at commit, and discards the
+-- values that sessions have cached.
 CREATE OR REPLACE FUNCTION multimaster.put_sequence_to(relation regclass, place numeric, is_alone boolean) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -129,7 +140,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function
   SELECT multimaster.put_sequence_to(relation, place, false)
 $function$;
 
--- Room for so many values that nobody holds: behind all others, or else in the widest gap; null if there is none.
+-- Returns an unallocated range of up to "length" values, or null if there is none. The range lies beyond all blocks if
+-- possible, and otherwise in the widest gap between them.
 CREATE OR REPLACE FUNCTION multimaster.free_values(relation regclass, length numeric) RETURNS numrange
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -147,7 +159,7 @@ BEGIN
 END
 $function$;
 
--- Fails if a used block has some of the wanted values, unless it is that of one of "nodes".
+-- Fails with 40001 if "wanted" overlaps the used block of a node that is not listed in "nodes".
 CREATE OR REPLACE FUNCTION multimaster.refuse_used(relation regclass, wanted nummultirange, nodes integer[])
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -162,13 +174,14 @@ BEGIN
 END
 $function$;
 
--- Replay, before the vote: a proxy older than protocol version 10 can allocate values that another node has just taken.
+-- During replay and before the vote, refuses an allocation that overlaps another node's used block. A proxy older than
+-- protocol version 10 can allocate values that another node has just taken.
 CREATE OR REPLACE FUNCTION multimaster.check_blocks(relation regclass, blocks jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   told integer[] := ARRAY(SELECT (b ->> 0)::integer FROM jsonb_array_elements(blocks) b);
 BEGIN
-  -- Where the nodes count in steps, their ranges overlap.
+  -- The nodes' ranges overlap by design while a sequence is still interleaved (steps.sql).
   IF EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) THEN RETURN; END IF;
   PERFORM multimaster.refuse_used(relation, (t ->> 1)::nummultirange - coalesce(b.held, '{}'), told || 0)
   FROM jsonb_array_elements(blocks) t
@@ -177,9 +190,9 @@ BEGIN
 END
 $function$;
 
--- Gives this node values, and those other nodes new ones that lose theirs by it, or have none. Answers what the other
--- nodes have to be told. The row of node 0 is written in any case: two that share out values at once must be in each
--- other's way.
+-- Allocates the range "taken" to this node, and returns the allocation message for the other nodes. Each other node
+-- gets a new block if it has none, or if its unused block overlaps the range. "is_fresh" discards all earlier blocks.
+-- The row of node 0 is always written, so that two concurrent allocations conflict.
 CREATE OR REPLACE FUNCTION multimaster.take_values(relation regclass, taken numrange, is_used boolean, nodes integer[],
   is_fresh boolean) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -213,6 +226,7 @@ BEGIN
 END
 $function$;
 
+-- Builds the allocation message that carries the blocks of "nodes". divide_values() replays it.
 CREATE OR REPLACE FUNCTION multimaster.told_values(relation regclass, nodes integer[], is_fresh boolean) RETURNS jsonb
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT jsonb_build_object('sequence', relation::text, 'fresh', is_fresh,
@@ -220,9 +234,13 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (nodes)
 $function$;
 
--- What has to be done about the values that a transaction has used of one sequence: null for nothing. Either it has
--- taken them now, or put the sequence somewhere, and the other nodes must be told; or another node uses them ("lost");
--- or the next block is due.
+-- Checks the values that the transaction has taken from one sequence, and allocates them if necessary. "moved" is true
+-- if the transaction has called setval(). Returns null if there is nothing to do, and otherwise one of these:
+--
+-- - An allocation message, which must be sent to the other nodes.
+-- - "lost": another node uses these values.
+-- - "due": the next block should be allocated.
+-- - "apart": the proxy must repeat this call in a separate transaction.
 CREATE OR REPLACE FUNCTION multimaster.claim(relation regclass, moved boolean, nodes integer[]) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -246,18 +264,18 @@ BEGIN
     RETURN CASE WHEN EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation)
       AND pg_sequence_last_value(relation) IS NOT NULL THEN multimaster.claim_steps(relation) END;
   END IF;
-  -- This takes the lock, so that the sequence cannot be moved from here on.
+  -- This call locks the sequence, so that no other transaction can move it with ALTER SEQUENCE from here on.
   PERFORM pg_sequence_last_value(relation);
-  -- The transaction's snapshot may be older than the node's block, so the proxy must claim the values for it.
-  -- That includes setval(), which no rollback undoes.
+  -- The transaction's snapshot may be older than the node's block, so the proxy must allocate the values in a separate
+  -- transaction. That also applies after setval(), which no rollback undoes.
   IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
     IF NOT EXISTS (
       SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = claim.relation
         AND l.mode IN ('ShareRowExclusiveLock', 'AccessExclusiveLock')
     ) THEN RETURN jsonb_build_object('apart', relation::oid::bigint, 'sequence', relation::text, 'set', moved); END IF;
   END IF;
-  -- Mostly one that this transaction has made, perhaps with hundreds of others. The end of the block below takes the
-  -- longer the more locks the transaction holds.
+  -- A sequence without a row in sequence_run was usually created by this transaction, perhaps with hundreds of others.
+  -- This case avoids the subtransaction below, whose cost grows with the number of locks that the transaction holds.
   IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN
     PERFORM FROM multimaster.sequence_block b
     WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
@@ -267,7 +285,8 @@ BEGIN
         CASE WHEN now.called THEN least(now.start, now.next) ELSE now.next END, nodes);
     END IF;
   END IF;
-  -- The lock on the row is given back where there is nothing to write: others wait for it.
+  -- Other transactions wait for the lock on the node's row. If there is nothing to write, raising MM000 rolls back this
+  -- subtransaction and so releases the lock.
   BEGIN
     SELECT * INTO own FROM multimaster.sequence_block b
     WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
@@ -280,7 +299,7 @@ BEGIN
     END IF;
     settled := multimaster.share_anew(relation, run.first, nodes);
     IF settled IS NOT NULL THEN RETURN settled; END IF;
-    -- A sequence goes backwards if it was set, or begins its next cycle.
+    -- The sequence has gone backwards, because of setval() or because it has begun a new cycle.
     IF now.next < run.first THEN RETURN multimaster.begin_values(relation, now.next, nodes); END IF;
     gone := numrange(run.first, now.next);
     is_taken := (own.held @> gone) IS NOT TRUE AND EXISTS (SELECT FROM multimaster.sequence_block b
@@ -314,8 +333,8 @@ BEGIN
 END
 $function$;
 
--- After setval(): the other nodes give up their blocks if these begin before "next", or are out of step with it.
--- Returns true if one did.
+-- After setval(), takes away the blocks of other nodes that begin before "next", or whose distance from "next" is not a
+-- multiple of the increment. Returns whether there was such a block.
 CREATE OR REPLACE FUNCTION multimaster.retire_blocks(relation regclass, next numeric) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -336,7 +355,8 @@ BEGIN
 END
 $function$;
 
--- The sequence was created or restarted, or put somewhere: this node goes on with it, the others get values behind.
+-- Replaces all blocks of a sequence that was created, restarted or set. This node continues from "first", and the other
+-- nodes get the blocks that follow. Returns the allocation message.
 CREATE OR REPLACE FUNCTION multimaster.begin_values(relation regclass, first numeric, nodes integer[]) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -345,8 +365,8 @@ BEGIN
 END
 $function$;
 
--- Takes the values from "first" to "next", and a first block after them. The sequence may have jumped over those
--- values, so they must not make this block or the next one larger.
+-- Allocates the positions from "first" to "next", followed by a block of the initial size. The sequence may have jumped
+-- over those positions, so they do not count as use, which would enlarge this block and the next.
 CREATE OR REPLACE FUNCTION multimaster.begin_run(
   relation regclass, first numeric, next numeric, nodes integer[], is_fresh boolean
 ) RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -360,7 +380,8 @@ BEGIN
 END
 $function$;
 
--- From "first" on, with all that is gone up to "next" and a new block, as far as nobody else uses what follows.
+-- Returns the range to allocate for a run that began at "first": the positions consumed up to "next", plus a new block.
+-- The range ends early at the sequence's limit or at another node's used block.
 CREATE OR REPLACE FUNCTION multimaster.room_after(relation regclass, first numeric, next numeric) RETURNS numrange
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -376,11 +397,14 @@ BEGIN
 END
 $function$;
 
--- To be asked before a transaction is prepared: a JSON array of what the session has to attend to, null for nothing.
--- The backend's own counters tell which sequences it has read lately, except for values that it had cached. "nodes":
--- all with data. "claimed": by claim_apart(), which the transaction's snapshot may not show.
 DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[]);
 DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[], oid[]);
+-- Calls claim() for each sequence that the transaction may have used, before the transaction is prepared. Returns the
+-- results as a JSON array, or null if there are none. The backend's statistics counters show which sequences it has
+-- read recently. They miss cached values, so sequences with a cache are also found by their locks.
+--
+-- "nodes" lists all data nodes. "claimed" lists the sequences that claim_apart() has already handled, whose allocations
+-- the transaction's snapshot may not show.
 CREATE OR REPLACE FUNCTION multimaster.claim_values(nodes integer[], claimed oid[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -397,15 +421,16 @@ DECLARE
 BEGIN
   IF touched IS NULL OR current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
   {{require_proxy(claim_values)}}
-  -- The counters go back beyond this transaction for up to a second. A look at a sequence locks it, and PREPARE
-  -- TRANSACTION refuses one with PostgreSQL's own temporary objects.
+  -- The counters can include up to a second of earlier transactions, so this one may have used none of the sequences.
+  -- Checking a sequence locks it. A transaction that changed only temporary objects would then have to be prepared,
+  -- which PostgreSQL refuses for true temporary objects.
   IF multimaster.changes_only_temporary() THEN RETURN NULL; END IF;
   FOREACH relation IN ARRAY touched LOOP
     CONTINUE WHEN relation::oid = ANY (claimed);
     claim := multimaster.claim(relation, {{was_set(relation)}}, nodes);
     IF claim IS NOT NULL THEN claims := array_append(claims, claim); END IF;
   END LOOP;
-  -- The answer must be the same in every client_encoding.
+  -- A result with non-ASCII characters is returned in hexadecimal, so that it is the same in every client_encoding.
   IF claims::text COLLATE "C" ~ '[^ -~]' THEN
     RETURN jsonb_build_array(encode(multimaster.to_utf8(to_jsonb(claims)::text), 'hex'))::text;
   END IF;
@@ -413,7 +438,8 @@ BEGIN
 END
 $function$;
 
--- Replay: a transaction of another node says who holds which values from here on.
+-- Replays another node's allocation message: stores its blocks, and moves this server's sequence if this node's block
+-- has been replaced.
 CREATE OR REPLACE FUNCTION multimaster.divide_values(relation regclass, blocks jsonb, is_fresh boolean) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -433,25 +459,28 @@ BEGIN
   FROM jsonb_array_elements(blocks) b
   ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
-  -- This node may be moving at the same time (order.sql), so only the rows that were just written count.
+  -- This node may be moving to another block concurrently (order.sql), so only the rows that this message has written
+  -- are checked.
   IF own.used AND NOT is_fresh
     AND (own.node = ANY (told) OR NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation))
   THEN PERFORM multimaster.keep_used(relation, before.held, own.held); END IF;
-  -- A node that keeps its block does not read the sequence, which a move may have locked.
+  -- A node that keeps its block returns without reading the sequence, which a concurrent move may have locked.
   IF NOT is_fresh AND (own.used OR own.node <> ALL (told) AND NOT isempty(own.held)) THEN RETURN; END IF;
   now := multimaster.sequence_now(relation);
   IF is_fresh OR lower(own.held) <> lower(before.held) OR EXISTS (
     SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (told)
       AND CASE WHEN b.node = own.node THEN NOT isempty(b.held) AND NOT b.held @> now.next ELSE b.held @> now.next END
   ) THEN
-    -- A new block begins in step with the origin's sequence, which setval() may have shifted.
+    -- The sequence continues exactly at the start of the new block. That position is aligned with the origin's values,
+    -- which setval() may have shifted by a fraction of the increment.
     PERFORM multimaster.vacate_block(relation, CASE WHEN before.used THEN before.held END,
       coalesce(CASE WHEN NOT own.used THEN lower(own.held) END, multimaster.own_place(relation)));
   END IF;
 END
 $function$;
 
--- Where this node's values begin that it has not used; or nobody's, for a node that has none yet.
+-- Returns the first position in this node's unused block. If the node has no such block, returns an unallocated
+-- position.
 CREATE OR REPLACE FUNCTION multimaster.own_place(relation regclass) RETURNS numeric
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -465,9 +494,11 @@ BEGIN
 END
 $function$;
 
--- This server's data are a copy of another node's, which had come to where the sequence stands. Unless it was put where
--- this node had come to. Prepared transactions may have come with the copy that have used the sequence: they can't end
--- before this node is back.
+-- Positions a sequence after this server's data were copied from another node. The sequence has the donor's position,
+-- so it is moved, unless it has already been set to a position in this node's used block.
+--
+-- The move does not wait for other transactions. The copy may contain prepared transactions that have used the
+-- sequence, and those cannot end before this node has rejoined.
 CREATE OR REPLACE FUNCTION multimaster.adopt_sequence(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -483,8 +514,9 @@ BEGIN
 END
 $function$;
 
--- Not those that were made before all nodes could read of blocks. The session that makes one says how, also for the
--- other nodes.
+-- Whether a sequence is divided into blocks. Sequences that were created before all nodes supported blocks are
+-- interleaved instead (steps.sql). For a new sequence, the creating session's setting multimaster.sequences decides on
+-- all nodes.
 CREATE OR REPLACE FUNCTION multimaster.is_in_blocks(relation regclass) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) AND (
@@ -498,9 +530,9 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.claim_values(integer[], oid[]) TO PUBLIC;
 
 -- @define first_span
--- The numbers that a first block spans.
+-- The width of a node's initial block, which is its number of values if the increment is 1.
 32768
 
 -- @define first_values
--- The values that a first block has at least, if the increment is large.
+-- The minimum number of values in an initial block. It applies if the increment is large.
 2048

@@ -1,11 +1,14 @@
--- New bounds for a sequence in blocks (blocks.sql). PostgreSQL refuses bounds that a sequence has gone beyond
--- already. A node that has used no value stands at the beginning of its block, far ahead of all that was handed out,
--- and must not be in the way: for the statement it stands where the sequence starts. Afterwards what lies beyond the
--- bounds is nobody's, and who has lost its block gets another one, with the same transaction where there is room.
+-- Handles changes to the bounds of a sequence that is divided into blocks (blocks.sql).
+--
+-- PostgreSQL refuses bounds that exclude a sequence's current value. On a node that has taken no value, the sequence is
+-- at the start of that node's block, far ahead of all values in use. So that the statement does not fail there, the
+-- sequence is moved back to its start value while the statement runs. Afterwards all blocks are trimmed to the new
+-- bounds. A node that loses its block gets another one, in the same transaction if there is room.
 
 -- @install
 
--- Before the statement, on every node. "owner" is a column, for the sequence of its identity.
+-- Moves a sequence that this node has not used back to its start value. Every node calls this before a statement that
+-- changes the bounds. If "owner" names an identity column, "relation" is its table, and the column's sequence is moved.
 CREATE OR REPLACE FUNCTION multimaster.ready_for_bounds(relation regclass, owner text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -13,7 +16,7 @@ DECLARE
   run multimaster.sequence_run;
   s pg_sequence;
 BEGIN
-  -- A replay calls it together with the statement, as the client's role.
+  -- Replay is exempt from this check: it calls the function together with the statement, under the client's role.
   IF multimaster.is_origin() THEN
     {{require_proxy(ready_for_bounds)}}
   END IF;
@@ -31,11 +34,12 @@ BEGIN
       WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used)
   THEN RETURN; END IF;
   SELECT * INTO STRICT s FROM pg_sequence WHERE seqrelid = relation;
-  -- Changes nothing, and waits for all transactions that have used it.
+  -- This ALTER SEQUENCE changes nothing. It only waits for all transactions that have used the sequence.
   PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s CACHE %s', relation, s.seqcache));
   IF (multimaster.sequence_now(relation)).next <> run.first THEN RETURN; END IF;
   PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, s.seqstart));
-  -- A sequence that is not called counts as restarted. The position keeps the remainder that setval() may have given.
+  -- is_called is set, because was_restarted() would otherwise report a user's restart. The position keeps its remainder
+  -- modulo the increment, which setval() may have changed.
   PERFORM multimaster.set_position(relation, greatest(s.seqmin, least(s.seqmax, multimaster.next_in_class(
       s.seqstart, run.first * sign(s.seqincrement::numeric), s.seqincrement)))::bigint, true),
     multimaster.set_sealed('ready_for_bounds', transaction_timestamp(),
@@ -43,7 +47,7 @@ BEGIN
 END
 $function$;
 
--- True if the schema statement in progress has restarted the sequence, which rewrites it and leaves it not called.
+-- Whether the current schema statement has restarted the sequence. RESTART gives it a new file and clears is_called.
 CREATE OR REPLACE FUNCTION multimaster.was_restarted(run multimaster.sequence_run) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -52,7 +56,8 @@ DECLARE
 BEGIN
   IF now.called OR run.filenode = pg_relation_filenode(run.sequence) THEN RETURN false; END IF;
   IF now.next <> run.first OR num_nulls(run.quiet_low, run.quiet_high) = 0 THEN RETURN true; END IF;
-  -- This node has not used the sequence, so a restart would have changed nothing here. Only the statement tells.
+  -- This node has not used the sequence, so its state is the same with or without a restart. Only the text of the
+  -- statement shows the difference.
   GET DIAGNOSTICS stack = PG_CONTEXT;
   RETURN concat_ws(' ', current_query(), stack, (
     SELECT string_agg(p.prosrc, ' ') FROM pg_proc p WHERE p.proname = substring(stack FROM 'SQL function "([^"]*)"')
@@ -60,7 +65,8 @@ BEGIN
 END
 $function$;
 
--- After a schema statement about a sequence, on every node. A restarted sequence gets new blocks at its next use.
+-- Adjusts the blocks to the definition of a sequence. Every node calls this after a schema statement about the
+-- sequence. A restarted sequence gets new blocks at its next use.
 CREATE OR REPLACE FUNCTION multimaster.sequence_defined(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -84,7 +90,7 @@ BEGIN
   IF is_ready THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation));
   ELSE PERFORM multimaster.note_run(relation, run.first);
   END IF;
-  -- Whoever uses it next looks whether all nodes have values.
+  -- If a node has lost its block, clearing the quiet range makes the next use of the sequence call share_anew().
   IF EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND NOT b.used AND isempty(b.held))
   THEN
     UPDATE multimaster.sequence_run k SET (quiet_low, quiet_high) = (NULL, NULL) WHERE k.sequence = relation;
@@ -92,8 +98,8 @@ BEGIN
 END
 $function$;
 
--- Where nodes have no values and others can be given to them: what the other nodes have to be told. Else null. To be
--- asked by a node that has a run.
+-- Gives blocks to the nodes that have no values left, and returns the allocation message. Returns null if no node needs
+-- a block, or if no values can be spared. This node must have a row in sequence_run, whose start is "first".
 CREATE OR REPLACE FUNCTION multimaster.share_anew(relation regclass, first numeric, nodes integer[]) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -109,7 +115,8 @@ BEGIN
   IF isempty(own.held) THEN
     room := multimaster.free_values(relation, multimaster.block_length(relation, 0));
     IF room IS NULL THEN
-      -- Half of what one of the others has, which looks whether it has come that far (divide_values).
+      -- No values are free, so this node takes the upper half of the widest block. The node of that block verifies
+      -- during replay that it has returned none of those values (keep_used).
       UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(
         numrange(ceil((lower(b.held) + upper(b.held)) / 2), NULL))
       WHERE b.sequence = relation AND b.node = (
@@ -124,7 +131,7 @@ BEGIN
     PERFORM multimaster.take_values(relation, room, false, nodes, false);
   ELSE
     room := multimaster.room_after(relation, first, now.next);
-    -- It has no more than it needs itself.
+    -- This node has no values to spare.
     IF own.held <@ nummultirange(numrange(NULL, upper(room))) THEN RETURN NULL; END IF;
     UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(numrange(upper(room), NULL))
     WHERE b.sequence = relation AND b.node = own.node;
@@ -135,9 +142,10 @@ BEGIN
 END
 $function$;
 
--- Replay: this node must not have returned the values that another node takes from it. Values beyond its block were
--- never its own, and the transactions that have them fail at COMMIT.
 DROP FUNCTION IF EXISTS multimaster.keep_used(regclass, nummultirange);
+-- During replay, fails if this node has already returned values that another node is taking from its block. "before"
+-- and "held" are its old and new ranges. Values beyond the old block do not matter, because the transactions that took
+-- them fail at COMMIT.
 CREATE OR REPLACE FUNCTION multimaster.keep_used(relation regclass, before nummultirange, held nummultirange)
 RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -150,8 +158,8 @@ BEGIN
       USING ERRCODE = 'object_not_in_prerequisite_state',
       HINT = 'Run the statement on the node that has used most of them.';
   END IF;
-  -- One that counts in steps still has no run where this server's data are a copy, and what its own node has said of it
-  -- comes back.
+  -- The row of sequence_run can be missing for a sequence that is still interleaved (steps.sql). That happens if this
+  -- server's data are a copy, and it replays a limit that this same node reported earlier.
   PERFORM multimaster.note_run(relation, coalesce(run.first, lower(held)));
 END
 $function$;

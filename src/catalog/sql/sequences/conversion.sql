@@ -1,8 +1,8 @@
--- Converts sequences that count in steps (steps.sql) to blocks (blocks.sql).
+-- Converts interleaved sequences (steps.sql) to blocks (blocks.sql).
 
 -- @install
 
--- A sequence that counted in steps (steps.sql) is again as its owner declared it.
+-- Restores the definition that the owner gave to an interleaved sequence (steps.sql).
 CREATE OR REPLACE FUNCTION multimaster.leave_steps(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -17,8 +17,9 @@ BEGIN
 END
 $function$;
 
--- Each node first reports a limit for its steps, a little beyond its position. When all have, any node restarts the
--- sequence in blocks beyond the highest limit. Returns the message for the other nodes, or null if there is none.
+-- Performs the next part of the conversion. Each node first reports a limit for its interleaved values, a little beyond
+-- its position. When all nodes have done so, any node restarts the sequence in blocks beyond the highest limit. Returns
+-- the allocation messages for the other nodes, or null if there is nothing to do.
 CREATE OR REPLACE FUNCTION multimaster.take_over_steps(nodes integer[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '5s' AS $function$
 DECLARE
@@ -50,7 +51,7 @@ BEGIN
 END
 $function$;
 
--- How far this node goes with its own steps.
+-- Records a limit for this node's values of an interleaved sequence, 64 values ahead. Returns the allocation message.
 CREATE OR REPLACE FUNCTION multimaster.claim_steps(relation regclass) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -1,5 +1,6 @@
--- The position of a sequence that a dump must record (sql/sequence-dump.ts): this node's own, or the end of a higher
--- block that was used. A dump reads the blocks under its snapshot, so they contain the values of all its rows.
+-- Computes the value that a dump must record for a sequence (sql/sequence-dump.ts). That is this node's current value,
+-- or the end of the highest used block if that block lies further ahead. The blocks are read under the dump's snapshot,
+-- so they cover every value in the dumped rows.
 
 -- @install
 

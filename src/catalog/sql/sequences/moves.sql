@@ -1,18 +1,19 @@
--- Moves this server's sequence to another block (blocks.sql) without disturbing other transactions.
+-- Moves this server's sequence to another block (blocks.sql) without disturbing other transactions. There are two ways:
 --
--- Only a _rewrite_ by ALTER SEQUENCE can be rolled back. PostgreSQL does not protect others from it: a concurrent scan
--- of the sequence finds no row, and a concurrent GRANT fails. A _skip_ by setval() needs no lock, but it outlives a
--- rollback. A skip therefore only goes forward, where the check at COMMIT treats it as values that were taken.
+-- - A _rewrite_ uses ALTER SEQUENCE, and can be rolled back. PostgreSQL does not protect other sessions from it: a
+--   concurrent scan of the sequence finds no row, and a concurrent GRANT fails.
+-- - A _skip_ uses setval(). It needs no exclusive lock, but cannot be rolled back. A skip therefore only goes forward,
+--   so that after a rollback the check at COMMIT treats the skipped values as taken.
 --
--- The lock on table multimaster.sequence_move keeps changes of privileges and moves of sequences apart.
+-- A lock on table multimaster.sequence_move keeps rewrites and changes of privileges from running concurrently.
 
 -- @install
 
 CREATE TABLE IF NOT EXISTS multimaster.sequence_move ();
 COMMENT ON TABLE multimaster.sequence_move IS 'Always empty. Its lock keeps GRANT and moves of sequences apart.';
 
--- Waits for the transactions that take values, and keeps others from doing so. The sequence gets a new file, so
--- its next move is transactional, and the caller must call note_run() or roll back.
+-- Waits for the transactions that have called nextval(), and blocks further calls. The sequence gets a new file, so a
+-- following setval() can be rolled back. The caller must record the new file with note_run(), or roll back.
 CREATE OR REPLACE FUNCTION multimaster.lock_sequence(relation regclass) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, s.seqstart))
@@ -39,7 +40,7 @@ EXCEPTION WHEN lock_not_available THEN
 END
 $function$;
 
--- try_lock_sequence() without waiting. A replay that waits would abort the transaction that holds the lock.
+-- Like try_lock_sequence(), but does not wait. A replay that waits would abort the transaction that holds the lock.
 CREATE OR REPLACE FUNCTION multimaster.lock_idle_sequence(sequence_oid regclass) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $function$
 BEGIN
@@ -48,9 +49,11 @@ BEGIN
 END
 $function$;
 
--- Moves a sequence that is in use from "block" to "place", or returns false if it is too near the block's end.
--- Others take values until setval() returns, so the node must keep the whole block. If they can have passed its end,
--- this fails, and so do their transactions at COMMIT.
+-- Moves a sequence that is in use from "block" to "place" with setval(). Returns false if the sequence is too near the
+-- end of the block.
+--
+-- Other sessions take values until setval() returns, so the node must keep the whole block. If they may have passed its
+-- end meanwhile, this function fails, and so do their transactions at COMMIT.
 CREATE OR REPLACE FUNCTION multimaster.skip_to(relation regclass, block numrange, place numeric) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -60,7 +63,8 @@ DECLARE
   seen record;
   most numeric;
 BEGIN
-  -- Others see the new position at once, but the new run only after the commit. The lock makes claim() wait for that.
+  -- Other transactions see the new position at once, but the new row of sequence_run only after the commit. This row
+  -- lock makes their claim() wait until then.
   PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
   now := multimaster.sequence_now(relation);
   IF (place > now.next AND block @> now.next AND {{has_margin(block, cache)}}) IS NOT TRUE THEN
@@ -76,13 +80,14 @@ BEGIN
     RAISE EXCEPTION 'sequence % may have passed the end of its block', relation USING ERRCODE = '55P03';
   END IF;
   RETURN true;
--- This releases the lock, because the caller may now wait for transactions that need it.
+-- The rollback releases the row lock, because the caller may next wait for transactions that need it.
 EXCEPTION WHEN SQLSTATE 'MM000' THEN
   RETURN false;
 END
 $function$;
 
--- Skips from "first" to "place". Returns false unless it is certain that nobody has taken the value "first".
+-- Moves an unused sequence from "first" to "place" with setval(). Returns true only if it is certain that no session
+-- has taken the value at "first".
 CREATE OR REPLACE FUNCTION multimaster.skip_unused(sequence_oid regclass, first numeric, place numeric) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -100,9 +105,10 @@ BEGIN
     pg_sequence_last_value(sequence_oid) AS last, setval_here(sequence_oid, target),
     pg_current_wal_insert_lsn() AS wal_ended INTO seen;
   IF seen.last IS DISTINCT FROM last THEN RETURN false; END IF;
-  -- A nextval() just before setval() would have written a record too.
+  -- A concurrent nextval() just before setval() would have written a second WAL record.
   IF must_log AND seen.wal_ended - seen.wal_began < {{two_wal_records}} THEN RETURN true; END IF;
-  -- Its transaction cannot have committed, because it needs the row of the block. It can have left values in a cache.
+  -- A transaction that called nextval() just before setval() cannot have committed, because it needs the locked row of
+  -- sequence_block. So pg_locks shows it. With a cache that is no proof, because cached values survive a rollback.
   PERFORM pg_stat_clear_snapshot();
   RETURN (SELECT s.seqcache = 1 FROM pg_sequence s WHERE s.seqrelid = sequence_oid) AND NOT EXISTS (
     SELECT FROM {{others_locks}} AND l.mode <> 'AccessShareLock' AND NOT EXISTS (
@@ -111,25 +117,27 @@ BEGIN
 END
 $function$;
 
--- Replay: another node has taken this node's block, so the sequence must continue at "place". Open transactions
--- may keep the values in "spent".
+-- During replay, moves the sequence to "place" because another node has taken this node's block. "spent" is the old
+-- block if it was used. Open transactions may keep the values that they took from it.
 CREATE OR REPLACE FUNCTION multimaster.vacate_block(relation regclass, spent nummultirange, place numeric) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   first numeric := (
     SELECT k.first FROM multimaster.sequence_run k
     WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation));
-  -- After a skip within the old block, a transaction that still sees the old run would not claim its values.
+  -- skip_to() is used only if "place" lies beyond the old block. After a move within that block, a transaction that
+  -- still sees the old row of sequence_run would not allocate its values.
   block numrange := (SELECT r FROM unnest(spent) r WHERE r @> first AND upper(r) <= place);
   is_locked boolean := false;
   has_skipped boolean := false;
 BEGIN
-  -- A sequence without a run was created or restarted by this transaction.
+  -- "first" is null if this transaction has created or restarted the sequence, which then needs no further lock.
   IF first IS NOT NULL THEN is_locked := multimaster.lock_idle_sequence(relation); END IF;
   IF first IS NOT NULL AND NOT is_locked THEN
     BEGIN
       has_skipped := multimaster.skip_to(relation, block, place) OR multimaster.skip_unused(relation, first, place);
-    -- The rewrite below waits for the transactions that may have another node's values, and so aborts them.
+    -- Open transactions may have taken another node's values. put_sequence_to() below waits for them, and a replay that
+    -- waits aborts them.
     EXCEPTION WHEN lock_not_available THEN has_skipped := false;
     END;
   END IF;
@@ -140,36 +148,40 @@ END
 $function$;
 
 -- @define values_per_microsecond
--- No server takes more values of one sequence in a microsecond, because each takes an exclusive buffer lock.
+-- An upper bound on the calls of nextval() for one sequence in a microsecond. Each takes an exclusive buffer lock.
 20
 
 -- @define values_per_wal_byte
--- A logged sequence writes a WAL record of some 100 bytes for every 33 values.
+-- An upper bound on the values taken for each byte of WAL. A logged sequence writes a record of about 100 bytes for
+-- every 33 values.
 0.5
 
 -- @define two_wal_records
--- Fewer bytes of WAL than these cannot contain two such records.
+-- A lower bound on the size of two WAL records of a sequence, in bytes.
 192
 
 -- @define least_margin
--- With fewer values left in its block, a sequence is moved only while nobody uses it.
+-- A sequence that is closer than this to the end of its block is moved only while no transaction uses it.
 2000
 
 -- @define least_margin_in_steps
--- The margin shrinks to this with a larger increment, as the blocks do.
+-- The minimum number of values in the margin. It applies if the increment is large, when blocks have fewer values too.
 250
 
 -- @define has_margin(block, cache)
--- True if the sequence, whose state is in the variable `now`, can leave this block while it is in use.
+-- Whether enough of `block` is left to move the sequence while it is in use. The variable `now` must have the result of
+-- sequence_now().
 upper({{block}}) - now.next >= greatest({{least_margin}}, {{least_margin_in_steps}} * now.step) * {{cache}}
 
 -- @define others_locks
--- The locks of other transactions on the variable `sequence_oid`. Those of prepared transactions have no pid.
+-- FROM and WHERE clauses for the locks `l` of other transactions on the sequence in the variable `sequence_oid`. They
+-- include the locks of prepared transactions, whose pid is null.
 pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend_pid()
   AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
 
 -- @define await_moves
--- For an event trigger at the start of a statement. These statements update pg_class without locking the relation.
+-- PL/pgSQL for an event trigger, which makes GRANT, REVOKE and DROP OWNED wait for rewrites of sequences. These
+-- statements update pg_class without locking the relation, so a concurrent rewrite would make them fail.
 IF tg_tag IN ('GRANT', 'REVOKE', 'DROP OWNED') AND tg_event = 'ddl_command_start'
   AND current_setting('{{INSTALLING}}', true) IS DISTINCT FROM 'on'
 THEN LOCK TABLE multimaster.sequence_move IN ROW EXCLUSIVE MODE; END IF;

@@ -1,14 +1,18 @@
--- Keeps the values of a sequence in time order, by moving the blocks of blocks.sql. Uniqueness does not depend
--- on it. The _front_ is the node with the highest used block, and a _reserve_ is another node's unused block.
+-- Keeps the values of a sequence in time order across nodes, by moving the blocks of blocks.sql. Uniqueness does not
+-- depend on this file. The _front_ is the node with the highest used block, and a _reserve_ is another node's unused
+-- block.
 --
--- Before a node takes a value, the front hands over the rest of its block in exchange for the reserve, which skips no
--- value. Otherwise the node uses its own block. A node below the front is _overtaken_, and moves to a new block when
--- enough values were taken to justify those that it skips (docs/internals/sequences.md). The proxy calls these
--- functions in transactions of its own (sequences/sequence-order.ts).
+-- Before a node takes a value, it asks the front to hand over the rest of its block in exchange for the reserve. That
+-- skips no value. Without a handover, the node uses its own block. A node below the front is _overtaken_. It moves to a
+-- new block once it has taken enough values to justify abandoning the rest (docs/internals/sequences.md).
+--
+-- The proxy calls these functions in transactions of its own (sequences/sequence-order.ts).
 
 -- @install
 
--- The front, if "asker" has a block to give in exchange. Before the first use, the front has the lowest block.
+-- Returns the node that could hand over its block to "asker": the node with the highest used block or, before the first
+-- use, with the lowest block. Returns null if that is the asker itself, or if the asker has no block to give in
+-- exchange.
 CREATE OR REPLACE FUNCTION multimaster.front_for(relation regclass, asker integer) RETURNS integer
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -23,7 +27,8 @@ BEGIN
 END
 $function$;
 
--- The sequences of the table or sequence that a statement names, as far as another node could hand them over.
+-- Returns the sequences of "target" that another node could hand over, each with that node. "target" is the name of a
+-- table or sequence as a client's statement has it.
 CREATE OR REPLACE FUNCTION multimaster.find_fronts(target text) RETURNS TABLE (sequence text, node integer)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
@@ -34,7 +39,8 @@ DECLARE
       AND n.nspname = coalesce(parts[cardinality(parts) - 1], n.nspname) LIMIT 4);
   relation regclass;
 BEGIN
-  -- The client's search_path is not known here, and a schema for each tenant would make too many candidates.
+  -- The client's search_path is not known here, so an unqualified name matches in every schema. With many matches, as
+  -- with one schema for each tenant, no handover is attempted.
   IF cardinality(relations) > 3 THEN RETURN; END IF;
   relations := relations || ARRAY(SELECT a.relid::oid FROM unnest(relations) r, pg_partition_ancestors(r) a);
   FOR relation IN
@@ -48,7 +54,8 @@ BEGIN
   LOOP
     node := multimaster.front_for(relation, multimaster.own_node());
     CONTINUE WHEN node IS NULL;
-    -- A deferred trigger's values are claimed after the commit, when the reserve could be another node's.
+    -- Deferrable triggers rule out handovers. The values that such a trigger takes are allocated only after the commit,
+    -- when a handover could already have given their block to another node.
     IF {{defers_triggers}} THEN RETURN; END IF;
     sequence := relation::text;
     RETURN NEXT;
@@ -56,8 +63,8 @@ BEGIN
 END
 $function$;
 
--- The values that this node has left, or null if its sequence is not in its highest block. The caller has locked the
--- sequence, which had "file" until then.
+-- Returns the values that remain in this node's block, or null if the sequence is not in the node's highest range. The
+-- caller must have locked the sequence, which gives it a new file. "file" is the filenode from before that.
 CREATE OR REPLACE FUNCTION multimaster.rest_of_block(relation regclass, file oid) RETURNS nummultirange
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multirange(numrange(now.next, upper(b.held)))
@@ -67,7 +74,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
     AND CASE WHEN k.first <= now.next AND now.next < upper(b.held) THEN b.held @> numrange(k.first, upper(b.held)) END
 $function$;
 
--- Turns the rest of this node's used block into a reserve. Returns the claims, or null if the sequence is in use.
+-- Turns the rest of this node's used block into an unused block, which it can exchange in a handover. Returns the
+-- allocation messages, or null if the sequence is in use or no handover is possible.
 CREATE OR REPLACE FUNCTION multimaster.make_reserve(relation regclass) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
 DECLARE
@@ -89,7 +97,8 @@ BEGIN
 END
 $function$;
 
--- Exchanges the rest of the front's block for the recipient's reserve. Returns the claims, or null if it declines.
+-- Exchanges the rest of this node's block for the recipient's unused block. Returns the allocation messages, or null if
+-- this node declines the handover.
 CREATE OR REPLACE FUNCTION multimaster.hand_over(sequence_oid regclass, recipient integer) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
 DECLARE
@@ -100,7 +109,8 @@ DECLARE
   rest nummultirange;
 BEGIN
   IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
-  -- Every nextval() would queue behind the lock, so a sequence in concurrent or long use stays here.
+  -- The handover is declined if several transactions or a long-running one use the sequence, because every nextval()
+  -- would queue behind the lock request.
   IF (SELECT count(*) FILTER (WHERE l.mode <> 'AccessShareLock') > 2 OR bool_or(
       (SELECT a.xact_start FROM pg_stat_get_activity(l.pid) a WHERE l.pid IS NOT NULL)
         < now() - current_setting('lock_timeout')::interval)
@@ -124,7 +134,8 @@ BEGIN
 END
 $function$;
 
--- Replay of hand_over(), before divide_values(). It fails rather than conflict with a client's transaction.
+-- Replays hand_over() on the recipient, before divide_values(). If the sequence is in use, the handover fails, so that
+-- it does not abort a client's transaction.
 CREATE OR REPLACE FUNCTION multimaster.receive_values(sequence_oid regclass, recipient integer, blocks jsonb)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -138,8 +149,9 @@ BEGIN
 END
 $function$;
 
--- The sequences that this node should move ahead: it has no block, or it is overtaken and may abandon its block.
 DROP FUNCTION IF EXISTS multimaster.overtaken_sequences();
+-- Returns the sequences for move_ahead(). For each, this node either has no block, or is behind another node's used
+-- block and is allowed to abandon its own.
 CREATE OR REPLACE FUNCTION multimaster.lagging_sequences() RETURNS SETOF oid
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
   SELECT k.sequence::oid
@@ -152,20 +164,21 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS
   ) b, LATERAL (
     SELECT CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END AS high,
       abs(s.seqincrement::numeric) * multimaster.block_length(k.sequence, 0) AS length
-    -- Most sequences end here, before the call above.
+    -- This condition eliminates most sequences before block_length() is called.
     WHERE (b.held @> k.first) IS NOT TRUE OR b.front > upper(b.held)
   ) p
   WHERE CASE
       WHEN (p.high - b.top > 64 * p.length) IS NOT TRUE THEN false
       WHEN (b.held @> k.first) IS NOT TRUE OR b.front - upper(b.held) > {{longest_lag}} * b.nodes * p.length THEN true
-      -- A node that has not entered its newest block gets no further one.
+      -- A node gets no further block until its sequence has moved into the newest one.
       WHEN b.used AND b.held @> numrange(k.first, upper(b.held)) THEN p.length
         <= {{values_per_taken}} * (pg_sequence_last_value(k.sequence) * sign(s.seqincrement::numeric) - k.first)
     END AND k.filenode = pg_relation_filenode(k.sequence) AND {{is_ordered(k.sequence)}}
 $function$;
 
--- Gives this node a block above all others. An idle sequence gets a reserve, and moves there with this transaction.
--- One in use cannot be locked, and gets a used block for enter_block(). Returns the claims.
+-- Gives this node a block above all others for each sequence, and returns the allocation messages. An idle sequence
+-- gets an unused block, and moves there in this transaction. A sequence that is in use cannot be locked. Its new block
+-- is marked as used, and enter_block() moves it there after the commit.
 CREATE OR REPLACE FUNCTION multimaster.move_ahead(relations oid[]) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $function$
 DECLARE
@@ -201,7 +214,7 @@ BEGIN
       ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
       IF is_idle THEN PERFORM multimaster.put_sequence_to(sequence_oid, lower(room), true); END IF;
       told := coalesce(told, '[]') || multimaster.told_values(sequence_oid, ARRAY[0, own], false);
-    -- The next round finds it again.
+    -- The sequence is skipped for now. The next call of lagging_sequences() returns it again.
     EXCEPTION WHEN lock_not_available THEN NULL;
     END;
   END LOOP;
@@ -209,7 +222,7 @@ BEGIN
 END
 $function$;
 
--- After move_ahead() has committed: continues in the new block. This concerns no other node.
+-- Moves the sequence into its new block, after move_ahead() has committed. Nothing is sent to the other nodes.
 CREATE OR REPLACE FUNCTION multimaster.enter_block(relation regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '100ms' AS $function$
 DECLARE
@@ -230,15 +243,17 @@ END
 $function$;
 
 -- @define values_per_taken
--- A node abandons its block only after it has taken one in so many values of a first block.
+-- The most values that a node may allocate for each value that it takes. With 3, it abandons a block only after taking
+-- a third of the values of an initial block.
 3
 
 -- @define longest_lag
--- A node that is so many first blocks for each node behind moves in any case, at the expense of the other nodes.
+-- The lag at which a node moves ahead even if it has taken no values, in initial blocks times the number of nodes. The
+-- abandoned values are few compared with those that the other nodes have allocated meanwhile.
 32
 
 -- @define is_ordered(sequence)
--- True if the sequence counts in blocks, and would return its values in order on one server.
+-- Whether the sequence is divided into blocks, and would return its values in order on a single server.
 EXISTS (
   SELECT FROM pg_sequence o WHERE o.seqrelid = {{sequence}} AND o.seqcache = 1 AND NOT o.seqcycle
     AND NOT EXISTS (SELECT FROM multimaster.sequence steps WHERE steps.sequence = o.seqrelid))

@@ -1,10 +1,10 @@
--- New blocks for a node whose sequence nears or has passed the end of its block (blocks.sql). The proxy calls
--- these functions in transactions of its own (sequences/sequence-keeper.ts). They return the claims for the other
--- nodes, or null if there is nothing to do.
+-- Allocates new blocks for a node whose sequence nears or has passed the end of its block (blocks.sql). The proxy calls
+-- extend_values() and extend_owned() in transactions of its own (sequences/sequence-keeper.ts). Both return the
+-- allocation messages for the other nodes, or null if there is nothing to do.
 
 -- @install
 
--- Extends the block. If another node uses the values that follow, the sequence continues behind all blocks.
+-- Extends this node's block. If another node uses the values that follow, the sequence moves beyond all blocks instead.
 CREATE OR REPLACE FUNCTION multimaster.extend_values(relation regclass, nodes integer[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
 DECLARE
@@ -14,12 +14,13 @@ DECLARE
   room numrange;
   told jsonb;
 BEGIN
-  -- One session is enough.
+  -- SKIP LOCKED leaves the work to a session that is already extending the block.
   SELECT * INTO run FROM multimaster.sequence_run k
   WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation) AND {{has_unallocated_values(k)}}
   FOR UPDATE SKIP LOCKED;
   IF NOT FOUND THEN RETURN NULL; END IF;
-  -- No other node may allocate the chosen values while the sequence moves there.
+  -- Every allocation writes the row of node 0. This lock keeps other nodes from allocating the chosen values while the
+  -- sequence moves there.
   PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = 0 FOR UPDATE;
   now := multimaster.sequence_now(relation);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
@@ -29,7 +30,8 @@ BEGIN
     SELECT FROM multimaster.sequence_block b
     WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND b.held && room
   ) THEN
-    -- The position is far beyond the block after a skip that was rolled back, so only values of the block count.
+    -- Only the values within the old block count toward the size of the new one. After a skip_to() that was rolled
+    -- back, the position is far beyond the block.
     room := multimaster.free_values(relation, multimaster.block_length(relation,
       div(least(now.next, upper(own.held)) - run.first, now.step)));
     IF room IS NULL THEN RETURN NULL; END IF;
@@ -52,7 +54,7 @@ DECLARE
     WHERE b.sequence = relation AND b.node = multimaster.own_node() AND r @> first
   );
 BEGIN
-  -- Every nextval() queues behind the lock, so the wait is short while values are left.
+  -- Every nextval() queues behind the lock request, so the timeout is shorter while the block still has values.
   IF block @> now.next THEN PERFORM set_config('lock_timeout', '100ms', true); END IF;
   IF NOT multimaster.try_lock_sequence(relation) THEN
     IF multimaster.skip_to(relation, block, place) THEN RETURN; END IF;
@@ -60,13 +62,14 @@ BEGIN
   END IF;
   now := multimaster.sequence_now(relation);
   PERFORM multimaster.put_sequence_to(relation, place, true);
-  -- The rest of the block is free again.
+  -- The rest of the old block is released, so that any node can allocate it.
   UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(block * numrange(now.next, NULL))
   WHERE b.sequence = relation AND b.node = multimaster.own_node() AND block @> now.next;
 END
 $function$;
 
--- extend_values() after a duplicate key, for every sequence that may supply values to the table.
+-- Calls extend_values() for every sequence that may supply values to the table. The proxy does this after a duplicate
+-- key error.
 CREATE OR REPLACE FUNCTION multimaster.extend_owned(schema text, name text, nodes integer[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -93,8 +96,9 @@ BEGIN
 END
 $function$;
 
--- True if a transaction without an ID may have taken values that need a claim. nextval() assigns an ID only now and
--- then. "candidates" is null if the transaction can have used any sequence.
+-- Whether a transaction without a transaction ID may have taken values that must be allocated. nextval() assigns an ID
+-- only when it writes WAL, which most calls do not. "candidates" lists the sequences that the transaction can have
+-- used, or is null for all.
 CREATE OR REPLACE FUNCTION multimaster.has_unclaimed_values(candidates oid[]) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -107,7 +111,8 @@ END
 $function$;
 
 -- @define has_unallocated_values(run)
--- True if the sequence of this row of multimaster.sequence_run has returned values beyond its quiet range.
+-- Whether a sequence has returned values beyond its quiet range, so that an allocation may be needed. `run` is its row
+-- of multimaster.sequence_run.
 (
   SELECT CASE WHEN {{run}}.ascending THEN v ELSE -v::numeric END >= {{run}}.first
     AND (v BETWEEN {{run}}.quiet_low AND {{run}}.quiet_high) IS NOT TRUE

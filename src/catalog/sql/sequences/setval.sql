@@ -10,7 +10,8 @@
 
 {{wrap_setval((regclass, bigint, boolean), ($1, $2, $3))}}
 
--- setval() for the proxy's own purposes, which is not recorded. A client keeps its currval() and lastval().
+-- Like setval(), but for the proxy's own moves of a sequence. The call is not recorded for COMMIT, and does not change
+-- a client's currval() or lastval().
 CREATE OR REPLACE FUNCTION multimaster.set_position(relation regclass, value bigint, is_called boolean) RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -24,7 +25,8 @@ BEGIN
   END IF;
   PERFORM setval_here(relation, value, is_called);
   IF latest IS NULL THEN RETURN value; END IF;
-  -- Only setval() can restore currval(). It writes to a new file of the sequence, which the rollback discards.
+  -- Only another setval() can restore currval(). ALTER SEQUENCE first gives the sequence a new file, so the rollback
+  -- undoes the change of position, while currval() keeps the value.
   BEGIN
     PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s AS bigint MINVALUE %s MAXVALUE %s RESTART',
       relation, least(s.seqmin, latest), greatest(s.seqmax, latest)))
@@ -44,11 +46,11 @@ $function$;
 {{restore_built_in(setval, (regclass, bigint, boolean))}}
 
 -- @define has_set_sequences
--- True if the transaction has called setval().
+-- Whether the transaction has called setval().
 pg_catalog.current_setting('multimaster.set_sequences', true) OPERATOR(pg_catalog.<>) ''
 
 -- @define was_set(sequence)
--- True if the transaction has called setval() for the sequence.
+-- Whether the transaction has called setval() for the sequence.
 pg_catalog.strpos(coalesce(pg_catalog.current_setting('multimaster.set_sequences', true), ''),
   {{setval_entry({{sequence}})}}) OPERATOR(pg_catalog.>) 0
 

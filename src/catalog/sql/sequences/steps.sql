@@ -1,9 +1,13 @@
--- Sequences. Every node hands out its own residue class: with `stride` classes, node n of a sequence defined as
--- START a INCREMENT i has the values a + i·(n−1) + i·stride·k. START is moved into the class as well, since RESTART and
--- TRUNCATE … RESTART IDENTITY return to it; so is the bound that a CYCLE sequence returns to. CACHE stays as it is.
+-- Interleaved sequences, called "steps" in names. This scheme applies to sequences that were created before all nodes
+-- supported blocks (blocks.sql), until conversion.sql converts them.
 --
--- The class is fixed by the START that the sequence was first defined with (`anchor`): moving it later would let two
--- nodes meet on values that one of them has handed out already.
+-- Every node returns the values of its own residue class. With `stride` classes and a sequence defined as START a
+-- INCREMENT i, node n has the values a + i * (n - 1) + i * stride * k. START is moved into the class too, because
+-- RESTART and TRUNCATE ... RESTART IDENTITY return to it. So is the bound to which a CYCLE sequence wraps around. CACHE
+-- is not changed.
+--
+-- The classes are fixed by the sequence's original START (`anchor`). Shifting them later would let a node return values
+-- that another node has already returned.
 
 -- @install
 
@@ -14,7 +18,8 @@ LANGUAGE sql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $function
     + step * (div(value - origin, step) + CASE WHEN sign(mod(value - origin, step)) = sign(step) THEN 1 ELSE 0 END)
 $function$;
 
--- The furthest value in the column that owns the sequence; null for a sequence without a numeric one.
+-- Returns the highest value in the column that owns the sequence, or the lowest for a descending sequence. Returns null
+-- if no numeric column owns it.
 CREATE OR REPLACE FUNCTION multimaster.furthest_in_table(sequence regclass, ascending boolean) RETURNS numeric
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -28,7 +33,7 @@ BEGIN
     AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype, 'numeric'::regtype)
   LIMIT 1;
   IF NOT FOUND THEN RETURN NULL; END IF;
-  -- Each partition or child table can have another owner.
+  -- Each partition or child table is queried separately, because each can have a different owner.
   SELECT CASE WHEN ascending THEN max(v.value) ELSE min(v.value) END INTO furthest FROM (
     WITH RECURSIVE family (member) AS (
       SELECT owner.relation::oid UNION SELECT i.inhrelid FROM family JOIN pg_inherits i ON i.inhparent = member)
@@ -40,7 +45,8 @@ BEGIN
 END
 $function$;
 
--- What the user defined: the definition in force, except for the parts that are still as this node put them.
+-- Returns the user's definition of a sequence in the base_* fields. A parameter that still has the value that this node
+-- set keeps its recorded original. Any other value was set by the user, and becomes the new original.
 CREATE OR REPLACE FUNCTION multimaster.sequence_definition(relation regclass) RETURNS multimaster.sequence
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -59,7 +65,8 @@ BEGIN
 END
 $function$;
 
--- A sequence that can't be divided among the nodes is refused where it is defined, and left alone where it is found.
+-- Whether a sequence has enough values to be divided among the nodes. If not, a client's statement that defines it
+-- fails. An existing sequence causes only a warning, and is left unchanged.
 CREATE OR REPLACE FUNCTION multimaster.sequence_is_divisible(def multimaster.sequence, stride integer) RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -74,7 +81,8 @@ BEGIN
 END
 $function$;
 
--- Whether a statement says where a sequence goes on. One that goes on where it began has not been used, on this node.
+-- Whether the statement's text contains RESTART WITH this value. The sequence's state cannot show that, because a
+-- sequence that this node has never used looks like a restarted one.
 CREATE OR REPLACE FUNCTION multimaster.restarts_with(query text, value bigint) RETURNS boolean
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (
@@ -82,6 +90,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
   )
 $function$;
 
+-- Adapts a new or altered sequence to this node. With "look_at_table", an interleaved sequence also moves beyond the
+-- values in the column that owns it.
 CREATE OR REPLACE FUNCTION multimaster.align_sequence(relation regclass, look_at_table boolean DEFAULT false)
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -132,7 +142,8 @@ BEGIN
 END
 $function$;
 
--- Brings the sequence into its class, and notes how. "moved": its next value has to become "next".
+-- Alters a sequence so that it returns this node's residue class, and records the original and altered definitions. If
+-- "moved" is true, the sequence continues at "next".
 CREATE OR REPLACE FUNCTION multimaster.put_sequence(
   def multimaster.sequence, class numeric, step numeric, cycles boolean, next numeric, moved boolean
 ) RETURNS void
@@ -155,7 +166,8 @@ BEGIN
     PERFORM multimaster.execute_quietly(format(
       'ALTER SEQUENCE %s INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s', def.sequence, step, low, high, first
     ) || CASE WHEN moved THEN format(' RESTART WITH %s', restart) ELSE '' END);
-    -- Nothing of the class is left: the next nextval() has to say so. The rewrite above makes this transactional.
+    -- If this node's values are exhausted, the next nextval() must fail. ALTER SEQUENCE has given the sequence a new
+    -- file, so a rollback undoes this setval().
     IF moved AND restart <> next THEN PERFORM setval(def.sequence, restart::bigint, true); END IF;
   END IF;
   DELETE FROM multimaster.sequence k WHERE k.sequence = def.sequence
