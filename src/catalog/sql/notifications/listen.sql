@@ -1,12 +1,14 @@
--- The LISTEN and UNLISTEN statements of the open transaction (sql/listening.ts). They are kept in a setting, which
--- savepoints undo but RESET ALL clears. A lock is undone by the same savepoints and survives RESET ALL, so a lock
--- without the setting shows the loss.
+-- Stores a transaction's LISTEN and UNLISTEN statements until COMMIT (sql/listening.ts). They are kept in a setting, so
+-- a rollback to a savepoint undoes them. RESET ALL clears the setting too, which must not go unnoticed. Each statement
+-- therefore also takes a lock, which the same rollback releases but RESET ALL does not. A lock without the setting
+-- means that statements were lost.
 
 -- @install
 
 CREATE TABLE IF NOT EXISTS multimaster.listening ();
 COMMENT ON TABLE multimaster.listening IS 'Always empty. A transaction that has run LISTEN or UNLISTEN locks it.';
 
+-- Returns the transaction's pending LISTEN and UNLISTEN statements. Fails if RESET ALL has discarded them.
 CREATE OR REPLACE FUNCTION multimaster.due_listening() RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -24,6 +26,7 @@ BEGIN
 END
 $function$;
 
+-- Appends a LISTEN or UNLISTEN to the pending statements.
 CREATE OR REPLACE FUNCTION multimaster.note_listening(change text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -32,7 +35,7 @@ BEGIN
 END
 $function$;
 
--- For the client's own RESET ALL.
+-- Replaces a client's RESET ALL, and preserves the pending LISTEN and UNLISTEN statements.
 CREATE OR REPLACE FUNCTION multimaster.reset_all_but_listening() RETURNS void
 LANGUAGE plpgsql AS $function$
 DECLARE

@@ -1,9 +1,9 @@
--- A transaction that has notified can't be prepared. So for the proxy's sessions pg_notify() writes a message into the
--- WAL instead, which takes part in savepoints as a notification does, and every node notifies its own listeners when
--- the transaction is committed there (replication/notifications.ts). PostgreSQL's own function is what other sessions
--- get.
+-- PostgreSQL cannot prepare a transaction that has sent a notification. In sessions of the proxy, pg_notify() therefore
+-- writes a logical message to the WAL instead. Like a notification, the message is undone by a rollback to a savepoint.
+-- Each node notifies its own listeners when it commits the transaction (replication/notifications.ts).
 --
--- For those the wrappers need nothing of schema multimaster, because a user's view or function may outlive it.
+-- In other sessions the wrappers call the built-in functions, and use nothing in schema multimaster. A wrapper on which
+-- a user's view or function depends must still work after that schema is dropped.
 
 -- @install
 
@@ -26,7 +26,7 @@ BEGIN
     PERFORM pg_catalog.pg_notify_here(channel, payload);
     RETURN;
   END IF;
-  -- PostgreSQL's own checks: nobody could be told of an error after the commit.
+  -- These are the checks of the built-in function. At delivery, an error could no longer be reported to the sender.
   IF channel OPERATOR(pg_catalog.=) '' THEN
     RAISE EXCEPTION 'channel name cannot be empty' USING ERRCODE = 'invalid_parameter_value';
   ELSIF pg_catalog.octet_length(channel) OPERATOR(pg_catalog.>=) 64 THEN
@@ -55,6 +55,7 @@ $function$;
 {{restore_built_in(pg_listening_channels, ())}}
 
 -- @define to_utf8(text)
--- A trigger may notify for each row, so a UTF8 database avoids the call.
+-- Converts a text to UTF-8 bytes. A UTF8 database avoids the cost of calling multimaster.to_utf8(), because a trigger
+-- may notify for each row.
 CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'UTF8'
   THEN pg_catalog.convert_to({{text}}, 'UTF8') ELSE multimaster.to_utf8({{text}}) END

@@ -1,9 +1,11 @@
--- Schema statements travel as text, and the other nodes lack the session's temporary objects. So a permanent object
--- must not depend on one, and a statement that only reads one is described, or sent with the names that were temporary.
+-- Schema statements are replicated as text, and the other nodes lack the session's temporary objects. So a permanent
+-- object must not depend on a temporary one. If a statement only reads a temporary object, the other nodes receive
+-- either a description of its result, or its text with a list of the names that were temporary.
 
 -- @install
 
--- Functions that depend on a temporary table stay on this node instead; see passing_functions().
+-- Fails if the transaction has made a permanent object depend on a temporary one. A function that depends on a
+-- temporary table is allowed, but is not replicated; see passing_functions().
 CREATE OR REPLACE FUNCTION multimaster.refuse_temporary_use() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -43,7 +45,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
     AND strpos(lower(source), lower(replace(c.relname, '"', '""'))) > 0
 $function$;
 
--- Whether a text has LIKE with the name of a temporary table.
+-- Whether a statement's text has a LIKE clause that copies the columns of a temporary table.
 CREATE OR REPLACE FUNCTION multimaster.copies_temporary(source text) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (
@@ -53,5 +55,5 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 $function$;
 
 -- @define name_pattern
--- A name in a statement, as a regular expression.
+-- A regular expression that matches a quoted or unquoted identifier.
 (?:"(?:[^"]|"")*"|[^\s."(),;]+)

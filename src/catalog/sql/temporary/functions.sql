@@ -1,13 +1,17 @@
--- Functions in schema pg_temp. PostgreSQL prepares no transaction that has made one there by that name, or dropped one.
--- It does where the schema is called by its own name, and where the function goes with something else that is dropped.
--- Both run as the client, whose names and rights count.
+-- Creates and drops temporary functions in such a way that the transaction can still be prepared. PostgreSQL refuses to
+-- prepare a transaction that has created a function under the alias pg_temp, or has dropped a temporary function
+-- directly. It does not refuse if CREATE uses the schema's real name, or if the function is dropped as a dependent of
+-- another object.
+--
+-- create_temporary_function() and drop_temporary_function() run with the client's privileges and search path.
 
 -- @install
 
 CREATE OR REPLACE FUNCTION multimaster.create_temporary_function(before text, definition text) RETURNS void
 LANGUAGE plpgsql AS $function$
 BEGIN
-  -- For transactions/two-phase.sql: no lock shows it.
+  -- A client's PREPARE TRANSACTION must still be refused (transactions/two-phase.sql). No lock shows that a temporary
+  -- function was created, so this setting records it.
   PERFORM pg_catalog.set_config('multimaster.temporary_function', 'on', true);
   EXECUTE pg_catalog.concat(before, ' ', coalesce(
     (SELECT pg_catalog.quote_ident(n.nspname) FROM pg_catalog.pg_namespace n
@@ -16,7 +20,8 @@ BEGIN
 END
 $function$;
 
--- PostgreSQL answers where there is none, or the client may not drop it.
+-- Drops a temporary function. If the function does not exist or the client may not drop it, the client's original
+-- statement runs instead, so that PostgreSQL reports the problem.
 CREATE OR REPLACE FUNCTION multimaster.drop_temporary_function(signature text, statement text) RETURNS void
 LANGUAGE plpgsql AS $function$
 DECLARE
@@ -34,7 +39,8 @@ BEGIN
 END
 $function$;
 
--- The type is each backend's own, so that none waits for another.
+-- Drops a temporary function indirectly, by making it depend on a shell type and dropping that type. The type's name
+-- contains the process ID, so that backends do not wait for each other.
 CREATE OR REPLACE FUNCTION multimaster.remove_temporary_function(removed oid) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -1,5 +1,5 @@
--- ON COMMIT DROP and DELETE ROWS for the tables of tables.sql. A table depends on the function that carries
--- out its clause, so the clause is stored in the catalog and ends with the table.
+-- ON COMMIT DROP and ON COMMIT DELETE ROWS for emulated temporary tables (tables.sql). The clause is stored in
+-- pg_depend, as a dependency of the table on drop_at_commit() or empty_at_commit(). It is thus dropped with the table.
 
 -- @install
 
@@ -9,7 +9,7 @@ DECLARE
   ended regclass;
 BEGIN
   FOREACH ended IN ARRAY {{on_commit_tables(drop)}} LOOP
-    -- It may have gone with one before.
+    -- The CASCADE of an earlier iteration may have dropped this table.
     CONTINUE WHEN pg_table_is_visible(ended) IS NULL;
     PERFORM multimaster.execute_quietly(format('DROP TABLE %s CASCADE', ended));
   END LOOP;
@@ -25,15 +25,17 @@ DECLARE
 BEGIN
   SELECT string_agg('ONLY ' || t::text, ', ') INTO filled FROM unnest(emptied) t WHERE pg_relation_size(t) > 0;
   IF filled IS NULL THEN RETURN; END IF;
-  -- ON COMMIT fires no TRUNCATE trigger, and here one would run as a superuser.
+  -- TRUNCATE triggers are disabled meanwhile. PostgreSQL's ON COMMIT does not fire them, and here they would run as a
+  -- superuser.
   SELECT string_agg(format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', t.tgrelid::regclass, t.tgname), '; '),
     string_agg(format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', t.tgrelid::regclass,
       CASE t.tgenabled WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END, t.tgname), '; ')
   INTO disable, enable FROM pg_trigger t WHERE t.tgrelid = ANY (emptied::oid[]) AND t.tgtype & 32 <> 0
     AND t.tgenabled <> 'D';
   IF disable IS NOT NULL THEN PERFORM multimaster.execute_quietly(disable); END IF;
-  -- CASCADE reaches only tables that are to be emptied too. Heirs have a clause of their own. PostgreSQL rebuilds the
-  -- indexes as the owner, whose functions must not run while triggers are off.
+  -- CASCADE affects only tables that must be emptied anyway. ONLY spares child tables, which have their own ON COMMIT
+  -- clause. execute_quietly() is not used, because rebuilding the indexes can call the owner's functions, which must
+  -- not run with all triggers disabled.
   EXECUTE format('TRUNCATE %s CASCADE', filled);
   IF enable IS NOT NULL THEN PERFORM multimaster.execute_quietly(enable); END IF;
 END
@@ -50,8 +52,9 @@ BEGIN
 END
 $function$;
 
--- Deferred triggers come first. If some may be pending, a cursor uses a table, or the transaction is read-only, this
--- only checks the clauses and returns false: the session then calls it again after the commit.
+-- Performs the ON COMMIT actions, which must follow the deferred triggers. If such triggers may be pending, a cursor
+-- uses a table, or the transaction is read-only, the function only validates the clauses and returns false. The session
+-- then calls it again after the commit.
 CREATE OR REPLACE FUNCTION multimaster.apply_on_commit(triggers_have_run boolean) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $function$
 DECLARE
@@ -60,7 +63,7 @@ DECLARE
   reference record;
 BEGIN
   IF cardinality(dropped || emptied) = 0 THEN RETURN true; END IF;
-  -- By the triggers of foreign keys, as pg_constraint has no index on what they refer to.
+  -- Foreign keys are found through their triggers, because pg_constraint has no index on the referenced table.
   SELECT c.relname AS child, p.relname AS parent INTO reference
   FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint AND k.confrelid = t.tgrelid
     JOIN pg_class c ON c.oid = k.conrelid JOIN pg_class p ON p.oid = k.confrelid
@@ -88,7 +91,7 @@ GRANT EXECUTE ON FUNCTION multimaster.set_on_commit(regclass, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.apply_on_commit(boolean) TO PUBLIC;
 
 -- @define on_commit_tables(action)
--- The session's tables that depend on the function.
+-- An array of the session's tables with this ON COMMIT action, which is `drop` or `empty`.
 ARRAY(
   SELECT c.oid::regclass FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
   WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'multimaster.{{action}}_at_commit'::regproc

@@ -1,27 +1,34 @@
--- Temporary tables, and the views and sequences beside them. PostgreSQL prepares no transaction that has touched one of
--- its own, as they are kept in the backend's memory. An unlogged table in the session's temporary schema is found by
--- the same names, is the session's alone, goes with it, and can be a part of a prepared transaction; neither its rows
--- nor, since nobody announces it, itself reach any other node.
+-- Emulates temporary tables, views and sequences. PostgreSQL cannot prepare a transaction that has used a _true_
+-- temporary table (relpersistence 't'; "own kind" in names), because its pages are in the backend's local memory.
 --
--- PostgreSQL tells temporary schemas by their names, and makes nothing else there. So the schema has another name while
--- the table is made: nobody else sees that, as it has its own again when the transaction ends. A backend whose client
--- is gone waits until the transaction that it has prepared is decided, and then removes what is in its schema; after a
--- crash the next one that gets the schema does.
+-- An _emulated_ temporary table is an unlogged table in the session's temporary schema. It is found by the same names,
+-- is private to the session, and is dropped with it, but a prepared transaction can use it. Neither its rows nor its
+-- definition are replicated.
+--
+-- PostgreSQL recognizes a temporary schema by its name, and creates only true temporary tables there. So the schema is
+-- renamed while the table is created. No other session sees that, because the name is restored before the transaction
+-- ends.
+--
+-- When a client disconnects, its backend waits until its prepared transaction has ended, and then drops the objects in
+-- the schema. After a crash, the next backend that gets the schema drops them.
 
 -- @install
 
--- To be called in a transaction of its own: one in which the schema comes about can't be prepared.
+-- Creates the session's temporary schema. The call needs a transaction of its own, because a transaction that creates
+-- this schema cannot be prepared.
 CREATE OR REPLACE FUNCTION multimaster.open_temporary_schema() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET session_replication_role = replica SET multimaster.quiet = on AS $function$
 BEGIN
   IF pg_my_temp_schema() <> 0 THEN RETURN; END IF;
-  -- It is gone after a crash in any case.
+  -- The commit need not be durable, because a crash ends the session anyway.
   PERFORM set_config('synchronous_commit', 'off', true);
   CREATE TYPE pg_temp.multimaster;
 END
 $function$;
 
+-- Renames the session's temporary schema until leave_temporary_schema(), so that unlogged relations can be created in
+-- it. Returns the new name.
 CREATE OR REPLACE FUNCTION multimaster.enter_temporary_schema() RETURNS name
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -34,7 +41,8 @@ BEGIN
       HINT = 'Retry the transaction: the temporary schema now exists.';
   END IF;
   PERFORM set_config('multimaster.has_temporary', 'on', false);
-  -- Triggers stay on: whoever may call this may not switch them off.
+  -- Unlike execute_quietly(), this leaves triggers enabled. Any role may call this function, and must not be able to
+  -- disable them.
   PERFORM set_config('multimaster.quiet', 'on', true);
   RETURN entered;
 END
@@ -52,8 +60,9 @@ BEGIN
 END
 $function$;
 
--- PostgreSQL keeps permanent tables apart from its own kind of temporary ones. Here a permanent one would go with the
--- session, on this node only, or show its rows to all.
+-- Fails if an emulated temporary table is linked to a permanent table by inheritance, partitioning or a foreign key.
+-- PostgreSQL keeps the two apart only for true temporary tables. Without this check, a permanent child would be dropped
+-- with the session on this node only, and a permanent parent would show the temporary rows to all sessions.
 CREATE OR REPLACE FUNCTION multimaster.refuse_mixed(relation oid) RETURNS void
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -73,7 +82,7 @@ BEGIN
 END
 $function$;
 
--- Whether one of the tables is permanent, or of PostgreSQL's own temporary kind.
+-- Whether any of the tables is a permanent or a true temporary table, rather than an emulated one.
 CREATE OR REPLACE FUNCTION multimaster.has_other_kind(tables regclass[]) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (
@@ -81,7 +90,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
     WHERE c.oid = ANY (tables::oid[]) AND (c.relnamespace <> pg_my_temp_schema() OR c.relpersistence = 't'))
 $function$;
 
--- The other nodes would find no parent of that name, or another one.
+-- Fails if a permanent table inherits from a temporary one. On the other nodes, the parent's name would refer to no
+-- table or to a different one.
 CREATE OR REPLACE FUNCTION multimaster.refuse_temporary_parent(relation oid) RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -95,7 +105,8 @@ BEGIN
 END
 $function$;
 
--- A view of temporary tables is temporary, whatever it was made as.
+-- Moves a new view into the temporary schema if it uses emulated temporary tables. PostgreSQL likewise makes a view of
+-- temporary tables temporary, even without the keyword.
 CREATE OR REPLACE FUNCTION multimaster.place_view(made oid) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -133,14 +144,15 @@ BEGIN
 END
 $function$;
 
--- The tag with which PostgreSQL answers CREATE TABLE AS, for sql/temporary-tables.ts.
+-- Records the command tag that PostgreSQL would return for CREATE TABLE AS, for sql/temporary-tables.ts.
 CREATE OR REPLACE FUNCTION multimaster.note_filled(is_new boolean, filled bigint) RETURNS text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT set_config('multimaster.tag_of_filled',
     CASE WHEN is_new THEN 'SELECT ' || filled ELSE 'CREATE TABLE AS' END, true)
 $function$;
 
--- As the client, whose names and rights the text is read with. "definition" is "as_written" without ON COMMIT.
+-- Replaces a client's CREATE TEMPORARY TABLE, and runs with the client's privileges and search path. "definition" is
+-- the text "as_written" without its ON COMMIT clause.
 CREATE OR REPLACE FUNCTION multimaster.create_temporary_table(name text, if_not_exists text, at_commit text,
   before text,
   as_written text, definition text) RETURNS void
@@ -152,7 +164,8 @@ DECLARE
   filled bigint;
 BEGIN
   is_own_kind := NOT {{has_temporary_schema}};
-  -- It may be meant as a partition, which has to be of its parent's kind.
+  -- If the session has a partitioned temporary table, the new table may be attached to it later. A partition must then
+  -- be a true temporary table, like its parent.
   IF NOT is_own_kind AND at_commit OPERATOR(pg_catalog.=) '' AND {{has_had_own_kind}} THEN
     is_own_kind := multimaster.has_temporary_parent();
   END IF;
@@ -193,9 +206,11 @@ BEGIN
 END
 $function$;
 
--- Views can't be unlogged, and every other one that is made in a temporary schema is of PostgreSQL's own kind: so it is
--- made elsewhere, and moved. One of tables that are of that kind can't be of another, and only a query could tell which
--- tables it is of.
+-- Replaces a client's CREATE TEMPORARY VIEW. A view cannot be unlogged, and PostgreSQL makes any other relation that is
+-- created in the temporary schema a true temporary one. So the view is created in a staging schema, and then moved.
+--
+-- A view of true temporary tables must itself be truly temporary. Only analyzing its query would show which tables it
+-- uses, so a session that has any such table gets a true temporary view.
 CREATE OR REPLACE FUNCTION multimaster.create_temporary_view(name text, or_replace text, kind text, definition text)
 RETURNS void
 LANGUAGE plpgsql AS $function$
@@ -213,7 +228,8 @@ BEGIN
 END
 $function$;
 
--- A schema that nobody else ever sees. A view that is to be replaced is taken there.
+-- Creates the staging schema ("workshop") for a temporary view, and returns its name. The schema is dropped in the same
+-- transaction, so no other session sees it. A view that is to be replaced is first moved there.
 CREATE OR REPLACE FUNCTION multimaster.open_view_workshop(name text, replaces boolean) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -231,7 +247,7 @@ BEGIN
     RAISE EXCEPTION '"%" is not a view', name USING ERRCODE = 'wrong_object_type';
   END IF;
   PERFORM multimaster.execute_quietly(format('CREATE SCHEMA %I; GRANT USAGE ON SCHEMA %1$I TO PUBLIC', workshop));
-  -- No event trigger would do it.
+  -- An event trigger normally grants CREATE on the staging schema, but it does not fire in replica mode.
   IF NOT multimaster.is_origin() THEN PERFORM multimaster.allow_in_view_workshop(true); END IF;
   IF kind = 'v' THEN
     PERFORM multimaster.execute_quietly(format('ALTER VIEW %I.%I SET SCHEMA %I', place, name, workshop));
@@ -240,7 +256,8 @@ BEGIN
 END
 $function$;
 
--- The event triggers allow CREATE in that schema for the duration of CREATE VIEW.
+-- Grants or revokes CREATE on the staging schema for views. The event triggers call this, so that the privilege lasts
+-- only as long as CREATE VIEW.
 CREATE OR REPLACE FUNCTION multimaster.allow_in_view_workshop(is_allowed boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -253,6 +270,7 @@ BEGIN
 END
 $function$;
 
+-- Moves the new view into the temporary schema, and drops the staging schema.
 CREATE OR REPLACE FUNCTION multimaster.close_view_workshop(name text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -265,7 +283,7 @@ BEGIN
 END
 $function$;
 
--- Tables and views of PostgreSQL's own kind.
+-- Whether the session has true temporary tables or views, as opposed to emulated ones.
 CREATE OR REPLACE FUNCTION multimaster.has_own_temporary() RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (SELECT FROM pg_class c
@@ -278,7 +296,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
     WHERE c.relnamespace = pg_my_temp_schema())
 $function$;
 
--- Whether triggers may run at COMMIT: those of users, and those of the keys of temporary tables.
+-- Whether deferred triggers may fire at COMMIT. Only users' triggers and the constraints of temporary tables count.
 CREATE OR REPLACE FUNCTION multimaster.has_pending_triggers() RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -292,10 +310,11 @@ BEGIN
 END
 $function$;
 
--- Whether the transaction concerns nobody but its session, by the locks that it has kept. PostgreSQL's own temporary
--- tables, which functions make, count as well. What was dropped was temporary if nobody was told of it, and telling
--- takes a lock on a table too. The catalog may be seen as it was before: only what the backend itself finds gone is
--- gone.
+-- Whether the transaction has changed only temporary objects, emulated or true, as far as its locks show.
+--
+-- Locks on dropped relations are ignored. Dropping a permanent relation emits a message for the other nodes, which
+-- leaves the lock on message_mark. The snapshot may show an old state of pg_class, so pg_table_is_visible(), which uses
+-- the catalog cache, decides whether a relation was dropped.
 CREATE OR REPLACE FUNCTION multimaster.changes_only_temporary() RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT {{has_had_temporary}} AND {{LARGE_OBJECT_ROWS}} = 0 AND NOT EXISTS (
@@ -308,7 +327,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   ) AND NOT multimaster.has_pending_triggers()
 $function$;
 
--- For session/features/parallel-vacuum.ts. Workers are of use from the second index on.
+-- Whether VACUUM must be kept from using parallel workers on an emulated temporary table
+-- (session/features/parallel-vacuum.ts). If so, raises PostgreSQL's warning. Workers are used only with two or more
+-- indexes.
 CREATE OR REPLACE FUNCTION multimaster.vacuums_without_workers(relation regclass) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -342,8 +363,8 @@ GRANT EXECUTE ON FUNCTION multimaster.has_pending_triggers() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.changes_only_temporary() TO PUBLIC;
 
 -- @define refuse_entered_schema
--- A statement for the probe at COMMIT, under any search_path. Under another name, the temporary schema would outlive
--- its session, on this node only.
+-- A PL/pgSQL statement for the probe at COMMIT, which works under any search_path. It fails if the temporary schema is
+-- still renamed, because the schema would then outlive its session, on this node only.
 IF EXISTS (
     SELECT FROM pg_catalog.pg_namespace n
     WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()
@@ -353,6 +374,7 @@ IF EXISTS (
   END IF;
 
 -- @define has_temporary_schema
--- The schema is there for the transaction's snapshot. Without it an object is made of PostgreSQL's own kind.
+-- Whether the transaction's snapshot shows the session's temporary schema. If not, the schema cannot be renamed, and a
+-- true temporary object is created instead of an emulated one.
 EXISTS (
   SELECT FROM pg_catalog.pg_namespace n WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema())

@@ -1,13 +1,15 @@
--- Procedures that commit (docs/internals/unprepared.md). PostgreSQL runs the query of a cursor WITH HOLD as the last
--- thing before a COMMIT that can still fail: there the procedure stops at a gate, and runs what its proxy tells it. A
--- backend reads nothing from its client in the midst of a statement, and a table would be hidden by its snapshot: so it
--- asks by a notice, and finds the answer in a file.
+-- Coordinates a COMMIT inside a procedure (docs/internals/unprepared.md). PostgreSQL runs the query of a cursor WITH
+-- HOLD during COMMIT, at the last point where the commit can still fail. Each transaction of the procedure declares
+-- such a cursor, named "multimaster gate". Its query is the _gate_: it runs the proxy's statements until the proxy
+-- allows the commit.
 --
--- 'multimaster gate' is the cursor whose query PostgreSQL runs at each COMMIT of a procedure.
+-- A backend does not read from its connection in the middle of a statement, and its snapshot could hide new rows of a
+-- table. So it sends each request as a notice, and polls a file, the _mailbox_, for the proxy's reply.
 
 -- @install
 
--- By the proxy, over another connection. The token stands at both ends, so that a reader knows when it has all.
+-- Writes a statement to a mailbox file. The proxy calls this on another connection. The token is written before and
+-- after the statement, so that the reader can detect an incomplete file.
 CREATE OR REPLACE FUNCTION multimaster.post(mailbox int, token uuid, statement bytea) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -16,6 +18,7 @@ BEGIN
 END
 $function$;
 
+-- Sends an event and the result of the previous statement to the proxy, and waits for the next statement.
 CREATE OR REPLACE FUNCTION multimaster.ask_proxy(mailbox int, event text, answer text) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -41,18 +44,19 @@ BEGIN
           RETURN statement;
         END IF;
       END LOOP;
-      -- A backend notices that its proxy is gone only when it says something. This also repeats what a cancel request
-      -- has cut short.
+      -- The request is repeated, because a backend detects that its proxy has disconnected only when it sends
+      -- something. A cancel request may also have interrupted the first notice.
       RAISE INFO '% % %', event, token, encode(multimaster.to_utf8(answer), 'hex') USING ERRCODE = '{{GATE_SQLSTATE}}';
     EXCEPTION WHEN query_canceled THEN
-      -- Only the proxy knows whether the transaction may still be given up.
+      -- The cancellation is only reported, because only the proxy knows whether the transaction can still be aborted.
       RAISE INFO 'canceled - %', encode(multimaster.to_utf8(SQLERRM), 'hex') USING ERRCODE = '{{GATE_SQLSTATE}}';
     END;
   END LOOP;
 END
 $function$;
 
--- As the client, like every statement that the proxy adds to a session.
+-- Reports an event to the proxy, and executes the proxy's statements until it sends COMMIT or ROLLBACK. They run as the
+-- client's role, like every statement that the proxy adds to a session.
 CREATE OR REPLACE FUNCTION multimaster.serve_proxy(mailbox int, event text) RETURNS void
 LANGUAGE plpgsql AS $function$
 DECLARE
@@ -76,7 +80,8 @@ BEGIN
 END
 $function$;
 
--- RESET ALL restores the server's default, which is read-only, and not the client's.
+-- Sets default_transaction_read_only back to "before" if the procedure has reset it. RESET ALL restores the backend's
+-- default, which is read-only, and not the default that the client expects.
 CREATE OR REPLACE FUNCTION multimaster.keep_default_mode(before text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -86,7 +91,8 @@ BEGIN
 END
 $function$;
 
--- At the beginning of a procedure, and with is_new behind each COMMIT and ROLLBACK.
+-- Declares the gate's cursor for the current transaction. A procedure calls this at its beginning, and with "is_new"
+-- after each COMMIT and ROLLBACK.
 CREATE OR REPLACE FUNCTION multimaster.set_gate(mailbox int, is_new boolean) RETURNS boolean
 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -103,7 +109,8 @@ BEGIN
 END
 $function$;
 
--- Before the procedure releases an advisory lock.
+-- Called before a procedure releases an advisory lock, so that the proxy can first acquire the session's advisory locks
+-- in the cluster.
 CREATE OR REPLACE FUNCTION multimaster.claim_locks(mailbox int) RETURNS boolean
 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -112,7 +119,8 @@ BEGIN
 END
 $function$;
 
--- The procedures that a name may mean to the client, if all of them can be copied: their ids and their sources.
+-- Returns the procedures that a name can refer to for the client, with their names and sources in hexadecimal. Returns
+-- no rows unless all of them can be copied.
 CREATE OR REPLACE FUNCTION multimaster.procedures_named(written text) RETURNS TABLE (id oid, name text, source text)
 LANGUAGE plpgsql STABLE AS $function$
 DECLARE
@@ -138,7 +146,8 @@ BEGIN
 END
 $function$;
 
--- The copy has no other rights than whoever calls it.
+-- Creates a temporary copy of a procedure with a new source. The copy is SECURITY INVOKER, so it gives its caller no
+-- privileges.
 CREATE OR REPLACE FUNCTION multimaster.copy_procedure(original oid, name text, source text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET check_function_bodies = off AS $function$
 BEGIN
@@ -146,7 +155,8 @@ BEGIN
   PERFORM multimaster.execute_quietly(format(
     'CREATE PROCEDURE pg_temp.%I(%s) LANGUAGE plpgsql AS %L; GRANT EXECUTE ON PROCEDURE pg_temp.%1$I(%2$s) TO PUBLIC',
     name, pg_get_function_identity_arguments(original), source));
-  -- Not as text: reading a constant may run the CHECK of a domain, here with a superuser's rights.
+  -- The parameter defaults are copied as expression trees. Parsing their text could run a domain's CHECK constraint,
+  -- here with a superuser's privileges.
   UPDATE pg_proc c SET proargdefaults = o.proargdefaults, pronargdefaults = o.pronargdefaults FROM pg_proc o
   WHERE o.oid = original AND c.proname = name::name AND c.proargtypes = o.proargtypes
     AND c.pronamespace = pg_my_temp_schema();
@@ -176,5 +186,5 @@ GRANT EXECUTE ON FUNCTION multimaster.copy_procedure(oid, text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.drop_copied_procedures() TO PUBLIC;
 
 -- @define mailbox_file
--- PostgreSQL leaves this directory out of backups.
+-- The path of a mailbox file in the data directory. PostgreSQL leaves the contents of pg_stat_tmp out of backups.
 'pg_stat_tmp/pgmm_mailbox_' || mailbox

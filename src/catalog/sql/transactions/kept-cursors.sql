@@ -1,8 +1,11 @@
--- The rows of cursors WITH HOLD, on their way over a PREPARE TRANSACTION (session/features/kept-cursors.ts).
+-- PostgreSQL cannot prepare a transaction that has declared a cursor WITH HOLD. These functions copy the cursor's rows
+-- into a table before PREPARE TRANSACTION, so that the session can declare it again afterwards
+-- (session/features/kept-cursors.ts).
 
 -- @install
 
--- The statements that have declared the cursors that would run read-only, in hexadecimal with commas between; or null.
+-- Returns the statements that declared this transaction's cursors WITH HOLD, in hexadecimal and separated by commas.
+-- Returns null unless the probe may make the transaction read-only before COMMIT runs their queries.
 CREATE OR REPLACE FUNCTION multimaster.pending_cursors() RETURNS text
 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -10,14 +13,16 @@ BEGIN
   RETURN (
     SELECT pg_catalog.string_agg(
       pg_catalog.encode(pg_catalog.convert_to(c.statement, pg_catalog.pg_client_encoding()), 'hex'), ',')
-    -- The cursors `c` whose queries COMMIT will run. A procedure's later transactions begin after its statement.
+    -- COMMIT runs only the cursors of this transaction. A cursor's creation_time is the start of the client's
+    -- statement, which in a procedure can precede the start of the transaction.
     FROM pg_catalog.pg_cursor() c
       WHERE c.is_holdable AND c.name OPERATOR(pg_catalog.<>) 'multimaster gate'
         AND c.creation_time OPERATOR(pg_catalog.>=) least(pg_catalog.now(), pg_catalog.statement_timestamp()));
 END
 $function$;
 
--- An unlogged table in the session's temporary schema. Answers its columns, which are numbered from 1.
+-- Creates an unlogged table for a cursor's rows in the session's temporary schema. Returns the definitions of its
+-- columns, which are named "1", "2" and so on.
 CREATE OR REPLACE FUNCTION multimaster.create_cursor_table(number int, types oid[], modifiers int[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $function$
 DECLARE
@@ -52,7 +57,8 @@ BEGIN
 END
 $function$;
 
--- As the client, whose query runs to its end here. Answers the cursor's position among the rows that are kept.
+-- Copies a cursor's rows into its table, and closes the cursor. This runs the client's query to its end, so the
+-- function has the client's privileges. Returns the cursor's position among the copied rows.
 CREATE OR REPLACE FUNCTION multimaster.keep_cursor(kept refcursor, scrolls boolean, number int, columns text)
 RETURNS bigint
 LANGUAGE plpgsql AS $function$
@@ -83,6 +89,6 @@ GRANT EXECUTE ON FUNCTION multimaster.fetch_all(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, text) TO PUBLIC;
 
 -- @define may_become_read_only
--- The probe may make the transaction read-only.
+-- Whether the probe may make the transaction read-only.
 (pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR {{has_had_temporary}})
   AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off'

@@ -1,6 +1,9 @@
--- What clients may ask about transactions. The proxy knows the answers, and sets multimaster.answers just before a
--- statement that calls one of these (session/features/questions.ts): `{ current, token, outcomes: { gid: outcome },
--- inDoubt, error }`. Whoever sets it himself deceives nobody else.
+-- Functions by which clients ask about transactions. Only the proxy knows the answers. Just before a statement that
+-- calls one of these functions, it stores them in the setting multimaster.answers (session/features/questions.ts):
+--
+--   { current, token, outcomes: { gid: outcome }, inDoubt, error }
+--
+-- A client can change that setting, but only falsifies its own results.
 
 -- @install
 
@@ -67,7 +70,7 @@ COMMENT ON FUNCTION multimaster.token()
 
 -- @grants
 
--- Applications call these, answers() through the others.
+-- Applications call these functions. answers() is included because the others call it with the caller's privileges.
 GRANT EXECUTE ON FUNCTION multimaster.answers() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.outcome(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.current_gid() TO PUBLIC;

@@ -1,9 +1,10 @@
--- A client's own two-phase commit (docs/reference/two-phase.md). Past the proxy, pg_prepared_xacts shows what it always
--- does.
+-- Client-prepared transactions (docs/reference/two-phase.md), called "parked" in names. Through the proxy,
+-- pg_prepared_xacts lists these transactions under the clients' identifiers. On a direct connection to PostgreSQL, the
+-- view behaves as usual.
 
 -- @install
 
--- Only once: a prepared transaction that has read the view keeps a lock on it.
+-- The view is replaced only once, because a prepared transaction that has read it would block a later installation.
 DO $do$
 BEGIN
   IF strpos(pg_get_viewdef('pg_catalog.pg_prepared_xacts'::regclass), '{{PREPARED_SETTING}}') > 0 THEN RETURN; END IF;
@@ -18,7 +19,8 @@ BEGIN
 END
 $do$;
 
--- Why PostgreSQL would refuse to prepare the transaction, had it seen its notifications and temporary tables; or null.
+-- Returns the error message with which a single server would refuse the client's PREPARE TRANSACTION, or null. The
+-- proxy emulates notifications and temporary objects, so PostgreSQL cannot make these checks itself.
 CREATE OR REPLACE FUNCTION multimaster.parking_obstacle(listens boolean) RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT CASE WHEN current_setting('multimaster.temporary_function', true) = 'on' OR pg_my_temp_schema() <> 0
@@ -26,7 +28,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function
     SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
     WHERE l.pid = pg_backend_pid() AND (
       c.relnamespace = pg_my_temp_schema()
-      -- CREATE and DROP leave this lock. DISCARD TEMP takes a stronger one, even if it drops nothing.
+      -- CREATE and DROP leave ACCESS SHARE on the schema. DISCARD TEMP takes a stronger lock even if it drops nothing,
+      -- so that lock counts only together with a lock on a dropped relation.
       OR l.classid = 'pg_namespace'::regclass AND l.objid = pg_my_temp_schema() AND (l.mode = 'AccessShareLock'
         OR EXISTS (SELECT FROM pg_locks d WHERE d.pid = l.pid AND d.locktype = 'relation'
           AND pg_table_is_visible(d.relation) IS NULL)))
@@ -37,7 +40,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function
   ) THEN 'cannot PREPARE a transaction that has executed LISTEN, UNLISTEN, or NOTIFY' END
 $function$;
 
--- As the client: PostgreSQL runs the deferred triggers first, whose error is then the answer.
+-- Raises the error of parking_obstacle(), if there is one. As in PostgreSQL, deferred triggers fire first, and their
+-- errors take precedence. They must run as the client, so this function is not SECURITY DEFINER.
 CREATE OR REPLACE FUNCTION multimaster.refuse_parking(listens boolean) RETURNS void
 LANGUAGE plpgsql AS $function$
 DECLARE
@@ -49,8 +53,9 @@ BEGIN
 END
 $function$;
 
--- Refuses what PostgreSQL would, had it seen the client's name, and gives the transaction an id, so that it is
--- coordinated. Answers whether it had one. "parked": how many there are.
+-- Validates a client's PREPARE TRANSACTION, whose identifier "name" PostgreSQL never sees. "parked" is the current
+-- number of client-prepared transactions. The function also assigns a transaction ID, so that the transaction is
+-- coordinated even if it wrote nothing. Returns whether it already had an ID.
 CREATE OR REPLACE FUNCTION multimaster.ready_to_park(name text, parked integer) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -64,16 +69,18 @@ BEGIN
       DETAIL = 'Clients may use half of max_prepared_transactions: every COMMIT needs one of the others.',
       HINT = format('Increase max_prepared_transactions (currently %s).', most);
   END IF;
-  -- For the probe behind the deferred triggers.
+  -- This setting makes the final check call parking_obstacle() again, after the deferred triggers.
   PERFORM set_config('multimaster.parks', 'on', true);
-  -- A mark that shows in a copy of this server, where no log is at hand.
+  -- This lock identifies the transaction as client-prepared in a physical copy of the server, where the decision log is
+  -- not available.
   LOCK TABLE multimaster.held IN ROW SHARE MODE;
   PERFORM pg_current_xact_id();
   RETURN wrote;
 END
 $function$;
 
--- Object ids of the sequences that the transaction has only taken values of, and that claim_values() would write about.
+-- Returns the comma-separated OIDs of the sequences for which claim_values() may have to write an allocation. Sequences
+-- that the transaction has altered or set are left out.
 CREATE OR REPLACE FUNCTION multimaster.unclaimed_sequences() RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT string_agg(l.relation::text, ',')
@@ -86,8 +93,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function
     OR (pg_sequence_last_value(l.relation) BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE END
 $function$;
 
--- claim() in a transaction of the proxy's own. Returns an array like that of claim_values().
 DROP FUNCTION IF EXISTS multimaster.claim_apart(regclass, integer[]);
+-- Runs claim() in a separate transaction of the proxy. Returns an array like that of claim_values().
 CREATE OR REPLACE FUNCTION multimaster.claim_apart(relation regclass, was_set boolean, nodes integer[]) RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
   SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, was_set, nodes) c WHERE c IS NOT NULL
@@ -106,14 +113,15 @@ CREATE OR REPLACE VIEW pg_catalog.pg_prepared_xacts AS
   {{server_prepared_xacts}}
 
 -- @export client_prepared_gids
--- The gids of the transactions that this server's clients have prepared, by the mark of ready_to_park().
+-- A query for the gids of the transactions that this server's clients have prepared. It finds them by the lock that
+-- ready_to_park() takes.
 SELECT p.gid FROM pg_catalog.pg_prepared_xacts p
 JOIN pg_catalog.pg_locks x ON x.transactionid = p.transaction AND x.granted
 JOIN pg_catalog.pg_locks m ON m.virtualtransaction = x.virtualtransaction
 WHERE m.relation = pg_catalog.to_regclass('multimaster.held') AND m.mode = 'RowShareLock'
 
 -- @define server_prepared_xacts
--- As PostgreSQL defines the view.
+-- PostgreSQL's original definition of pg_prepared_xacts.
 SELECT p.transaction, p.gid, p.prepared, u.rolname AS owner, d.datname AS database
 FROM pg_prepared_xact() p LEFT JOIN pg_authid u ON p.ownerid = u.oid LEFT JOIN pg_database d ON p.dbid = d.oid
 
@@ -121,5 +129,6 @@ FROM pg_prepared_xact() p LEFT JOIN pg_authid u ON p.ownerid = u.oid LEFT JOIN p
 nullif(current_setting('{{PREPARED_SETTING}}', true), '')
 
 -- @define has_client_prepared_json
--- Any other statement would find the answer to an earlier one.
+-- Whether the proxy has supplied the list of client-prepared transactions for this statement. It does so only for
+-- statements that name the view. Any other statement would find a stale list in the setting.
 (SELECT {{client_prepared_json}} IS NOT NULL AND current_query() ~* 'pg_prepared_xacts')

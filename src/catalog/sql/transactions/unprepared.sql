@@ -1,5 +1,7 @@
--- Transactions that PostgreSQL does not prepare: their sessions hold them open until the outcome is known, and commit
--- them then (docs/internals/unprepared.md).
+-- Unprepared transactions, called "held" in names. PostgreSQL cannot prepare them, so each stays open in its session
+-- until the cluster has decided its outcome (docs/internals/unprepared.md).
+--
+-- In names, "own kind" means a true temporary object, as opposed to one that temporary/tables.sql emulates.
 
 -- @install
 
@@ -13,7 +15,8 @@ CREATE TABLE IF NOT EXISTS multimaster.own_kind ();
 COMMENT ON TABLE multimaster.own_kind IS
   'Always empty. It is read when a function begins to create something temporary, which PostgreSQL counts.';
 
--- PostgreSQL refuses to prepare the transaction even if the statement then fails, or finds the object there.
+-- Records that a statement may create a true temporary object. PostgreSQL refuses to prepare the transaction even if
+-- that statement fails or the object already exists. So the marks are of kinds that survive a rollback to a savepoint.
 CREATE OR REPLACE FUNCTION multimaster.mark_own_kind() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -22,8 +25,8 @@ BEGIN
 END
 $function$;
 
--- COMMIT must not fail once the cluster has decided. What PostgreSQL judges only then, if the transaction has done any
--- of it.
+-- Returns the reason why PostgreSQL could still refuse the transaction at COMMIT, or null. Such a transaction cannot be
+-- committed unprepared, because COMMIT must not fail once the cluster has decided.
 CREATE OR REPLACE FUNCTION multimaster.judged_at_commit() RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -38,7 +41,7 @@ BEGIN
       SELECT FROM pg_locks l JOIN pg_foreign_table f ON f.ftrelid = l.relation
       WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'
     ) THEN 'has changed a foreign table'
-    -- ON COMMIT DELETE ROWS may be refused to their tables, and no catalog says which tables have that clause.
+    -- A foreign key can make ON COMMIT DELETE ROWS fail, and no catalog shows which tables have that clause.
     WHEN current_setting('multimaster.touches_own', true) = 'on' AND EXISTS (
       SELECT FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid
       WHERE k.contype = 'f' AND k.connamespace = pg_my_temp_schema() AND c.relpersistence = 't'
@@ -47,12 +50,12 @@ BEGIN
 END
 $function$;
 
--- Whether the transaction may have used temporary objects of PostgreSQL's own kind. A subtransaction that was rolled
--- back leaves no lock, but its counts remain.
+-- Whether the transaction may have used true temporary objects. The test uses statistics counters, which unlike locks
+-- survive the rollback of a subtransaction.
 CREATE OR REPLACE FUNCTION multimaster.may_use_own_kind(savepoints boolean) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  -- Every object that is made or dropped has rows in pg_depend.
+  -- Creating or dropping any object changes rows of pg_depend.
   RETURN {{changedRows('pg_depend'::regclass)}} > 0 OR current_setting('track_counts') <> 'on'
     OR pg_stat_get_xact_numscans('multimaster.own_kind'::regclass) > 0 OR EXISTS (
     SELECT FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
@@ -64,8 +67,8 @@ BEGIN
 END
 $function$;
 
--- The prefix of the commit level of a transaction that may have used such objects, or tables of postgres_fdw; '' for
--- any other.
+-- Returns 'held ' if the transaction should be committed unprepared, because it may have used true temporary objects or
+-- tables of postgres_fdw. Otherwise returns ''. The probe puts the result before the value of synchronous_commit.
 CREATE OR REPLACE FUNCTION multimaster.held_mark(savepoints boolean) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -76,12 +79,13 @@ BEGIN
       WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND (c.relpersistence = 't' OR c.relkind = 'f')
     ) THEN RETURN ''; END IF;
   END IF;
-  -- PREPARE TRANSACTION knows for certain, and refuses what it must.
+  -- If an unprepared commit is unsafe, the session tries PREPARE TRANSACTION after all. The tests above can give false
+  -- positives, and PostgreSQL refuses only a transaction that really cannot be prepared.
   RETURN CASE WHEN multimaster.judged_at_commit() IS NULL THEN 'held ' ELSE '' END;
 END
 $function$;
 
--- Marks the transaction if one of its deferred triggers may create a temporary table. Its value is null.
+-- Calls mark_own_kind() if a deferred trigger of the transaction may create a temporary table. Always returns null.
 CREATE OR REPLACE FUNCTION multimaster.expect_own_kind() RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -91,7 +95,8 @@ BEGIN
 END
 $function$;
 
--- Answers the transaction's id. From here on only the cluster ends it.
+-- Readies a transaction for an unprepared commit, and returns its ID. All timeouts are disabled, because from here on
+-- only the cluster's decision may end the transaction.
 CREATE OR REPLACE FUNCTION multimaster.ready_to_hold() RETURNS xid8
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -109,8 +114,8 @@ BEGIN
     PERFORM set_config('transaction_timeout', '0', true);
   END IF;
   IF current_setting('synchronous_commit') = 'off' THEN PERFORM set_config('synchronous_commit', 'local', true); END IF;
-  -- PostgreSQL sends nothing of a running transaction whose last change is part of a row, as a failed INSERT leaves one
-  -- in a TOAST table.
+  -- PostgreSQL does not stream an open transaction whose last change is incomplete, such as the TOAST rows of a failed
+  -- INSERT. Writing a dummy row makes the last change a complete one.
   IF current_setting('transaction_read_only') = 'off' THEN
     INSERT INTO multimaster.held VALUES (pg_current_xact_id());
     DELETE FROM multimaster.held WHERE xid = pg_current_xact_id();
@@ -119,12 +124,15 @@ BEGIN
 END
 $function$;
 
+-- Emits the logical message that announces an unprepared transaction. The padding makes the transaction large enough
+-- for PostgreSQL to stream it to the decoder while it is still open.
 CREATE OR REPLACE FUNCTION multimaster.hold(message text) RETURNS pg_lsn
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT pg_logical_emit_message(true, '{{HELD_PREFIX}}', message || repeat(repeat(' ', 1024), {{STREAM_FROM_KB}}))
 $function$;
 
--- By the committer: PostgreSQL lets one session at a time have an origin. Answers the seal for take_origin().
+-- Releases the committer's replication origin, so that a client's session can commit under it. PostgreSQL lets only one
+-- session use an origin at a time. Returns the seal that take_origin() requires.
 CREATE OR REPLACE FUNCTION multimaster.lend_origin(origin text, xid xid8, place pg_lsn) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -135,8 +143,8 @@ BEGIN
 END
 $function$;
 
--- What the session commits next has this position of the committer's origin, by which PostgreSQL knows after a crash
--- what is committed.
+-- Makes the session's next commit advance the committer's replication origin to "place". After a crash, that position
+-- shows which log entries this node has committed.
 CREATE OR REPLACE FUNCTION multimaster.take_origin(origin text, place pg_lsn, at float8, seal text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -150,8 +158,10 @@ BEGIN
 END
 $function$;
 
--- Answers what has become of the transaction. Null restores the value that the session began with, which is "on" for
--- clients only, whatever a user's code has set since.
+-- Releases the replication origin after take_origin(), and returns the commit status of the transaction.
+--
+-- Only a client's session may release its origin. set_config() with null returns the startup value of
+-- multimaster.proxy, which is "on" only in such sessions, whatever a user's code has set since.
 CREATE OR REPLACE FUNCTION multimaster.release_origin(xid xid8) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
