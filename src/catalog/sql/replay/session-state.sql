@@ -54,7 +54,7 @@ $function$;
 -- Every session calls this at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.tell_session(text[], boolean, name[]) TO PUBLIC;
 
--- @define text_of_any
+-- @define text_concat_functions
 -- The OIDs of the functions behind `text || anynonarray` and `anynonarray || text`. They convert their argument to
 -- text, as a COERCEVIAIO node does. A pattern in session_dependence repeats these OIDs.
 2003, 2004
@@ -64,7 +64,7 @@ GRANT EXECUTE ON FUNCTION multimaster.tell_session(text[], boolean, name[]) TO P
 -- immutable, but no setting affects their results.
 1299, 2647, 2648, 2649
 
--- @define text_depends(tree)
+-- @define text_uses_settings(tree)
 -- Whether an expression tree uses a type whose conversion to or from text depends on settings or on search_path. Such a
 -- type has an input or output function that is not immutable. An array counts as its element type. The exceptions are:
 --
@@ -120,10 +120,10 @@ WITH expression (content, is_generated) AS MATERIALIZED (
 ), dependent (content) AS MATERIALIZED (
   -- The first pattern matches CURRENT_DATE, CURRENT_USER and similar keywords, except CURRENT_TIMESTAMP.
   SELECT e.content FROM expression e WHERE e.content ~ '\{SQLVALUEFUNCTION :op ([0-25-9]|1\d) '
-    OR e.content ~ '\{COERCEVIAIO |:(funcid|opfuncid) (2003|2004) ' AND {{text_depends(e.content)}} OR EXISTS (
+    OR e.content ~ '\{COERCEVIAIO |:(funcid|opfuncid) (2003|2004) ' AND {{text_uses_settings(e.content)}} OR EXISTS (
     SELECT FROM pg_catalog.regexp_matches(e.content, ':(?:funcid|opfuncid) (\d+)', 'g') m
     JOIN pg_catalog.pg_proc p ON p.oid = m[1]::pg_catalog.oid JOIN pg_catalog.pg_language l ON l.oid = p.prolang
-    WHERE p.provolatile <> 'i' AND p.oid NOT IN ({{text_of_any}}, {{clock_functions}})
+    WHERE p.provolatile <> 'i' AND p.oid NOT IN ({{text_concat_functions}}, {{clock_functions}})
       OR l.lanname NOT IN ('c', 'internal') AND p.oid >= 16384
   )
   UNION ALL

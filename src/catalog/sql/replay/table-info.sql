@@ -48,9 +48,9 @@ BEGIN
       SELECT json_agg(json_build_object(
         'name', a.attname,
         'type', format_type(a.atttypid, a.atttypmod),
-        'base', CASE WHEN t.typtype = 'd' THEN ({{below_domains}} AND EXISTS (
-          SELECT FROM below d JOIN pg_constraint k ON k.contypid = d.domain WHERE {{may_not_hold}})) END,
-        'bare', CASE WHEN t.typtype = 'd' THEN ({{below_domains}}) END,
+        'base', CASE WHEN t.typtype = 'd' THEN ({{base_type}} AND EXISTS (
+          SELECT FROM below d JOIN pg_constraint k ON k.contypid = d.domain WHERE {{may_be_violated}})) END,
+        'bare', CASE WHEN t.typtype = 'd' THEN ({{base_type}}) END,
         'generated', a.attgenerated <> '',
         'computed', (
           SELECT json_build_object('expression', pg_get_expr(g.adbin, g.adrelid), 'from', (
@@ -87,7 +87,7 @@ BEGIN
     'beforeUpdate', {{has_trigger({{before_update_of_row}})}},
     'hasTriggers', EXISTS (
       SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled IN ('A', 'R')
-        AND NOT {{has_condition}}),
+        AND NOT {{has_replay_condition}}),
     'hasChecksums', EXISTS (
       SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND {{adds_checksums}}),
     -- A cheap test of whether the table may call user-defined functions. Most tables do not, and the exact test takes a
@@ -151,7 +151,7 @@ ROWS FROM (unnest(i.indkey::int2[]), unnest(i.indclass::oid[]))
   WITH ORDINALITY u(attnum, opclass, n)
 WHERE i.indrelid = c.oid AND i.indisvalid AND i.indpred IS NULL AND u.opclass IS NOT NULL
 
--- @define below_domains
+-- @define base_type
 -- A query for the base type of column `a`, after resolving all levels of domains.
 WITH RECURSIVE below (type, modifier, domain) AS (
     SELECT a.atttypid, a.atttypmod, NULL::oid

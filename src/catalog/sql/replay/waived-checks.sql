@@ -21,7 +21,7 @@ BEGIN
   -- PostgreSQL would log a warning about the original constraints, which it finds but does not load.
   PERFORM set_config('log_min_messages', 'error', true);
   FOR one IN SELECT * FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'c' LOOP
-    IF (SELECT {{may_not_hold}} FROM pg_constraint k WHERE k.oid = one.oid) THEN one.conbin := always_true; END IF;
+    IF (SELECT {{may_be_violated}} FROM pg_constraint k WHERE k.oid = one.oid) THEN one.conbin := always_true; END IF;
     one.oid := pg_nextoid('pg_constraint', 'oid', 'pg_constraint_oid_index');
     one.conname := chr(1) || 'pgmm ' || one.oid;
     one.contype := 'f';
@@ -50,7 +50,7 @@ $function$;
 -- catalog rows stay locked until the commit.
 CREATE OR REPLACE FUNCTION multimaster.waive_domain_checks() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
-  UPDATE pg_constraint k SET contype = 't' WHERE k.contypid >= 16384 AND k.contype = 'c' AND {{may_not_hold}}
+  UPDATE pg_constraint k SET contype = 't' WHERE k.contypid >= 16384 AND k.contype = 'c' AND {{may_be_violated}}
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.restore_domain_checks() RETURNS void
@@ -58,7 +58,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   UPDATE pg_constraint k SET contype = 'c' WHERE k.contypid >= 16384 AND k.contype = 't'
 $function$;
 
--- @define may_not_hold
+-- @define may_be_violated
 -- Whether existing rows may violate constraint `k`: it is NOT VALID, or its result may depend on more than the row.
 (NOT k.convalidated OR k.conbin::pg_catalog.text ~ '[{](SQLVALUEFUNCTION|COERCEVIAIO) ' OR EXISTS (
   SELECT FROM pg_catalog.regexp_matches(k.conbin::pg_catalog.text, ':(?:op)?funcid ([0-9]+)', 'g') m

@@ -56,9 +56,9 @@ $function$;
 -- through "only_this". That case has a separate query, so that its cost does not grow with the number of tables.
 CREATE OR REPLACE FUNCTION multimaster.unguarded(only_this regclass DEFAULT NULL) RETURNS SETOF regclass
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT c.oid::regclass FROM pg_class c WHERE c.oid = only_this AND {{is_unguarded}}
+  SELECT c.oid::regclass FROM pg_class c WHERE c.oid = only_this AND {{needs_guard_change}}
   UNION ALL
-  SELECT c.oid::regclass FROM pg_class c WHERE only_this IS NULL AND {{is_unguarded}}
+  SELECT c.oid::regclass FROM pg_class c WHERE only_this IS NULL AND {{needs_guard_change}}
 $function$;
 
 -- Creates or drops the guard trigger of a table. Returns false if the table is in use. The lock timeout is short,
@@ -92,7 +92,7 @@ BEGIN
 END
 $function$;
 
--- @define is_unguarded
+-- @define needs_guard_change
 -- Whether table `c` lacks the guard trigger while the guard is on, or has it while the guard is off.
 c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
   AND c.relnamespace NOT IN ('multimaster'::regnamespace, 'pg_catalog'::regnamespace,

@@ -83,7 +83,7 @@ BEGIN
   step := abs(s.seqincrement::numeric);
   values := div(CASE WHEN s.seqcycle THEN s.seqmax::numeric - s.seqmin
     WHEN s.seqincrement > 0 THEN s.seqmax::numeric - s.seqstart ELSE s.seqstart::numeric - s.seqmin END, step);
-  first := least(greatest(div({{first_span}}, step), {{first_values}}), div(values, 512));
+  first := least(greatest(div({{initial_block_span}}, step), {{initial_block_values}}), div(values, 512));
   RETURN greatest(1, least(greatest(2 * used, first), div(values, 64)));
 END
 $function$;
@@ -529,10 +529,10 @@ $function$;
 -- Every session calls this at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.claim_values(integer[], oid[]) TO PUBLIC;
 
--- @define first_span
+-- @define initial_block_span
 -- The width of a node's initial block, which is its number of values if the increment is 1.
 32768
 
--- @define first_values
+-- @define initial_block_values
 -- The minimum number of values in an initial block. It applies if the increment is large.
 2048

@@ -44,7 +44,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.lock_idle_sequence(sequence_oid regclass) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $function$
 BEGIN
-  IF EXISTS (SELECT FROM {{others_locks}}) THEN RETURN false; END IF;
+  IF EXISTS (SELECT FROM {{other_transaction_locks}}) THEN RETURN false; END IF;
   RETURN multimaster.try_lock_sequence(sequence_oid);
 END
 $function$;
@@ -111,7 +111,7 @@ BEGIN
   -- sequence_block. So pg_locks shows it. With a cache that is no proof, because cached values survive a rollback.
   PERFORM pg_stat_clear_snapshot();
   RETURN (SELECT s.seqcache = 1 FROM pg_sequence s WHERE s.seqrelid = sequence_oid) AND NOT EXISTS (
-    SELECT FROM {{others_locks}} AND l.mode <> 'AccessShareLock' AND NOT EXISTS (
+    SELECT FROM {{other_transaction_locks}} AND l.mode <> 'AccessShareLock' AND NOT EXISTS (
       SELECT FROM pg_stat_get_activity(l.pid) a
       WHERE a.pid = l.pid AND a.state = 'idle in transaction' AND a.state_change < seen.began));
 END
@@ -160,20 +160,20 @@ $function$;
 -- A lower bound on the size of two WAL records of a sequence, in bytes.
 192
 
--- @define least_margin
+-- @define min_margin
 -- A sequence that is closer than this to the end of its block is moved only while no transaction uses it.
 2000
 
--- @define least_margin_in_steps
+-- @define min_margin_values
 -- The minimum number of values in the margin. It applies if the increment is large, when blocks have fewer values too.
 250
 
 -- @define has_margin(block, cache)
 -- Whether enough of `block` is left to move the sequence while it is in use. The variable `now` must have the result of
 -- sequence_now().
-upper({{block}}) - now.next >= greatest({{least_margin}}, {{least_margin_in_steps}} * now.step) * {{cache}}
+upper({{block}}) - now.next >= greatest({{min_margin}}, {{min_margin_values}} * now.step) * {{cache}}
 
--- @define others_locks
+-- @define other_transaction_locks
 -- FROM and WHERE clauses for the locks `l` of other transactions on the sequence in the variable `sequence_oid`. They
 -- include the locks of prepared transactions, whose pid is null.
 pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend_pid()

@@ -114,7 +114,7 @@ BEGIN
   IF (SELECT count(*) FILTER (WHERE l.mode <> 'AccessShareLock') > 2 OR bool_or(
       (SELECT a.xact_start FROM pg_stat_get_activity(l.pid) a WHERE l.pid IS NOT NULL)
         < now() - current_setting('lock_timeout')::interval)
-    FROM {{others_locks}})
+    FROM {{other_transaction_locks}})
   THEN RETURN NULL; END IF;
   IF NOT multimaster.try_lock_sequence(sequence_oid) THEN RETURN NULL; END IF;
   PERFORM FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node IN (0, own, recipient)
@@ -169,7 +169,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS
   ) p
   WHERE CASE
       WHEN (p.high - b.top > 64 * p.length) IS NOT TRUE THEN false
-      WHEN (b.held @> k.first) IS NOT TRUE OR b.front - upper(b.held) > {{longest_lag}} * b.nodes * p.length THEN true
+      WHEN (b.held @> k.first) IS NOT TRUE OR b.front - upper(b.held) > {{max_lag}} * b.nodes * p.length THEN true
       -- A node gets no further block until its sequence has moved into the newest one.
       WHEN b.used AND b.held @> numrange(k.first, upper(b.held)) THEN p.length
         <= {{values_per_taken}} * (pg_sequence_last_value(k.sequence) * sign(s.seqincrement::numeric) - k.first)
@@ -247,7 +247,7 @@ $function$;
 -- a third of the values of an initial block.
 3
 
--- @define longest_lag
+-- @define max_lag
 -- The lag at which a node moves ahead even if it has taken no values, in initial blocks times the number of nodes. The
 -- abandoned values are few compared with those that the other nodes have allocated meanwhile.
 32

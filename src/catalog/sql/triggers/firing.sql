@@ -71,8 +71,8 @@ DECLARE
 BEGIN
   -- The query reads pg_inherits, because pg_partition_tree() would lock tables that the user's statement has not
   -- locked.
-  PERFORM multimaster.keep_from_replay(t.oid, {{fires_as_replica}}) FROM {{users_triggers}}
-  WHERE ({{fires_as_replica}} OR {{has_condition}}) AND t.tgrelid = ANY (ARRAY(
+  PERFORM multimaster.keep_from_replay(t.oid, {{fires_as_replica}}) FROM {{user_triggers}}
+  WHERE ({{fires_as_replica}} OR {{has_replay_condition}}) AND t.tgrelid = ANY (ARRAY(
     WITH RECURSIVE family (member) AS (
       SELECT relation::oid UNION SELECT i.inhrelid FROM family JOIN pg_inherits i ON i.inhparent = member)
     SELECT member FROM family));
@@ -109,8 +109,8 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.fix_all_firing() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM multimaster.keep_from_replay(t.oid, true) FROM {{users_triggers}}
-  WHERE {{fires_as_replica}} AND NOT {{has_condition}};
+  PERFORM multimaster.keep_from_replay(t.oid, true) FROM {{user_triggers}}
+  WHERE {{fires_as_replica}} AND NOT {{has_replay_condition}};
 END
 $function$;
 
@@ -121,7 +121,7 @@ DO $do$
 BEGIN
   -- A version without this function has added no conditions.
   IF to_regproc('multimaster.keep_from_replay') IS NULL THEN RETURN; END IF;
-  PERFORM multimaster.keep_from_replay(t.oid, false) FROM {{users_triggers}} WHERE {{has_condition}};
+  PERFORM multimaster.keep_from_replay(t.oid, false) FROM {{user_triggers}} WHERE {{has_replay_condition}};
 END
 $do$;
 
@@ -168,12 +168,12 @@ ORDER BY 1
 ' AND (current_setting(''multimaster.quiet''::text, true) IS DISTINCT FROM ''on''::text))'
 ' OR (to_regnamespace(''multimaster''::text) IS NULL))'
 
--- @define has_condition
+-- @define has_replay_condition
 -- Whether trigger `t` has the condition not_replayed. The test searches the expression tree for the bytes of the
 -- constant 'multimaster.quiet'. pg_get_triggerdef() would show the condition too, but waits for a lock on the table.
 coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false)
 
--- @define users_triggers
+-- @define user_triggers
 -- A FROM item for the user triggers `t` that may need the condition not_replayed. Views and foreign tables are left
 -- out, because no rows are replayed into them.
 pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
