@@ -47,7 +47,7 @@ CREATE OR REPLACE VIEW multimaster.settings AS
   FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'settings')
     s (name text, value text, change text);
 COMMENT ON VIEW multimaster.settings
-  IS 'what the proxy of this node runs with, and whether a change takes a reload or a restart';
+  IS 'the settings of the proxy of this node, and whether a change requires a reload or a restart';
 
 -- @grants
 

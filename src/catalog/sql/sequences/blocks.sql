@@ -31,7 +31,7 @@ CREATE TABLE IF NOT EXISTS multimaster.sequence_block (
   PRIMARY KEY (sequence, node)
 );
 COMMENT ON TABLE multimaster.sequence_block
-  IS 'Which node hands out which values of a sequence, the same on all nodes. Node 0 has what nobody may hand out.';
+  IS 'The values allocated to each node, equal on all nodes. Node 0 has the values that no node may return.';
 
 CREATE TABLE IF NOT EXISTS multimaster.sequence_run (
   sequence regclass PRIMARY KEY,
@@ -41,11 +41,11 @@ CREATE TABLE IF NOT EXISTS multimaster.sequence_run (
   quiet_low bigint,
   quiet_high bigint
 );
-COMMENT ON TABLE multimaster.sequence_run IS 'What this server hands out without a gap: from "first" on.';
+COMMENT ON TABLE multimaster.sequence_run IS 'The gapless run of values that this server returns, from "first" on.';
 COMMENT ON COLUMN multimaster.sequence_run.filenode
-  IS 'Another one now: the sequence was restarted, and all that is said of it is void.';
+  IS 'If the sequence has a different filenode, it was restarted, and this row is obsolete.';
 COMMENT ON COLUMN multimaster.sequence_run.quiet_low
-  IS 'Up to quiet_high nothing has to be done about what this server hands out.';
+  IS 'Values from quiet_low to quiet_high need no allocation at COMMIT.';
 
 -- Returns the definition and current state of a sequence as positions (values times the sign of the increment). "next"
 -- is the position that nextval() would return if the sequence had no bounds.

@@ -12,9 +12,9 @@ CREATE TABLE IF NOT EXISTS multimaster.subscription (
   tables jsonb NOT NULL DEFAULT '{}'
 );
 COMMENT ON COLUMN multimaster.subscription.id
-  IS 'This node''s own, and right only during ALTER SUBSCRIPTION, which may change the name.';
+  IS 'The OID on this node. Valid only during ALTER SUBSCRIPTION, which may change the name.';
 COMMENT ON COLUMN multimaster.subscription.tables
-  IS 'For each table the "part" under which its copy is noted; null without copy_data.';
+  IS 'Maps each table to the "part" of subscription_progress that records its copy; null without copy_data.';
 
 -- Progress is stored in a separate table, so that ALTER SUBSCRIPTION does not conflict with the transactions that apply
 -- changes.
@@ -25,7 +25,7 @@ CREATE TABLE IF NOT EXISTS multimaster.subscription_progress (
   PRIMARY KEY (key, part)
 );
 COMMENT ON TABLE multimaster.subscription_progress
-  IS 'What the publisher has committed before "position" is here: of one table, or of all where "part" is empty.';
+  IS 'Commits of the publisher before "position" have been applied: for one table, or for all if "part" is empty.';
 
 CREATE OR REPLACE VIEW multimaster.subscriptions AS
 SELECT k.name, k.enabled,

@@ -66,7 +66,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multimaster.answers() ->> 'token'
 $function$;
 COMMENT ON FUNCTION multimaster.token()
-  IS 'what multimaster.read_after must be on another node to show all that was to be seen here';
+  IS 'the value of multimaster.read_after with which another node shows all commits that are visible here';
 
 -- @grants
 
