@@ -1,6 +1,6 @@
 /**
- * The scripts in browser/ fill in these elements. Plots are hidden from screen readers, which get the list of newest
- * values below each. Only the verdict is announced when it changes.
+ * The body of the status page. The scripts in browser/ fill in its elements. Plots are hidden from screen readers,
+ * which read the legend with the newest values instead. Screen readers announce a change of `#state` only.
  */
 export const MARKUP = `<header>
 <h1 id="title">pgmm</h1>

@@ -1,4 +1,4 @@
-/** For a phone first; wider screens get more columns. */
+/** The style sheet of the status page. The layout is designed for a phone; wider screens get more columns. */
 export const STYLE = `
 :root {
   color-scheme: light dark;

@@ -1,17 +1,17 @@
 import type { Socket } from 'node:net';
 import { DirectSocket } from '../../runtime/direct-socket.ts';
 
-/** No frame is larger; a larger length means a broken or hostile peer. */
+/** The maximum size of a frame in bytes. A larger length means a broken or hostile peer. */
 const MAX_FRAME = 256 * 1024 * 1024;
 
-/** What came on a connection can't be made sense of, so nothing that follows on it can. */
+/** A peer sent malformed data. The rest of the stream cannot be parsed either, so the connection must be closed. */
 export class Unreadable extends Error {
   override readonly name = 'Unreadable';
 }
 
 /**
- * Length-prefixed frames on a socket: `[u32 length of the body][body]`. What is sent within one turn of the event loop
- * leaves in one write, as most of the cost of a small message is its system call.
+ * Writes length-prefixed frames to a socket: `[u32 length of the body][body]`. All frames of one event-loop iteration
+ * are sent in one write, because most of the cost of a small message is its system call.
  */
 export class FrameWriter {
   readonly #socket: Socket;
@@ -24,7 +24,7 @@ export class FrameWriter {
     this.#direct = new DirectSocket(socket);
   }
 
-  /** Bytes handed over and not yet taken by the kernel. */
+  /** The number of bytes that were written to the socket but not yet accepted by the kernel. */
   get backlog(): number {
     return this.#socket.writableLength;
   }
@@ -38,7 +38,7 @@ export class FrameWriter {
     setImmediate(() => this.flush());
   }
 
-  /** True when the socket takes more at once; otherwise wait for its `drain`. */
+  /** Writes the pending frames. Returns false if the caller should wait for the socket's `drain` event. */
   flush(): boolean {
     this.#scheduled = false;
     if (this.#pending.length === 0 || this.#socket.destroyed) return true;
@@ -51,7 +51,7 @@ export class FrameWriter {
   }
 }
 
-/** Cuts a byte stream into frames. `onFrame` gets a view that is valid only during the call unless it is copied. */
+/** Splits a byte stream into frames. The buffer passed to `onFrame` is valid only during that call. */
 export class FrameReader {
   readonly #onFrame: (body: Buffer) => void;
   #held: Buffer[] = [];

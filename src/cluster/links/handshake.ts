@@ -5,40 +5,44 @@ import type { LogIndex } from '../../runtime/ids.ts';
 import type { ShownLog, WentBack } from '../identity/peer-logs.ts';
 
 /**
- * Mutual proof of the cluster's secret at the start of a peer connection, by challenge and response; the secret itself
- * does not travel. Three lines of JSON: the dialler's hello, the acceptor's challenge with its own proof, the dialler's
- * proof with what it shows of its decision log. An acceptor that remembers more of that log says so in a fourth line
- * and hangs up; else it says nothing more.
+ * The first message of the handshake that begins each peer connection. The connecting node (the dialler) and the
+ * listening node (the acceptor) prove to each other that they know the cluster's secret, without sending it. Each
+ * message is a line of JSON:
  *
- * A dialler that has TLS says so in its hello. An acceptor that has it as well answers with `START_TLS`, and all begins
- * anew within TLS; any other goes on in clear, as earlier versions do.
+ * 1. The dialler sends this hello.
+ * 2. The acceptor sends a challenge and its own proof.
+ * 3. The dialler sends its proof, and the name and last index of its decision log.
+ * 4. If the acceptor knows that this log has lost entries, it sends an objection and disconnects.
+ *
+ * The dialler can offer TLS in its hello. An acceptor that has TLS too answers with `START_TLS`, and the handshake
+ * starts again inside TLS. Any other acceptor, including an older proxy, continues unencrypted.
  */
 export interface Hello {
   readonly protocol: number;
   readonly cluster: string;
   readonly node: number;
-  /** The node that the dialler means to reach: a wrong address is noticed at once. */
+  /** The node that the dialler intends to reach, so that a wrong address is detected immediately. */
   readonly to: number;
   readonly kind: LinkKind;
   readonly nonce: string;
-  /** Random, made by the process that dials. Earlier versions have none. */
+  /** The random ID of the dialler's process. Older proxies send none. */
   readonly run?: string;
-  /** The dialler can go on in TLS. */
+  /** Whether the dialler offers to switch to TLS. */
   readonly tls?: boolean;
 }
 
-/** The acceptor's answer to a hello with `tls` that it agrees to. */
+/** The line with which the acceptor agrees to the dialler's offer of TLS. */
 const START_TLS = `${JSON.stringify({ tls: true })}\n`;
 
 /** `control` carries messages in order; `bulk` carries the chunks of large transactions. */
 export type LinkKind = 'control' | 'bulk';
 
-/** Milliseconds that this handshake, or that of TLS, may take. */
+/** The timeout in milliseconds for the peer handshake, and for the TLS handshake. */
 export const HANDSHAKE_TIMEOUT = 2000;
 
 const PROTOCOL = 1;
 const MAX_LINE = 4096;
-/** The role in the proof of an acceptor's fourth line. */
+/** The `role` that is passed to `proof` to sign an objection, the optional fourth line of the handshake. */
 const OBJECTOR = 'objector';
 
 function proof(secret: string, role: string, hello: Hello, challenge: string): string {
@@ -53,7 +57,7 @@ function sameProof(a: unknown, b: string): boolean {
   return given.length === right.length && timingSafeEqual(given, right);
 }
 
-/** What a line of the handshake says; whoever speaks another protocol says something else. */
+/** Parses a line of the handshake. Throws if it is not a JSON object, as when the sender uses another protocol. */
 function readRecord(line: string): Readonly<Partial<Record<string, unknown>>> {
   let said: unknown;
   try {
@@ -69,7 +73,7 @@ const asText = (value: unknown): string => (typeof value === 'string' ? value : 
 
 const isCount = (value: unknown): boolean => Number.isSafeInteger(value) && (value as number) >= 0;
 
-/** Of the protocol that this version speaks: the field that is missing or not what it must be. */
+/** Returns the name of the first missing or invalid field in a hello of the current protocol version. */
 function wrongIn({ cluster, node, to, kind, nonce, run }: Partial<Record<keyof Hello, unknown>>): string | undefined {
   if (typeof cluster !== 'string') return 'cluster';
   if (!isCount(node)) return 'node';
@@ -84,7 +88,10 @@ function isShownLog(log: unknown): log is ShownLog {
   return typeof name === 'string' && isCount(last);
 }
 
-/** Reads one line and leaves the rest of the stream unread. Rejects on a long line, the end, or an error. */
+/**
+ * Reads one line and leaves the rest of the stream unread. Rejects if the line is too long, or if the socket closes or
+ * fails.
+ */
 function readLine(socket: Socket): Promise<string> {
   return new Promise((resolve, reject) => {
     let held = Buffer.alloc(0);
@@ -115,22 +122,22 @@ function readLine(socket: Socket): Promise<string> {
 }
 
 export interface Greeting {
-  /** Where to go on: another one than before once TLS has begun. */
+  /** The socket to use after the handshake. If TLS was started, this is the TLS socket, not the original one. */
   readonly socket: Socket;
-  /** What the dialler needs to know the acceptor's fourth line by. */
+  /** The hello and the challenge are kept to verify the proof of a later objection from the acceptor. */
   readonly hello: Hello;
   readonly challenge: string;
 }
 
-/** The dialler's TLS: it is offered, and begun when the acceptor agrees. */
+/** The dialler's TLS support. The hello offers TLS, and `begin` is called if the acceptor agrees. */
 export interface DiallerTls {
   readonly isRequired: boolean;
   begin(socket: Socket): Promise<TLSSocket>;
 }
 
 /**
- * The dialler's side. `ownLog` is asked when the acceptor's challenge is there. Rejects with the acceptor's reason if
- * it refuses.
+ * Runs the dialler's side of the handshake. Calls `ownLog` only after the acceptor's challenge has arrived. If the
+ * acceptor refuses the connection, rejects with its reason.
  */
 export async function greet(
   socket: Socket,
@@ -157,8 +164,8 @@ export async function greet(
 }
 
 /**
- * Reads on after `greet`: the acceptor's word that the log went back. Rejects when the connection ends without one, or
- * anything else comes.
+ * Waits, after `greet`, for an objection: the acceptor's report that this node's decision log has lost entries. Rejects
+ * if the connection closes without an objection, or if any other message arrives.
  */
 export async function objection(socket: Socket, secret: string, { hello, challenge }: Greeting): Promise<WentBack> {
   const line = await readLine(socket);
@@ -169,9 +176,11 @@ export async function objection(socket: Socket, secret: string, { hello, challen
 }
 
 /**
- * The acceptor's side. `check` gives the reason to refuse a caller, if there is one; `remember`, asked before the
- * challenge goes out, what the log that is shown after it must have. Earlier versions show none. `hasTls`: a caller
- * that can go on in TLS is told to, and the result is undefined.
+ * Runs the acceptor's side of the handshake.
+ *
+ * - `check` returns the reason to refuse the dialler, if there is one.
+ * - `logCheckFor` returns a function that validates the dialler's decision log. Older proxies describe no log.
+ * - If `hasTls` is set and the dialler offers TLS, the offer is accepted and the result is undefined.
  */
 export async function receive(
   socket: Socket,
@@ -191,7 +200,8 @@ export async function receive(
     socket.end(`${JSON.stringify({ refused: reason })}\n`);
     throw new Error(reason);
   }
-  // What is heard of the log while this connection is being made may be more than it had when it was shown.
+  // Capture the known state of the peer's log before the peer describes it. A heartbeat that arrives during the
+  // handshake can be newer than that description, and the log would then appear to have lost entries.
   const judge = remember(hello);
   const challenge = randomBytes(16).toString('hex');
   socket.write(`${JSON.stringify({ challenge, proof: proof(secret, 'acceptor', hello, challenge) })}\n`);
@@ -204,7 +214,7 @@ export async function receive(
   const wentBack = judge(log);
   if (wentBack !== undefined) {
     const { reason: refused, had } = wentBack;
-    // The dialler acts upon it, so it must know whose word it is.
+    // The dialler acts on an objection, so the objection must be authenticated too.
     const own = proof(secret, OBJECTOR, hello, `${challenge} ${had}`);
     socket.end(`${JSON.stringify({ refused, had, proof: own })}\n`);
     throw new Error(refused);

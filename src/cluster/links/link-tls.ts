@@ -5,20 +5,21 @@ import type { NodeId } from '../../runtime/ids.ts';
 import type { Credentials, TlsFiles } from '../../runtime/tls-files.ts';
 import { HANDSHAKE_TIMEOUT } from './handshake.ts';
 
-/** Every version of this program that has TLS between nodes has this version of it. */
+/** Every version of the proxy that supports TLS between nodes supports TLS 1.3. */
 export const LINK_TLS = { minVersion: 'TLSv1.3' } as const;
 
 export interface LinkTlsOptions {
   /**
-   * Nobody is talked to in clear, nor without a certificate that names the node. Else a link takes what both ends have.
+   * Whether every link must be encrypted, with a certificate that names the peer. If false, a link uses TLS only when
+   * both ends support it.
    */
   readonly isRequired: boolean;
   readonly files: TlsFiles;
-  /** What the certificate of each node must name: a DNS name or an address. */
+  /** Returns the DNS name or IP address that a node's certificate must contain. */
   readonly nameOf: (node: NodeId) => string;
 }
 
-/** TLS on the links between nodes, each of which shows a certificate to the other. */
+/** Mutual TLS on the links between nodes: both ends present a certificate. */
 export class LinkTls {
   readonly isRequired: boolean;
   readonly #files: TlsFiles;
@@ -45,7 +46,7 @@ export class LinkTls {
     this.#server.on('tlsClientError', (error, socket) => refused(socket.remoteAddress, `TLS: ${error.message}`));
   }
 
-  /** Goes on in TLS with a caller that is about to begin it. */
+  /** Starts the server side of TLS on an accepted connection, whose peer is about to begin the TLS handshake. */
   accept(socket: Socket): void {
     const { current } = this.#files;
     if (current !== this.#served) this.#server.setSecureContext(current.options);
@@ -54,23 +55,23 @@ export class LinkTls {
   }
 
   /**
-   * Goes on in TLS with a node that was called and has agreed to it. Rejects where its certificate is required and does
-   * not name it.
+   * Starts the client side of TLS after the peer has agreed to it. Rejects if TLS is required and the peer's
+   * certificate is not valid for `node`.
    */
   async begin(socket: Socket, node: NodeId): Promise<TLSSocket> {
     const secured = await connectTls(socket, this.#files.current);
     const problem = this.isRequired ? this.problem(secured, node) : undefined;
-    // Whoever dialled ends the connection, with this as the reason.
+    // The caller closes the connection, with this error as the reason.
     if (problem !== undefined) throw new Error(problem);
     return secured;
   }
 
-  /** Why the certificate that was shown does not prove to be the node's. */
+  /** Returns why the peer's certificate is not valid for `node`, or undefined if it is valid. */
   problem(socket: TLSSocket, node: NodeId): string | undefined {
     return problemOf(socket, node, this.#nameOf(node));
   }
 
-  /** Whether other files are in use than at the last call. */
+  /** Whether the certificate files have been reloaded since the last call. */
   changed(): boolean {
     const { current } = this.#files;
     const isNew = current !== this.#seen;
@@ -80,17 +81,17 @@ export class LinkTls {
 }
 
 /**
- * Whoever is refused is told why, which an alert of TLS would not say: so the certificate is judged later, by
- * `problem`.
+ * The TLS server accepts any certificate, and `LinkTls.problem` validates it afterwards. That way a refused peer
+ * receives the exact reason, which a TLS alert could not carry.
  */
 const ASK_FOR_CERTIFICATE = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: HANDSHAKE_TIMEOUT };
 
 function connectTls(socket: Duplex, { context }: Credentials): Promise<TLSSocket> {
   return new Promise((resolve, reject) => {
-    // The certificate is judged later, by its node's name.
+    // `problemOf` validates the certificate later, against the name of its node.
     const judgedLater = { rejectUnauthorized: false, checkServerIdentity: () => undefined };
     const secured = connect({ socket, secureContext: context, ...judgedLater });
-    // The socket beneath is told, so that whoever looks after it hears of what becomes of TLS, too.
+    // Forward TLS errors to the underlying socket, because the caller listens for errors there.
     secured.on('error', (error: Error) => socket.destroy(error));
     socket.once('close', () => reject(new Error('connection closed during the TLS handshake')));
     secured.once('secureConnect', () => resolve(secured));
@@ -100,7 +101,7 @@ function connectTls(socket: Duplex, { context }: Credentials): Promise<TLSSocket
 function problemOf(socket: TLSSocket, node: number, name: string): string | undefined {
   const certificate = socket.getPeerCertificate();
   const whose = `the certificate of node ${node}`;
-  // An empty object where none was shown.
+  // getPeerCertificate() returns an empty object if the peer presented no certificate.
   if (!('subject' in certificate)) return `node ${node} presented no certificate`;
   if (!socket.authorized) {
     const code = String(socket.authorizationError);
@@ -120,7 +121,10 @@ function problemOf(socket: TLSSocket, node: number, name: string): string | unde
   return `${whose} is for ${names}, not for "${name}"`;
 }
 
-/** What other nodes will have against this node's own certificate, as far as their files are like these. */
+/**
+ * Tests this node's certificate with an in-memory TLS handshake. Returns the problem that other nodes would find with
+ * it if they trust the same authorities.
+ */
 export async function ownProblem(credentials: Credentials, node: number, name: string): Promise<string | undefined> {
   const [here, there] = duplexPair();
   const server = createServer({ ...credentials.options, ...ASK_FOR_CERTIFICATE });

@@ -22,14 +22,14 @@ export interface LinkProtection {
   readonly problem: string | null;
 }
 
-/** Shared by all outgoing links of a process. */
+/** The options that all outgoing links of a process share. */
 export interface OutgoingLinkOptions {
   readonly self: NodeId;
   readonly cluster: string;
   /** The random ID of this process. */
   readonly run: string;
   readonly secret: string;
-  /** Read at each connection attempt, because a reload can change an address. */
+  /** The peers' addresses. They are looked up at each connection attempt, because a reload can change them. */
   readonly peers: ReadonlyMap<NodeId, Address>;
   readonly keepalive: KeepaliveSettings;
   readonly tls: LinkTls | undefined;
@@ -42,7 +42,7 @@ export interface OutgoingLinkOptions {
 interface LinkEvents {
   up(): void;
   down(): void;
-  /** The link has been up before, and the peer's port now refuses connections. */
+  /** Called when the peer's port refuses a connection, provided that the link has been up before. */
   refused(): void;
 }
 
@@ -50,7 +50,9 @@ interface LinkEvents {
 const MAX_BACKLOG = 128 * 1024 * 1024;
 /** Milliseconds between two connection attempts. */
 const RECONNECT_INTERVAL = 100;
-/** Milliseconds from a disconnection to the next attempt, in which an exiting peer also closes its port. */
+/**
+ * The minimum milliseconds from a disconnection to the next attempt. This gives an exiting peer time to close its port.
+ */
 const RECONNECT_DELAY = 5;
 
 const UNENCRYPTED: LinkProtection = { encrypted: false, problem: null };
@@ -64,7 +66,7 @@ export class OutgoingLink {
   #socket: net.Socket | undefined;
   /** Defined while the link is up. */
   #writer: FrameWriter | undefined;
-  /** Replaced for each connection, because it sends the field names of a record only once. */
+  /** The MessagePack encoder. Each connection needs a new one, because it sends a record's field names only once. */
   #packr = new Packr({ sequential: true });
   #protection: LinkProtection = UNENCRYPTED;
   #retry: NodeJS.Timeout | undefined;
@@ -197,7 +199,7 @@ export class OutgoingLink {
     if (!this.#isStopped) this.#retry = setTimeout(() => this.connect(), delay);
   }
 
-  /** Logs a repeated failure only once, because an absent peer causes ten a second. */
+  /** Logs a repeated failure only once, because an absent peer causes ten failures a second. */
   #logFailure(error: NodeJS.ErrnoException): void {
     const { message, code } = error;
     if (message === this.#lastFailure) return;
@@ -208,7 +210,7 @@ export class OutgoingLink {
   }
 }
 
-/** A host name with several addresses has an error for each, and all of them must refuse. */
+/** Whether the connection was refused. If the host name has several addresses, all of them must have refused. */
 function isRefusal(error: NodeJS.ErrnoException): boolean {
   if (error instanceof AggregateError) return (error.errors as NodeJS.ErrnoException[]).every(isRefusal);
   return error.code === 'ECONNREFUSED';

@@ -13,7 +13,7 @@ export type { Address, LinkProtection };
 
 export interface PeerLinksOptions extends PeerListenerOptions, IncomingLinksOptions {
   readonly listen: Address;
-  /** `add` and `follow` modify this map. */
+  /** The address of each node. `PeerLinks.add` and `PeerLinks.updatePeers` modify this map. */
   readonly peers: Map<NodeId, Address>;
   readonly tls?: LinkTlsOptions | undefined;
   /** Returns the current state of this node's decision log. */
@@ -22,8 +22,8 @@ export interface PeerLinksOptions extends PeerListenerOptions, IncomingLinksOpti
   onUp(peer: NodeId): void;
   onDown(peer: NodeId): void;
   /**
-   * The peer's process has ended: its connections are closed, and its port refuses new ones. Called at each connection
-   * attempt, but not for a timeout, nor for a peer that this process has never reached.
+   * Reports that the peer's process has ended: its connections are closed, and its port refuses new ones. Called for
+   * each refused connection attempt, unless this process has never reached the peer. A timeout does not count.
    */
   onStopped(peer: NodeId): void;
   /** A peer reports that this node's decision log once had the entry `had`, which it now lacks. */

@@ -21,7 +21,10 @@ export interface PeerListenerOptions {
   readonly peerLogs: PeerLogs;
 }
 
-/** The most reasons kept for one address. A reason can quote the handshake, so their number has no other limit. */
+/**
+ * The maximum number of refusal reasons remembered per address. A reason can quote the peer's input, so the set could
+ * otherwise grow without bound.
+ */
 const MAX_REASONS = 20;
 
 /** Listens on the peer port, and passes on the connections that authenticate as a node of this cluster. */
@@ -31,7 +34,7 @@ export class PeerListener {
   readonly #incoming: IncomingLinks;
   readonly #server = net.createServer({ noDelay: true }, (socket) => this.#onConnection(socket));
   readonly #sockets = new Set<net.Socket>();
-  /** By remote address, since the last connection from it was accepted. */
+  /** The refusal reasons already logged, by remote address. A successful handshake clears its address's entry. */
   readonly #loggedRefusals = new Map<string, Set<string>>();
 
   constructor(options: PeerListenerOptions, tls: LinkTls | undefined, incoming: IncomingLinks) {
@@ -59,7 +62,7 @@ export class PeerListener {
     await closed;
   }
 
-  /** Runs a second time for a connection that switches to TLS, with its TLS socket. */
+  /** Authenticates a new connection. If the connection switches to TLS, this runs again with the TLS socket. */
   #onConnection(socket: net.Socket): void {
     const { log, secret, peerLogs } = this.#options;
     this.#sockets.add(socket);
@@ -79,7 +82,7 @@ export class PeerListener {
         else this.#onAuthenticated(socket, peer.hello, peer.log);
       },
       (error: unknown) => {
-        // "pgmm check" and port monitors connect and send nothing.
+        // Do not log connections that sent nothing, such as those of "pgmm check" and of port monitors.
         if (socket.bytesRead > 0) this.#logRefusal(socket.remoteAddress, (error as Error).message);
         socket.destroySoon();
       },
@@ -97,7 +100,8 @@ export class PeerListener {
     }
     this.#loggedRefusals.delete(socket.remoteAddress ?? 'unknown');
     tuneSocket(socket, keepalive);
-    // From now on the peer's heartbeats arrive only on this connection, so they refer to this log.
+    // From now on the peer's heartbeats arrive only on this connection, so they describe the decision log that the peer
+    // named in this handshake.
     if (hello.kind === 'control' && peerLog !== undefined) peerLogs.met(hello.node as NodeId, peerLog);
     this.#incoming.add(socket, hello);
   }

@@ -128,7 +128,10 @@ const COMMANDS: Variants<LogCommand, 'type'> = {
   'free-locks': { node: count, epoch: count },
   'serializable-home': { node: count, epoch: count },
 };
-/** A leader must not append a command that it cannot read. No node proposes one: see protocol-version.ts. */
+/**
+ * Unknown command types are invalid, because a leader must not append a command that it cannot read. Newer proxies do
+ * not propose such commands until all nodes can read them: see protocol-version.ts.
+ */
 const command = closedUnion(COMMANDS);
 
 const REJECTIONS = {
@@ -313,7 +316,10 @@ const clone = object<CloneMessage>({
   unlike: flag.optional(),
 });
 
-/** Each schema is compiled at its first use, so that commands which receive no messages do not start more slowly. */
+/**
+ * The compiled schemas, by message type. Each is compiled at its first use, so that `pgmm` commands that receive no
+ * peer messages do not start more slowly.
+ */
 const compiled = new Map<string, z.ZodType>();
 const unknownMessage = z.object({ t: text });
 
@@ -334,7 +340,7 @@ function bulkSchema(message: unknown): z.ZodType {
   return 'pieces' in message ? history : 'clone' in message ? clone : chunk;
 }
 
-/** Reports a failed `openUnion` by its first alternative, the known types. */
+/** Formats a validation error. For an `openUnion`, reports why the value matches none of the known types. */
 function describeIssue(issue: z.core.$ZodIssue, parent: readonly PropertyKey[] = []): string {
   const path = [...parent, ...issue.path];
   const cause = issue.code === 'invalid_union' ? issue.errors.at(0)?.at(0) : undefined;

@@ -2,7 +2,7 @@ import type { BulkMessage, PeerMessage } from '../messages.ts';
 
 /** Counts the traffic of all peer links, for the metrics. */
 export class PeerTraffic {
-  /** Bytes. */
+  /** The numbers of bytes sent and received. */
   sent = 0;
   received = 0;
   /** The messages sent on control links, by type. */

@@ -1,7 +1,7 @@
 // Draws the samples.
 /* exported plots */
 
-/** The style sheet has the classes c0 to c6. */
+/** The number of line colors. The style sheet has the classes c0 to c6. */
 const COLORS = 7;
 
 /** @param {number} value */

@@ -8,7 +8,7 @@
 
 /** @type {typeof import('../../history.ts').HISTORY_SPAN} */
 const SPAN = 300_000;
-/** Samples that are more milliseconds apart are not joined: a poll has failed, or the page was hidden. */
+/** The maximum milliseconds between joined samples. A longer gap means that a poll failed or the page was hidden. */
 const GAP = 5000;
 
 /** @type {Sample[]} */
@@ -47,7 +47,7 @@ function remember({ totals, nodes, startedAt }, now) {
 }
 
 /**
- * Returns the end of a scale: 1, 2 or 5 times a power of ten.
+ * Rounds a value up to 1, 2 or 5 times a power of ten, for the maximum of a scale.
  * @param {number} value
  */
 function ceiling(value) {
