@@ -3,9 +3,9 @@ import { GID_PREFIX } from '../../postgres/message-prefixes.ts';
 import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
 
 /**
- * Whether a transaction must not go in a group with others (docs/internals/groups.md): it does more than change rows.
- * Its records say so: schema statements and what is said of sequences are signed for its own name, TRUNCATE and locks
- * keep off more than the rows that are changed.
+ * Whether a transaction must stay out of groups (docs/internals/groups.md), because its records contain more than row
+ * changes. Schema statements and sequence messages are signed for the transaction's own gid. TRUNCATE and explicit
+ * locks block more than the changed rows.
  */
 export function goesAlone(records: Buffer): boolean {
   for (let at = 0; at < records.length; at += 4 + records.readUInt32BE(at)) {

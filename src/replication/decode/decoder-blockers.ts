@@ -9,7 +9,10 @@ export interface DecoderBlocker {
   readonly database: number;
 }
 
-/** A prepared transaction has no backend, and appears as 0. pg_locks is read only while a decoder waits. */
+/**
+ * pg_blocking_pids() reports a prepared transaction as PID 0, which this query omits. The lateral subquery reads
+ * pg_locks only if a decoder is waiting.
+ */
 const BLOCKERS = `
 SELECT b.pid, l.relation, l.database
 FROM pg_catalog.pg_stat_get_activity(NULL) a,

@@ -2,16 +2,16 @@ import { parseLsn, type Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 
-/** How far a walsender has read, and how far it could. */
+/** The LSN up to which a walsender has read, and the end of the flushed WAL. */
 export interface SenderPosition {
   readonly sent: Lsn;
   readonly flushed: Lsn;
 }
 
 export interface DecoderWatchOptions {
-  /** Undefined while no walsender has the slot. */
+  /** Queries the walsender's position. Resolves to undefined if no walsender is using the slot. */
   readonly position: () => Promise<SenderPosition | undefined>;
-  /** The walsender is behind and gets on: what it has not sent yet is late, not lost. */
+  /** Called when the walsender lags but is making progress, so that commits keep waiting for their changes. */
   readonly decoding: () => void;
   readonly log: Logger;
 }
@@ -29,8 +29,9 @@ export async function readSenderPosition(client: ControlClient, slot: string): P
 }
 
 /**
- * Tells a walsender that works in silence from one that hangs. It sends nothing while it reads the WAL of other
- * databases, of index builds or of replays; and a new one first reads all since the oldest open transaction began.
+ * Polls a walsender's position, to distinguish a silent but busy walsender from a hung one. A walsender sends nothing
+ * while it reads WAL of other databases, index builds or replays. A new walsender also first rereads all WAL since the
+ * start of the oldest open transaction.
  */
 export class DecoderWatch {
   readonly #options: DecoderWatchOptions;
@@ -43,7 +44,7 @@ export class DecoderWatch {
     this.#options = options;
   }
 
-  /** A commit may wait for the walsender: it is watched until it has read what is being written now. */
+  /** Starts polling, because a commit may have to wait for the walsender. Polling stops once it has caught up. */
   expect(): void {
     this.#isExpected = true;
     this.#lookLater();

@@ -24,71 +24,84 @@ import { isCausedByChanges, UNKNOWN_TABLES } from './undecodable.ts';
 import { Walsender, type WalsenderOptions } from './walsender.ts';
 
 interface DecoderHandlers {
-  /** Whether a prepared transaction is one of this run's, whose changes are needed. */
+  /** Whether the transaction was begun by this run of the proxy, and its changes are still needed. */
   wants(gid: Gid): boolean;
-  /** A part of it, as `TransactionRecords` describes. False pauses the decoder until `resume`. */
+  /**
+   * Receives the next records of a transaction, in the format of `TransactionRecords`. Returning false pauses the
+   * decoder until `resume` is called.
+   */
   changes(gid: Gid, records: Buffer): boolean;
-  /** It gets on with some large transaction, behind which everything else waits. */
+  /** Reports that the decoder is making progress with a large transaction, which delays all later ones. */
   decoding(): void;
-  /** Much has come of a transaction whose end has not. Told again as it grows, until `offer` gives it its gid. */
+  /**
+   * Reports a large streamed transaction that is not fully decoded yet. Called repeatedly as the transaction grows,
+   * until `Decoder.offer` supplies its gid.
+   */
   large(xid: number): void;
-  /** It holds a DDL statement. */
+  /** The transaction contains a schema statement. */
   ddl(gid: Gid): void;
-  /** It holds one that ran inside a function, a DO block or a trigger. */
+  /** The transaction contains a schema statement that ran inside a function, a DO block or a trigger. */
   nestedDdl(gid: Gid): void;
-  /** It changes some. */
+  /** The transaction changes large objects. */
   largeObjects(gid: Gid): void;
-  /** It may make a trigger fire under session_replication_role = replica. */
+  /** The transaction may enable a trigger to fire under session_replication_role = replica. */
   firing(gid: Gid): void;
-  /** It may change roles. */
+  /** The transaction may change roles. */
   roles(gid: Gid): void;
-  /** It notifies listeners, when it is committed. */
+  /** The transaction sends these notifications when it commits. */
   notifies(gid: Gid, messages: readonly Buffer[]): void;
   /**
-   * All of it was handed over. `end`: the position behind its last record. `held`: it is not prepared, but still in
-   * progress (docs/internals/unprepared.md). `checksum` covers its records, and is for the receiver to append.
+   * All records of the transaction have been passed to `changes`. The handler must append `checksum`, which covers
+   * them. `end` is the LSN after the last record. `held` means an unprepared transaction, which is still open
+   * (docs/internals/unprepared.md).
    */
   prepared(gid: Gid, checksum: Checksum, xid: number, end: Lsn, held: boolean): void;
-  /** A transaction that changed these tables without going through this program. */
+  /** A transaction has changed these tables directly on PostgreSQL, bypassing the proxy. */
   bypass(xid: number, relations: readonly string[]): void;
-  /** Its text has escapes (postgres/encoding/codec.ts). */
+  /** The transaction's text values contain the escapes of postgres/encoding/codec.ts. */
   escapes(gid: Gid): void;
-  /** PostgreSQL cannot decode a transaction. If it has a `gid`, it was wanted, and nothing more comes of it. */
+  /**
+   * PostgreSQL cannot decode a transaction, and no more of its records will arrive. `gid` is set if `wants` had
+   * accepted the transaction.
+   */
   undecodable(error: PgError, xid: number, gid: Gid | undefined): void;
-  /** Called repeatedly while streaming is off because of this transaction. Transactions held now will not arrive. */
+  /**
+   * Called repeatedly while streaming is off because of the undecodable transaction `xid`. Unprepared transactions
+   * cannot be decoded during that time.
+   */
   notStreaming(xid: number): void;
-  /** The stream has ended; nothing comes any more. */
+  /** The replication stream has ended, and the decoder has stopped. */
   closed(error: PgError): void;
 }
 
 export interface DecoderOptions extends WalsenderOptions {
   readonly handlers: DecoderHandlers;
-  /** Where `changes` puts what comes of transactions that still run. */
+  /** The store that `handlers.changes` appends to. The decoder creates, truncates and renames its entries. */
   readonly streams: StreamStore;
   readonly subtransactions: Subtransactions;
-  /** The cluster's, by which held transactions are signed. */
+  /** The cluster's secret, which verifies the signed message that ends an unprepared transaction. */
   readonly secret: string;
-  /** See walsender-replacement.ts. */
+  /** Whether to restart the walsender now to free its memory; see walsender-replacement.ts. */
   readonly needsReplacement: (relations: number, received: Lsn) => boolean;
 }
 
-/** Bytes of one transaction between two calls of `decoding`. */
+/** The number of decoded bytes between two calls of `handlers.decoding`. */
 const LARGE = 1024 * 1024;
 
-/** Bytes of a transaction from which on its replay is worth beginning before all of it is decoded. */
+/** The size in bytes from which it pays to begin a transaction's replay before it is fully decoded. */
 const WORTH_OFFERING = 4 * LARGE;
 
 const isOurs = (gid: string) => gid.startsWith('pgmm:');
 
-/** Up to here the WAL holds nothing that is still needed of this transaction. */
+/** A transaction whose changes are still needed. The slot must not advance beyond `before` until it is finished. */
 interface Outstanding {
   readonly gid: Gid;
   readonly before: Lsn;
 }
 
 /**
- * Reads the node's own WAL through its live slot, once, and hands over every prepared transaction of local origin. Only
- * headers are read; what peers replay travels as the very bytes that the server wrote.
+ * Reads a database's WAL through its live slot, and passes every local prepared transaction to the handlers. Only
+ * message headers are parsed, so peers receive the rows exactly as pgoutput wrote them.
  */
 export class Decoder {
   readonly #options: DecoderOptions;
@@ -96,25 +109,26 @@ export class Decoder {
   readonly #walsender: Walsender;
   readonly #outstanding: Outstanding[] = [];
   readonly #finished = new Set<Gid>();
-  /** The end of what has been received and looked at. */
+  /** The LSN up to which the WAL has been received and processed. */
   #received: Lsn = ZERO_LSN;
   #gid: Gid | undefined;
-  /** The transaction in progress, unless it is streamed. A walsender that starts at `end` skips it. */
+  /** The transaction being decoded, unless it is streamed. A walsender that starts at `end` skips it. */
   #current: { readonly xid: number; readonly end: Lsn } | undefined;
-  /** Bytes of the transaction in progress since `decoding` was called. */
+  /** The number of bytes of the current transaction since the last call of `handlers.decoding`. */
   #bytes = 0;
-  /** The prepared transaction in progress, if it is not this program's, nor replicated by other means. */
+  /** The gid of the transaction being decoded, if it was prepared outside the proxy and has no replication origin. */
   #stranger: string | undefined;
   /**
-   * Tables that such transactions changed, until they are committed; as many as max_prepared_transactions at the most.
+   * The tables changed by each transaction that was prepared outside the proxy and has not ended yet.
+   * max_prepared_transactions bounds the size of this map.
    */
   readonly #strangers = new Map<string, ReadonlySet<string>>();
   readonly #streamed: StreamedTransactions;
-  /** A transaction that was not prepared. */
+  /** The transaction being decoded, if it was committed without being prepared. */
   #plain: { readonly xid: number; hasOrigin: boolean } | undefined;
-  /** What has come while the server is asked about a savepoint. */
+  /** The messages that are buffered while a query about subtransactions is in progress; undefined at other times. */
   #postponed: Buffer[] | undefined;
-  /** The error that has followed those messages. */
+  /** An error that arrived while messages were postponed. It is handled after them. */
   #postponedError: PgError | undefined;
 
   constructor(options: DecoderOptions) {
@@ -150,7 +164,7 @@ export class Decoder {
     );
   }
 
-  /** Connects and starts streaming. Rejects with the server's error, 55006 when another reader has the slot. */
+  /** Connects and starts streaming. Rejects with the server's error, which is 55006 if the slot is in use. */
   start(): Promise<void> {
     return this.#walsender.start();
   }
@@ -163,7 +177,10 @@ export class Decoder {
       this.#walsender.restart();
   }
 
-  /** A walsender would fail at the same change again, so the next one must get past its transaction. */
+  /**
+   * Handles a failure of the walsender. If an undecodable change caused it, a new walsender would fail there too, so
+   * the restart must skip that transaction.
+   */
   #onError(error: PgError): void {
     if (!isCausedByChanges(error)) return this.#close(error);
     if (this.#postponed !== undefined) {
@@ -173,7 +190,8 @@ export class Decoder {
     const { handlers } = this.#options;
     const streamed = this.#streamed.current;
     if (streamed !== undefined) {
-      // Its end is not known yet. Without streaming, PostgreSQL decodes it only there, if at all.
+      // The transaction cannot be skipped yet, because its end LSN is unknown. With streaming off, PostgreSQL decodes
+      // it only at its end, and not at all if it aborts.
       handlers.undecodable(error, streamed.xid, streamed.hasGid ? streamed.name : undefined);
       this.#walsender.restartWithoutStreaming(streamed.xid);
     } else if (this.#current !== undefined) {
@@ -198,7 +216,7 @@ export class Decoder {
     this.#options.handlers.closed(error);
   }
 
-  /** What this transaction needs of the WAL has been used: the slot may move past it. */
+  /** Lets the slot advance past a transaction whose changes are no longer needed. */
   finished(gid: Gid): void {
     this.#finished.add(gid);
     while (this.#outstanding.length > 0 && this.#finished.delete(this.#outstanding[0].gid)) this.#outstanding.shift();
@@ -206,24 +224,24 @@ export class Decoder {
   }
 
   /**
-   * The WAL names a prepared transaction only at its end: with the name, the store can give out its beginning. False if
-   * it does not.
+   * Supplies the gid of a streamed transaction, so that peers can already fetch its first changes. pgoutput itself
+   * sends the gid only at the end. Returns false if the transaction is not wanted, or is no longer being streamed.
    */
   offer(xid: number, gid: Gid): boolean {
     return this.#streamed.offer(xid, gid, (name) => this.#options.handlers.wants(name));
   }
 
-  /** Goes on after `changes` said false. */
+  /** Resumes decoding after `handlers.changes` has returned false. */
   resume(): void {
     if (this.#postponed === undefined) this.#walsender.resume();
   }
 
-  /** All that the WAL has before this has been looked at. */
+  /** The LSN up to which the WAL has been received and processed. */
   get received(): Lsn {
     return this.#received;
   }
 
-  /** Nothing that it knows of is still needed, or comes to its end later. */
+  /** Whether no transaction is being decoded, is still needed, or is being tracked until its end. */
   get isIdle(): boolean {
     const isWithin = this.#gid !== undefined || this.#plain !== undefined || this.#stranger !== undefined;
     return !isWithin && this.#outstanding.length + this.#strangers.size === 0 && this.#streamed.isEmpty;
@@ -280,7 +298,7 @@ export class Decoder {
         this.#stranger = undefined;
         return;
       case Message.message:
-        // The flag says whether it belongs to a transaction; those that don't come between transactions.
+        // Ignore non-transactional messages, whose flag is 0. They arrive between transactions.
         if ((bytes[at + 1] & 1) === 1) this.#onLogicalMessage(bytes, at, end);
         return;
       default:
@@ -317,7 +335,7 @@ export class Decoder {
     this.#complete(streamed, gid as Gid, { from: prepareLsn, end: endLsn, held: false });
   }
 
-  /** Nothing more comes of it but its end. */
+  /** Handles the signed message that follows the last change of an unprepared transaction. */
   #onHeld(streamed: Streamed, message: Buffer): void {
     const gid = decodeHeld(this.#options.secret, streamed.xid, readLogicalMessage(message).content);
     if (gid === undefined || this.#streamed.end(streamed.xid) === undefined) return;
@@ -330,7 +348,10 @@ export class Decoder {
     if (asked !== undefined) this.#postponeUntil(asked, []);
   }
 
-  /** True if the message is handled again after the transaction's subtransactions have been checked. */
+  /**
+   * Starts a check for aborted subtransactions, if one is needed. Returns true if `message` was postponed until that
+   * check has finished.
+   */
   #awaitsCheck(xid: number, message: Buffer): boolean {
     const asked = this.#streamed.dropAborted(xid);
     if (asked !== undefined) this.#postponeUntil(asked, [Buffer.from(message)]);
@@ -357,7 +378,9 @@ export class Decoder {
       });
   }
 
-  /** `from`: the position of the record that completes it. */
+  /**
+   * Reports a streamed transaction whose changes are complete. `at.from` is the LSN of the record that completed it.
+   */
   #complete(streamed: Streamed, gid: Gid, at: { readonly from: Lsn; readonly end: Lsn; readonly held: boolean }): void {
     const { handlers, streams } = this.#options;
     const changed = streamed.records.end();
@@ -384,7 +407,7 @@ export class Decoder {
     if (!streamed.hasOrigin && changed.size > 0) this.#options.handlers.bypass(xid, [...changed]);
   }
 
-  /** True where it has called `decoding`. */
+  /** Counts decoded bytes, and calls `handlers.decoding` at intervals. Returns whether it made that call. */
   #count(bytes: number): boolean {
     this.#bytes += bytes;
     if (this.#bytes < LARGE) return false;
@@ -404,7 +427,7 @@ export class Decoder {
     if (!wanted) return;
     this.#options.streams.begin(gid as Gid);
     this.#gid = gid as Gid;
-    // Confirming the position before it keeps the transaction in the slot until it is finished.
+    // Confirm the slot only up to just before the PREPARE record, so that it retains the transaction until `finished`.
     this.#outstanding.push({ gid: this.#gid, before: lsn(prepareLsn - 1n) });
   }
 
@@ -428,9 +451,7 @@ export class Decoder {
     if (notifications.length > 0) this.#options.handlers.notifies(gid, notifications);
   }
 
-  /**
-   * Somebody else's prepared transaction changes nothing until it is committed, which then is a bypass like any other.
-   */
+  /** Handles the end of a transaction that was prepared outside the proxy. It counts as a bypass only if it commits. */
   #onStrangersEnd({ xid, gid }: { xid: number; gid: string }, committed: boolean): void {
     const changed = this.#strangers.get(gid);
     if (changed === undefined) return;
@@ -453,8 +474,8 @@ export class Decoder {
 }
 
 /**
- * Whether a logical message announces a schema statement. One of the proxy's own, about a job, changes no schema;
- * within a text the quotes would be escaped.
+ * Whether a logical message announces a schema statement. The proxy's own job statements, marked `"own":true`, change
+ * no schema. A statement's text cannot match that marker, because JSON escapes its quotes.
  */
 function isDdl(bytes: Buffer, at: number, end: number): boolean {
   return hasPrefix(bytes, at, DDL_PREFIX) && !bytes.subarray(at, end).includes('"own":true');

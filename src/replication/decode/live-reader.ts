@@ -8,68 +8,71 @@ import { takeOver } from '../commit/origins.ts';
 
 export interface LiveReaderOptions {
   readonly database: string;
-  /** A decoder of the slot that has not started. */
+  /** Creates a decoder for the slot, without starting it. */
   readonly decoder: (slot: string, closed: (error: Error) => void) => Decoder;
   readonly control: ControlClient;
-  /** The end of the WAL that is durable now. */
+  /** Returns the current end of the flushed WAL. */
   readonly flushed: () => Promise<Lsn>;
   /**
-   * Whether some transaction is writing to the database: whoever began to read in the midst of it would have to begin
-   * at its start.
+   * Whether a write transaction is open in the database. Decoding is not suspended then, because the next walsender
+   * would have to read that transaction again from its start.
    */
   readonly isWritten: () => Promise<boolean>;
   /**
-   * How many rows of the database, its catalogs included, PostgreSQL has counted as changed; null where it counts none.
+   * Returns the number of changed rows in the database's statistics, including catalogs; null if track_counts is off.
    */
   readonly changedRows: () => Promise<string | null>;
-  /** Whether it may rest while nobody writes to the database. */
+  /** Whether decoding may be suspended while the database is not being written to. */
   readonly mayRest: boolean;
-  /** Up to where an earlier connection to this database had read the WAL. */
+  /** The LSN up to which an earlier connection to this database had read the WAL. */
   readonly receivedBefore: Lsn;
-  /** See DecoderWatch. */
+  /** Called when the walsender lags but is making progress; see DecoderWatch. */
   readonly decoding: () => void;
   readonly closed: (error: Error) => void;
   readonly log: Logger;
 }
 
 const LOOK_INTERVAL = 1000;
-/** Milliseconds after the last write of this node's. */
+/** The milliseconds without a local write after which decoding is suspended. */
 const REST_AFTER = 10_000;
 /**
- * Milliseconds of rest at the most: for so long the slot keeps WAL that nobody needs, and a write past the proxy may go
- * unnoticed. Half of it at the least, so that not all databases are looked at together.
+ * The maximum milliseconds of one suspension. During that time the slot retains unneeded WAL, and a bypass goes
+ * undetected. Each suspension lasts a random 50 to 100 percent of this, so that databases are not all checked at once.
  */
 const REST = 30_000;
-/** The slot is read after so many rests, or bytes of WAL, also where PostgreSQL has counted no change. */
+/**
+ * Decoding resumes after this many consecutive suspensions, or this many bytes of unread WAL, even if the statistics
+ * show no change.
+ */
 const MOST_RESTS = 20;
 const MOST_UNREAD = 32n * 1024n * 1024n;
-/** Milliseconds after which a walsender is asked for again where max_wal_senders are at work. */
+/** The milliseconds between attempts to start a walsender while max_wal_senders is exhausted. */
 const RETRY = 200;
 const TOO_MANY_CONNECTIONS = '53300';
 
 /**
- * Has one database's live slot read. A walsender wakes up for all that is written on its server, whatever the database,
- * and says so to the proxy: dozens of databases that nobody uses would cost each write many times what it takes itself.
- * So the reader of such a database rests, and looks now and then.
+ * Runs the decoder of one database's live slot, and suspends it while the database is idle. A walsender wakes up and
+ * sends a keepalive for writes to any database of the server, so dozens of idle walsenders would multiply the cost of
+ * each write. A suspended reader has no walsender, and checks for changes periodically.
  */
 export class LiveReader {
   readonly #options: LiveReaderOptions;
   readonly #watch: DecoderWatch;
   #slot = '';
-  /** Undefined while it rests, and before it has begun. */
+  /** The running decoder; undefined before `begin` and while suspended. */
   #decoder: Decoder | undefined;
-  /** It is about to begin or to rest. */
+  /** Whether decoding is in the process of being suspended or resumed. */
   #isTurning = false;
   #received: Lsn;
-  /** The end of the WAL when this began. */
+  /** The end of the flushed WAL at the time of `begin`. */
   #opened: Lsn | undefined;
-  /** It does not rest before it has read up to here. */
+  /** The LSN that the decoder must reach before it may be suspended. */
   #until: Lsn = ZERO_LSN;
   #neededAt = performance.now();
   #restsUntil = 0;
-  /** From before the slot was last read. */
+  /** The database's count of changed rows just before the decoder was last started. */
   #changedRows: string | null = null;
-  /** Rests in a row, with no reading between them. */
+  /** The number of consecutive suspensions since the decoder last ran. */
   #rests = 0;
   #timer: NodeJS.Timeout | undefined;
   #closed = false;
@@ -81,7 +84,7 @@ export class LiveReader {
     this.#watch = new DecoderWatch({ position: () => readSenderPosition(control, this.#slot), decoding, log });
   }
 
-  /** Resolves when the slot is being read. */
+  /** Starts decoding. Resolves when the walsender is streaming. */
   async begin(slot: string): Promise<void> {
     this.#slot = slot;
     await this.#start();
@@ -93,25 +96,25 @@ export class LiveReader {
     return this.#timer !== undefined && this.#decoder === undefined;
   }
 
-  /** A transaction of this node's is about to be prepared here. */
+  /** Resumes decoding if it is suspended, because a local transaction is about to be prepared. */
   expect(): void {
     this.#neededAt = performance.now();
     this.#watch.expect();
     if (this.#timer !== undefined) this.#wake();
   }
 
-  /** The transaction's changes are not needed any more. */
+  /** Lets the slot advance past a transaction whose changes are no longer needed. */
   finished(gid: Gid): void {
     this.#decoder?.finished(gid);
   }
 
-  /** All that the WAL has before this has been looked at: what is written from now on stands behind it. */
+  /** The LSN up to which the WAL has been processed. All future writes come after it. */
   get received(): Lsn {
     const received = this.#decoder?.received ?? ZERO_LSN;
     return received > this.#received ? received : this.#received;
   }
 
-  /** All that was written before this began has been looked at, for writes past the proxy too. */
+  /** Whether all WAL that was written before `begin` has been processed, which includes checking it for bypasses. */
   get hasReadWal(): boolean {
     return this.#opened !== undefined && this.received >= this.#opened;
   }
@@ -175,7 +178,7 @@ export class LiveReader {
   async #rest(): Promise<void> {
     const decoder = this.#decoder;
     if (await this.#options.isWritten()) return;
-    // Something may have come up meanwhile.
+    // Check again, because a write may have begun during the query.
     if (decoder === undefined || decoder !== this.#decoder || !this.#isDone(decoder)) return;
     this.#received = this.received;
     this.#restOn();
@@ -188,7 +191,10 @@ export class LiveReader {
     this.#restsUntil = performance.now() + REST * (0.5 + Math.random() / 2);
   }
 
-  /** To start a walsender costs a hundred times as much as to ask whether it would find anything. */
+  /**
+   * Resumes decoding, or extends the suspension if the statistics show no change. Querying them is about a hundred
+   * times cheaper than starting a walsender.
+   */
   async #endRest(): Promise<void> {
     const { changedRows, flushed } = this.#options;
     const isUnchanged = this.#changedRows !== null && (await changedRows()) === this.#changedRows;
@@ -197,7 +203,7 @@ export class LiveReader {
     else await this.#startAgain();
   }
 
-  /** Others that have nothing to read will rest soon. */
+  /** Resumes decoding. Retries while max_wal_senders is exhausted, because idle databases will soon free walsenders. */
   async #startAgain(): Promise<void> {
     const { log, database } = this.#options;
     for (let isWaiting = false; !this.#closed; isWaiting = true) {

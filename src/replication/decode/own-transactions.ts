@@ -5,26 +5,26 @@ import { goesAlone } from './alone.ts';
 export interface OwnTransactionsOptions {
   /** True if this run of the proxy began the transaction. */
   readonly isOwn: (gid: Gid) => boolean;
-  /** Checks an own transaction for conflicts with the replays in progress. */
+  /** Checks a local transaction for conflicts with the replays in progress. */
   readonly replays: { ownDecoded(gid: Gid, database: string, data: Uint8Array): void };
   readonly events: Pick<ReplicaEvents, 'decoded'>;
 }
 
-/** What the decoders have to know of this node's own transactions, until the core needs them no longer. */
+/** The state that the decoders keep about this node's own transactions, until the core releases each transaction. */
 export class OwnTransactions {
   readonly #options: OwnTransactionsOptions;
-  /** Those whose changes were handed over: they need not be decoded again. */
+  /** The transactions that are fully decoded. A restarted decoder skips them. */
   readonly #decoded = new Set<Gid>();
-  /** The keys of their databases. */
+  /** The key of each transaction's database. */
   readonly #origin = new Map<Gid, string>();
-  /** Those that may have locked rows or tables, and since when. */
+  /** The transactions that may have locked rows or tables, each with an LSN that precedes its locks. */
   readonly #locksSince = new Map<Gid, Lsn>();
 
   constructor(options: OwnTransactionsOptions) {
     this.#options = options;
   }
 
-  /** One is about to be prepared that may have locked rows or tables since a position in the WAL. */
+  /** Records that a transaction about to be prepared may have locked rows or tables after the LSN `since`. */
   carryLocks(gid: Gid, since: Lsn): void {
     this.#locksSince.set(gid, since);
   }
@@ -40,7 +40,7 @@ export class OwnTransactions {
     return true;
   }
 
-  /** The changes are complete. `data` is undefined if they have to be read from the spool. */
+  /** Reports that a transaction is fully decoded. `data` has its changes, unless they must be read from the spool. */
   onDecoded(gid: Gid, database: string, data: Buffer | undefined): void {
     const { replays, events } = this.#options;
     this.#decoded.add(gid);
@@ -48,12 +48,12 @@ export class OwnTransactions {
     events.decoded(gid, database, data, data === undefined || goesAlone(data));
   }
 
-  /** Some of this database are still needed. */
+  /** Whether any transaction of this database has not been released yet. */
   areIn(database: string): boolean {
     return [...this.#origin.values()].includes(database);
   }
 
-  /** Gives the key of the database that it was decoded in. */
+  /** Forgets a transaction. Returns the key of its database, or undefined if no decoder has seen it. */
   release(gid: Gid): string | undefined {
     this.#locksSince.delete(gid);
     this.#decoded.delete(gid);
@@ -62,7 +62,7 @@ export class OwnTransactions {
     return database;
   }
 
-  /** The core restarts, and needs all changes again. */
+  /** Lets all transactions be decoded again, because the core is restarting and needs their changes again. */
   forgetDecoded(): void {
     this.#decoded.clear();
   }

@@ -6,16 +6,16 @@ import { FrontendWriter } from '../../wire/frontend.ts';
 import { Message, readLsn } from '../pgoutput/messages.ts';
 
 export interface StreamHandlers {
-  /** One pgoutput message at `[at, end)` of `bytes`; valid only during the call. */
+  /** Receives one pgoutput message, at `[at, end)` of `bytes`. The buffer is valid only during the call. */
   message(bytes: Buffer, at: number, end: number): void;
-  /** "Primary keepalive": the server has nothing to send before this position. */
+  /** Receives a "Primary keepalive message": the server has sent everything before this position. */
   keepalive(position: Lsn): void;
-  /** Up to where the slot may forget. */
+  /** Returns the LSN to confirm to the server. The slot can discard the WAL before it. */
   confirmed(): Lsn;
   closed(error: PgError): void;
   /**
-   * Each status update asks the server how far it is: in a database that nobody writes to, it would say so every half a
-   * minute only.
+   * Whether each status update requests a keepalive with the server's position. Without that, the walsender of an idle
+   * database reports its position only every 30 seconds.
    */
   readonly asks?: boolean;
 }
@@ -25,36 +25,39 @@ const POSTGRES_EPOCH = 946_684_800_000_000n;
 
 const CONNECTION_FAILURE = '08006';
 
-/** So many changed rows in a run are a large transaction. */
+/** The number of consecutive row changes that indicates a large transaction, and turns on batched reads. */
 const MANY = 64;
-/** Milliseconds for which its rows gather. */
+/** The milliseconds between two batched reads of the socket. */
 const GATHER = 0.5;
 const NEVER_NOTIFIED = new Int32Array(new SharedArrayBuffer(4));
 
 const isRow = (type: number): boolean => type === Message.insert || type === Message.update || type === Message.delete;
 
-/** "Streaming Replication Protocol": START_REPLICATION on a logical slot, and the status updates that keep it alive. */
+/**
+ * The client side of PostgreSQL's "Streaming Replication Protocol". Runs START_REPLICATION on a logical slot, and sends
+ * the status updates that keep the stream alive.
+ */
 export class ReplicationStream {
   readonly #server: ServerConnection;
   readonly #handlers: StreamHandlers;
-  /** Of the status updates; undefined until the server streams. */
+  /** The timer of the status updates; undefined until the server begins to stream. */
   #timer: NodeJS.Timeout | undefined;
   #stopped = false;
-  /** Since the last message of another kind. */
+  /** The number of row changes since the last message of another type. */
   #rows = 0;
-  /** Counts the rows that had many others before them. */
+  /** Counts the row changes that were part of a long run. Batched reads continue while this number grows. */
   #rowsOfRuns = 0;
   #isPaused = false;
   #isGathering = false;
   #gatheredAt = 0;
 
-  /** `server` is a walsender's connection to the slot's database. */
+  /** `server` must be a replication connection to the slot's database. */
   constructor(server: ServerConnection, handlers: StreamHandlers) {
     this.#server = server;
     this.#handlers = handlers;
   }
 
-  /** Resolves when the server streams. Rejects with its error, 55006 when another reader has the slot. */
+  /** Resolves when the server begins to stream. Rejects with its error, which is 55006 if the slot is in use. */
   async start(
     slot: string,
     options: Readonly<Record<string, string>>,
@@ -78,7 +81,10 @@ export class ReplicationStream {
     });
   }
 
-  /** At once, as the end may come together with the beginning. */
+  /**
+   * Marks the stream as started. This must run synchronously with the server's first message, because the end of the
+   * stream can arrive in the same read.
+   */
   #begin(statusInterval: number): void {
     this.#timer = setInterval(() => this.#sendStatus(), statusInterval);
     this.#server.onClose((error) => {
@@ -88,8 +94,8 @@ export class ReplicationStream {
   }
 
   /**
-   * After an error a walsender stays connected: it has let go of the slot, waits for another command, and sends nothing
-   * any more.
+   * Closes the connection when START_REPLICATION ends. After an error, the walsender releases the slot but stays
+   * connected and waits for another command, so no close event would report the failure.
    */
   #onDone(error: PgError | undefined): void {
     if (this.#stopped || this.#server.closed !== undefined) return;
@@ -113,10 +119,10 @@ export class ReplicationStream {
   }
 
   /**
-   * A walsender sends each row by itself, and each would wake this process up, at the walsender's cost as well. So
-   * while rows stream in the socket is not watched, but read once in a turn of the event loop, which is made to last:
-   * not by a timer, as the walsender fills a Unix-domain socket in less than the millisecond that the shortest one
-   * takes.
+   * Reads the rows of a large transaction in batches. A walsender sends each row separately, and waking this process
+   * for each row is costly for both sides. So the socket is paused, and read once per event-loop iteration. A blocking
+   * wait stretches the iteration to BATCH_INTERVAL. A timer would be too slow: it takes at least a millisecond, and the
+   * walsender fills a Unix-domain socket's buffer in less.
    */
   #gather(): void {
     this.#isGathering = true;
@@ -140,7 +146,7 @@ export class ReplicationStream {
     this.#server.end();
   }
 
-  /** "Standby status update": written, flushed and applied up to the confirmed position. */
+  /** Sends a "Standby status update" that reports the confirmed position as written, flushed and applied. */
   #sendStatus(): void {
     const confirmed = this.#handlers.confirmed();
     const asks = this.#handlers.asks === true && !this.#stopped;
@@ -154,7 +160,7 @@ export class ReplicationStream {
   }
 
   #receive(bytes: Buffer, at: number, end: number): void {
-    // What still comes in is read again by the next stream of the slot, which may have begun.
+    // Ignore data that arrives after `stop`. The slot's next stream, which may already be running, reads it again.
     if (this.#stopped) return;
     if (bytes[at] === 0x77) {
       this.#rows = isRow(bytes[at + 25]) ? this.#rows + 1 : 0;

@@ -5,27 +5,33 @@ import type { Gid } from '../../runtime/ids.ts';
 
 export interface Piece {
   readonly bytes: Buffer;
-  /** Nothing follows. */
+  /** Whether this is the transaction's last piece. */
   readonly last: boolean;
 }
 
-/** A transaction's changes; in memory until they pass the limit, then in a file. */
+/** A transaction's changes. They stay in memory until they exceed a limit, and then spill to a file. */
 interface Spooled {
-  /** Of the file, once there is one. */
+  /** The path of the spool file; empty until the file is created. */
   path: string;
   parts: Buffer[];
   length: number;
   /** Bytes that can be read from the file. */
   written: number;
   file: FileHandle | undefined;
-  /** Some of it is in the file, or on its way there. */
+  /** Whether any bytes have been written to the file, or are queued for it. */
   spilled: boolean;
-  /** So many times bytes are to be taken back that are still in the file, up to `written`. */
+  /**
+   * The number of truncations that are queued behind writes. Until it is 0, `written` may include discarded bytes, so
+   * the file must not be read.
+   */
   rewinding: number;
-  /** Writes one after the other; rejects with the first failure. */
+  /** The chain of queued file writes, which run one at a time. A failed write sets `failure`. */
   writing: Promise<void>;
   complete: boolean;
-  /** Bytes that readers may have before it is complete, where the others may yet be taken back. */
+  /**
+   * The number of bytes that may be read before the transaction is complete. Later bytes may still be truncated.
+   * Undefined until `offer` is called.
+   */
   offered: number | undefined;
   failure: PgError | undefined;
   readers: (() => void)[];
@@ -33,28 +39,31 @@ interface Spooled {
 
 export interface SpoolOptions {
   readonly directory: string;
-  /** Bytes up to which a transaction stays in memory. */
+  /** The maximum size in bytes of a transaction that stays in memory. */
   readonly inline: number;
-  /** Bytes of all transactions in memory together, above which also smaller ones go to files. */
+  /** The memory limit in bytes for all transactions together. Above it, small transactions spill to files too. */
   readonly memory: number;
 }
 
-/** Bytes that are gathered before they are written to the file. */
+/** The number of bytes that are buffered before they are written to the file. */
 const WRITE_SIZE = 1 << 20;
 /**
- * Milliseconds after which a reader that waits for the decoder is given an empty piece, so that its own patience lasts.
+ * The milliseconds after which a reader that waits for the decoder gets an empty piece, so that it does not time out.
  */
 const NOTHING_YET = 50;
 
 const NOTHING: Piece = { bytes: Buffer.alloc(0), last: false };
 
-/** Nothing is wrong with the transaction, so its client is told what every application tries again. */
+/**
+ * The error for a transaction whose decoding was interrupted. The transaction itself is valid, so its client gets
+ * 40001, which applications retry.
+ */
 const INTERRUPTED = new PgError('40001', 'their decoding was interrupted');
 
 /**
- * Keeps the changes of this node's own prepared transactions until nobody needs them: small ones in memory, large ones
- * in files under data_dir, which are gone after a restart, as is the need for them (a new run has a new epoch). Several
- * readers read at their own pace, also while the transaction is still coming in.
+ * Stores the changes of this node's prepared transactions until they are released: small transactions in memory, and
+ * large ones in files under data_dir. The files need not survive a restart, because a new run has a new epoch. Several
+ * readers can read at their own pace, even while the transaction is still being decoded.
  */
 export class TransactionSpool {
   readonly #options: SpoolOptions;
@@ -66,7 +75,7 @@ export class TransactionSpool {
     this.#options = options;
   }
 
-  /** Empties the directory: nothing of an earlier run is needed. */
+  /** Creates the spool. Deletes the files of earlier runs, which are no longer needed. */
   static async open(options: SpoolOptions): Promise<TransactionSpool> {
     await rm(options.directory, { recursive: true, force: true });
     await mkdir(options.directory, { recursive: true, mode: 0o700 });
@@ -80,7 +89,7 @@ export class TransactionSpool {
     return { memory: this.#inMemory, disk };
   }
 
-  /** Begins a transaction anew: what an interrupted decoding left of it is dropped. */
+  /** Begins to store a transaction. Data from an earlier, interrupted decoding of it is handled as by `interrupt`. */
   begin(gid: Gid): void {
     if (!this.#makeWay(gid)) return;
     this.#transactions.set(gid, {
@@ -100,8 +109,8 @@ export class TransactionSpool {
   }
 
   /**
-   * Begins a transaction whose gid is not known yet, and returns a provisional name that no other caller gets. A
-   * transaction ID is no such name: PostgreSQL 15 sends empty blocks of a transaction to the decoders of all databases.
+   * Begins a transaction whose gid is not known yet, and returns a unique provisional name. The transaction ID would
+   * not be unique, because PostgreSQL 15 streams empty blocks of a transaction to the decoders of all databases.
    */
   beginUnnamed(): Gid {
     const name = `streamed:${++this.#count}` as Gid;
@@ -109,7 +118,7 @@ export class TransactionSpool {
     return name;
   }
 
-  /** Gives what came in under a provisional name its own. */
+  /** Replaces a transaction's provisional name with its gid. */
   rename(from: Gid, to: Gid): void {
     const t = this.#transactions.get(from);
     if (t === undefined || from === to) return;
@@ -118,7 +127,7 @@ export class TransactionSpool {
     this.#transactions.set(to, t);
   }
 
-  /** Lets readers have its first bytes, which will not be taken back. */
+  /** Lets readers read the first `length` bytes of an incomplete transaction. These bytes must never be truncated. */
   offer(gid: Gid, length: number): void {
     const t = this.#transactions.get(gid);
     if (t === undefined) return;
@@ -128,21 +137,21 @@ export class TransactionSpool {
   }
 
   /**
-   * Decoded again it may be other bytes, which must not follow those that a reader has: so one that was offered has
-   * failed.
+   * Discards a transaction whose decoding was interrupted. If part of it was already offered to readers, it fails
+   * instead: a second decoding may produce different bytes, which must not be joined to those already read.
    */
   interrupt(gid: Gid): void {
     if (this.#transactions.get(gid)?.offered === undefined) this.release(gid);
     else this.fail(gid, INTERRUPTED);
   }
 
-  /** For another decoding of it. False where the one before stays, as failed. */
+  /** Frees a gid for a new decoding. Returns false if the earlier entry has failed instead, and must stay. */
   #makeWay(gid: Gid): boolean {
     this.interrupt(gid);
     return !this.#transactions.has(gid);
   }
 
-  /** Takes back all but the first so many bytes, and none that were offered. */
+  /** Discards all but the first `length` bytes of a transaction. Offered bytes must not be discarded. */
   truncate(gid: Gid, length: number): void {
     const t = this.#transactions.get(gid);
     if (t === undefined || t.failure === INTERRUPTED || length >= t.length) return;
@@ -154,14 +163,14 @@ export class TransactionSpool {
     t.length = length;
     if (length >= spilled) return;
     t.rewinding += 1;
-    // What is being written comes first; the next bytes take its place.
+    // Move the file position back only after the queued writes. Later writes then overwrite the discarded bytes.
     t.writing = t.writing.then(() => {
       t.written = Math.min(t.written, length);
       t.rewinding -= 1;
     });
   }
 
-  /** Adds bytes. False when so much waits for the disk that the caller should wait for `settled`. */
+  /** Appends bytes. Returns false if too many are waiting to be written; the caller should then await `settled`. */
   append(gid: Gid, bytes: Buffer): boolean {
     const t = this.#transactions.get(gid);
     if (t === undefined || t.failure !== undefined) return true;
@@ -175,8 +184,8 @@ export class TransactionSpool {
   }
 
   /**
-   * Everything is here. Gives the bytes when they are in memory as a whole; never those of a transaction that failed,
-   * which readers are to hear of.
+   * Marks a transaction as complete, and returns its bytes if they are all in memory. Returns undefined for a failed
+   * transaction, so that readers call `read` and get the error.
    */
   complete(gid: Gid): Buffer | undefined {
     const t = this.#transactions.get(gid);
@@ -197,7 +206,7 @@ export class TransactionSpool {
     return undefined;
   }
 
-  /** What there is of it is not all, and no more comes: readers get the error. */
+  /** Marks a transaction as failed. Further bytes are ignored, and readers get the error. */
   fail(gid: Gid, error: PgError): void {
     const t = this.#transactions.get(gid);
     if (t === undefined) return;
@@ -209,7 +218,9 @@ export class TransactionSpool {
     return this.#transactions.get(gid)?.failure;
   }
 
-  /** Waits for the disk. Rejects when it failed, so that the transaction can be given up. */
+  /**
+   * Waits for the transaction's queued file writes. Rejects if the transaction has failed, so that it can be aborted.
+   */
   async settled(gid: Gid): Promise<void> {
     const t = this.#transactions.get(gid);
     if (t === undefined) return;
@@ -217,7 +228,10 @@ export class TransactionSpool {
     if (t.failure !== undefined) throw t.failure;
   }
 
-  /** Up to `limit` bytes from `offset`; waits while the reader is ahead of what came in. Rejects once it's released. */
+  /**
+   * Reads up to `limit` bytes from `offset`, and waits if none are available yet. Rejects if the transaction has failed
+   * or was released.
+   */
   async read(gid: Gid, offset: number, limit: number): Promise<Piece> {
     for (const begun = performance.now(); ;) {
       const t = this.#transactions.get(gid);
@@ -271,7 +285,7 @@ export class TransactionSpool {
       .then(async () => {
         if (t.failure !== undefined) return;
         if (t.file === undefined) {
-          // One that is begun anew may still be being written under its old name.
+          // The counter makes the path unique: a file from an earlier decoding of the same gid may still be in use.
           t.path = join(this.#options.directory, `${gid.replaceAll(':', '-')}.${++this.#count}`);
           t.file = await open(t.path, 'wx+', 0o600);
         }
@@ -288,7 +302,7 @@ export class TransactionSpool {
   }
 }
 
-/** In one trip through the thread pool, unless the disk takes less. Answers how many bytes it was. */
+/** Writes all buffers, and returns the number of bytes. Takes a single thread pool call unless the write is partial. */
 async function writeAll(file: FileHandle, parts: readonly Buffer[], position: number): Promise<number> {
   let written = parts.length === 0 ? 0 : (await file.writev(parts, position)).bytesWritten;
   let end = 0;
@@ -301,7 +315,7 @@ async function writeAll(file: FileHandle, parts: readonly Buffer[], position: nu
   return written;
 }
 
-/** A full disk ends the transaction that filled it, and nothing else. */
+/** Converts a file error into an error for the client. A full disk fails only the transaction being written. */
 function spoolFailure(error: Error): PgError {
   const full = isDiskFull(error);
   return new PgError(full ? '53100' : '58030', `could not store the changes of a large transaction: ${error.message}`, {

@@ -17,7 +17,7 @@ import type { TransactionSpool } from './spool.ts';
 import { notStreamed, positionAfter, undecodable } from './undecodable.ts';
 import { replacementTest } from './walsender-replacement.ts';
 
-/** See DatabaseReplicaOptions for what is not explained here. */
+/** Most of these options are passed on from DatabaseReplicaOptions. */
 export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransactions' | 'secret'> {
   readonly connection: ConnectionOptions;
   readonly slot: string;
@@ -37,10 +37,10 @@ export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransac
 
 const PREPARED_AS =
   'SELECT gid FROM pg_catalog.pg_prepared_xact() WHERE transaction OPERATOR(pg_catalog.=) $1::pg_catalog.xid';
-/** Milliseconds between two questions whether a large transaction is prepared. */
+/** The minimum milliseconds between two queries that check whether a large transaction is prepared. */
 const ASK_INTERVAL = 100;
 
-/** A decoder that brings this node's own transactions from one database's WAL into the spool, for the other nodes. */
+/** Creates a decoder that writes one database's local transactions to the spool, where other nodes fetch them. */
 export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
   const { connection, slot, spool, schema, locks, notifications, protocolVersion } = options;
   const { key, own, events, closed, log } = options;
@@ -94,7 +94,8 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
         for (const message of messages) notifications.add(gid, message);
       },
       prepared: (gid, checksum, xid, to, held) => {
-        // On the only member, no other node reads the spool and meets the refusal.
+        // Report an unsupported feature directly. If this node is the only member, no peer reads the spool, so the
+        // failure stored there would go unnoticed.
         const failure = spool.failureOf(gid);
         if (failure?.sqlstate === '0A000') events.undecodable(gid, failure);
         const from = own.locksSince(gid);
@@ -118,7 +119,7 @@ function refusals(
   const fail = (gid: Gid, error: PgError): void => {
     spool.fail(gid, error);
     events.undecodable(gid, error);
-    // This makes the core release it, also if it was aborted before.
+    // Reporting the transaction as decoded makes the core release it, even if it was already aborted.
     own.onDecoded(gid, key, spool.complete(gid));
   };
   return {

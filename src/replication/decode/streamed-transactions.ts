@@ -4,47 +4,56 @@ import { hasPrefix, Message, readAbortedXid, readLsn, readStreamXid } from '../p
 import type { Subtransactions } from './subtransactions.ts';
 import { TransactionRecords, type RecordsMark } from './transaction-records.ts';
 
-/** Where the changes of transactions are kept whose gid is not known yet. */
+/**
+ * Stores the changes of transactions, under a provisional name while the gid is unknown. TransactionSpool implements
+ * it.
+ */
 export interface StreamStore {
   begin(name: Gid): void;
-  /** Returns a name that is unique among the decoders of all databases. */
+  /** Begins a transaction, and returns a provisional name that is unique among the decoders of all databases. */
   beginUnnamed(): Gid;
   truncate(name: Gid, length: number): void;
   rename(from: Gid, to: Gid): void;
   release(name: Gid): void;
-  /** Readers may have its first bytes before it is complete. */
+  /** Lets readers read the first `length` bytes before the transaction is complete. */
   offer(name: Gid, length: number): void;
-  /** Nothing more comes of it. */
+  /** Reports that decoding has stopped before the transaction was complete. */
   interrupt(name: Gid): void;
 }
 
-/** Where the changes of another subtransaction than before begin, or a logical message. */
+/**
+ * A run of consecutive changes by one transaction or subtransaction, or a single logical message. `mark` is where it
+ * begins in the records.
+ */
 interface Turn {
   readonly mark: RecordsMark;
   /**
-   * The id of who wrote it. pgoutput gives every message that of the whole transaction: so its position in the WAL
-   * instead.
+   * The ID of the transaction or subtransaction that wrote the span. pgoutput labels every logical message with the
+   * top-level ID, so a message has its LSN here until the real writer is looked up.
    */
   writer: number | Lsn;
 }
 
-/** Subtransactions get their ids in the order in which they begin, and ids wrap around. */
+/**
+ * Whether the span's writer is known to have begun before subtransaction `xid`. IDs are assigned in that order, and the
+ * comparison allows for wraparound.
+ */
 const isBefore = ({ writer }: Turn, xid: number): boolean => typeof writer === 'number' && ((writer - xid) | 0) < 0;
 
-/** The most turns whose subtransactions one query checks. */
+/** The maximum number of spans whose subtransactions one query checks. */
 const MAX_CHECKED = 4096;
 
-/** A large transaction that has not come to its end. */
+/** A large transaction that is being streamed, and whose end has not been decoded yet. */
 export interface Streamed {
   readonly xid: number;
-  /** What its changes are kept under: its gid, where that is known before its end. */
+  /** The transaction's name in the store: a provisional name, or the gid once that is known. */
   name: Gid;
   hasGid: boolean;
-  /** Bytes that come before the last turn, and that no savepoint can take back. */
+  /** The number of bytes before the last span that no rollback to a savepoint can undo. */
   firm: number;
   readonly records: TransactionRecords;
   readonly turns: Turn[];
-  /** True if `dropAborted` has run since the last block. */
+  /** Whether `dropAborted` has run since the transaction's last stream block. */
   isChecked: boolean;
   hasDdl: boolean;
   hasNestedDdl: boolean;
@@ -52,17 +61,17 @@ export interface Streamed {
 }
 
 /**
- * Bytes of it that stay if it is committed: when the transaction itself writes, each savepoint before has come to its
- * end.
+ * Returns the number of leading bytes that no rollback to a savepoint can undo. When the top-level transaction writes,
+ * no savepoint is open, so all changes up to that write are final.
  */
 export function firmLength({ xid, turns, records, firm }: Streamed): number {
   return turns.at(-1)?.writer === xid ? records.length : firm;
 }
 
 /**
- * Large transactions come in pieces while they run ("Logical Streaming Replication Parameters", `streaming`), so that
- * others are decoded in between, and little is left to do at PREPARE. A savepoint that is rolled back takes back what
- * came since.
+ * Tracks the large transactions that pgoutput sends in blocks while they run (its `streaming` option). Streaming lets
+ * other transactions be decoded in between, and leaves little work for PREPARE. A rollback to a savepoint discards the
+ * changes received since that savepoint.
  */
 export class StreamedTransactions {
   readonly #store: StreamStore;
@@ -70,7 +79,7 @@ export class StreamedTransactions {
   readonly #subtransactions: Subtransactions;
   readonly #streamed = new Map<number, Streamed>();
   #current: Streamed | undefined;
-  /** The current one is known from its beginning. */
+  /** Whether the current transaction's first block was received, and the transaction has been tracked since. */
   #isKnown = false;
 
   constructor(store: StreamStore, handOver: (name: Gid, records: Buffer) => void, subtransactions: Subtransactions) {
@@ -79,7 +88,7 @@ export class StreamedTransactions {
     this.#handOver = handOver;
   }
 
-  /** Between START and STOP: every message is of this transaction. */
+  /** The transaction to which all messages belong between STREAM START and STREAM STOP; otherwise undefined. */
   get current(): Streamed | undefined {
     return this.#current;
   }
@@ -93,7 +102,8 @@ export class StreamedTransactions {
 
   stop(): void {
     if (this.#current?.hasGid === true) this.#store.offer(this.#current.name, firmLength(this.#current));
-    // Such as what a held transaction changes in the catalog at its COMMIT, of which PostgreSQL may tell nothing more.
+    // Forget an untracked transaction after an empty block, because PostgreSQL may never report its end. An unprepared
+    // transaction causes such a block if it changes the catalog during its COMMIT.
     if (this.#current?.turns.length === 0 && !this.#isKnown) this.#forget(this.#current);
     this.#current = undefined;
   }
@@ -120,7 +130,10 @@ export class StreamedTransactions {
     return streamed;
   }
 
-  /** Lets its beginning be read under its gid, if `wants` it. False when it has come to its end meanwhile. */
+  /**
+   * Makes the stable part of a transaction readable under its gid. Returns false if `wants` refuses the transaction, or
+   * if it has ended in the meantime.
+   */
   offer(xid: number, gid: Gid, wants: (gid: Gid) => boolean): boolean {
     const streamed = this.#streamed.get(xid);
     if (streamed === undefined || !wants(gid)) return false;
@@ -131,12 +144,16 @@ export class StreamedTransactions {
     return true;
   }
 
-  /** Gives the message the form that it has outside a stream. Answers where it begins then. */
+  /**
+   * Removes the transaction ID from a streamed message in place, which gives it the non-streamed format. Returns the
+   * message's new offset. Begins a new span if the writer has changed.
+   */
   unwrap(streamed: Streamed, bytes: Buffer, at: number): number {
     const type = bytes[at];
     if (type === Message.origin) return at;
     const writer = type === Message.message ? readLsn(bytes, at + 6) : readStreamXid(bytes, at);
-    // Every transaction has a message with its gid. It changes nothing, so its writer is not worth a query.
+    // Every transaction has a logical message with its gid. That message changes nothing, so it joins the previous
+    // span, which saves the query for its writer.
     const joinsTurn = type === Message.message && streamed.turns.length > 0 && hasPrefix(bytes, at + 4, GID_PREFIX);
     if (!joinsTurn && streamed.turns.at(-1)?.writer !== writer) {
       streamed.firm = firmLength(streamed);
@@ -146,7 +163,10 @@ export class StreamedTransactions {
     return at + 4;
   }
 
-  /** A promise means that the server is being asked: no further message may be passed in until it resolves. */
+  /**
+   * Handles STREAM ABORT of a transaction or subtransaction. Returns a promise if the server must be queried; the
+   * caller must then pass in no further message until it resolves.
+   */
   abort(bytes: Buffer, at: number): Promise<void> | undefined {
     const [top, xid] = [readStreamXid(bytes, at), readAbortedXid(bytes, at)];
     const streamed = this.#streamed.get(top);
@@ -166,10 +186,11 @@ export class StreamedTransactions {
   }
 
   /**
-   * Drops the changes of subtransactions whose abort PostgreSQL has not reported. It reports none if it read more than
-   * 4,096 changes of the subtransaction back from disk, as it does for a value of 8 MB. An abort falls between two
-   * blocks, so a call before each block and before the end finds these changes in the last turns. A promise means the
-   * same as for `abort`.
+   * Drops the changes of subtransactions whose abort PostgreSQL has not reported. PostgreSQL omits STREAM ABORT if it
+   * read more than 4,096 changes of the subtransaction back from disk, as it does for a value of 8 MB.
+   *
+   * Call this before each block and before the transaction's end. An abort falls between two blocks, so the aborted
+   * changes are then in the last spans. If a promise is returned, pass in no further message until it resolves.
    */
   dropAborted(xid: number): Promise<void> | undefined {
     const streamed = this.#streamed.get(xid);
@@ -186,14 +207,16 @@ export class StreamedTransactions {
       const first = Math.max(kept - count, 0);
       const writers = await this.#findWriters(turns.slice(first, kept));
       const aborted = await this.#subtransactions.abortedAmong(writers);
-      // The transaction's own turns stay in any case, because readers may have them already.
+      // Keep the top-level transaction's spans even if it has aborted, because readers may already have them.
       kept = first + writers.findLastIndex((xid) => xid === streamed.xid || !aborted.has(xid)) + 1;
       if (kept > first) break;
     }
     this.#keepTurns(streamed, kept);
   }
 
-  /** Returns the writer of each turn, and records those of logical messages. */
+  /**
+   * Returns the ID of each span's writer. For logical messages, it queries the server and stores the ID in the span.
+   */
   async #findWriters(turns: readonly Turn[]): Promise<number[]> {
     const messages = turns.filter(({ writer }) => typeof writer !== 'number');
     if (messages.length > 0) {
@@ -203,7 +226,7 @@ export class StreamedTransactions {
     return turns.map(({ writer }) => writer as number);
   }
 
-  /** Drops the changes that follow the first `count` turns, unless the decoder was closed meanwhile. */
+  /** Drops the changes that follow the first `count` spans, unless the decoder was closed meanwhile. */
   #keepTurns({ xid, name, turns, records }: Streamed, count: number): void {
     const undone = turns.splice(count).at(0);
     if (this.#streamed.has(xid) && undone !== undefined && undone.mark.checksum.bytes < records.length)
@@ -215,7 +238,7 @@ export class StreamedTransactions {
     this.#store.release(name);
   }
 
-  /** The transaction is prepared or committed: whoever asks sees to what the store has of it. */
+  /** Stops tracking a prepared or committed transaction. The caller must rename or release its entry in the store. */
   end(xid: number): Streamed | undefined {
     const streamed = this.#streamed.get(xid);
     this.#streamed.delete(xid);
@@ -226,7 +249,7 @@ export class StreamedTransactions {
     return this.#streamed.size === 0;
   }
 
-  /** Nothing comes any more. */
+  /** Interrupts all tracked transactions, because the replication stream has ended. */
   close(): void {
     for (const { name } of this.#streamed.values()) this.#store.interrupt(name);
     this.#streamed.clear();

@@ -2,11 +2,11 @@ import { formatLsn, lsn, type Lsn } from '../../runtime/ids.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { LONG_HEADER, SHORT_HEADER, WAL_PAGE } from '../row-locks/wal-reader.ts';
 
-/** What pgoutput does not say about the subtransactions of a streamed transaction. */
+/** Queries for the facts about a streamed transaction's subtransactions that pgoutput does not send. */
 export interface Subtransactions {
   /** Returns the ID of the transaction or subtransaction that wrote each of these logical messages. */
   writersOf(messages: readonly Lsn[]): Promise<number[]>;
-  /** Returns those of these subtransactions that are rolled back by now. */
+  /** Returns the subset of these subtransactions that have been rolled back. */
   abortedAmong(xids: readonly number[]): Promise<ReadonlySet<number>>;
 }
 
@@ -22,7 +22,10 @@ export function subtransactionsOf(server: Server): Subtransactions {
   };
 }
 
-/** pgoutput sends 32 bits of an ID. The full ID is the one that is less than 2^31 away from the server's position. */
+/**
+ * pgoutput sends 32-bit transaction IDs, but pg_xact_status() needs 64 bits. The query extends each ID to the 64-bit
+ * value that is nearest to the snapshot's xmax.
+ */
 const ABORTED = `
 SELECT xid FROM pg_catalog.unnest($1::pg_catalog.int8[]) xid,
   CAST(pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())::pg_catalog.text AS pg_catalog.int8) next
@@ -35,8 +38,9 @@ FROM pg_catalog.unnest($1::pg_catalog.pg_lsn[]) WITH ORDINALITY p (position, n),
 ORDER BY p.n`;
 
 /**
- * The ids of the transactions or subtransactions that wrote the WAL records which end at these positions. Another
- * record must follow each: its second word (xl_prev) says where the one before begins, whose first word holds xl_xid.
+ * Returns the IDs of the transactions or subtransactions that wrote the WAL records that end at these LSNs. Each record
+ * must be followed by another: xl_prev, the second 8-byte word of the next record, gives the start of the wanted
+ * record, whose first word contains xl_xid.
  */
 async function readWriters(server: Server, ends: readonly Lsn[]): Promise<number[]> {
   const segment = BigInt((await server.ask<{ bytes: string }>(SEGMENT)).rows[0].bytes);

@@ -13,25 +13,27 @@ import { isLarge } from '../../wire/large-message.ts';
 import { readRowChange } from '../pgoutput/tuples.ts';
 import { mayChangeRoles } from './role-statements.ts';
 
-/** Where this program keeps its own tables: every node keeps them for itself. */
+/** The schema of the proxy's own tables. With the exceptions below, their rows are not replicated. */
 const OWN_SCHEMA = 'multimaster';
-/** But its rows are what the event triggers have to say to the other nodes. */
+/** The table into which the event triggers write nested schema statements for the other nodes. */
 const STATEMENTS = 'multimaster.statement';
 const LARGE_OBJECTS = 'multimaster.large_object';
 /**
- * The first byte of a record with a schema statement that ran inside a function (catalog/nested-statement.ts). No
- * message of PostgreSQL's has it, so only a proxy can have made it, of a row that only the event triggers can write.
+ * The type byte of a record with a schema statement that ran inside a function (catalog/nested-statement.ts). Clients
+ * cannot forge such a record: no pgoutput message has this type, and the proxy creates it only from rows that the event
+ * triggers alone can write.
  */
 export const STATEMENT_RECORD = 0x4e; // N
 /**
- * The same with a change of a large object (catalog/sql/large-objects/capture.sql): what it is as JSON, a zero byte,
- * and the content.
+ * The type byte of a record with a change of a large object (catalog/sql/large-objects/capture.sql). Only the proxy
+ * creates such records. The type is followed by a description in JSON, a zero byte, and the content.
  */
 export const LARGE_OBJECT_RECORD = 0x47; // G
 
 /**
- * Two kinds of them are there for the other nodes (catalog/sql/ddl/rows.sql): the rows of another relation, and
- * statements. This is how what a RELATION message has behind the id begins.
+ * Two kinds of tables in the proxy's schema are sent to the other nodes (catalog/sql/ddl/rows.sql): one carries the
+ * rows of another relation, and the other carries statements. These prefixes match the schema and table name that
+ * follow the relation ID in a RELATION message.
  */
 export const SENT_ROWS = `${OWN_SCHEMA}\0rows of `;
 export const SENT_STATEMENTS = `${OWN_SCHEMA}\0replayed_statement\0`;
@@ -42,15 +44,15 @@ function isOwn(schema: string, name: string): boolean {
   return !told.startsWith(SENT_ROWS) && told !== SENT_STATEMENTS;
 }
 
-/** In a schema statement as JSON has it, where a line break is an escape. */
+/** Matches ENABLE ALWAYS TRIGGER and ENABLE REPLICA TRIGGER in JSON text, where line breaks and tabs are escaped. */
 const FIRES_AS_REPLICA = /enable(\s|\\[nrt])+(always|replica)(\s|\\[nrt])+trigger/i;
 
-/** Records are gathered up to this many bytes before they are handed over. */
+/** The number of buffered bytes at which records are emitted. */
 const CHUNK = 64 * 1024;
-/** What is set aside for a transaction at first. */
+/** The initial size in bytes of a transaction's buffer. */
 const SMALLEST = 1024;
 
-/** How far a transaction had come. */
+/** A position in a transaction's records, to which `rewindTo` can return. */
 export interface RecordsMark {
   readonly checksum: Checksum;
   readonly changed: number;
@@ -58,41 +60,50 @@ export interface RecordsMark {
 }
 
 /**
- * Turns the messages of one transaction into records `[u32 length][pgoutput message]` that stand alone: RELATION
- * messages, which the server sends once per connection, are put before their first use in every transaction.
+ * Converts the messages of one transaction into a self-contained series of records, `[u32 length][pgoutput message]`.
+ * The server sends each RELATION message only once per connection, so this class repeats it before the relation's first
+ * change in every transaction.
  */
 export class TransactionRecords {
   readonly #relations = new Map<number, { readonly bytes: Buffer; readonly name: string; readonly own: boolean }>();
-  /** Relations that the transaction in progress has its RELATION message of; undefined between transactions. */
+  /**
+   * The relations whose RELATION message is already in the current transaction's records. Undefined while no records
+   * are being collected.
+   */
   #described: Set<number> | undefined;
   /** Names of the tables that the transaction has changed. */
   #changed = new Set<string>();
-  /** The relation of the last change, which is noted and described: the rows of a large transaction come in runs. */
+  /**
+   * The relation of the last change. It saves lookups, because large transactions change many rows of a table in a row.
+   */
   #lastNeeded: number | undefined;
   #notifications: Buffer[] = [];
   #changesLargeObjects = false;
   #changesFiring = false;
   #namesRoles = false;
-  /** Handed over as a part of it, and then another one is begun: one allocation for many records. */
+  /**
+   * The buffer that collects records, to avoid an allocation per record. A flush emits a view of it, so it is then
+   * replaced rather than reused.
+   */
   #gathered = Buffer.alloc(0);
   #length = 0;
-  /** Bytes of the transaction that were handed over. */
+  /** The number of bytes of the transaction that have been emitted. */
   #handed = 0;
-  /** Covers all that was handed over. It is extended by many records at once, because each call of zlib is costly. */
+  /** The checksum of at least all emitted records. It is extended in batches, because each call of zlib is costly. */
   #checksum = EMPTY_CHECKSUM;
   #count = 0;
-  /** Of a transaction that has filled a chunk. */
+  /** The copier for large transactions. It is created once a transaction has emitted its first chunk. */
   #copier: Copier | undefined;
   readonly #handOver: (records: Buffer) => void;
   readonly #onStatement: () => void;
 
-  /** `onStatement`: the transaction holds a schema statement that was not announced. */
+  /** `emit` receives the records. `onStatement` is called for each schema statement that ran inside a function. */
   constructor(handOver: (records: Buffer) => void, onStatement: () => void = () => undefined) {
     this.#handOver = handOver;
     this.#onStatement = onStatement;
   }
 
-  /** `wanted`: whether its records are gathered; what it changed is noted in any case. */
+  /** Begins a transaction. Its records are collected only if it is `wanted`; its changed tables are always tracked. */
   begin(wanted: boolean): void {
     this.#described = wanted ? new Set() : undefined;
     this.#changed = new Set();
@@ -106,18 +117,18 @@ export class TransactionRecords {
     this.#count = 0;
   }
 
-  /** The server describes no relation again that it has described in a streamed transaction. */
+  /** Copies the relation descriptions from a streamed transaction, because the server does not send them again. */
   learnFrom(streamed: TransactionRecords): void {
     for (const [id, relation] of streamed.#relations) this.#relations.set(id, relation);
     this.#lastNeeded = undefined;
   }
 
-  /** The number of relations that the walsender has described. It does not report those that are dropped. */
+  /** The number of relations that the walsender has described, including those that have since been dropped. */
   get relationCount(): number {
     return this.#relations.size;
   }
 
-  /** A new walsender describes each relation again. */
+  /** Forgets the relation descriptions, because a new walsender sends them again. */
   forgetRelations(): void {
     this.#relations.clear();
     this.#lastNeeded = undefined;
@@ -128,7 +139,7 @@ export class TransactionRecords {
     return this.#handed + this.#length;
   }
 
-  /** Covers the transaction's records so far, until the next transaction begins. */
+  /** The checksum of the transaction's records so far. It stays valid until the next `begin`. */
   get checksum(): Checksum {
     this.#updateChecksum();
     return this.#checksum;
@@ -146,7 +157,7 @@ export class TransactionRecords {
     return { checksum: this.checksum, changed: this.#changed.size, notifications };
   }
 
-  /** Forgets what came since. Answers how many bytes of what was handed over still count. */
+  /** Discards the records after a mark. Returns how many of the already emitted bytes remain valid. */
   backTo({ checksum, changed, notifications }: RecordsMark): number {
     this.#length = Math.max(checksum.bytes - this.#handed, 0);
     this.#handed = Math.min(checksum.bytes, this.#handed);
@@ -154,33 +165,39 @@ export class TransactionRecords {
     this.#count = checksum.records;
     this.#changed = new Set([...this.#changed].slice(0, changed));
     this.#notifications.length = notifications;
-    // Some descriptions may be among it.
+    // The discarded records may include RELATION messages, so all relations must be described again.
     this.#described?.clear();
     this.#lastNeeded = undefined;
     return this.#handed;
   }
 
-  /** What it notifies, until the next one begins. */
+  /** The transaction's notifications. Valid until the next `begin`. */
   get notifications(): readonly Buffer[] {
     return this.#notifications;
   }
 
-  /** Until the next one begins. */
+  /** Whether the transaction changes large objects. Valid until the next `begin`. */
   get changesLargeObjects(): boolean {
     return this.#changesLargeObjects;
   }
 
-  /** By the text of its schema statements; until the next one begins. */
+  /**
+   * Whether the text of a schema statement contains ENABLE ALWAYS TRIGGER or ENABLE REPLICA TRIGGER. Valid until the
+   * next `begin`.
+   */
   get changesFiring(): boolean {
     return this.#changesFiring;
   }
 
-  /** Until the next one begins. A function's changes of roles come as statements for the other nodes. */
+  /**
+   * Whether the transaction may change roles. Role changes inside a function appear as rows of `replayed_statement`.
+   * Valid until the next `begin`.
+   */
   get mayChangeRoles(): boolean {
     return this.#namesRoles || this.#changed.has(`${OWN_SCHEMA}.replayed_statement`);
   }
 
-  /** Hands over the rest. Answers the names of the tables that were changed. */
+  /** Emits the remaining records, and returns the names of the changed tables. */
   end(): ReadonlySet<string> {
     this.#flush();
     this.#copier = undefined;
@@ -188,11 +205,11 @@ export class TransactionRecords {
     return this.#changed;
   }
 
-  /** A RELATION, INSERT, UPDATE, DELETE, TRUNCATE or transactional MESSAGE; others are left out. */
+  /** Adds a RELATION, INSERT, UPDATE, DELETE, TRUNCATE or transactional MESSAGE. Other message types are ignored. */
   add(bytes: Buffer, at: number, end: number): void {
     switch (bytes[at]) {
       case Message.relation:
-        // A copy from the pool of buffers would keep 8 kB alive for each relation.
+        // Copy with Buffer.alloc, because a copy in Node.js's buffer pool would keep 8 kB alive for each relation.
         return this.#onRelation(Buffer.alloc(end - at, bytes.subarray(at, end)));
       case Message.insert:
       case Message.update:
@@ -249,13 +266,16 @@ export class TransactionRecords {
     const [, change, content] = readRowChange(insert).row ?? [];
     if (!Buffer.isBuffer(change)) throw new Error('a change of a large object was decoded without its description');
     this.#changesLargeObjects = true;
-    // A bytea comes as text: \\x and two digits for each byte.
+    // A bytea arrives in hex format: \x, then two digits for each byte.
     const bytes = Buffer.isBuffer(content) ? Buffer.from(content.toString('latin1', 2), 'hex') : Buffer.alloc(0);
     const record = Buffer.concat([Buffer.from([LARGE_OBJECT_RECORD]), change, Buffer.from([0]), bytes]);
     this.#record(record, 0, record.length);
   }
 
-  /** The next record is about this relation. False when it is one of this program's own. */
+  /**
+   * Marks a relation as changed, and adds its RELATION message if the transaction lacks it. Returns false for the
+   * proxy's own tables, whose rows are not replicated.
+   */
   #need(id: number): boolean {
     if (id === this.#lastNeeded) return true;
     const relation = this.#relations.get(id);
@@ -272,11 +292,11 @@ export class TransactionRecords {
 
   #record(bytes: Buffer, at: number, end: number): void {
     if (this.#described === undefined) return;
-    // It is handed over as it came, in a buffer of its own.
+    // A large message arrives in its own buffer, which is emitted without copying.
     const apart = isLarge(end - at);
     const needed = this.#length + 4 + (apart ? 0 : end - at);
     if (needed > this.#gathered.length) {
-      // Behind a full chunk comes another one: it need not grow again step by step.
+      // A transaction that has filled one chunk will probably fill the next, so allocate the full size at once.
       const ample = this.#handed > 0 ? CHUNK + SMALLEST : Math.max(Math.min(2 * needed, CHUNK + SMALLEST), SMALLEST);
       const larger = Buffer.allocUnsafe(Math.max(needed, ample));
       this.#gathered.copy(larger, 0, 0, this.#length);

@@ -1,15 +1,18 @@
-/** What a decoder needs to get past a transaction that PostgreSQL cannot decode (docs/internals/encodings.md). */
+/** Helpers for skipping a transaction that PostgreSQL cannot decode (docs/internals/encodings.md). */
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { parseLsn, type Lsn } from '../../runtime/ids.ts';
 
-/** Failures of the connection, the server or the slot, and a missing publication, say nothing about a transaction. */
+/**
+ * The SQLSTATEs that a transaction's data does not cause: failures of the connection, the server or the slot, and a
+ * missing publication.
+ */
 const INDEPENDENT_OF_CHANGES = /^(08|40|5[578]|53[^2]|42704)/;
 
 export const isCausedByChanges = ({ sqlstate, severity }: PgError): boolean =>
   severity === 'ERROR' && !INDEPENDENT_OF_CHANGES.test(sqlstate);
 
-/** Stands for the tables of a skipped transaction that bypassed the proxy. */
+/** The placeholder for the table names in a bypass report, if the bypassing transaction could not be decoded. */
 export const UNKNOWN_TABLES = '(tables that could not be decoded)';
 
 export function undecodable({ sqlstate, message }: PgError): PgError {
@@ -28,7 +31,7 @@ export function notStreamed(xid: number): PgError {
   });
 }
 
-/** A transaction holds the lock on its ID until it ends, also while it is prepared. */
+/** Returns no row until the transaction ends: it holds the lock on its own ID until then, even while it is prepared. */
 const POSITION_AFTER = `
 SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS flushed
 WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_locks WHERE transactionid = $1::pg_catalog.xid)`;

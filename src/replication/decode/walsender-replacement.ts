@@ -3,15 +3,18 @@ import { parseLsn, type Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 
 const MAX_RELATIONS = 20_000;
-/** A new walsender reads the WAL from the slot's restart_lsn again, and commits wait meanwhile. */
+/**
+ * The maximum bytes of WAL that a replacement may have to reread. A new walsender starts at the slot's restart_lsn, and
+ * commits wait until it has caught up.
+ */
 const MAX_REREAD = 64n * 1024n * 1024n;
 const QUERY_INTERVAL = 1000;
 const RESTART_LSN = `SELECT restart_lsn::pg_catalog.text AS position FROM pg_catalog.pg_replication_slots
 WHERE slot_name = $1 AND restart_lsn IS NOT NULL`;
 
 /**
- * A walsender and its decoder keep the description of each relation that was written, also after it is dropped. Returns
- * the test of whether to replace the walsender now, which frees that memory.
+ * Returns a function that decides whether to replace the walsender now in order to free memory. A walsender and its
+ * decoder cache the description of every relation that was written to, even after the relation is dropped.
  */
 export function replacementTest(
   control: Pick<ControlClient, 'ask'>,

@@ -12,26 +12,31 @@ export interface WalsenderOptions {
   readonly publication: string;
   /** Milliseconds between reports of the confirmed position. */
   readonly statusInterval: number;
-  /** See undecodable.ts. */
+  /** Returns the end of the WAL, or undefined while transaction `xid` is in progress. */
   readonly positionAfter: (xid: number) => Promise<Lsn | undefined>;
 }
 
-/** After `closed`, the reader must restart or stop the walsender. */
+/** The consumer of a walsender's messages. When `closed` is called, it must restart or stop the walsender. */
 interface WalReader extends StreamHandlers {
   /** The position at which a new walsender starts. */
   received(): Lsn;
   /** Whether a transaction that is not streamed has been received in part. */
   isInTransaction(): boolean;
-  /** The next walsender describes all relations again, and sends the transactions in progress from their beginning. */
+  /**
+   * Called before a restart. The next walsender describes all relations again, and sends the transactions in progress
+   * from their beginning.
+   */
   restarting(): void;
-  /** Called repeatedly while streaming is off because of this transaction. */
+  /** Called repeatedly while streaming is off because of the undecodable transaction `xid`. */
   notStreaming(xid: number): void;
   restartFailed(error: PgError): void;
 }
 
 /** Milliseconds between two checks whether streaming can be turned on again. */
 const STREAMING_CHECK = 100;
-/** The previous walsender may still have the slot, or count against max_wal_senders. */
+/**
+ * The errors that a restart retries: the previous walsender may still have the slot, or count against max_wal_senders.
+ */
 const WALSENDER_EXITING = new Set(['55006', '53300']);
 const RESTART = { attempts: 100, delay: 20 };
 

@@ -1,8 +1,8 @@
 import { lsn, type Lsn } from '../../runtime/ids.ts';
 
 /**
- * "Logical Replication Message Formats" of the protocol chapter, protocol versions 3 and 4. Tuples are left
- * as bytes; `tuples.ts` cuts them, once, where they are applied.
+ * The type bytes of pgoutput's messages, protocol versions 3 and 4; see "Logical Replication Message Formats" in
+ * PostgreSQL's manual. This file leaves tuples as bytes. `tuples.ts` parses them on the node that applies them.
  */
 export const Message = {
   begin: 0x42, // B
@@ -28,7 +28,7 @@ export const Message = {
 
 interface Column {
   readonly name: string;
-  /** Part of the replica identity. */
+  /** Whether the column is part of the replica identity. */
   readonly key: boolean;
   readonly typeOid: number;
 }
@@ -42,10 +42,10 @@ export interface Relation {
   readonly columns: readonly Column[];
 }
 
-/** What should be a message ends too early, or has something in it that none has. */
+/** Returns the error for a truncated or malformed message. */
 export const damagedMessage = (): Error => new Error('a message of pgoutput is damaged');
 
-/** To be called before reading. */
+/** Throws if the buffer is shorter than `end`. */
 function expectBytes(bytes: Buffer, end: number): void {
   if (end > bytes.length) throw damagedMessage();
 }
@@ -66,7 +66,7 @@ function uint32(bytes: Buffer, at: number): number {
   return bytes.readUInt32BE(at);
 }
 
-/** BEGIN PREPARE: two positions, a time, the transaction id, the gid. */
+/** Reads BEGIN PREPARE, which has two LSNs, a timestamp, the transaction ID and the gid. */
 export function readBeginPrepare(
   bytes: Buffer,
   at: number,
@@ -79,40 +79,42 @@ export function readBeginPrepare(
   };
 }
 
-/** STREAM PREPARE: the same behind flags. */
+/** Reads STREAM PREPARE, which has a flags byte followed by the fields of BEGIN PREPARE. */
 export function readStreamPrepare(bytes: Buffer, at: number): ReturnType<typeof readBeginPrepare> {
   return readBeginPrepare(bytes, at + 1);
 }
 
 /**
- * The transaction id that STREAM START, STREAM ABORT and STREAM COMMIT begin with, and every message between START and
- * STOP.
+ * Reads the transaction ID at the start of STREAM START, STREAM ABORT, STREAM COMMIT, or a message inside a stream
+ * block.
  */
 export function readStreamXid(bytes: Buffer, at: number): number {
   return uint32(bytes, at + 1);
 }
 
-/** Which of its transactions STREAM ABORT is about: itself, or one that began with a savepoint. */
+/**
+ * Reads the ID of the aborted subtransaction from STREAM ABORT. It is the top-level ID if the whole transaction
+ * aborted.
+ */
 export function readAbortedXid(bytes: Buffer, at: number): number {
   return uint32(bytes, at + 5);
 }
 
-/** The transaction id and the gid of COMMIT PREPARED, after flags, two positions and a time. */
+/** Reads the transaction ID and the gid of COMMIT PREPARED. They follow the flags, two LSNs and a timestamp. */
 export function readCommitPrepared(bytes: Buffer, at: number): { xid: number; gid: string } {
   return { xid: uint32(bytes, at + 26), gid: cstring(bytes, at + 30).text };
 }
 
-/** The same of ROLLBACK PREPARED, which has two times. */
+/** Reads the transaction ID and the gid of ROLLBACK PREPARED. They follow the flags, two LSNs and two timestamps. */
 export function readRollbackPrepared(bytes: Buffer, at: number): { xid: number; gid: string } {
   return { xid: uint32(bytes, at + 34), gid: cstring(bytes, at + 38).text };
 }
 
-/** The transaction id of BEGIN. */
 export function readBeginXid(bytes: Buffer, at: number): number {
   return uint32(bytes, at + 17);
 }
 
-/** A relation's id in INSERT, UPDATE and DELETE. */
+/** Reads the relation's OID from an INSERT, UPDATE or DELETE message. */
 export function readRelationId(bytes: Buffer, at: number): number {
   return uint32(bytes, at + 1);
 }
@@ -174,7 +176,7 @@ export function readLogicalMessage(bytes: Buffer): LogicalMessage {
   };
 }
 
-/** Whether a logical message at `at` has this prefix, without making a string of it. */
+/** Whether the logical message at `at` has this prefix. The rest of the message is not parsed. */
 export function hasPrefix(bytes: Buffer, at: number, prefix: string): boolean {
   const start = at + 10;
   return bytes[start + prefix.length] === 0 && bytes.toString('latin1', start, start + prefix.length) === prefix;

@@ -1,18 +1,18 @@
 import { damagedMessage } from './messages.ts';
 
-/** What `starts` has for a value that is NULL, and for a TOASTed one that stayed as it was and was not sent. */
+/** The entries in `starts` that mark a NULL, and an unchanged TOASTed value that was not sent. */
 const NULL_VALUE = -1;
 export const NOT_SENT = -2;
 
 /**
- * Where the values of a row stand in its record ("TupleData"): for rows in such numbers that an object for each value
- * would cost more than all that is done with it. Used again for the next row.
+ * The offsets of a row's values in its "TupleData". One instance is reused for many rows, because in a bulk change,
+ * allocating an object per value would cost more than processing the value.
  */
 export class TuplePlaces {
   starts = new Int32Array(32);
   ends = new Int32Array(32);
 
-  /** Answers where the tuple ends. */
+  /** Fills `starts` and `ends` from the tuple at `at`, and returns the offset of the tuple's end. */
   read(bytes: Buffer, at: number): number {
     const count = (bytes[at] << 8) | bytes[at + 1];
     if (count > this.starts.length) {

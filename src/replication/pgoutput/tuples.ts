@@ -7,14 +7,17 @@ export type Tuple = readonly Value[];
 export interface RowChange {
   readonly type: 'insert' | 'update' | 'delete';
   readonly relation: number;
-  /** The old key (other columns null) or, under identity FULL, the whole old row; only where it was sent. */
+  /**
+   * The old key, with null in the other columns, or the whole old row under REPLICA IDENTITY FULL. Undefined if
+   * pgoutput sent neither.
+   */
   readonly old: Tuple | undefined;
   readonly oldIsKey: boolean;
   /** The new row; undefined for a delete. */
   readonly row: Tuple | undefined;
 }
 
-/** "TupleData" at `at`; values are views into `bytes`. */
+/** Reads the "TupleData" at `at`. The values are views into `bytes`. */
 function readTuple(bytes: Buffer, at: number): { tuple: Value[]; next: number } {
   if (at + 2 > bytes.length) throw damagedMessage();
   const count = bytes.readUInt16BE(at);
