@@ -45,54 +45,58 @@ import { spoolingDecoder } from './decode/spooling-decoder.ts';
 import type { TransactionSpool } from './decode/spool.ts';
 import { refuseOwnStandby } from './slots/standby-names.ts';
 
-/** `examine` runs before anything in the server is changed; `adopt` marks the server as this node's. */
+/**
+ * Verifies that a PostgreSQL server belongs to this node. `examine` runs before the proxy changes anything in the
+ * server; `adopt` then marks the server as this node's.
+ */
 export interface ServerCheck {
   examine(client: ControlClient): Promise<void>;
   adopt(client: ControlClient): Promise<void>;
 }
 
 export interface DatabaseReplicaOptions {
-  /** What the decision log calls it. */
+  /** The key that identifies the database in the decision log. */
   readonly key: string;
   readonly database: string;
   readonly node: NodeId;
-  /** Without database and application name. */
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
   readonly secret: string;
   readonly stride: number;
   readonly apply: { readonly sessions: number; readonly statementCache: number };
-  /** How many commit at a time in the order "relaxed". */
+  /** The number of parallel committers if the commit order is "relaxed". */
   readonly committers: number;
   readonly spool: TransactionSpool;
   readonly notifications: Notifications;
   readonly held: HeldTransactions;
   readonly standIns: ApplyPoolOptions['standIns'];
-  /** Where notes about slots are kept. */
+  /** The directory for the state file of the history slot. */
   readonly directory: string;
   readonly handedOut: () => LogIndex;
-  /** What all nodes can read; see commit/core/protocol-version.ts. */
+  /** Returns the protocol version that all nodes support; see commit/core/protocol-version.ts. */
   readonly protocolVersion: () => number;
-  /** Everything up to here is committed. */
+  /** Returns the log index up to which all entries are committed locally. */
   readonly committed: () => LogIndex;
-  /** See KnownSchemaOptions. */
+  /** Called when `safety` has been replaced; see KnownSchemaOptions. */
   readonly safetyChanged?: (() => void) | undefined;
   readonly rolesChanged: () => void;
   readonly retention: Retention;
-  /** The address that the guard names to clients that bypass the proxy; undefined if the guard is off. */
+  /**
+   * The proxy address that the guard's error suggests to clients that bypass the proxy; undefined if the guard is off.
+   */
   readonly guard: string | undefined;
   readonly log: Logger;
   readonly own: OwnTransactions;
   readonly events: ReplicaEvents;
   readonly applied: (gid: Gid, result: ApplyResult) => void;
-  /** Up to where an earlier connection to this database had read the WAL. */
+  /** The LSN up to which an earlier connection to this database had read the WAL. */
   readonly receivedBefore?: Lsn | undefined;
   readonly slots: SlotUser;
-  /** Nobody has ever written to it. */
+  /** Whether the database was just created, and has never been written to. */
   readonly isNew?: boolean;
   readonly isUnwanted?: (() => boolean) | undefined;
-  /** For the first database: whether this server is the one that belongs to this node. Rejects if not. */
+  /** The check that the server belongs to this node. It is set only for the first database. */
   readonly admission?: ServerCheck | undefined;
-  /** A connection is lost: everything has to be set up again. */
+  /** Called when a connection is lost. The replica is closed by then, and a new one must be opened. */
   readonly closed: (error: Error) => void;
 }
 
@@ -102,22 +106,22 @@ const UNDEFINED_OBJECT = '42704';
 
 const GUARD_WAITS = 'installing the guard waits for tables that are in use';
 
-/** Everything that this program has open in one coordinated database of the local PostgreSQL. */
+/** Owns the proxy's connections, slots, decoder and apply sessions for one database of the local PostgreSQL. */
 export class DatabaseReplica {
   readonly surveys: SurveyPool;
   readonly #options: DatabaseReplicaOptions;
   readonly #control: ControlClient;
-  /** For LockQueries and the decoder, which must not wait behind other queries. */
+  /** The connection for the queries of LockQueries and the decoder, which must not wait behind other queries. */
   readonly #watch: ControlClient;
-  /** Moves the history slot, which takes as long as the WAL is large. */
+  /** The connection for slow queries, such as advancing the history slot over a large amount of WAL. */
   readonly #keeper: ControlClient;
   readonly #schema: KnownSchema;
   readonly #jobs: OpenJobs;
   readonly #locks: LockCompletion;
-  /** The replayed transactions that change the blocks of sequences. */
+  /** The replayed transactions that change the allocation of sequence blocks. */
   readonly #claiming = new Set<Gid>();
   #spare: Promise<ServerConnection> | undefined;
-  /** Opened for the first notification. */
+  /** The connection that delivers notifications. It is opened when first needed. */
   #notifier: Promise<ServerConnection> | undefined;
   #committers: readonly OriginCommitConnection[] = [];
   #oid = '';
@@ -164,8 +168,8 @@ export class DatabaseReplica {
   }
 
   /**
-   * Connects, installs what is missing, and starts decoding. Missing slots are created in the background, and
-   * `unready` says so meanwhile. Leaves nothing open when it rejects.
+   * Connects, installs the proxy's missing SQL objects, and starts decoding. Missing slots are created in the
+   * background, and `unready` is set meanwhile. Closes all connections if it rejects.
    */
   static async open(options: DatabaseReplicaOptions): Promise<DatabaseReplica> {
     const replica = new DatabaseReplica(options);
@@ -184,7 +188,8 @@ export class DatabaseReplica {
     const clients = [this.#control, this.#watch, this.#keeper];
     for (const client of clients) client.on('error', (error) => this.#onClosed(error));
     if (this.#isFrugal) this.#watch.defer();
-    // Together: where these were lost to a busy server, the others wait for this node until they are there.
+    // Connect in parallel. Connecting to a busy server is slow, and during a reconnect the other nodes are waiting for
+    // this node.
     await Promise.all(
       clients.filter((client) => client !== this.#watch || !this.#isFrugal).map((one) => one.connect()),
     );
@@ -202,14 +207,15 @@ export class DatabaseReplica {
     await this.readJobs();
     await this.#openPool(oid);
     this.#lockQueries = new LockQueries(this.#watch, this.#pool);
-    // Any of these may change the schema, a role or a job.
+    // The changes of already prepared transactions are unknown, so assume that each changes the schema, roles and jobs.
     const prepared = await this.preparedGids();
     for (const gid of prepared as Gid[]) {
       this.#schema.add(gid);
       this.#schema.addRoleChange(gid);
       this.#jobs.add(gid);
     }
-    // In this order no schema change is missed: an earlier commit is visible, and a later one causes another read.
+    // Read the schema after listing the prepared transactions, so that no schema change is missed: an earlier commit is
+    // visible to this read, and a later commit causes another read.
     await this.#schema.read();
     this.#history = this.#createHistory(prepared);
     this.#slots = this.#createSlots();
@@ -253,17 +259,20 @@ export class DatabaseReplica {
     });
   }
 
-  /** See standby-names.ts. */
+  /** Rejects if synchronous_standby_names matches the proxy's own replication connections. */
   refuseOwnStandby(): Promise<void> {
     return refuseOwnStandby(this.#watch);
   }
 
-  /** Why what is written here would reach no other node; undefined when it is read. */
+  /** The reason why writes to this database cannot be replicated yet; undefined once its slots are ready. */
   get unready(): string | undefined {
     return this.#slots.unready;
   }
 
-  /** True for all databases but the first. There may be dozens of idle ones, so they open connections on demand. */
+  /**
+   * Whether connections are opened only on demand. This applies to all databases but the first, because there may be
+   * dozens of idle databases.
+   */
   get #isFrugal(): boolean {
     return this.#options.admission === undefined;
   }
@@ -305,13 +314,16 @@ export class DatabaseReplica {
     return connection;
   }
 
-  /** Until the end of all: it is lost with the others, and they with it. */
+  /** Ties a connection to this replica: closing the replica closes it, and losing it closes the replica. */
   #keep(connection: ServerConnection): void {
     connection.onClose((error) => this.#onClosed(error));
     this.#connections.push(connection);
   }
 
-  /** True if all configured committers can be used yet. Either way, prepareLanes prepares them for the next start. */
+  /**
+   * Creates the replication origins of all configured committers, and returns whether they are usable yet. If not, the
+   * next start checks again.
+   */
   lanesAreReady(): Promise<boolean> {
     return prepareLanes(this.#control, this.#oid, this.#options.committers);
   }
@@ -320,7 +332,7 @@ export class DatabaseReplica {
     return hasRoomForLanes(this.#control, this.#options.committers, databases);
   }
 
-  /** To be called once, before anything is committed. */
+  /** Opens one committer connection per lane. Must be called once, before anything is committed. */
   async openCommitters(lanes: number): Promise<void> {
     const oid = this.#oid;
     const committers: OriginCommitConnection[] = [];
@@ -335,7 +347,7 @@ export class DatabaseReplica {
       );
     }
     this.#committers = committers;
-    // What an earlier connection was lost with.
+    // Deliver the notifications that were still pending when an earlier connection was lost.
     this.#notify();
   }
 
@@ -361,7 +373,7 @@ export class DatabaseReplica {
       events,
       log,
       requiresChecksums: () => this.#options.protocolVersion() >= CHECKSUMS_SINCE,
-      // What is said of jobs changes no schema.
+      // Updates of the job queue are replayed like schema statements, but do not change the schema.
       onDdl: (gid) => {
         if (!this.#jobs.has(gid)) this.#schema.add(gid);
       },
@@ -385,12 +397,15 @@ export class DatabaseReplica {
     });
   }
 
-  /** To be called before any replay: changes of jobs by this node's own transactions are not tracked. */
+  /**
+   * Reloads the unfinished jobs. Must be called before replays begin, because job updates by this node's own
+   * transactions are not tracked.
+   */
   readJobs(): Promise<void> {
     return this.#jobs.read();
   }
 
-  /** Some job is still to be done here, or its end to be committed. */
+  /** Whether the database has a job whose end is not yet committed on this node. */
   get hasJobs(): boolean {
     return this.#jobs.areLeft;
   }
@@ -432,12 +447,12 @@ export class DatabaseReplica {
     });
   }
 
-  /** Nobody writes to it. */
+  /** Whether decoding is suspended because the database is not being written to. */
   get rests(): boolean {
     return this.#reader.rests;
   }
 
-  /** A transaction of this node's is about to be prepared here. */
+  /** Resumes decoding if it is suspended, because a local transaction is about to be prepared in this database. */
   expectWrite(): void {
     this.#reader.expect();
   }
@@ -448,7 +463,7 @@ export class DatabaseReplica {
     this.#options.closed(error);
   }
 
-  /** Everything that is written from now on comes after this position in the WAL. */
+  /** The LSN up to which the decoder has read the WAL. All future writes come after it. */
   get received(): Lsn {
     return this.#reader.received;
   }
@@ -465,7 +480,7 @@ export class DatabaseReplica {
     return this.#schema.safety;
   }
 
-  /** A job has changed the schema. */
+  /** Reloads the cached schema information after a job has changed the schema. */
   schemaChanged(): Promise<void> {
     return this.#schema.changed();
   }
@@ -482,12 +497,12 @@ export class DatabaseReplica {
     return this.#lockQueries;
   }
 
-  /** True once the decoder has checked all WAL from before the connection for writes that bypassed the proxy. */
+  /** Whether the decoder has read all WAL that existed when the proxy connected, and so has found any bypass in it. */
   get hasReadWal(): boolean {
     return this.#reader.hasReadWal;
   }
 
-  /** Brings the guard to the tables that are not in use. */
+  /** Installs the guard on the tables that lack it. Tables that are in use are left for a later call. */
   async fixGuard(): Promise<void> {
     const left = await fixGuard((sql, values) => this.#keeper.ask(sql, values));
     if (left > 0) this.#options.log.info({ database: this.#options.database, tables: left }, GUARD_WAITS);
@@ -501,17 +516,20 @@ export class DatabaseReplica {
     return this.#pool;
   }
 
-  /** The positions of all committers' origins, by the number of lanes. Includes databases that left the cluster. */
+  /**
+   * Returns the positions of all committers' replication origins, grouped by the number of lanes that they were created
+   * for. Includes the origins of databases that have left the cluster.
+   */
   commitPositions(): Promise<ReadonlyMap<number, LanePositions>> {
     return readCommitPositions(this.#control);
   }
 
-  /** Everything up to this index is committed, in all databases. */
+  /** Records in PostgreSQL that all log entries up to `index` are committed, in all databases. */
   noteCommitted(index: LogIndex): Promise<void> {
     return noteCommitted(this.#control, this.#oid, index);
   }
 
-  /** The gids of everything that is prepared in this database under a name of this program. */
+  /** Returns the gids of the transactions that the proxy has prepared in this database. */
   async preparedGids(): Promise<string[]> {
     const { rows } = await this.#control.ask<{ gid: string }>(
       `SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database() AND gid LIKE 'pgmm:%'`,
@@ -519,7 +537,7 @@ export class DatabaseReplica {
     return rows.map(({ gid }) => gid);
   }
 
-  /** Resolves when it is gone. */
+  /** Runs ROLLBACK PREPARED. Also succeeds if the transaction is not prepared. */
   async rollbackPrepared(gid: Gid): Promise<void> {
     this.#options.notifications.forget(gid);
     this.#jobs.forget(gid);
@@ -533,17 +551,17 @@ export class DatabaseReplica {
     }
   }
 
-  /** The transaction's changes are not needed any more. */
+  /** Lets the live slot advance past a local transaction whose changes are no longer needed. */
   release(gid: Gid): void {
     this.#reader.finished(gid);
   }
 
-  /** COMMIT PREPARED is about to be sent. */
+  /** Called just before COMMIT PREPARED is sent. */
   onCommitting(gid: Gid): void {
     this.#schema.committing(gid);
   }
 
-  /** Everything up to a transaction is committed here. */
+  /** Called when the transaction and all earlier log entries are committed locally. */
   async onCommitted(gid: Gid): Promise<void> {
     if (this.#jobs.committed(gid)) this.#options.events.jobsChanged(this.key);
     if (this.#claiming.delete(gid)) this.#options.events.sequencesChanged(this.key);

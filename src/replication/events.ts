@@ -4,7 +4,7 @@ import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex } from '../runtime/ids.ts';
 import type { UnseenWal } from './slots/slots.ts';
 
-/** What blocks a replay: a backend whose transaction may be aborted, or another transaction of the cluster. */
+/** The blocker of a replay: a backend whose transaction may be aborted, or another transaction of the cluster. */
 export type Blocker =
   | {
       readonly type: 'backend';
@@ -15,27 +15,29 @@ export type Blocker =
   | { readonly type: 'transaction'; readonly gid: Gid; readonly between: readonly number[] };
 
 /**
- * What the local PostgreSQL reports to the cluster node; cluster/local-data.ts implements it. A `database` is the key
- * that the decision log uses, and a `name` is PostgreSQL's.
+ * The events that the local replica reports to the cluster node, implemented in cluster/local-data.ts. A `database`
+ * parameter is the database's key in the decision log; a `name` parameter is its name in PostgreSQL.
  */
 export interface ReplicaEvents {
   /** The commit state was recovered from PostgreSQL. `prepared` maps each prepared transaction to its database. */
   up(committed: LogIndex, progress: CommitProgress, prepared: ReadonlyMap<Gid, string>): void;
   down(): void;
-  /** Why local writes would reach no other node; undefined if they would. Reported before `up`, and on a change. */
+  /**
+   * Reports why local writes cannot be replicated, or undefined if they can. Called before `up`, and on each change.
+   */
   readiness(problem: string | undefined): void;
 
   /** The decoder is making progress with a large transaction. */
   decoding(database: string): void;
   /** The first part of a large transaction can be fetched. */
   partlyDecoded(gid: Gid, database: string): void;
-  /** The decoder has all changes of an own transaction. `alone`: it must not be put into a group. */
+  /** The decoder has all changes of a local transaction. If `alone` is true, it must not be put into a group. */
   decoded(gid: Gid, database: string, data: Uint8Array | undefined, alone: boolean): void;
-  /** An own transaction cannot be sent to the other nodes, and must be aborted. */
+  /** A local transaction cannot be sent to the other nodes, and must be aborted. */
   undecodable(gid: Gid, error: PgError): void;
   /** The decoder found a write that bypassed the proxy. */
   bypass(name: string, xid: number, relations: readonly string[]): void;
-  /** WAL was lost before it was checked for such writes. Throws if that cannot be recorded. */
+  /** WAL was lost before it was checked for writes that bypassed the proxy. Throws if the loss cannot be recorded. */
   unseen(name: string, wal: UnseenWal): void;
 
   /** A long replay is making progress, or waits for something that will end. */
@@ -46,13 +48,13 @@ export interface ReplicaEvents {
   /** The size and duration of a successful replay, for metrics. */
   replayed(rows: number, seconds: number): void;
 
-  /** An own transaction of a group is committed, but not yet the whole group. */
+  /** A local transaction that belongs to a group is committed, but the whole group is not yet. */
   memberCommitted(gid: Gid): void;
   /** Everything up to a log entry is committed; `gid` is that entry's transaction. */
   committed(index: LogIndex, gid: Gid | undefined): void;
   rolledBack(gid: Gid): void;
-  /** A change of this database's jobs was committed, by any node. */
+  /** A transaction from any node has committed an update of this database's job queue. */
   jobsChanged(database: string): void;
-  /** Another node's transaction that changed the blocks of sequences was committed. */
+  /** A transaction from another node has committed a change to the allocation of sequence blocks. */
   sequencesChanged(database: string): void;
 }

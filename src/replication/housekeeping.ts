@@ -8,15 +8,18 @@ import { Sweeper, type SweeperOptions } from './commit/sweeper.ts';
 import { decoderDeadlock } from './decode/decoder-blockers.ts';
 
 export interface HousekeepingOptions {
-  /** By key, the first one first; undefined while PostgreSQL can't be used. */
+  /** Returns the databases by key, beginning with the first database; undefined while PostgreSQL is unavailable. */
   readonly databases: () => Databases | undefined;
-  /** Whether it is known what PostgreSQL has: not while it is being looked at anew. */
+  /** Whether PostgreSQL's commit state is known. It is not while a recovery is in progress. */
   readonly isKnown: () => boolean;
-  /** See LocalReplicaOptions. */
+  /** Whether a local prepared transaction has no waiting session, and can no longer be committed by the log. */
   readonly isAbandoned: SweeperOptions['isAbandoned'];
   readonly neededHistory: () => LogIndex;
   readonly noteCommitted: () => Promise<void>;
-  /** What to tell when PostgreSQL as it is connected to now turns out to be of no use. */
+  /**
+   * Returns a callback that reports PostgreSQL as unusable. The callback does nothing if the proxy has reconnected in
+   * the meantime.
+   */
   readonly unusable: () => (error: Error) => void;
   readonly abortBackend: (pid: number, error: ErrorReport) => Promise<boolean>;
   readonly log: Logger;
@@ -26,20 +29,21 @@ const INTERVAL = 5000;
 const STANDBY_INTERVAL = 1000;
 const DEADLOCK_INTERVAL = 1000;
 /**
- * A database that rests is seen to once in so many rounds: the questions of dozens of them would keep PostgreSQL busy.
+ * A database whose decoding is suspended is maintained only once in this many rounds. Otherwise the queries for dozens
+ * of idle databases would keep PostgreSQL busy.
  */
 const RESTING_ROUNDS = 6;
 
 type Databases = ReadonlyMap<string, DatabaseReplica>;
 
-/** What has to be seen to in the local PostgreSQL from time to time, whatever is asked of it. */
+/** Runs the periodic maintenance of the local PostgreSQL, such as advancing the history slots. */
 export class Housekeeping {
   readonly #options: HousekeepingOptions;
   readonly #stops: (() => void)[] = [];
   readonly #sweeper: Sweeper;
   #fixingGuards = false;
   #round = 0;
-  /** By the database's key. */
+  /** The bytes of WAL that each slot retains, by database key. */
   #retainedWal = new Map<string, readonly (readonly [slot: string, bytes: number])[]>();
 
   constructor(options: HousekeepingOptions) {
@@ -66,7 +70,7 @@ export class Housekeeping {
     void this.#noteProgress();
   }
 
-  /** Those whose turn it is in this round. */
+  /** Returns the databases to maintain in this round. */
   #due(databases: Databases): Databases {
     return new Map([...databases].filter(([, { rests }], i) => !rests || (this.#round + i) % RESTING_ROUNDS === 0));
   }
@@ -75,7 +79,7 @@ export class Housekeeping {
     for (const stop of this.#stops) stop();
   }
 
-  /** Bytes of WAL that PostgreSQL keeps for each of this program's slots. */
+  /** The bytes of WAL that each of the proxy's slots retains, by slot name. */
   get retainedWal(): ReadonlyMap<string, number> {
     return new Map([...this.#retainedWal.values()].flat());
   }
@@ -105,7 +109,10 @@ export class Housekeeping {
     }
   }
 
-  /** The setting may be changed at any time, and nothing that waits for it would ever say why. */
+  /**
+   * Checks that synchronous_standby_names does not match the proxy's walsenders. The setting can change at any time,
+   * and writes would then hang without an error.
+   */
   async #checkStandbys(): Promise<void> {
     const [home] = this.#options.databases()?.values() ?? [];
     const unusable = this.#options.unusable();

@@ -28,12 +28,12 @@ import { StandIns } from './apply/stand-ins.ts';
 import { OpenTransactionLocks } from './row-locks/open-locks.ts';
 import { Recovery } from './recovery.ts';
 
-/** Milliseconds that commits in progress get at shutdown: a server that hangs may never answer. */
+/** The maximum milliseconds to wait for commits in progress at shutdown. A hung server may never answer. */
 const STOP_LIMIT = 5000;
 
 /**
- * The local PostgreSQL as the cluster node sees it: all coordinated databases together, up or down as a whole. Whenever
- * the Connector has reconnected, the commit state is recovered from PostgreSQL.
+ * The cluster node's interface to the local PostgreSQL. It covers all of the cluster's databases, and is up or down as
+ * a whole. Whenever the Connector has reconnected, the commit state is recovered from PostgreSQL.
  */
 export class LocalReplica {
   readonly standIns: StandIns;
@@ -52,7 +52,7 @@ export class LocalReplica {
   readonly #history = new HistoryServer((database) => this.#databases.get(database)?.history.source);
   readonly #replays: Replays;
   readonly #rollbacks: Rollbacks;
-  /** By the key of their database. */
+  /** The pending notifications, by database key. */
   readonly #notifications = new Map<string, Notifications>();
   readonly #commits: ProvenCommits;
   readonly #housekeeping: Housekeeping;
@@ -115,7 +115,8 @@ export class LocalReplica {
       rollBack: (gid, database) => this.#rollBack(gid, database),
       over: () => {
         const { generation } = this.#connector;
-        // A rollback that the core requests from within `up` belongs to that recovery.
+        // A rollback becomes obsolete after a reconnect or when a new recovery begins. The current recovery does not
+        // count, because the core requests rollbacks from within its `up` event.
         const recovery = this.#recovery.current;
         return () =>
           generation !== this.#connector.generation || ![undefined, recovery].includes(this.#recovery.current);
@@ -155,18 +156,18 @@ export class LocalReplica {
     });
   }
 
-  /** Begins to connect, and keeps at it. */
+  /** Begins to connect to PostgreSQL, and retries until that succeeds. */
   start(): void {
     this.#connector.start();
     this.#housekeeping.start();
   }
 
-  /** Why it can't be used now; undefined while it can, or before it was tried. */
+  /** The reason why PostgreSQL is unavailable; undefined if it is available, or before the first attempt has ended. */
   get problem(): string | undefined {
     return this.#connector.problem;
   }
 
-  /** WAL that is known to be durable. */
+  /** An LSN up to which the WAL is known to be flushed. */
   get flushed(): Lsn | undefined {
     return this.#databases.home?.history.flushed;
   }
@@ -175,7 +176,9 @@ export class LocalReplica {
     return this.#connector.isUp;
   }
 
-  /** True once every write that bypassed the proxy before it connected is known. */
+  /**
+   * Whether the decoders have read all WAL that existed when the proxy connected, and so have found any bypass in it.
+   */
   get hasReadWal(): boolean {
     const { all, lost } = this.#databases;
     return this.#connector.isUp && lost.all.size === 0 && [...all.values()].every((database) => database.hasReadWal);
@@ -185,12 +188,12 @@ export class LocalReplica {
     return this.#databases.get(key);
   }
 
-  /** Also answers during a reconnect. */
+  /** Returns a database's cached state, which is available even while the database is being reconnected. */
   lastKnown(key: string): Pick<DatabaseReplica, 'received' | 'safety'> | undefined {
     return this.#databases.lastKnown(key);
   }
 
-  /** Every database's history begins here, or before; 0 where that is not known. */
+  /** The lowest log index at which any database's history begins; 0 if that is unknown. */
   get historyFrom(): LogIndex {
     return Math.min(...this.#databases.allKnown.map(({ history }) => history.source?.from ?? 0)) as LogIndex;
   }
@@ -199,12 +202,15 @@ export class LocalReplica {
     return this.#databases.allKnown.map(({ key }) => key);
   }
 
-  /** This database has jobs to be done, or the first one has, whose jobs create and drop others. */
+  /**
+   * Whether this database or the first database has unfinished jobs. The first database counts because its jobs create
+   * and drop the others.
+   */
   hasJobs(key: string): boolean {
     return this.#databases.lastKnown(key)?.hasJobs === true || this.#databases.home?.hasJobs === true;
   }
 
-  /** Transactions that wait for an apply session, and sessions at work. */
+  /** The number of transactions that wait for an apply session, and the number of busy apply sessions. */
   get applyLoad(): { queued: number; busy: number } {
     const pools = [...this.#databases.values()].map(({ pool }) => pool);
     return { queued: sum(pools.map(({ queued }) => queued)), busy: sum(pools.map(({ busy }) => busy)) };
@@ -255,12 +261,12 @@ export class LocalReplica {
     this.#options.events.readiness(problems.find((problem) => problem !== undefined));
   }
 
-  /** See Recovery.recover. */
+  /** Waits for the work in progress to end, then reads PostgreSQL's commit state and reports it with the `up` event. */
   recover(): void {
     this.#recovery.recover();
   }
 
-  // ---- lost connections that the cluster node need not know of
+  // ---- Handling lost connections
 
   #goOn({ progress }: Found): void {
     this.#commits.goOnFrom(progress);
@@ -273,7 +279,7 @@ export class LocalReplica {
     for (const index of [...commits.keys()].sort((a, b) => a - b)) this.#commit(commits.get(index)!);
     for (const [gid, database] of [...rollbacks]) this.#rollbacks.begin(gid, database);
     for (const gid of [...replays.keys()]) this.#replays.begin(gid);
-    // What was said of jobs may have been committed without having been heard of.
+    // An update of a job queue may have committed without being reported while the connections were lost.
     for (const database of this.#databases.all.keys()) this.#options.events.jobsChanged(database);
   }
 
@@ -288,15 +294,18 @@ export class LocalReplica {
     return pool.busy + pool.queued > 0 || unready !== undefined || this.#own.areIn(key) || this.#requests.areIn(key);
   }
 
-  // ---- databases that come and go
+  // ---- Adding and removing databases
 
-  /** Adds a database that nobody writes to yet. `created`: nobody ever has. Leaves nothing open when it rejects. */
+  /**
+   * Adds a database that no session writes to yet. `created` is given if the database is new, and has never been
+   * written to. Leaves no connection open if it rejects.
+   */
   async add(database: KnownDatabase, created?: Created): Promise<void> {
     if (!this.#connector.isUp) throw new Error('the local PostgreSQL is not connected');
     if (this.#databases.lastKnown(database.key) === undefined) await this.#connector.add(database, created);
   }
 
-  /** Lets go of a database, in which nothing may be under way. */
+  /** Disconnects from a database and forgets it. The database must have no work in progress. */
   async leave(key: string): Promise<void> {
     await this.#databases.lost.forget(key);
     const replica = this.#databases.get(key);
@@ -309,7 +318,7 @@ export class LocalReplica {
     this.#onReadiness();
   }
 
-  // ---- what the cluster node asks for
+  // ---- Requests from the cluster node
 
   commit(entry: DueCommit): void {
     this.#requests.commits.set(entry.index, entry);
@@ -351,7 +360,7 @@ export class LocalReplica {
     try {
       return (await (database as DatabaseReplica | undefined)?.lockQueries.allWaits()) ?? new Map<number, never>();
     } catch (error) {
-      // Whoever waits asks again.
+      // An empty result is harmless, because the callers poll again while they wait.
       this.#options.log.warn({ err: error }, 'could not query the waits for locks');
       return new Map();
     }
@@ -386,9 +395,9 @@ export class LocalReplica {
     return this.#inTheWay.overrule(pid, error);
   }
 
-  /** One of this node's own is about to be prepared there. */
+  /** Makes sure that the database is being decoded, because a local transaction is about to be prepared in it. */
   expectWrite(database: string): void {
-    // The reader of one that has just been connected to is awake.
+    // There is no need to await a reconnect: a newly opened database starts with its decoder running.
     void this.#databases.lost.need(database);
     this.#databases.get(database)?.expectWrite();
   }
@@ -405,7 +414,10 @@ export class LocalReplica {
     this.#held.letGo(gid);
   }
 
-  /** The decoder gets nothing that is not durable, and no PREPARE makes this so. */
+  /**
+   * Flushes the WAL so that the decoder sees an unprepared transaction. A walsender reads only flushed WAL, and such a
+   * transaction has no PREPARE TRANSACTION that would flush it.
+   */
   showHeld(gid: Gid): void {
     this.#databases
       .getOrHome(this.#held.databaseOf(gid) ?? '')
@@ -415,7 +427,7 @@ export class LocalReplica {
       });
   }
 
-  /** A transaction that is about to be prepared may have locked rows or tables since a position in the WAL. */
+  /** Records that a transaction about to be prepared may have locked rows or tables after the LSN `since`. */
   carryLocks(gid: Gid, since: Lsn): void {
     this.#own.carryLocks(gid, since);
   }
@@ -447,27 +459,29 @@ export class LocalReplica {
     this.#history.forget(reader, database);
   }
 
-  /** Bytes of WAL that PostgreSQL keeps for each of this program's slots. */
+  /** The bytes of WAL that each of the proxy's slots retains, by slot name. */
   get retainedWal(): ReadonlyMap<string, number> {
     return this.#housekeeping.retainedWal;
   }
 
-  /** Bytes of this server's WAL since about what a node has committed that is at this index. */
+  /** Returns the approximate number of bytes of WAL that this server has written since it committed a log entry. */
   walSince(index: LogIndex): number {
     return Math.max(0, ...[...this.#databases.values()].map((database) => database.history.walSince(index)));
   }
 
-  /** PostgreSQL is sure to say after a restart that everything up to here is committed; Infinity: of all that is. */
+  /**
+   * The log index up to which PostgreSQL can prove all commits after a restart. Infinity if it can prove every commit.
+   */
   get provenCommitted(): LogIndex {
     return this.#commits.proven;
   }
 
-  /** See CommitHolds. */
+  /** Runs `read` while commits are paused; see CommitPauses. */
   holdCommits<T>(limit: number, look: () => Promise<T>): Promise<HeldLook<T>> {
     return this.#holds.run(limit, look);
   }
 
-  // ---- what PostgreSQL reports
+  // ---- Results from PostgreSQL
 
   #onCommitted(index: LogIndex): void {
     this.#commits.onCommitted(index);

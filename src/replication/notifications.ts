@@ -5,17 +5,23 @@ import type { Logger } from '../runtime/log.ts';
 import { literal } from '../runtime/sql-text.ts';
 import type { ServerConnection } from '../postgres/connection.ts';
 
-/** Bytes that are too many for PostgreSQL, in the encoding of the database: so characters that are too many in any. */
+/**
+ * PostgreSQL requires a channel and a payload to be shorter than these numbers of bytes, in the database's encoding. A
+ * text with this many characters is therefore too long in every encoding.
+ */
 const LONGEST_CHANNEL = 64;
 const LONGEST_PAYLOAD = 8000;
 
-/** In one VALUES list. */
+/** The maximum number of notifications in one VALUES list. */
 const AT_ONCE = 1000;
 
-/** Milliseconds for which a session waits for its notifications, or these for their session. */
+/**
+ * The maximum milliseconds that a session waits for the delivery of its notifications, and that a deferred delivery
+ * waits for its session.
+ */
 const PATIENCE = 1000;
 
-/** Something that happens once, and is not waited for beyond PATIENCE. */
+/** A one-time event. A wait for it ends after WAIT_TIMEOUT at the latest. */
 class Moment {
   readonly #waiters: (() => void)[] = [];
 
@@ -34,23 +40,26 @@ class Moment {
   }
 }
 
-/** What one transaction notifies. */
+/** The notifications of one transaction. */
 interface Said {
-  /** As the messages in the WAL have them. A transaction says the same only once ("NOTIFY"). */
+  /**
+   * The contents of the logical messages: channel, a zero byte, and payload. This is a set because NOTIFY delivers
+   * identical notifications of one transaction only once.
+   */
   readonly messages: Set<string>;
-  /** The process ID of its session, where that is one of this server. */
+  /** The process ID of the sending backend, if the transaction ran on this node. */
   sender?: string;
 }
 
 /**
- * What the transactions of one database notify, for the listeners of this node: kept until each transaction is
- * committed here, and then until PostgreSQL has it. Only in memory, since whoever listens through this proxy has to
- * connect anew when that is gone. It outlives the connections to PostgreSQL.
+ * Delivers the notifications of one database's transactions to this node's listeners. They are kept until their
+ * transaction has committed locally and they have been sent to PostgreSQL, even across a reconnect. They need not be
+ * durable, because listeners lose their sessions when the proxy stops.
  */
 export class Notifications {
   readonly #log: Logger;
   readonly #waiting = new Map<Gid, Said>();
-  /** In the order of the commits. */
+  /** The undelivered notifications of committed transactions, in commit order. */
   readonly #due = new Map<Gid, Said & { readonly delivery: Moment }>();
   readonly #heldBack = new Map<Gid, Moment>();
   #delivering = false;
@@ -59,7 +68,7 @@ export class Notifications {
     this.#log = log;
   }
 
-  /** A transaction of this node that is not committed yet says this as well. */
+  /** Adds a logical message of an uncommitted local transaction: a notification, or the sender's process ID. */
   add(gid: Gid, message: Buffer): void {
     const sender = senderIn(message);
     if (sender === undefined) this.addReplayed(gid, message);
@@ -67,8 +76,9 @@ export class Notifications {
   }
 
   /**
-   * The same of another node. Its sender's process ID may be that of a listener here, which would take the notification
-   * for its own. So it comes with that of the connection that delivers it, which no client has.
+   * Adds a notification of another node's transaction. The sender's process ID is not kept: a local listener may have
+   * the same ID, and would mistake the notification for its own. Listeners see the ID of the delivering connection
+   * instead, which no client has.
    */
   addReplayed(gid: Gid, message: Buffer): void {
     if (isNotification(message)) this.#of(gid).messages.add(message.toString());
@@ -80,18 +90,21 @@ export class Notifications {
     return said;
   }
 
-  /** It will not be committed, or says something else. */
+  /** Discards a transaction's notifications, because it is being rolled back or its replay has failed. */
   forget(gid: Gid): void {
     this.#waiting.delete(gid);
     this.#letGo(gid);
   }
 
-  /** Its session begins or ceases to listen at this commit, and `release` says when it has. */
+  /**
+   * Defers the delivery of a transaction's notifications until `release`, because the transaction's LISTEN or UNLISTEN
+   * must take effect first.
+   */
   holdBack(gid: Gid): void {
     this.#heldBack.set(gid, new Moment());
   }
 
-  /** Resolves as `delivery` does. */
+  /** Allows a deferred delivery, and waits for it as `delivery` does. */
   async release(gid: Gid): Promise<void> {
     this.#letGo(gid);
     await this.delivery(gid);
@@ -102,12 +115,15 @@ export class Notifications {
     this.#heldBack.delete(gid);
   }
 
-  /** Until PostgreSQL has what this committed transaction says. Undefined where nothing is to be waited for. */
+  /**
+   * Waits until a committed transaction's notifications have been sent to PostgreSQL, or until WAIT_TIMEOUT. Returns
+   * undefined if none are due, or if their delivery is deferred.
+   */
   delivery(gid: Gid): Promise<void> | undefined {
     return this.#heldBack.has(gid) ? undefined : this.#due.get(gid)?.delivery.awaited();
   }
 
-  /** To be called in the order of the commits. */
+  /** Queues a committed transaction's notifications for delivery. Calls must be in commit order. */
   committed(gid: Gid): void {
     const said = this.#waiting.get(gid);
     if (said === undefined) return this.#letGo(gid);
@@ -120,15 +136,16 @@ export class Notifications {
   }
 
   /**
-   * Tells PostgreSQL, one transaction after the other: two that say the same are heard twice. What a connection was
-   * lost with is said again by the next one, so rather twice than never.
+   * Sends the due notifications to PostgreSQL. Each transaction gets its own query, so that identical notifications of
+   * different transactions are not merged. Delivery is at least once: if the connection is lost during a query, the
+   * next connection repeats it.
    */
   async deliver(connected: Promise<ServerConnection>): Promise<void> {
     if (this.#delivering) return;
     this.#delivering = true;
     try {
       const connection = await connected;
-      // Meets those as well that are added meanwhile.
+      // A Map iterator also visits the entries that are added during the loop.
       for (const [gid, said] of this.#due) {
         await this.#heldBack.get(gid)?.awaited();
         this.#letGo(gid);
@@ -148,8 +165,8 @@ export class Notifications {
 }
 
 /**
- * Anybody can write such a message. One that pg_notify() would not have written says nothing: PostgreSQL would refuse
- * it, and with it all others of the transaction.
+ * Whether a logical message is a valid notification. Any user can emit a message with the notification prefix. Invalid
+ * messages are ignored, because PostgreSQL's error would also discard the transaction's other notifications.
  */
 function isNotification(message: Buffer): boolean {
   const parts = isUtf8(message) ? message.toString().split('\0') : [];
@@ -159,7 +176,7 @@ function isNotification(message: Buffer): boolean {
   return isShorter(channel, LONGEST_CHANNEL) && isShorter(payload, LONGEST_PAYLOAD);
 }
 
-/** Counts code points, because the escape of one byte has a length of 2. */
+/** Compares the length in code points. `text.length` can be too high: an escaped byte takes two UTF-16 code units. */
 const isShorter = (text: string, limit: number): boolean => text.length < limit || Array.from(text).length < limit;
 
 const senderIn = (message: Buffer): string | undefined =>
@@ -168,7 +185,9 @@ const senderIn = (message: Buffer): string | undefined =>
 const withSender = ({ messages, sender }: Said): string[] =>
   sender === undefined ? [...messages] : [`${SENDER_CHANNEL}\0${sender}`, ...messages, `${SENDER_CHANNEL}\0`];
 
-/** Several statements in one Query are one transaction. */
+/**
+ * Returns the SQL that sends these notifications. Its statements go in one Query message, so they are one transaction.
+ */
 function notify(messages: readonly string[]): string {
   const statements: string[] = [];
   for (let from = 0; from < messages.length; from += AT_ONCE) {

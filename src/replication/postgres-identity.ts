@@ -4,15 +4,15 @@ import type { ControlClient } from '../postgres/control-client.ts';
 export interface PostgresIdentity {
   readonly systemIdentifier: string;
   readonly timeline: number;
-  /** Log index and WAL position that it was seen to have made durable. */
+  /** The log index and the WAL position that were observed to be durable on the server. */
   readonly committed: LogIndex;
   readonly flushed: Lsn;
 }
 
-/** What a PostgreSQL says of itself. */
+/** The identity and state that were read from a PostgreSQL server. */
 export interface FoundPostgres extends PostgresIdentity {
   readonly inRecovery: boolean;
-  /** Its mark, if it was ever part of a cluster. */
+  /** The row of `multimaster.membership`; undefined if the server has never been part of a cluster. */
   readonly mark: { readonly cluster: string; readonly node: number; readonly log: string } | undefined;
 }
 
@@ -29,8 +29,8 @@ SELECT pg_catalog.pg_is_in_recovery() AS in_recovery,
    WHERE roname LIKE 'pgmm\\_commit\\_%')::pg_catalog.text AS committed`;
 
 /**
- * The timeline that is being written now; pg_control has the last checkpoint's. What is written and not flushed may be
- * lost yet.
+ * The timeline is taken from the current WAL file's name, because pg_control has only that of the last checkpoint. The
+ * flush position is used because WAL that is written but not flushed can still be lost.
  */
 const WAL = `
 SELECT pg_catalog.substr(pg_catalog.pg_walfile_name(flushed), 1, 8) AS timeline, flushed::pg_catalog.text
@@ -40,7 +40,7 @@ const UNTOUCHED = `
 SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_replication_origin WHERE pg_catalog.starts_with(roname, 'pgmm_'))
   AND NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE pg_catalog.starts_with(slot_name, 'pgmm_')) AS untouched`;
 
-/** What this server says of itself. Reads only, and nothing that the proxy would have to install first. */
+/** Reads the server's identity. This writes nothing, and works before the proxy's schema is installed. */
 export async function readPostgresIdentity(client: ControlClient): Promise<FoundPostgres> {
   const server = (await client.ask<Row>(SERVER)).rows[0];
   const common = {
@@ -54,7 +54,7 @@ export async function readPostgresIdentity(client: ControlClient): Promise<Found
   return { ...common, timeline: parseInt(wal.timeline, 16), flushed: parseLsn(wal.flushed) };
 }
 
-/** Whether no proxy has ever left anything in this server, whichever of its databases are gone since. */
+/** Whether the server has no replication origin or slot of a proxy. Origins remain even if databases are dropped. */
 export async function isUntouched(client: ControlClient): Promise<boolean> {
   const { rows } = await client.ask<{ untouched: boolean }>(UNTOUCHED);
   return rows[0].untouched;
@@ -71,7 +71,7 @@ async function readMark(client: ControlClient): Promise<FoundPostgres['mark']> {
   return marks.rows.at(0);
 }
 
-/** Marks the server as this node's, for good. The table must be there (catalog/sql/base/schema.sql). */
+/** Permanently marks the server as this node's. The table from catalog/sql/base/schema.sql must already exist. */
 export async function markPostgres(
   client: ControlClient,
   { cluster, node, log }: NonNullable<FoundPostgres['mark']>,

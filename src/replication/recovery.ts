@@ -12,7 +12,7 @@ import type { ProvenCommits } from './commit/proven-commits.ts';
 import type { Rollbacks } from './commit/rollbacks.ts';
 import type { LocalReplicaOptions } from './replica-options.ts';
 
-/** The commit state of PostgreSQL. Everything up to `committed` is committed, and what `progress` lists. */
+/** The commit state of PostgreSQL. All entries up to `committed` are committed; `progress` may list later ones too. */
 interface Recovered extends Found {
   readonly committed: LogIndex;
 }
@@ -44,7 +44,7 @@ export class Recovery {
     return this.#recovering;
   }
 
-  /** Lets everything that runs come to its end, then reports what PostgreSQL has. */
+  /** Waits for the work in progress to end, then reads PostgreSQL's commit state and reports it with the `up` event. */
   recover(): void {
     this.#parts.connector.giveUp();
     if (!this.#parts.connector.isUp) return;
@@ -75,7 +75,7 @@ export class Recovery {
     this.#parts.requests.clear();
     this.#parts.committer.reset(this.#parts.connector.lanes);
     this.#options.log.info({ committed, prepared: prepared.size }, 'recovered commit state from PostgreSQL');
-    // What the core throws is no trouble with PostgreSQL, and must stop the process.
+    // This call is outside the try block: an error from the core is no failure of PostgreSQL, and must end the process.
     this.#options.events.up(committed, progress, prepared);
   }
 
@@ -102,19 +102,22 @@ export class Recovery {
     return { progress: new CommitProgress(furthest(positions)), prepared };
   }
 
-  /** Resolves when nothing is in progress any more; lost connections do nothing any more. */
+  /** Stops the committer, and resolves when no commit, replay or rollback is in progress, even on a lost connection. */
   async becomesQuiet(): Promise<void> {
     await this.#parts.committer.stop();
     await Promise.all([...this.#parts.databases.values()].map(({ pool }) => pool.quiesce()));
     await this.#parts.rollbacks.settled();
   }
 
-  /** Returns the outcome of all requests in progress; undefined if the cluster node has to recover instead. */
+  /**
+   * Reads the commit state after a reconnect, and adjusts the interrupted requests so that they can be resumed. Returns
+   * undefined if a full recovery is needed instead.
+   */
   async findOut(opening: ReadonlyMap<string, DatabaseReplica>): Promise<Found | undefined> {
     const { mending } = this.#parts.connector;
     const opened = [...opening.values()];
     if (mending === undefined || opened.some(({ unready }) => unready !== undefined)) return undefined;
-    // What they were still at was ended when the new ones were made.
+    // This wait is short, because opening the new connections has terminated the backends of the old ones.
     await this.becomesQuiet();
     const found = await this.#ask(opened);
     const { progress, prepared } = found;
@@ -125,7 +128,8 @@ export class Recovery {
       if (rest === undefined) return undefined;
       this.#parts.requests.commits.set(index, rest);
     }
-    // Whether such a replay had found all its rows is not known.
+    // Roll back interrupted replays that got as far as PREPARE, so that they run again. Their replies were lost, so it
+    // is unknown whether they found all their rows.
     for (const gid of this.#parts.requests.replays.keys()) {
       const database = prepared.get(gid);
       if (database !== undefined) await opening.get(database)?.rollbackPrepared(gid);

@@ -8,9 +8,9 @@ import type { ReplicaEvents } from './events.ts';
 
 export interface LocalReplicaOptions {
   readonly cluster: string;
-  /** Those of the cluster, as the server has them now; the first one keeps what concerns no single database. */
+  /** Returns the cluster's databases that currently exist on the server, beginning with the first database. */
   readonly databases: () => Promise<readonly KnownDatabase[]>;
-  /** Whether a database of this key was the cluster's, and is not there any more. */
+  /** Whether the database with this key belonged to the cluster and has been dropped. */
   readonly isDropped: (key: string) => boolean;
   readonly database: Pick<
     DatabaseReplicaOptions,
@@ -27,21 +27,21 @@ export interface LocalReplicaOptions {
     | 'retention'
     | 'guard'
   >;
-  /** In which order PostgreSQL commits what was decided. */
+  /** The order in which decided transactions are committed (docs/internals/commit-order.md). */
   readonly order: 'strict' | 'relaxed';
-  /** The lowest log index from which some node may ask to go on; 0 while that is not known. */
+  /** Returns the lowest log index from which some node may have to catch up; 0 while that is unknown. */
   readonly neededHistory: () => LogIndex;
   readonly spool: TransactionSpool;
-  /** Milliseconds after which a replay that isn't done is checked for lock waits. */
+  /** The milliseconds after which an unfinished replay is checked for lock waits. */
   readonly conflictCheckAfter: number;
   /** Milliseconds to reconnect before PostgreSQL is reported as down. Other nodes wait for votes meanwhile. */
   readonly mendingLimit: number;
   readonly log: Logger;
   readonly events: ReplicaEvents;
   readonly admission: ServerCheck;
-  /** Whether a decoded transaction is one of this run's. */
+  /** Whether this run of the proxy began the transaction. */
   readonly isOwn: (gid: Gid) => boolean;
-  /** True for an own prepared transaction that no session waits for, and that the log can no longer commit. */
+  /** Whether a local prepared transaction has no waiting session, and can no longer be committed by the log. */
   readonly isAbandoned: (gid: Gid) => boolean;
   readonly victim: (pid: number) => ConflictVictim | undefined;
   readonly waitsForAdvisoryLock: (pid: number) => boolean;

@@ -10,21 +10,24 @@ import { Mending } from './mending.ts';
 import type { Found } from '../commit/open-requests.ts';
 import type { LocalReplicaOptions } from '../replica-options.ts';
 
-/** Of a database that nobody has ever written to. */
+/** The options for adding a database that was just created, and has never been written to. */
 export interface Created {
   readonly isUnwanted: () => boolean;
 }
 
-/** Who works over the connections. */
+/** The state and callbacks that the Connector needs from its owner, the LocalReplica. */
 interface ConnectionUser {
-  /** Those that were asked for and are not done. */
+  /** The commits that were requested and have not finished. */
   readonly commits: ReadonlyMap<LogIndex, DueCommit>;
   readonly databaseOptions: (known: KnownDatabase, generation: number) => DatabaseReplicaOptions;
   readonly isBusy: (replica: DatabaseReplica) => boolean;
   readonly isRecovering: () => boolean;
   readonly stopCommits: () => void;
   readonly becomesQuiet: () => Promise<void>;
-  /** What became of all that was under way, by the new connections; undefined where it can't go on with that. */
+  /**
+   * Uses the new connections to determine the outcome of the requests that were in progress. Resolves to undefined if
+   * they cannot be resumed, so that a full recovery is needed.
+   */
   readonly findOut: (opening: ReadonlyMap<string, DatabaseReplica>) => Promise<Found | undefined>;
   readonly connected: (found: Found | undefined) => void;
   readonly readinessChanged: () => void;
@@ -34,40 +37,45 @@ interface ConnectionUser {
 const RECONNECT_DELAY = 500;
 const MEND_DELAY = 50;
 /**
- * Milliseconds that lost connections have to come to an end by themselves: a replay may wait for a client's lock for
- * hours.
+ * The maximum milliseconds to wait for work on the old connections to end before reconnecting. The limit is needed
+ * because a replay may wait for a client's lock for hours.
  */
 const QUIET_LIMIT = 500;
-/** Databases that are opened at a time. */
+/** The number of databases that are opened in parallel. */
 export const OPENED_AT_ONCE = 4;
 
 /**
- * Connects to the coordinated databases, and again when a connection is lost: then all is set up anew, or only that
- * database where it was idle. Where that is quickly done its user goes on after a pause (Mending); otherwise it is told
- * that PostgreSQL is down.
+ * Connects to the cluster's databases in the local PostgreSQL, and reconnects after a connection is lost. If the
+ * affected database was idle, only that database is reopened; otherwise all are. If reconnecting finishes within the
+ * ReconnectWindow, the interrupted requests resume. Otherwise PostgreSQL is reported as down.
  */
 export class Connector {
   readonly #options: LocalReplicaOptions;
   readonly #databases: DatabasesInUse;
   readonly #user: ConnectionUser;
-  /** Keys of those that could not be connected to by themselves: the node does not go on without them once more. */
+  /**
+   * The keys of the databases whose background reconnect failed. The next full reconnect must open them before the node
+   * continues.
+   */
   readonly #failing = new Set<string>();
   /**
-   * Those that are being connected to; meanwhile `#databases` has the lost ones for as long as that is to be mended.
+   * The databases that the current attempt has opened so far. During a reconnect window, `#databases` still has the
+   * old, closed replicas.
    */
   #opening = new Map<string, DatabaseReplica>();
   #mending: Mending | undefined;
   /**
-   * With their databases: what was released while connections were made anew, whose decoders may have met it already.
+   * The transactions that were released during a reconnect, with their database keys. They are released again
+   * afterwards, because a new decoder may have read them in the meantime.
    */
   readonly #released = new Map<Gid, string>();
-  /** Counts the times that everything was set up: what an earlier one still reports is out of date. */
+  /** Incremented at each connection attempt and each loss, so that events from older connections can be ignored. */
   #generation = 0;
   #up = false;
   #problem: string | undefined;
   #lostBy: Error | undefined;
   #stopped = false;
-  /** Committers at work since PostgreSQL was connected to. */
+  /** The number of parallel committers, which is chosen when connecting to PostgreSQL. */
   #lanes = 1;
 
   constructor(options: LocalReplicaOptions, databases: DatabasesInUse, user: ConnectionUser) {
@@ -80,7 +88,7 @@ export class Connector {
     void this.#connect();
   }
 
-  /** Makes no more connections; those that are there stay. */
+  /** Stops reconnecting. Existing connections stay open. */
   stop(): void {
     this.#stopped = true;
     this.#mending?.end();
@@ -110,7 +118,7 @@ export class Connector {
     return this.#lanes;
   }
 
-  /** The changes of one of the node's own transactions are not needed any more. */
+  /** Lets the live slot advance past a local transaction whose changes are no longer needed. */
   release(gid: Gid, database: string): void {
     this.#databases.get(database)?.release(gid);
     if (!this.#up) this.#released.set(gid, database);
@@ -129,7 +137,7 @@ export class Connector {
           this.giveUp();
           await this.#openRest(later.splice(0), generation);
         }
-        // Some may have been let go of meanwhile.
+        // Skip databases that were removed from the cluster in the meantime.
         const lost = later.filter(({ known }) => this.#databases.lastKnown(known.key) !== undefined);
         this.#databases.replace(this.#opening);
         this.#opening = new Map();
@@ -145,7 +153,7 @@ export class Connector {
         this.#user.connected(found);
         return;
       } catch (error) {
-        // Once one connection is lost the others are closed, and fail by that.
+        // Report the original cause. Losing one connection closes the others, which then fail with secondary errors.
         const { message } = (generation === this.#generation ? undefined : this.#lostBy) ?? (error as Error);
         const level = error instanceof AwaitsCopy ? 'info' : 'warn';
         if (message !== reported) this.#options.log[level](`could not connect to the local PostgreSQL yet: ${message}`);
@@ -160,11 +168,14 @@ export class Connector {
     }
   }
 
-  /** Gives those that need not be there for the node to go on after lost connections. */
+  /**
+   * Opens the databases that the node needs before it can continue. Returns the others, which were idle and can be
+   * reconnected in the background.
+   */
   async #openNeeded(generation: number): Promise<LostDatabase[]> {
     const [home, ...others] = await this.#options.databases();
     const { admission, order, log, database } = this.#options;
-    // Whether this server is this node's is found out in the first one.
+    // Open the first database before the others, because it is used to check that the server belongs to this node.
     const first = await DatabaseReplica.open({ ...this.#user.databaseOptions(home, generation), admission });
     this.#opening.set(home.key, first);
     const needed: KnownDatabase[] = [];
@@ -175,7 +186,7 @@ export class Connector {
       else later.push({ known, replica });
     }
     const opened = [first, ...(await this.#open(needed, generation))];
-    // The number has to suit all of them.
+    // The number of lanes must be usable in every database, so it can change only when all of them are open.
     if (later.length === 0) this.#lanes = await chooseLanes(opened, { order, committers: database.committers, log });
     for (const one of opened) await one.openCommitters(this.#lanes);
     this.mustBeCurrent(generation);
@@ -209,7 +220,10 @@ export class Connector {
     if (generation !== this.#generation || this.#stopped) throw new Error('connection lost while connecting');
   }
 
-  /** `isLost`: a connection was, and nothing else is wrong. */
+  /**
+   * Closes all connections and begins to reconnect. `isLost` means that a lost connection is the only problem; if it is
+   * false, PostgreSQL is reported as down immediately.
+   */
   onClosed(error: Error, generation: number, isLost = true): void {
     if (generation !== this.#generation || this.#stopped) return;
     this.#generation += 1;
@@ -220,8 +234,8 @@ export class Connector {
     const wasUp = this.#up;
     this.#up = false;
     for (const database of [...this.#databases.values(), ...this.#opening.values()]) database.close();
-    if (!wasUp) return; // the connecting under way notices
-    // What is decided from here on must not be sent to where the others may be lost.
+    if (!wasUp) return; // #connect is running, and will retry
+    // Stop the committer, so that no later commit is sent while earlier ones may have been lost.
     this.#user.stopCommits();
     if (isLost && !this.#user.isRecovering())
       this.#mending = new Mending(this.#user.commits.keys(), this.#options.mendingLimit, () => this.giveUp());
@@ -229,7 +243,10 @@ export class Connector {
     setTimeout(() => void this.#connect(), this.#mending === undefined ? RECONNECT_DELAY : 0);
   }
 
-  /** The connections could not be made anew in time, or something is missing. */
+  /**
+   * Ends the reconnect window, if there is one, and reports PostgreSQL as down. Called when reconnecting takes too
+   * long, or when the interrupted requests cannot be resumed.
+   */
   giveUp(): void {
     if (this.#mending === undefined) return;
     this.#endMending();
@@ -242,8 +259,9 @@ export class Connector {
   }
 
   /**
-   * Scripts end all sessions of a database before they drop it, the proxy's own among them. Where nothing was under way
-   * in it, the other databases need not notice.
+   * Handles a lost connection to one database. If that database was idle and is not the first, the others stay
+   * connected. This case is common: scripts terminate all sessions of a database, including the proxy's, before they
+   * drop it.
    */
   onDatabaseClosed(database: KnownDatabase, error: Error, generation: number): void {
     const { key } = database;
@@ -262,7 +280,7 @@ export class Connector {
     try {
       await this.add(database);
     } catch (error) {
-      // Whoever has taken it off the list is about to drop it.
+      // Ignore the failure if a full reconnect has begun, or if the database was removed in order to be dropped.
       if (generation !== this.#generation || !this.#databases.lost.all.has(key)) return;
       this.#failing.add(key);
       this.onClosed(error as Error, generation);
@@ -301,7 +319,7 @@ export class Connector {
   }
 }
 
-/** The ordinary state of a node that joins. */
+/** The server is waiting for a copy of another node's data. This is normal for a joining node. */
 export class AwaitsCopy extends Error {
   override readonly name = 'AwaitsCopy';
 

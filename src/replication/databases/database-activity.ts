@@ -12,7 +12,10 @@ export async function isWritten(control: ControlClient): Promise<boolean> {
   return (await control.ask(IS_WRITTEN)).rowCount !== 0;
 }
 
-/** By PostgreSQL's statistics, which hear of a change some seconds after its commit. Null where they are off. */
+/**
+ * Returns the number of changed rows in the database's cumulative statistics, which lag a few seconds behind commits.
+ * Returns null if track_counts is off.
+ */
 export async function countChangedRows(control: ControlClient, oid: string): Promise<string | null> {
   return (await control.ask<{ changed: string | null }>(CHANGED_ROWS, [oid])).rows[0].changed;
 }

@@ -3,8 +3,8 @@ import type { DatabaseReplica } from '../database-replica.ts';
 import { LostDatabases, type LostDatabasesOptions } from './lost-databases.ts';
 
 /**
- * The coordinated databases of the local PostgreSQL that are connected to, by key; and those that are being connected
- * to anew by themselves.
+ * The cluster's databases in the local PostgreSQL, by key. `all` has the connected databases, and `lost` has those that
+ * are being reconnected in the background.
  */
 export class DatabasesInUse {
   readonly lost: LostDatabases;
@@ -18,7 +18,7 @@ export class DatabasesInUse {
     return this.#all;
   }
 
-  /** The first one, which keeps what concerns no single database. */
+  /** The first database, which stores the cluster's own records. */
   get home(): DatabaseReplica | undefined {
     return this.#all.values().next().value;
   }
@@ -27,19 +27,21 @@ export class DatabasesInUse {
     return this.#all.get(key);
   }
 
-  /** Also of one that is lost: only for what it knows. */
+  /** Like `get`, but also returns the closed replica of a lost database. Use the result only for its cached state. */
   lastKnown(key: string): DatabaseReplica | undefined {
     return this.get(key) ?? this.lost.all.get(key)?.replica;
   }
 
-  /** The same of all. */
+  /**
+   * The replicas of all databases, including the closed replicas of lost ones. Use them only for their cached state.
+   */
   get allKnown(): DatabaseReplica[] {
     return [...this.#all.values(), ...[...this.lost.all.values()].map(({ replica }) => replica)];
   }
 
   /**
-   * What is passed over of a database that is not here any more is prepared and committed in the first one, where it
-   * does nothing.
+   * Returns the database, or the first database if it no longer exists here. A transaction of such a database is
+   * replaced by an empty one, which is prepared and committed in the first database.
    */
   getOrHome(key: string): DatabaseReplica | undefined {
     return this.get(key) ?? this.home;
@@ -58,13 +60,16 @@ export class DatabasesInUse {
     this.#all.delete(key);
   }
 
-  /** Takes these in place of all others. */
+  /** Replaces the connected databases, and forgets the lost ones. */
   replace(all: Map<string, DatabaseReplica>): void {
     this.#all = all;
     this.lost.clear();
   }
 
-  /** What is to be committed in a database that is being connected to anew waits for that, and all behind it. */
+  /**
+   * Returns a lane's connection to a database. If the database is being reconnected, its commits wait for that, and so
+   * delay the commits that follow.
+   */
   committer(key: string, lane: number): CommitConnection | undefined {
     const returning = this.lost.need(key);
     if (returning === undefined) return this.getOrHome(key)?.committer(lane);

@@ -4,20 +4,22 @@ import type { Gid } from '../../runtime/ids.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 
 /**
- * A database of the cluster. What the decision log calls it, its _key_, stays the same for as long as the database
- * exists, under whatever name: so a node that was away can tell a database from another one that had its name before,
- * or has it now. The key of one that was there before the cluster is its name; one that was created through a proxy has
- * another.
+ * A database of the cluster. The decision log identifies it by its _key_, which does not change when the database is
+ * renamed. A returning node can therefore distinguish two databases that had the same name at different times. If the
+ * database predates the cluster, the key is its original name; otherwise `newKey` generates it.
  */
 export interface KnownDatabase {
   readonly key: string;
   readonly name: string;
 }
 
-/** Nothing was created through a proxy under such a name by accident: a database's own name is not taken for a key. */
+/**
+ * Matches the suffix that `newKey` appends. It is unusual enough that no ordinary database name is mistaken for a
+ * generated key.
+ */
 const KEY = /#\d+\.[0-9a-z]+\.[0-9a-z]+$/;
 
-/** The key of a database that is created by the job of this name, which never repeats. */
+/** Returns the key for a new database. It is unique because it is derived from the gid of the creating job. */
 export function newKey(name: string, job: Gid): string {
   const [, , node, epoch, sequence] = job.split(':');
   return `${name}#${node}.${epoch}.${sequence}`;
@@ -27,20 +29,24 @@ export function newKey(name: string, job: Gid): string {
 export const isCreated = (key: string): boolean => KEY.test(key);
 
 /**
- * Keys are noted down where all databases of a server see them, dumps don't, and copies of the data directory do: as
- * replication origins without a position, which are nothing but names. By the database's object id, so that they go
- * along when it is renamed.
+ * The prefix of the replication origins that store database keys, as `<prefix><database OID>_<key in hex>`. These
+ * origins have no position; only their names are used. Origins suit this purpose because they are visible from every
+ * database, and are included in physical copies but not in dumps. Using the OID lets a key survive a rename.
  */
 const LABEL = 'pgmm_database_';
 /**
- * What was there before the cluster, and was dropped or renamed through a proxy, though the configuration may still
- * name it.
+ * The origin name prefix that marks a database that predates the cluster, and was dropped or renamed through a proxy.
+ * The configuration may still list its name.
  */
 const FORMER = 'pgmm_former_';
-/** What the configuration named, and did not while others went on committing there: it lacks that. */
+/**
+ * The origin name prefix that marks a database that has missed commits, because this node's configuration did not list
+ * it for some time.
+ */
 const LEFT_OUT = 'pgmm_left-out_';
 /**
- * By key: what the other nodes have dropped, and this one is about to; it lacks what was committed there in between.
+ * The origin name prefix that marks, by key, a database that the other nodes have dropped and this node is about to
+ * drop. Its last transactions were skipped during catch-up, so its data is incomplete.
  */
 const HOLLOW = 'pgmm_hollow_';
 
@@ -61,7 +67,7 @@ WHERE o.roname ~ '^(${FORMER}|${LEFT_OUT}|${HOLLOW})' OR (
   pg_catalog.starts_with(o.roname, '${LABEL}')
   AND NOT EXISTS (SELECT FROM pg_catalog.pg_database d WHERE pg_catalog.starts_with(o.roname, '${LABEL}' || d.oid || '_')))`;
 
-/** A database as the server has it; `key` where one was noted down. */
+/** A database that exists on the server. `key` is undefined if no key is recorded for it. */
 export interface FoundDatabase {
   readonly name: string;
   readonly allowed: boolean;
@@ -71,17 +77,17 @@ export interface FoundDatabase {
 
 export interface FoundDatabases {
   readonly present: readonly FoundDatabase[];
-  /** Names that the configuration may give, and that are none of the cluster's any more. */
+  /** The names of databases that were dropped or renamed through a proxy. The configuration may still list them. */
   readonly former: ReadonlySet<string>;
-  /** Keys of databases that were dropped past the proxy. */
+  /** The keys of databases that were dropped directly on PostgreSQL, bypassing the proxy. */
   readonly missing: readonly string[];
-  /** Names of databases that lack something, as they were not the cluster's for a while. */
+  /** The names of databases that have missed commits, because the configuration did not list them for some time. */
   readonly leftOut: readonly string[];
-  /** Keys of databases that are about to be dropped, and lack something until then. */
+  /** The keys of databases that are about to be dropped, and whose last transactions were skipped during catch-up. */
   readonly hollow: readonly string[];
 }
 
-/** Reads only. */
+/** Reads the server's databases, and the keys and markers that are recorded for them. */
 export async function findDatabases(client: Pick<ControlClient, 'ask'>): Promise<FoundDatabases> {
   const { rows } = await client.ask<Omit<FoundDatabase, 'key'> & { label: string | null }>(FOUND);
   const others = (await client.ask<{ name: string }>(NAMES)).rows.map(({ name }) => name);
@@ -94,12 +100,15 @@ export async function findDatabases(client: Pick<ControlClient, 'ask'>): Promise
   };
 }
 
-/** What a logical copy is loaded as, and what it leaves behind; see reclone/logical-copy/names.ts. */
+/**
+ * Matches the names of the databases that a logical copy loads into, and of the old databases that it has replaced; see
+ * reclone/logical-copy/names.ts.
+ */
 const COPY = /_pgmm_(?:copy|old_\w+)$/;
 
 /**
- * Which of the server's databases belong to the cluster, the first of `databases:` first. What was created through a
- * proxy does, whatever the configuration says.
+ * Returns the server's databases that belong to the cluster, beginning with the first database. `databases` is the
+ * configured list. A database that was created through a proxy belongs to the cluster even if it is not listed.
  */
 export function pickDatabases(found: FoundDatabases, databases: readonly string[]): KnownDatabase[] {
   const keys = new Set(found.present.map(({ key }) => key));
@@ -125,7 +134,7 @@ export class MissingDatabase extends Error {
   }
 }
 
-/** The same. Throws where one is missing that must be there, or lacks something. */
+/** Like `pickDatabases`, but throws if a required database is missing or has missed commits. */
 export function chooseDatabases(found: FoundDatabases, databases: readonly string[]): KnownDatabase[] {
   const keys = new Set(found.present.map(({ key }) => key));
   const known = pickDatabases(found, databases);
@@ -151,7 +160,7 @@ SELECT pg_catalog.pg_replication_origin_create(n.name) FROM (
   SELECT '${LABEL}' || d.oid || '_' || $2::pg_catalog.text AS name FROM pg_catalog.pg_database d WHERE d.datname = $1
 ) n WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_replication_origin o WHERE o.roname = n.name)`;
 
-/** From now on the database of this name is the cluster's, under this key. */
+/** Records a database's key in the server, which makes the database part of the cluster. */
 export async function noteKey(client: ControlClient, { key, name }: KnownDatabase): Promise<void> {
   await client.ask(NOTE, [name, toHex(key)]);
 }
@@ -164,12 +173,12 @@ async function note(client: ControlClient, origin: string): Promise<void> {
 }
 
 /**
- * The configuration names a database that is not the cluster's any more under that name: it was there before, and was
- * dropped or renamed.
+ * Records that a database that predates the cluster was dropped or renamed, so that its name is ignored if the
+ * configuration still lists it.
  */
 export const noteFormer = (client: ControlClient, name: string): Promise<void> => note(client, FORMER + toHex(name));
 
-/** The database of this name stays behind from now on, if there still is one. */
+/** Records that the database of this name, if it still exists, misses commits from now on. */
 export const noteLeftOut = (client: ControlClient, name: string): Promise<void> => note(client, LEFT_OUT + toHex(name));
 
 export const noteHollow = (client: ControlClient, key: string): Promise<void> => note(client, HOLLOW + toHex(key));
@@ -181,7 +190,7 @@ export async function forgetHollow(client: ControlClient, keys: readonly string[
   );
 }
 
-/** To be called before the database of this name is dropped: otherwise it would be missed. */
+/** Removes a database's recorded key. Call this before dropping the database, or it would be reported as missing. */
 export async function forgetKey(client: ControlClient, name: string): Promise<void> {
   await client.ask(
     `SELECT pg_catalog.pg_replication_origin_drop(o.roname) FROM pg_catalog.pg_replication_origin o

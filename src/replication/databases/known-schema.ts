@@ -10,30 +10,33 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 
 export interface KnownSchemaOptions {
   readonly control: ControlClient;
-  /** Everything that is written from now on stands behind this in the WAL. */
+  /** Returns an LSN that precedes all future writes. */
   readonly received: () => Lsn;
-  /** A change is about to be committed, or was. `isChanging`: some are about to be. */
+  /** Called before and after a schema change commits. `isChanging` is true while any such commit is in progress. */
   readonly changed: (isChanging: boolean) => void;
-  /** `safety` is another object. Called before anything is sent to PostgreSQL that it has to allow for. */
+  /** Called when `safety` has been replaced. For a schema change, the first call precedes its COMMIT PREPARED. */
   readonly safetyChanged?: (() => void) | undefined;
-  /** A transaction that may have changed roles is committed. Roles belong to all databases. */
+  /** Called when a transaction that may have changed roles has committed. Roles are shared by all databases. */
   readonly rolesChanged: () => void;
   readonly isClosed: () => boolean;
   readonly log: Logger;
 }
 
-/** Milliseconds without a change of the schema, after which its reach is read: a migration need not pay for that. */
+/**
+ * The milliseconds for which the schema must be unchanged before side-effect analysis runs. The delay avoids repeating
+ * the analysis after each statement of a migration.
+ */
 const STILL = 500;
 
-/** What is known of one database's schema, and the transactions that make it out of date. */
+/** Caches information about one database's schema, and tracks the transactions whose commit invalidates it. */
 export class KnownSchema {
   readonly #options: KnownSchemaOptions;
   readonly #answers: RememberedAnswers;
-  /** Transactions that change the schema, until they are committed here. */
+  /** The transactions that change the schema and are not yet committed locally. */
   readonly #ddl = new Set<Gid>();
   readonly #committingDdl = new Set<Gid>();
   readonly #roleChanges = new Set<Gid>();
-  /** Counts changes of the schema that are committed. */
+  /** The number of committed schema changes. */
   #changes = 0;
   #looking: Promise<void> | undefined;
   #safety!: SafetyNames;
@@ -45,7 +48,7 @@ export class KnownSchema {
     this.#answers = new RememberedAnswers(options.control);
   }
 
-  /** To be called once, before anything is committed. */
+  /** Loads the initial state. Must be called once, before anything is committed. */
   async read(): Promise<void> {
     this.#know(await loadSafety(this.#options.control, this.#answers));
   }
@@ -54,13 +57,13 @@ export class KnownSchema {
     return this.#safety;
   }
 
-  /** It is read when a session first needs it, so a series of schema changes does not pay for it. */
+  /** Loads the lock schema. This happens on demand, so that a series of schema changes does not reload it each time. */
   lockSchema(): Promise<LockSchema> {
-    // The processes that ask keep it themselves.
+    // Concurrent callers share one query. The result is not cached here, because the calling processes cache it.
     return (this.#lockSchema ??= loadLockSchema(this.#options.control).finally(() => (this.#lockSchema = undefined)));
   }
 
-  /** A transaction changes the schema, or may do so. */
+  /** Registers a transaction that may change the schema. */
   add(gid: Gid): void {
     this.#ddl.add(gid);
   }
@@ -69,21 +72,24 @@ export class KnownSchema {
     this.#roleChanges.add(gid);
   }
 
-  /** Makes the sessions read `lockSchema` again, which they keep for as long as `safety` is the same object. */
+  /**
+   * Makes the sessions reload `lockSchema` after a role change. They cache it for as long as `safety` is the same
+   * object, so this replaces `safety` with a copy.
+   */
   forgetRoles(): void {
     this.#lockSchema = undefined;
     this.#know({ ...this.#safety });
   }
 
-  /** The transaction will not be committed. */
+  /** Unregisters a transaction that will not be committed. */
   forget(gid: Gid): void {
     this.#ddl.delete(gid);
     this.#roleChanges.delete(gid);
   }
 
   /**
-   * COMMIT PREPARED is about to be sent: neither a replay that waits for the schema change nor a session may go on by
-   * what was known before.
+   * Called just before COMMIT PREPARED is sent. If the transaction changes the schema, the cache is marked as stale
+   * now: sessions and replays that wait for its locks continue as soon as it commits, and must not use the old schema.
    */
   committing(gid: Gid): void {
     if (!this.#ddl.has(gid)) return;
@@ -93,7 +99,8 @@ export class KnownSchema {
   }
 
   /**
-   * Everything up to a transaction is committed here: if it changed the schema, what was known of it is out of date.
+   * Called when the transaction and all earlier ones are committed locally. Reloads the cache if the transaction
+   * changed the schema.
    */
   async committed(gid: Gid): Promise<void> {
     if (this.#roleChanges.delete(gid)) this.#options.rolesChanged();
@@ -102,7 +109,7 @@ export class KnownSchema {
     await this.changed();
   }
 
-  /** The schema has changed, by such a transaction or by a job. */
+  /** Reloads the cache after a transaction or a job has changed the schema. */
   async changed(): Promise<void> {
     this.#options.changed(this.#committingDdl.size > 0);
     this.#changes += 1;
@@ -121,7 +128,7 @@ export class KnownSchema {
       this.#still = setTimeout(() => void this.#addReach(safety), STILL).unref();
   }
 
-  /** Without it writes are only slower. */
+  /** Adds the side-effect analysis to `safety`. A failure is only logged: commits then cannot use the fast path. */
   async #addReach(safety: SafetyNames): Promise<void> {
     const { control, isClosed, log } = this.#options;
     if (isClosed()) return;
@@ -134,7 +141,10 @@ export class KnownSchema {
     }
   }
 
-  /** One look for all changes that came during the one before: a migration of hundreds of statements waits for none. */
+  /**
+   * Reloads `safety` until it is current. All changes that commit during one reload share the next reload, so a
+   * migration of hundreds of statements does not queue up hundreds of reloads.
+   */
   async #look(): Promise<void> {
     const { control, isClosed } = this.#options;
     let seen: number;

@@ -1,30 +1,34 @@
 import type { DatabaseReplica } from '../database-replica.ts';
 import type { KnownDatabase } from './known-databases.ts';
 
-/** One that nothing was under way in when its connections were lost. */
+/** A database that was idle when its connections were lost. */
 export interface LostDatabase {
   readonly known: KnownDatabase;
-  /** Closed. What it knew stays true, as nothing is committed there meanwhile. */
+  /**
+   * The closed replica. Its cached state stays valid, because nothing commits in the database until it is reconnected.
+   */
   readonly replica: DatabaseReplica;
 }
 
 export interface LostDatabasesOptions {
-  /** Nothing is tried while the server as a whole is not in use. */
+  /** Whether the server as a whole is connected. No single database is reconnected while this is false. */
   readonly isUp: () => boolean;
-  /** Never rejects: it has taken the database off this list, or the server is not in use any more. */
+  /**
+   * Reconnects a database, and never rejects. Afterwards the database is no longer lost, or the whole server is down.
+   */
   readonly connect: (database: KnownDatabase) => Promise<void>;
 }
 
 /**
- * Databases that are connected to anew while the node goes on. That takes a part of a second for each, so with dozens
- * of them longer than the other nodes wait for a vote. One that is needed is connected to at once, the others one after
- * the other, beginning with those that were needed last.
+ * Reconnects idle databases in the background while the node continues to work. Each takes a fraction of a second, so
+ * reconnecting dozens first would take longer than the other nodes wait for a vote. A database that is needed is
+ * reconnected immediately. The others follow one at a time, the most recently used first.
  */
 export class LostDatabases {
   readonly #options: LostDatabasesOptions;
   readonly #lost = new Map<string, LostDatabase>();
   readonly #attempts = new Map<string, Promise<void>>();
-  /** In monotonic milliseconds, also of those that are not lost. */
+  /** When each database was last needed, in monotonic milliseconds. Includes databases that are not lost. */
   readonly #neededAt = new Map<string, number>();
   #isWorking = false;
 
@@ -36,7 +40,7 @@ export class LostDatabases {
     return this.#lost;
   }
 
-  /** To be called while the server is in use. */
+  /** Begins to reconnect these databases. Must be called while `isUp` is true. */
   add(databases: readonly LostDatabase[]): void {
     for (const database of databases) this.#lost.set(database.known.key, database);
     if (!this.#isWorking) void this.#work();
@@ -50,24 +54,30 @@ export class LostDatabases {
     this.#lost.clear();
   }
 
-  /** Resolves when it is connected to, or the server is not in use any more. Undefined if it is not lost. */
+  /**
+   * Reconnects a database immediately. Resolves when it is connected, or when the whole server is down. Returns
+   * undefined if the database is not lost.
+   */
   need(key: string): Promise<void> | undefined {
     this.#neededAt.set(key, performance.now());
     return this.#lost.has(key) ? this.#bringBack(key) : undefined;
   }
 
-  /** The same of all, `atOnce` at a time. */
+  /** Reconnects all lost databases, `atOnce` at a time. Stops early if the whole server goes down. */
   async needAll(atOnce: number): Promise<void> {
     while (this.#lost.size > 0 && this.#options.isUp())
       await Promise.all([...this.#lost.keys()].slice(0, atOnce).map((key) => this.#bringBack(key)));
   }
 
-  /** To be awaited before anybody else connects to it: each ends the connections that it finds there. */
+  /**
+   * Waits for a reconnect of this database that is in progress. Other code must await this before it opens the
+   * database, because opening terminates the proxy's earlier connections to it.
+   */
   async settled(key: string): Promise<void> {
     await this.#attempts.get(key);
   }
 
-  /** Nobody wants it any more. An attempt that is under way may still succeed. */
+  /** Stops reconnecting a database that is no longer needed. An attempt in progress may still succeed. */
   async forget(key: string): Promise<void> {
     this.#lost.delete(key);
     this.#neededAt.delete(key);
@@ -82,7 +92,10 @@ export class LostDatabases {
     this.#isWorking = false;
   }
 
-  /** An attempt from before the server was connected to anew comes to nothing, and is followed by another. */
+  /**
+   * Reconnects a database, or joins the attempt in progress. The loop is needed because an attempt fails if the whole
+   * server is reconnected in the meantime.
+   */
   async #bringBack(key: string): Promise<void> {
     const { isUp, connect } = this.#options;
     for (let lost = this.#lost.get(key); lost !== undefined && isUp(); lost = this.#lost.get(key)) {

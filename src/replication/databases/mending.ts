@@ -1,19 +1,22 @@
 import { errorCode } from '../../postgres/errors.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 
-/** PostgreSQL is not there, or ends: as a socket says it, and as PostgreSQL does while it starts or shuts down. */
+/** The error codes that mean that PostgreSQL is not running, or is starting or shutting down (57P03). */
 const AWAY = ['ECONNREFUSED', 'ENOENT', '57P03'];
 
 /**
- * The time between connections that were lost, to an administrator's pg_terminate_backend for one, and others in their
- * place. The cluster node is told nothing of it unless it lasts too long: its votes stand, since what is prepared stays
- * prepared.
+ * The period from losing connections, for example to pg_terminate_backend(), until they are replaced. The loss is
+ * reported to the cluster node only if this takes too long. The node's votes stay valid meanwhile, because prepared
+ * transactions survive a disconnection.
  */
 export class Mending {
   readonly #inDoubt: ReadonlySet<LogIndex>;
   readonly #timer: NodeJS.Timeout;
 
-  /** `sent`: log entries that the lost connections may have committed. `limit`: milliseconds until it is `late`. */
+  /**
+   * `sent` lists the log entries that the lost connections may have committed. `onTimeout` is called after `limit`
+   * milliseconds.
+   */
   constructor(sent: Iterable<LogIndex>, limit: number, late: () => void) {
     this.#inDoubt = new Set(sent);
     this.#timer = setTimeout(late, limit);
@@ -27,7 +30,7 @@ export class Mending {
     clearTimeout(this.#timer);
   }
 
-  /** Whether this failure to connect says that PostgreSQL itself is gone, and not just connections. */
+  /** Whether a connection error means that the PostgreSQL server itself is down. */
   static isHopeless(error: unknown): boolean {
     return AWAY.includes(errorCode(error));
   }

@@ -1,14 +1,15 @@
 import type { Gid } from '../../runtime/ids.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 
-/**
- * What transactions say of one database's jobs: which of these are still to be done, as far as it is committed here.
- */
+/** Tracks one database's unfinished jobs, by watching the replayed transactions that update the job queue. */
 export class OpenJobs {
   readonly #control: ControlClient;
-  /** Transactions that say something about jobs. */
+  /** The uncommitted transactions that may update the job queue. */
   readonly #transactions = new Set<Gid>();
-  /** Jobs that are ordered and whose end is not committed here, by name; and the transactions that end one. */
+  /**
+   * `#open` has the IDs of the jobs whose end is not yet committed locally. `#ends` maps a transaction to the job that
+   * it ends.
+   */
   readonly #open = new Set<string>();
   readonly #ends = new Map<Gid, string>();
 
@@ -17,7 +18,8 @@ export class OpenJobs {
   }
 
   /**
-   * To be called before others' transactions are brought in: what this node's own have said of jobs is not followed.
+   * Reloads the unfinished jobs. Must be called before replays begin, because job updates by this node's own
+   * transactions are not tracked.
    */
   async read(): Promise<void> {
     const { rows } = await this.#control.ask<{ id: string }>('SELECT id FROM multimaster.job WHERE NOT ended');
@@ -25,12 +27,12 @@ export class OpenJobs {
     for (const { id } of rows) this.#open.add(id);
   }
 
-  /** Some job is still to be done here, or its end to be committed. */
+  /** Whether there is a job whose end is not yet committed locally. */
   get areLeft(): boolean {
     return this.#open.size > 0;
   }
 
-  /** A transaction says something about jobs, or may do so. */
+  /** Registers a transaction that may update the job queue. */
   add(gid: Gid): void {
     this.#transactions.add(gid);
   }
@@ -39,7 +41,7 @@ export class OpenJobs {
     return this.#transactions.has(gid);
   }
 
-  /** Nodes run what a proxy says about a job like a schema statement. */
+  /** Records a replayed statement that updates the job queue. Such statements are replicated like schema statements. */
   onStatement(gid: Gid, statement: string): void {
     this.add(gid);
     const [, verb, id] = /^SELECT multimaster\.(order|end)_job\('([^']+)'/.exec(statement) ?? [];
@@ -47,7 +49,7 @@ export class OpenJobs {
     else if (verb === 'end') this.#ends.set(gid, id);
   }
 
-  /** Whether the transaction has said something about jobs. */
+  /** Records a commit. Returns whether the transaction may have updated the job queue. */
   committed(gid: Gid): boolean {
     const ended = this.#ends.get(gid);
     if (ended !== undefined) {
@@ -57,7 +59,7 @@ export class OpenJobs {
     return this.#transactions.delete(gid);
   }
 
-  /** The transaction will not be committed. */
+  /** Unregisters a transaction that will not be committed. */
   forget(gid: Gid): void {
     this.#transactions.delete(gid);
   }

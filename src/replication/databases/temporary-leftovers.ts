@@ -3,7 +3,10 @@ import { literal } from '../../runtime/sql-text.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../commit/origins.ts';
 
-/** Backends that may have temporary schema `one.nspname`. Only from PostgreSQL 16 on does its number tell which one. */
+/**
+ * Selects the backends that may own the temporary schema `one.nspname`. Since PostgreSQL 16, the number in the schema's
+ * name identifies the backend; before that, any client backend may be the owner.
+ */
 const OWNERS = `
   FROM pg_stat_get_backend_idset() id JOIN pg_stat_activity a ON a.pid = pg_stat_get_backend_pid(id)
   WHERE a.datname = current_database() AND CASE WHEN current_setting('server_version_num')::int >= 160000
@@ -11,7 +14,8 @@ const OWNERS = `
     ELSE a.backend_type = 'client backend' AND a.application_name NOT LIKE '${APPLICATION_NAME} %' END`;
 
 /**
- * The objects are listed before anybody's absence is looked at, so none of a session that comes later is among them.
+ * Returns SQL that drops orphaned temporary objects. It lists the objects before it checks that they have no owner, so
+ * it cannot drop the objects of a session that starts after the check.
  */
 const dropSql = (inTheWay: readonly string[]): string => `
 DO $do$
@@ -47,15 +51,16 @@ END
 $do$`;
 
 /**
- * Drops the temporary objects of sessions that a crash has ended. They are on this node only, so the others may commit
- * what they stand in the way of, such as dropping the table that a view reads. `failure`: why a committed transaction
- * could not be replayed. Where it names the schema of a session that is still there, that session is ended, as on a
- * standby.
+ * Drops the temporary objects that crashed sessions have left. These objects exist only on this node, so they can block
+ * a change that the other nodes have committed, such as dropping a table that a temporary view reads.
+ *
+ * `failure` is the error from replaying the committed transaction. If it names the temporary schema of a live session,
+ * that session is terminated, as in a recovery conflict on a standby.
  */
 export async function dropTemporaryLeftovers(control: ControlClient, failure: PgError): Promise<void> {
   const named = `${failure.message} ${failure.detail ?? ''}`.match(/\bpg_temp_\d+(?=\.)/g);
   await control.ask(dropSql(named ?? []));
 }
 
-/** What PostgreSQL answers where other objects keep one from being dropped, or changed. */
+/** Whether an error can mean that dependent objects prevent an object from being dropped or altered. */
 export const hasDependents = ({ sqlstate }: PgError): boolean => sqlstate === '2BP01' || sqlstate === '0A000';

@@ -9,20 +9,20 @@ import type { HistorySource } from './history-server.ts';
 import type { HistorySlot, Retention } from './history-slot.ts';
 
 export interface DatabaseHistoryOptions {
-  /** For the walsenders that read the history. */
+  /** The connection options for the walsenders that read the history. */
   readonly connection: ConnectionOptions;
   readonly control: ControlClient;
-  /** For slow queries. */
+  /** The connection for slow queries. */
   readonly keeper: ControlClient;
-  /** Undefined until the slot exists. */
+  /** Returns the history slot, or undefined until it exists. */
   readonly slot: () => HistorySlot | undefined;
   /** The transactions that were prepared when the proxy connected. */
   readonly preparedAtStart: readonly string[];
   readonly preparedNow: () => Promise<readonly string[]>;
   readonly flushedNow: () => Promise<Lsn>;
-  /** The highest index whose COMMIT PREPARED may have been sent. */
+  /** Returns the highest log index whose COMMIT PREPARED may have been sent. */
   readonly handedOut: () => LogIndex;
-  /** Everything up to this index is committed. */
+  /** Returns the log index up to which all entries are committed locally. */
   readonly committed: () => LogIndex;
   readonly retention: Retention;
   readonly log: Logger;
@@ -44,7 +44,7 @@ export class DatabaseHistory {
     this.#stillPrepared = new Set(options.preparedAtStart);
   }
 
-  /** What a reader of the history needs. Undefined until the slot exists. */
+  /** The interface through which HistoryServer reads this history. Undefined until the slot exists. */
   get source(): HistorySource | undefined {
     const { connection, committed, flushedNow } = this.#options;
     const slot = this.#options.slot();
@@ -59,7 +59,7 @@ export class DatabaseHistory {
     };
   }
 
-  /** The WAL position that was durable at the last check of the slot; undefined before the first. */
+  /** The end of the flushed WAL at the last check of the slot; undefined before the first check. */
   get flushed(): Lsn | undefined {
     return this.#options.slot()?.flushed;
   }
@@ -83,8 +83,9 @@ export class DatabaseHistory {
   }
 
   /**
-   * Some members of a group may have been committed before the proxy connected, and the others not yet. Their log entry
-   * is unknown here, so the history would start after them.
+   * Whether a group may be partly committed, with some of its transactions committed before the proxy connected and
+   * others still prepared. The slot must not advance then: the group's log index is unknown here, so the history could
+   * begin in the middle of the group.
    */
   async #mayBeWithinGroup(): Promise<boolean> {
     const before = this.#stillPrepared;
@@ -93,7 +94,10 @@ export class DatabaseHistory {
     return this.#stillPrepared.size > 0;
   }
 
-  /** The highest index that is committed, or whose COMMIT PREPARED may have been sent. After a start none was sent. */
+  /**
+   * Returns the highest log index that is committed, or whose COMMIT PREPARED may have been sent. It also queries
+   * PostgreSQL, because a proxy that has just started has sent nothing yet.
+   */
   async committedOrSent(): Promise<LogIndex> {
     const { highest } = new CommitProgress([...(await readCommitPositions(this.#options.control)).values()]);
     return Math.max(highest, this.#options.handedOut()) as LogIndex;

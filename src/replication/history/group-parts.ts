@@ -1,22 +1,22 @@
 import { readNames } from '../../commit/gid.ts';
 
-/** What stands at one log index. */
+/** The transaction or group that one log entry commits. */
 export interface Unit {
   readonly gid: string;
-  /** Of a group: its transactions. */
+  /** The gids of the group's transactions; undefined if the entry is not a group. */
   readonly members: readonly string[] | undefined;
-  /** The changes of those that were committed before the last one. */
+  /** The changes of the group's transactions that were committed before the last one. */
   readonly records: readonly Buffer[];
 }
 
 /**
- * On their origin the members of a group are committed one by one, each under its own name, and only the last with the
- * log index (docs/internals/groups.md). Those that came are kept until it does. Which belong together the committer
- * says in the WAL before the last one.
+ * Reassembles groups from the history. On their origin, a group's transactions are committed one by one under their own
+ * gids, and only the last commit carries the log index (docs/internals/groups.md). The earlier transactions are
+ * buffered until the last arrives. Before that commit, the committer writes a logical message that lists the group.
  */
 export class GroupParts {
   readonly #parts = new Map<string, readonly Buffer[]>();
-  /** By the name of their last member. */
+  /** The announced groups, by the gid of their last transaction. A value is the group's gid, then its members' gids. */
   readonly #groups = new Map<string, readonly string[]>();
 
   announce(names: string): void {
@@ -29,8 +29,8 @@ export class GroupParts {
   }
 
   /**
-   * Returns the log entry that the transaction of this name completes. With `needsRecords` it throws if a member was
-   * committed before the reading began: a slot can be at any position, also between the members of a group.
+   * Returns the log entry that transaction `name` completes. If `needsRecords` is set, throws when an earlier
+   * transaction of the group was not read. That can happen because a slot's position can be in the middle of a group.
    */
   complete(name: string, needsRecords = true): Unit {
     const group = this.#groups.get(name);

@@ -6,9 +6,9 @@ import type { Logger } from '../../runtime/log.ts';
 import { count } from '../../runtime/noted.ts';
 import type { Sample } from './wal-samples.ts';
 
-/** What `data_dir` records about a history slot. */
+/** The content of a history slot's state file in `data_dir`. */
 export interface HistoryNote {
-  /** The slot has every commit with a higher index. */
+  /** The slot has every commit whose log index is higher than this. */
   readonly from: LogIndex;
   readonly samples: readonly Sample[];
 }
@@ -28,7 +28,7 @@ export function writeNote(file: string, { from, samples }: HistoryNote): Promise
   return replaceDurably(file, JSON.stringify({ from, samples: stored }));
 }
 
-/** Returns undefined if the note is missing or damaged. Then only later commits can be promised. */
+/** Reads the state file. Returns undefined if it is missing or damaged; the slot then serves only future commits. */
 export function readNote(file: string, log: Pick<Logger, 'warn'>): HistoryNote | undefined {
   let note: z.infer<typeof NOTE>;
   try {

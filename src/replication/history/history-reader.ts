@@ -14,46 +14,52 @@ import { TransactionRecords } from '../decode/transaction-records.ts';
 import { GroupParts, type Unit } from './group-parts.ts';
 
 interface HistoryHandlers {
-  /** A part of the transaction committed under `index`. False pauses the reader until `resume`. */
+  /**
+   * Receives the next records of the transaction at log index `index`. Returning false pauses the reader until `resume`
+   * is called.
+   */
   piece(index: LogIndex, records: Buffer): boolean;
   /**
-   * All of it was handed over. `time`: milliseconds of its decision. `after`: everything up to there has been handed
-   * over. `members`: of a group.
+   * All records of the transaction have been passed to `piece`. `time` is when its commit was decided, in milliseconds.
+   * All entries up to `after` have been delivered. `members` lists the transactions if the entry is a group.
    */
   committed(index: LogIndex, gid: string, time: number, after: LogIndex, members: readonly string[] | undefined): void;
-  /** The server has nothing to send now: what was committed up to this position has been handed over. */
+  /** The server has nothing more to send for now: all commits up to this LSN have been delivered. */
   caughtUp(position: Lsn): void;
   closed(error: PgError): void;
 }
 
 export interface HistoryReaderOptions {
   readonly connection: ConnectionOptions;
-  /** The history slot, and the name of the copy of it that is read and disappears with the connection. */
+  /**
+   * `slot` names the history slot. `copy` names the temporary copy that is read, and is dropped with the connection.
+   */
   readonly slot: string;
   readonly copy: string;
   readonly publication: string;
-  /** Commits up to here are passed over. */
+  /** Commits up to this log index are skipped. */
   readonly after: LogIndex;
-  /** Only which transactions there are, not what they changed. */
+  /** Whether to list the transactions without their changes. */
   readonly headersOnly: boolean;
   readonly handlers: HistoryHandlers;
 }
 
-/** Milliseconds between two questions how far the server is. */
+/** The milliseconds between two requests for the walsender's position. */
 const STATUS_INTERVAL = 250;
 const POSTGRES_EPOCH_MS = 946_684_800_000;
 
 /**
- * Reads what this node has committed, of all origins, in commit order. Each transaction bears its log index, as the
- * committer stored it as the position of its replication origin. In the order "strict" that is log order; in the order
- * "relaxed" a commit comes at most COMMIT_WINDOW entries early. A group comes as one, with its last member.
+ * Reads the transactions that this node has committed, from all origins, in commit order. Each carries its log index,
+ * which the committer stored as the position of its replication origin. With the commit order "strict", commits arrive
+ * in log order; with "relaxed", a commit can be up to COMMIT_WINDOW entries early. A group is delivered as one entry,
+ * when its last transaction arrives.
  */
 export class HistoryReader {
   readonly #options: HistoryReaderOptions;
   readonly #records: TransactionRecords;
   #stream: ReplicationStream | undefined;
   #index: LogIndex | undefined;
-  /** Of a transaction that belongs to a later entry. */
+  /** The buffered records of the current transaction, if it belongs to a group whose last commit is still to come. */
   #part: Buffer[] | undefined;
   readonly #groups = new GroupParts();
   #gid = '';
@@ -68,7 +74,7 @@ export class HistoryReader {
     this.#records = new TransactionRecords((records) => this.#onRecords(records));
   }
 
-  /** Rejects when the slot is not there, or its WAL is not. */
+  /** Copies the slot and starts streaming. Rejects if the slot does not exist or has lost its WAL. */
   async start(): Promise<void> {
     const { connection, slot, copy, publication, handlers } = this.#options;
     const server = await ServerConnection.connect({ ...connection, replication: true });
@@ -135,7 +141,10 @@ export class HistoryReader {
     }
   }
 
-  /** The position of the committer's origin is the log index; whatever has another origin is not the cluster's. */
+  /**
+   * Takes the transaction's log index from the position of the committer's replication origin. Position 0 marks a group
+   * member other than the last. Transactions with origins that are not the proxy's are skipped.
+   */
   #onOrigin(bytes: Buffer, at: number, end: number): void {
     const name = bytes.toString('latin1', at + 9, end - 1);
     const index = logIndex(Number(readLsn(bytes, at + 1)));
@@ -151,7 +160,7 @@ export class HistoryReader {
 
   #onLogicalMessage(bytes: Buffer, at: number, end: number): void {
     const { prefix, content } = readLogicalMessage(bytes.subarray(at, end));
-    // The flag says whether it belongs to a transaction; those that don't come between transactions.
+    // A flag of 0 marks a non-transactional message, which arrives between transactions.
     if ((bytes[at + 1] & 1) === 0) {
       if (prefix === GROUP_PREFIX) this.#groups.announce(content.toString('latin1'));
       return;
@@ -174,7 +183,10 @@ export class HistoryReader {
     this.#options.handlers.committed(index, unit.gid, this.#time, this.#after, unit.members);
   }
 
-  /** `index`: undefined where nobody wants it. */
+  /**
+   * Returns the log entry that the current transaction completes. `index` is undefined for a skipped transaction, in
+   * which case an incomplete group is not an error.
+   */
   #complete(index: LogIndex | undefined): Unit | undefined {
     try {
       return this.#groups.complete(this.#gid, !this.#options.headersOnly);

@@ -4,37 +4,40 @@ import { HistoryReader, type HistoryReaderOptions } from './history-reader.ts';
 export interface HistoryRequest {
   readonly database: string;
   readonly after: LogIndex;
-  /** Bytes that the answer may hold, roughly. */
+  /** The approximate maximum size of the answer in bytes. */
   readonly limit: number;
   readonly headersOnly: boolean;
   /**
-   * The reader does not have what was given out before: an answer may be lost, or it is a new process. Not said by
-   * earlier versions.
+   * Whether to restart reading at `after`, because the requesting node has restarted or may have missed an answer.
+   * Older proxies do not send this field.
    */
   readonly fresh?: boolean;
 }
 
-/** A part of one committed transaction; the last one bears its name and the time of its decision. */
+/** A part of one committed transaction. The last part carries the gid and the time of the commit decision. */
 export interface HistoryPiece {
   readonly index: LogIndex;
   readonly offset: number;
   readonly bytes: Uint8Array;
   readonly last: boolean;
   readonly gid?: string;
-  /** Of a group. */
+  /** The gids of the transactions, if the entry is a group. */
   readonly members?: readonly string[];
   readonly time?: number;
-  /** On the last part, from a donor with commit order "relaxed": all up to here has been read. Default: `index`. */
+  /**
+   * The log index up to which all entries have been read; `index` by default. Only a donor with the commit order
+   * "relaxed" sets it, on the last part.
+   */
   readonly after?: LogIndex;
 }
 
 export interface HistoryAnswer {
   readonly pieces: readonly HistoryPiece[];
-  /** Nothing more is committed here at this moment. */
+  /** Whether the answer reaches the current end of the donor's history. */
   readonly end: boolean;
   /**
-   * Everything up to here has been given out, whether there was something or not; asked for only where headers are
-   * read.
+   * The log index up to which the database's history has been sent completely. It can exceed the index of the last
+   * piece, because not every entry concerns this database. Set only for `headersOnly` requests.
    */
   readonly after?: LogIndex;
 }
@@ -45,22 +48,19 @@ interface CommittedMark {
   readonly position: Lsn;
 }
 
-/** What a database of this node offers to readers of its history. */
+/** Access to the history of one local database. */
 export interface HistorySource {
   readonly from: LogIndex;
   committed(): Promise<CommittedMark>;
   readerOptions(): Pick<HistoryReaderOptions, 'connection' | 'slot' | 'publication'>;
 }
 
-/** The history that is kept here begins later. */
+/** The requested log index precedes the history that this node retains. */
 class HistoryGone extends Error {
   override readonly name = 'HistoryGone';
 }
 
-/**
- * There is no such database here any more: a proxy's client has dropped it. All that was committed in it stood up to
- * `committed` in the log.
- */
+/** The requested database was dropped through a proxy. None of its commits has a log index above `committed`. */
 export class DatabaseDropped extends Error {
   override readonly name = 'DatabaseDropped';
   readonly committed: LogIndex;
@@ -76,11 +76,11 @@ type OpenReader = (options: HistoryReaderOptions) => Reader;
 
 /** Bytes read ahead for one reader. */
 const READ_AHEAD = 4 * 1024 * 1024;
-/** Milliseconds that an answer waits for something to happen, and that a reader may be silent. */
+/** The milliseconds for which a request waits for data, and after which a cursor without requests is closed. */
 const LONG_POLL = 500;
 const IDLE = 15_000;
 
-/** One node's reading of one database's history, from one request to the next. */
+/** One node's position and read-ahead buffer in one database's history, kept between its requests. */
 class Reading {
   readonly #reader: Reader;
   readonly headersOnly: boolean;
@@ -89,11 +89,11 @@ class Reading {
   #offset = 0;
   #caughtUp = false;
   #error: Error | undefined;
-  /** Where it is not passed yet; `asked`: it is being found out. */
+  /** The mark that the reader has yet to reach, or 'asked' while the query for the mark is in progress. */
   #mark: CommittedMark | 'asked' | undefined;
   #passed = 0 as LogIndex;
   #wake: (() => void) | undefined;
-  /** Everything up to here was given out. */
+  /** The log index up to which all entries have been returned. */
   position: LogIndex;
   idle: NodeJS.Timeout | undefined;
 
@@ -145,7 +145,10 @@ class Reading {
     this.#wake?.();
   }
 
-  /** Finds out, with the reader's next sign that it has caught up, how far everything has been read. */
+  /**
+   * Records the current committed index and WAL position. When the reader reaches that position, the history is known
+   * to be complete up to that index, even if the database had no commits.
+   */
   async mark(committed: () => Promise<CommittedMark>): Promise<void> {
     if (this.#mark !== undefined) return;
     this.#mark = 'asked';
@@ -161,7 +164,10 @@ class Reading {
     this.#mark = undefined;
   }
 
-  /** What is there, or what comes within half a second. Rejects when the history can't be read any more. */
+  /**
+   * Returns about `limit` bytes of buffered pieces. If there are none and the reader has not caught up, waits for up to
+   * LONG_POLL. Rejects if reading has failed.
+   */
   async take(limit: number): Promise<HistoryAnswer> {
     if (this.#pieces.length === 0 && !this.#caughtUp && this.#error === undefined) {
       await new Promise<void>((resolve) => {
@@ -178,7 +184,7 @@ class Reading {
     let size = 0;
     for (let piece = this.#pieces.shift(); piece !== undefined; piece = this.#pieces.shift()) {
       if (piece.bytes.length > limit) {
-        // A row that is larger than what should travel at once: the reader joins the parts.
+        // Split a piece that exceeds the limit, such as a very large row. The receiving node joins the parts.
         this.#pieces.unshift({ ...piece, offset: piece.offset + limit, bytes: piece.bytes.subarray(limit) });
         piece = { ...piece, bytes: piece.bytes.subarray(0, limit), last: false };
       }
@@ -207,8 +213,9 @@ class Reading {
 const EMPTY = Buffer.alloc(0);
 
 /**
- * Lets nodes that come back read what was committed without them. Readers are slow or fast as they like: each has its
- * own copy of the slot and a bounded read-ahead, so the donor's clients notice only the decoding.
+ * Serves the history to returning nodes, so that they can fetch the commits that they missed. Each node reads at its
+ * own pace, with its own copy of the slot and a bounded read-ahead. The only cost to the donor's clients is the load of
+ * decoding.
  */
 export class HistoryServer {
   readonly #source: (database: string) => HistorySource | undefined;
@@ -223,7 +230,7 @@ export class HistoryServer {
     this.#open = open;
   }
 
-  /** Rejects with a reason when this node can't help. */
+  /** Returns the next pieces for the node `reader`. Rejects with the reason if this node cannot supply them. */
   async read(reader: NodeId, request: HistoryRequest): Promise<HistoryAnswer> {
     const { database, after, headersOnly, fresh } = request;
     const key = keyOf(reader, database);
@@ -231,8 +238,8 @@ export class HistoryServer {
     if (source === undefined) throw new Error(`database "${database}" is not available here`);
     if (after < source.from) throw new HistoryGone(`the history kept here begins after log index ${source.from}`);
     let reading = this.#readings.get(key);
-    // The position alone would not do: it stays where it is in the middle of a transaction, and for a while in the
-    // order "relaxed".
+    // Comparing positions does not detect every lost answer, so `fresh` is needed too. The position does not advance
+    // within a transaction, and can stall for a while with the commit order "relaxed".
     if (
       reading !== undefined &&
       (fresh === true || reading.position !== after || reading.headersOnly !== headersOnly)
@@ -259,14 +266,14 @@ export class HistoryServer {
     }
   }
 
-  /** An answer did not get there. */
+  /** Closes a node's cursor after an answer could not be delivered, so that its next request reads the data again. */
   forget(reader: NodeId, database: string): void {
     const key = keyOf(reader, database);
     const reading = this.#readings.get(key);
     if (reading !== undefined) this.#end(key, reading);
   }
 
-  /** Nothing is read in this database any more. */
+  /** Closes all cursors of a database. */
   leave(database: string): void {
     for (const [key, reading] of this.#readings)
       if (key.slice(key.indexOf(' ') + 1) === database) this.#end(key, reading);

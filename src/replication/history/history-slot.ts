@@ -6,7 +6,7 @@ import type { Logger } from '../../runtime/log.ts';
 import { readNote, writeNote } from './history-note.ts';
 import { addSample, type Sample } from './wal-samples.ts';
 
-/** How much is kept for nodes that are away. */
+/** The limits on the history that is retained for absent nodes. */
 export interface Retention {
   /** Bytes of WAL. */
   readonly wal: number;
@@ -14,11 +14,11 @@ export interface Retention {
   readonly time: number;
 }
 
-/** What `advance` gave up: the slot passed what some node still needs. */
+/** The report of `advance` that history which some node may still need has been discarded. */
 export interface Surrender {
   /**
-   * `server`: PostgreSQL has thrown away WAL that the slot kept, as max_slot_wal_keep_size lets it, or somebody has
-   * dropped the slot.
+   * `retention`: a retention limit was exceeded. `server`: the slot was dropped, or PostgreSQL removed its WAL, as
+   * max_slot_wal_keep_size allows.
    */
   readonly reason: 'retention' | 'server';
   readonly needed: LogIndex;
@@ -27,59 +27,68 @@ export interface Surrender {
 
 export interface HistorySlotOptions {
   readonly control: ControlClient;
-  /** Makes the slot of that name anew, in the place of what there is, and waits for what is under way in the server. */
+  /** Creates the slot, replacing any slot of that name. Waits for the server's running transactions to end. */
   readonly make: (name: string) => Promise<void>;
   readonly name: string;
-  /** Where it is noted from where on the slot has everything. */
+  /** The path of the state file, which records the log index at which the slot's history begins. */
   readonly file: string;
-  /** The highest index that is committed, or whose COMMIT PREPARED may have been sent. */
+  /** Returns the highest log index that is committed, or whose COMMIT PREPARED may have been sent. */
   readonly committed: () => Promise<LogIndex>;
   readonly log: Pick<Logger, 'warn'>;
 }
 
-/** Milliseconds between two recordings of the samples while a node is behind. */
+/** The milliseconds between two writes of the samples to the state file, while some node is behind. */
 const RECORD_INTERVAL = 60_000;
-/** Bytes of WAL for which advancing the slot, which decodes them once more, is worth it. */
+/**
+ * The minimum number of bytes by which the slot advances. Advancing decodes the WAL again, so small steps do not pay.
+ */
 const STEP = 16n * 1024n * 1024n;
 /**
- * Milliseconds for which the slot does not move into a transaction in progress. Its WAL would be kept all the same, and
- * be read from its beginning by each step, beside a load that needs the processors.
+ * The milliseconds for which the slot avoids advancing into a transaction in progress. PostgreSQL would retain that
+ * transaction's WAL anyway, and each advance would reread it from its start, taking CPU time from the workload.
  */
 const WAIT_FOR_WRITERS = 60_000;
 
 /**
- * A step reads all WAL from the oldest transaction in progress on, however little it gains: behind one that stays open
- * or prepared for hours that is gigabytes. So the next one waits so many times as long as it took, within the
- * retention.
+ * After an advance, the next one waits this many times as long as the advance took, unless retention is exceeded. Each
+ * advance rereads all WAL since the oldest transaction in progress began, which can be gigabytes if a transaction stays
+ * open or prepared for hours.
  */
 const REST = 20;
 const LONGEST_REST = 600_000;
 
-/** `oldest`: of the transactions in progress, or the next one. `age` counts from it to the next. */
+/**
+ * `oldest` is the ID of the oldest transaction in progress, or the next ID if there is none. `oldest + age` is the next
+ * ID.
+ */
 const WHERE_IT_IS = `
 SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS position, oldest::pg_catalog.text, pg_catalog.age(oldest::pg_catalog.xid)
 FROM pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot()) oldest`;
 
 /**
- * The slot that keeps this database's WAL for nodes that are away: not two-phase, so that whole transactions come in
- * commit order, which is log order. It is never read itself. A reader works on a copy; the slot moves on when every
- * node has committed what lies before.
+ * The slot that retains a database's WAL for absent nodes. It is not a two-phase slot, so it yields whole transactions
+ * in commit order, which follows the log. Readers use temporary copies, never the slot itself. The slot advances past
+ * the commits that every node has.
  */
 export class HistorySlot {
   readonly name: string;
   readonly #control: ControlClient;
-  /** Makes the slot of that name anew. */
+  /** Creates the slot, replacing any slot of that name. */
   readonly #make: (name: string) => Promise<void>;
   readonly #file: string;
   #from: LogIndex;
   #confirmed: Lsn;
   #samples: Sample[] = [];
-  /** The samples of the note, until the first new sample shows that the server has their WAL. */
+  /**
+   * The samples from the state file. They are used only after a new sample shows that the server's WAL reaches them.
+   */
   #restored: readonly Sample[] = [];
   #recordedAt = -Infinity;
-  /** One look at a time: a new slot waits for what is in progress in the server. */
+  /**
+   * Whether `advance` is running. Calls could otherwise overlap, because re-creating the slot waits for transactions.
+   */
   #busy = false;
-  /** Monotonic milliseconds. */
+  /** The time before which the slot should not advance again, in monotonic milliseconds. */
   #restsUntil = 0;
 
   private constructor(
@@ -97,7 +106,7 @@ export class HistorySlot {
     this.#confirmed = confirmed;
   }
 
-  /** Creates the slot if it's missing, or of no use as its WAL is gone. */
+  /** Opens the slot. Creates it if it is missing or has lost its WAL. */
   static async open(options: HistorySlotOptions): Promise<HistorySlot> {
     const { control, name, file, committed } = options;
     const found = await findSlot(control, name);
@@ -113,11 +122,11 @@ export class HistorySlot {
   }
 
   /**
-   * The slot is created in the place of what there is. It gives what is committed from then on, and no more is promised
-   * at any moment.
+   * Creates the slot, replacing any existing one. The new slot has only later commits, and the state file must at no
+   * point claim more.
    */
   async #beginAnew(committed: () => Promise<LogIndex>): Promise<void> {
-    // For good: after a crash the note of the former slot would promise what the new one does not have.
+    // Remove the old state file durably first. After a crash, it would claim history that the new slot lacks.
     await removeDurably(this.#file);
     await this.#make(this.name);
     const from = await committed();
@@ -130,12 +139,14 @@ export class HistorySlot {
     this.#restored = [];
   }
 
-  /** WAL that was durable when this was last looked at. */
+  /** The end of the flushed WAL when the last sample was taken. */
   get flushed(): Lsn | undefined {
     return this.#samples.at(-1)?.position;
   }
 
-  /** Bytes of WAL since about what was committed up to this index; samples are some seconds apart. */
+  /**
+   * Returns the bytes of WAL since a log entry was committed. This is an estimate, because samples are seconds apart.
+   */
   walSince(index: LogIndex): number {
     const newest = this.#samples.at(-1);
     if (newest === undefined) return 0;
@@ -143,15 +154,15 @@ export class HistorySlot {
     return Number(newest.position - (passed?.position ?? this.#confirmed));
   }
 
-  /** A copy of the slot gives every commit with a higher index than this. */
+  /** The log index at which the history begins: a copy of the slot yields every commit with a higher index. */
   get from(): LogIndex {
     return this.#from;
   }
 
   /**
-   * To be called every few seconds. `needed`: the lowest index that some node may ask to go on from. Beyond the
-   * retention the slot moves on without that node, which is answered; as well as that the server has thrown away what
-   * the slot kept.
+   * Advances the slot if possible, and should be called every few seconds. `needed` is the lowest log index from which
+   * some node may have to catch up. Returns a HistoryLoss if `retention` forced the slot past that index, or if the
+   * slot was lost and had to be re-created.
    */
   async advance(
     handedOut: () => LogIndex,
@@ -190,7 +201,7 @@ export class HistorySlot {
     const passed = isSurrender ? overdue : wanted;
     if (passed === undefined || passed.position - this.#confirmed < STEP) return undefined;
     if (overdue === undefined && newest.at < this.#restsUntil) return undefined;
-    // First the note: after a crash between the two it promises too little, never too much.
+    // Write the state file before advancing. After a crash in between, it claims too little history, never too much.
     await this.#record(passed.index, needed);
     this.#from = passed.index;
     await this.#control.ask('SELECT pg_catalog.pg_replication_slot_advance($1, $2)', [
@@ -209,17 +220,20 @@ export class HistorySlot {
     return this.#recordedAt <= limit && this.#samples.some(({ at, index }) => index > needed && at <= limit);
   }
 
-  /** The samples that a node still needs are recorded too, so that a restart does not begin `retention.time` again. */
+  /**
+   * Writes the state file. It includes the samples that some node still needs, so that a restart does not reset their
+   * age for `retention.time`.
+   */
   async #record(from: LogIndex, needed: LogIndex): Promise<void> {
     await writeNote(this.#file, { from, samples: this.#samples.filter(({ index }) => index > Math.max(from, needed)) });
     this.#recordedAt = performance.now();
   }
 
-  /** The newest sample up to which nothing is kept any more. */
+  /** Returns the newest sample that is beyond the retention limits, if any. */
   #overdue(newest: Sample, { wal, time }: Retention): Sample | undefined {
     const limit = newest.position - BigInt(wal);
     const old = this.#samples.filter(({ at, position }) => position <= limit || at <= newest.at - time).at(-1);
-    // Of what was written before this program began no sample tells: the first one stands for all of it.
+    // WAL from before the proxy started may have no samples. If that WAL exceeds the limit, use the oldest sample.
     return old ?? (this.#confirmed < limit ? this.#samples.at(0) : undefined);
   }
 }

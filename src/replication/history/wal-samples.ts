@@ -2,17 +2,17 @@ import type { LogIndex, Lsn } from '../../runtime/ids.ts';
 
 /** A position in the WAL to which the history slot can advance. */
 export interface Sample {
-  /** Monotonic milliseconds. */
+  /** When the sample was taken, in monotonic milliseconds. */
   readonly at: number;
   /** Every COMMIT PREPARED of a higher index was sent after `position` was read. */
   readonly index: LogIndex;
   readonly position: Lsn;
-  /** Transactions that were in progress then have lower ids. */
+  /** The next transaction ID at the time of the sample. All transactions then in progress have lower IDs. */
   readonly nextXid: bigint;
 }
 
 const MAX_SAMPLES = 1000;
-/** The newest samples are all kept, because the slot follows them while no node is away. */
+/** The number of newest samples that are never thinned out. The slot advances to these while no node is absent. */
 const RECENT = 200;
 
 /**

@@ -11,11 +11,11 @@ import { findSlot, isUsable, judgeLiveSlot, SlotMaker, type SlotWaits } from './
 
 export interface SlotUser {
   /**
-   * A backend has a transaction under way that slots wait for which are needed at once. False: it does not serve a
-   * client of this proxy, whose transaction would have been rolled back.
+   * Aborts the transaction of a backend that blocks the creation of an urgently needed slot. Does nothing and returns
+   * false if the backend serves no client of this proxy.
    */
   inTheWay(pid: number): boolean;
-  /** `unready` has changed. */
+  /** Called when `DatabaseSlots.unready` has changed. */
   readiness(): void;
 }
 
@@ -23,27 +23,27 @@ export interface DatabaseSlotsOptions {
   /** OID of the database, and its name. */
   readonly oid: string;
   readonly database: string;
-  /** `data_dir` */
+  /** The proxy's `data_dir`, which has the state file of the history slot. */
   readonly directory: string;
   readonly control: ControlClient;
   readonly keeper: ControlClient;
   readonly watch: ControlClient;
-  /** One more connection to the database, without timeouts. */
+  /** Opens an additional connection to the database, without timeouts. */
   readonly connect: () => Promise<ServerConnection>;
-  /** The highest index that is committed, or whose COMMIT PREPARED may have been sent. */
+  /** Returns the highest log index that is committed, or whose COMMIT PREPARED may have been sent. */
   readonly committed: () => Promise<LogIndex>;
   /** Begins to read the live slot. */
   readonly read: (slot: string) => Promise<void>;
   readonly user: SlotUser;
   readonly events: Pick<ReplicaEvents, 'unseen'>;
-  /** Nobody has ever written to it, and nobody will before the slots are there. */
+  /** Whether the database was just created. Such a database is not written to before its slots exist. */
   readonly isNew: boolean;
-  /** Whoever creates the database does not want it any more. */
+  /** Whether the creation of the database has been abandoned. */
   readonly isUnwanted?: (() => boolean) | undefined;
   readonly log: Logger;
 }
 
-/** Milliseconds after an attempt to make the slots that failed. */
+/** The milliseconds before a failed attempt to create the slots is retried. */
 const RETRY = 1000;
 const LOCK_NOT_AVAILABLE = '55P03';
 const MAKING = 'its replication slots are being re-created';
@@ -52,10 +52,11 @@ const LIVE_ANEW =
   'meanwhile cannot be detected';
 
 /**
- * One database's slots: the live one, which its decoder reads at once, and the history slot. Either may be missing: at
- * the first start, when somebody has dropped it, or when PostgreSQL has given it up. What the live slot had not handed
- * over yet is owed to nobody: what was prepared under an earlier epoch is committed only if it is prepared on every
- * member already (docs/reference/failures.md). But writes past the proxy are found in it alone.
+ * Opens one database's live slot and history slot, and creates them if needed: at the first start, after a slot was
+ * dropped, or after PostgreSQL invalidated it.
+ *
+ * Losing the live slot loses no commit, because a transaction of an earlier epoch is committed only if every member has
+ * already prepared it (docs/reference/failures.md). But bypasses in the unread WAL can no longer be detected.
  */
 export class DatabaseSlots {
   readonly live: string;
@@ -72,19 +73,22 @@ export class DatabaseSlots {
     this.#maker = new SlotMaker(options.connect, options.watch, options.log);
   }
 
-  /** Undefined until it is there. */
+  /** The history slot; undefined until it exists. */
   get history(): HistorySlot | undefined {
     return this.#history;
   }
 
-  /** Why what is written here would reach no other node; undefined when the live slot is read, and history is kept. */
+  /**
+   * The reason why writes to this database cannot be replicated yet. Undefined once both slots exist and decoding has
+   * begun.
+   */
   get unready(): string | undefined {
     return this.#unready;
   }
 
   /**
-   * Begins to read. Where a slot has to be made this resolves before, as that waits for all that is prepared, whose
-   * fate is found out only when this database is in use.
+   * Starts decoding. Missing slots of an existing database are created in the background. Waiting for them here would
+   * deadlock: creating a slot waits for all prepared transactions, which are resolved only after the database is open.
    */
   async open(): Promise<void> {
     const { control, events, log, database, isNew } = this.#options;
@@ -103,8 +107,8 @@ export class DatabaseSlots {
   }
 
   /**
-   * Whoever creates a database waits for its slots, and is told what keeps them from being made. Its history lacks
-   * nothing.
+   * Creates the slots of a new database in the foreground, so that a failure reaches the job that creates the database.
+   * The history is complete, so it begins at log index 0.
    */
   async #makeFirst(): Promise<void> {
     await this.#makeNow(this.live, true);
@@ -112,9 +116,9 @@ export class DatabaseSlots {
   }
 
   /**
-   * Nobody waits for this connection meanwhile, nor is there anything to be replaced. PostgreSQL waits for every
-   * transaction that writes anywhere on the server; the connection's lock_timeout interrupts that now and then, so that
-   * it is seen when nobody wants the database any more.
+   * Creates a new database's slot on the control connection, which has no other user yet. There is no old slot to drop.
+   * PostgreSQL waits for all write transactions on the server. The connection's lock_timeout interrupts that wait
+   * periodically, so that `isUnwanted` can be checked.
    */
   async #makeNow(name: string, twoPhase: boolean): Promise<void> {
     const { control, database, isUnwanted = () => false, log } = this.#options;
@@ -132,7 +136,7 @@ export class DatabaseSlots {
     }
   }
 
-  /** Tries until it succeeds, or everything is closed. */
+  /** Creates the missing slots and starts decoding. Retries until that succeeds or `close` is called. */
   async #make(isLiveMissing: boolean): Promise<void> {
     const { database, log } = this.#options;
     let isMissing = isLiveMissing;
@@ -184,8 +188,9 @@ export class DatabaseSlots {
   }
 
   /**
-   * A client's transaction that began before the slot would reach the others incompletely. So it could not be committed
-   * any more; while the slots are all that this node waits for it is rolled back.
+   * Handles the transactions that block a new slot while the node is not ready. Those of the proxy's clients are
+   * aborted: they began before the slot, so the other nodes would not receive all their changes, and they could not
+   * commit anyway. Blockers from outside the proxy are reported in `unready`.
    */
   #onWaits({ pids, own, prepared }: SlotWaits): void {
     if (this.#unready === undefined) return;
@@ -194,7 +199,7 @@ export class DatabaseSlots {
       .map((pid) => `of process ${pid}`);
     const waits = [...strangers, ...prepared.map((gid) => `prepared as "${gid}"`)].join(' and the one ');
     const reason = waits === '' ? MAKING : `${MAKING}, which waits for the end of the transaction ${waits}`;
-    // A transaction that is found only once is no cause for a warning.
+    // Warn only if two consecutive checks find the same blockers.
     if (waits !== '' && reason === this.#unready && reason !== this.#warned) {
       this.#warned = reason;
       this.#options.log.warn(reason);
@@ -213,7 +218,7 @@ export class DatabaseSlots {
   }
 }
 
-/** The data are another node's copy now, and have none of the slots that notes in `data_dir` tell of. */
+/** Deletes the state files of all history slots. Called on adopting a copy, which has none of those slots. */
 export function forgetSlots(directory: string): void {
   for (const name of readdirSync(directory)) if (/^history-\d+\.json$/.test(name)) rmSync(join(directory, name));
 }

@@ -8,7 +8,7 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 interface Origin {
   readonly name: string;
   readonly position: string | null;
-  /** Its database is gone. */
+  /** Whether the origin's database has been dropped. */
   readonly unused: boolean;
 }
 
@@ -17,7 +17,7 @@ SELECT o.roname AS name, pg_catalog.pg_replication_origin_progress(o.roname, tru
   NOT EXISTS (SELECT FROM pg_catalog.pg_database d WHERE d.oid::pg_catalog.text = pg_catalog.split_part(o.roname, '_', 3)) AS unused
 FROM pg_catalog.pg_replication_origin o WHERE o.roname ~ '^pgmm_(commit|apply|lanes)_[0-9]+_'`;
 
-/** Slots of databases that are not the cluster's any more: nobody reads them, and they would keep WAL for ever. */
+/** Drops the slots of databases that have left the cluster. Without a reader, they would retain WAL forever. */
 export async function dropUnusedSlots(client: ControlClient, names: readonly string[]): Promise<void> {
   await client.ask(
     `SELECT pg_catalog.pg_drop_replication_slot(slot_name) FROM pg_catalog.pg_replication_slots
@@ -26,7 +26,7 @@ export async function dropUnusedSlots(client: ControlClient, names: readonly str
   );
 }
 
-/** Notes about the slots of databases that were dropped. */
+/** Deletes the history slots' state files of dropped databases. */
 export async function removeUnusedNotes(client: ControlClient, directory: string): Promise<void> {
   const { rows } = await client.ask<{ oid: string }>('SELECT oid::pg_catalog.text AS oid FROM pg_catalog.pg_database');
   for (const name of readdirSync(directory)) {
@@ -36,9 +36,10 @@ export async function removeUnusedNotes(client: ControlClient, directory: string
 }
 
 /**
- * Drops the replication origins that were a dropped database's, or another number of committers'. PostgreSQL has room
- * for so many only. A committer's says how far this node has committed: it stays until the others say as much, and
- * until the history, which names it, begins behind that (`historyFrom`).
+ * Drops the replication origins of dropped databases, and those for a different number of committers, because
+ * PostgreSQL limits the number of origins. A committer's origin proves how far this node has committed, so it stays
+ * until the origins in use prove as much. If its database exists, it also stays until `historyFrom` has reached its
+ * position, because reading the history needs the origin's name.
  */
 export async function dropUnusedOrigins(
   client: ControlClient,

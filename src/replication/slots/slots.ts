@@ -8,11 +8,11 @@ import { APPLICATION_NAME, takeOver } from '../commit/origins.ts';
 /** A logical slot as pg_replication_slots shows it. */
 export interface FoundSlot {
   /**
-   * PostgreSQL has given it up for good, with what it kept: max_slot_wal_keep_size, idle_replication_slot_timeout, or a
-   * lower wal_level.
+   * Whether PostgreSQL has invalidated the slot, because of max_slot_wal_keep_size, idle_replication_slot_timeout or a
+   * lowered wal_level.
    */
   readonly isLost: boolean;
-  /** Its reader has what lies before; zero while the slot is still being made. */
+  /** The slot's confirmed_flush_lsn; zero while the slot is still being created. */
   readonly confirmed: Lsn;
 }
 
@@ -26,20 +26,20 @@ export async function findSlot(control: ControlClient, name: string): Promise<Fo
   return row && { isLost: row.lost, confirmed: parseLsn(row.confirmed ?? '0/0') };
 }
 
-/** Whether there is something to read: not lost, and not half made by a run that was interrupted. */
+/** Whether the slot can be read: it exists, is not invalidated, and was not left half-created by an interrupted run. */
 export const isUsable = (slot: FoundSlot | undefined): slot is FoundSlot & { readonly isLost: false } =>
   slot !== undefined && !slot.isLost && slot.confirmed !== ZERO_LSN;
 
-/** WAL that nobody looked at for writes past the proxy, and nobody can any more. */
+/** WAL that was lost before it could be checked for writes that bypassed the proxy. */
 export interface UnseenWal {
-  /** Where it begins; undefined when that is not known. */
+  /** The LSN at which the lost WAL begins; undefined if unknown. */
   readonly from: Lsn | undefined;
 }
 
 /**
- * What is to be done about the slot that this node's own WAL is read through: undefined when it is as it should be;
- * otherwise it begins anew, and `unseen` is what is missed by that, unless it is the first one. `wasHere`: this
- * database has been read before.
+ * Returns undefined if the live slot is usable. Otherwise the slot must be created, and `unseen` describes the WAL that
+ * will never be decoded; it is undefined for a database's first slot. `hadSlots` is true if the database has been
+ * decoded before.
  */
 export function judgeLiveSlot(
   found: FoundSlot | undefined,
@@ -51,29 +51,29 @@ export function judgeLiveSlot(
 }
 
 /**
- * What a new slot waits for: backends that have a transaction under way, and prepared transactions, by name, that are
- * not this program's.
+ * The transactions that block the creation of a slot: the PIDs of backends, and the gids of transactions that were
+ * prepared outside the proxy.
  */
 export interface SlotWaits {
   readonly pids: readonly number[];
-  /** Those of `pids` that do the proxy's own work, such as installing its schema in another database. */
+  /** The subset of `pids` that do the proxy's own work, such as installing its schema in another database. */
   readonly own: readonly number[];
   readonly prepared: readonly string[];
 }
 
-/** Milliseconds between looks at what a new slot waits for. */
+/** The milliseconds between two queries for the blockers of a new slot. */
 const LOOK_EVERY = 500;
 
 /**
- * Makes slots. PostgreSQL waits for every transaction that is under way in the whole server then, for prepared ones
- * too: this node's own have to be settled meanwhile, so nothing that settles them may wait for the slot.
+ * Creates slots. PostgreSQL first waits for all write transactions on the server to end, including prepared ones. The
+ * code that resolves this node's prepared transactions must therefore never wait for a slot.
  */
 export class SlotMaker {
   readonly #connect: () => Promise<ServerConnection>;
   readonly #watch: ControlClient;
   readonly #log: Logger;
 
-  /** `connect`: a connection of its own to the database, without timeouts. */
+  /** `connect` opens a dedicated connection to the database, without timeouts. */
   constructor(connect: () => Promise<ServerConnection>, watch: ControlClient, log: Logger) {
     this.#connect = connect;
     this.#watch = watch;
@@ -81,8 +81,8 @@ export class SlotMaker {
   }
 
   /**
-   * In the place of what there is under this name. Resolves when it can be read; `waits` is told what it waits for,
-   * again and again.
+   * Creates a slot, replacing any slot of that name, and resolves when it is readable. Meanwhile `waits` is called
+   * periodically with the blocking transactions.
    */
   async replace(name: string, twoPhase: boolean, waits: (found: SlotWaits) => void): Promise<void> {
     const connection = await this.#connect();

@@ -3,8 +3,9 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../commit/origins.ts';
 
 /**
- * Whether this value of synchronous_standby_names takes a walsender of the proxy's own for a standby. That confirms a
- * transaction only when the cluster is done with it, which waits for PostgreSQL, which waits for the standby.
+ * Whether this value of synchronous_standby_names matches the proxy's own replication connections. That would deadlock:
+ * PostgreSQL would wait for the decoder to confirm a transaction, and the decoder confirms it only after the cluster
+ * has finished it.
  */
 export function countsOwnReaders(names: string): boolean {
   const found = names.match(/"(?:[^"]|"")*"|[^\s,()"]+/g) ?? [];
@@ -19,7 +20,10 @@ export const waitsForItself = (names: string): string =>
 export const NAME_STANDBYS =
   "ALTER SYSTEM SET synchronous_standby_names = '';  SELECT pg_reload_conf();  or name each standby instead of *.";
 
-/** Rejects while the server is set so. Reads only: a write would not come back. */
+/**
+ * Rejects if synchronous_standby_names matches the proxy's own replication connections. The check must not write,
+ * because a write would hang under that setting.
+ */
 export async function refuseOwnStandby(client: Pick<ControlClient, 'ask'>): Promise<void> {
   const { rows } = await client.ask<{ names: string }>(
     `SELECT pg_catalog.current_setting('synchronous_standby_names') AS names`,
