@@ -43,7 +43,7 @@ BEGIN
     BEGIN
       EXECUTE format('DROP %s %s CASCADE', replace(named.type, 'statistics object', 'statistics'), named.identity);
     EXCEPTION WHEN lock_not_available THEN
-      -- A transaction in doubt has it. It goes at a later look.
+      -- A transaction in doubt has locked the object. A later call drops it.
       CONTINUE;
     END;
   END LOOP;
