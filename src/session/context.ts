@@ -1,4 +1,4 @@
-import type { Turn, TurnEnd } from '../commit/turns.ts';
+import type { Turn } from '../commit/turns.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
 import { PgError } from '../runtime/errors.ts';
@@ -7,12 +7,12 @@ import type { Words } from '../sql/reach.ts';
 import { commandComplete, errorResponse, readyForQuery } from '../wire/backend-messages.ts';
 import type { ClientStream } from '../wire/client-stream.ts';
 import { SessionLocks } from './features/advisory-locks/session-locks.ts';
-import type { Gate } from './features/gate.ts';
+import { CallState, type Gate } from './features/gate.ts';
 import { fixedStatement, statement } from './backend/injected.ts';
 import type { Style } from './backend/injected.ts';
 import type { ClientOutbox } from './frontend/client-outbox.ts';
 import type { Commits, LockCarrier, PendingCommit } from '../ports/commits.ts';
-import type { DdlAnnouncer, JobWait, Mailbox } from '../ports/schema.ts';
+import type { DdlAnnouncer, JobWait } from '../ports/schema.ts';
 import type { Backend } from './backend/backend.ts';
 import { ReadState } from './features/read-state.ts';
 import { ClientSegment, InjectedSegment } from './backend/segments.ts';
@@ -20,6 +20,9 @@ import type { Skip } from './backend/segments.ts';
 import type { ServerLink } from './backend/server-link.ts';
 import type { ClientText } from './backend/statements.ts';
 import { Transaction } from './transaction.ts';
+import { SessionModes } from './modes.ts';
+import { RetryState } from './query/retry-state.ts';
+import { SequenceFailures } from './features/sequence-state.ts';
 
 /** What happens in sessions, for metrics. */
 export type SessionEvent =
@@ -53,13 +56,6 @@ export interface SessionHooks {
  * means "until something has happened", and the step looks for itself whether it was what it waits for.
  */
 export type Procedure<Result = void> = Generator<void, Result, void>;
-
-/** The characteristics of a transaction. */
-export interface Modes {
-  readonly isolation: string;
-  readonly readOnly: boolean;
-  readonly deferrable: boolean;
-}
 
 export interface ContextParts {
   readonly link: ServerLink;
@@ -110,14 +106,14 @@ export class Context implements ContextParts {
   readonly retryBytes: number;
   readonly wake: () => void;
   readonly reads: ReadState;
-  /** Undefined until `advisory` is first used. The plain path reads only this. */
-  advisoryIfUsed: SessionLocks | undefined;
+  readonly modes = new SessionModes();
+  readonly retries = new RetryState();
+  readonly sequenceFailures = new SequenceFailures();
+  readonly call = new CallState();
   readonly onLost: (error: PgError) => void;
   readonly fail: (error: PgError) => void;
   /** The transaction in progress has lost a conflict and has not been rolled back yet; `told`: the client knows. */
   aborted: { readonly error: PgError; told: boolean } | undefined;
-  /** The error of the session's own statement, until the client hears of it. It replaces the 25P02 that it causes. */
-  ownFailure: Buffer | undefined;
   /** It is being rolled back: whoever it was in the way of may say so once more. */
   isGivingWay = false;
   /** It has been rolled back, and the server stands in another block in its place. */
@@ -126,13 +122,8 @@ export class Context implements ContextParts {
   committing = false;
   /** That transaction, as the coordinator has it. */
   pending: PendingCommit | undefined;
-  /** The statement in progress can be run again after a conflict, so it needs no write lease. */
-  runsAhead = false;
   /** That transaction, where the session holds it open meanwhile. */
   held: Gid | undefined;
-  /** The client's statement that runs, where it ends transactions itself, and its mailbox. */
-  gate: Gate | undefined;
-  mailbox: Mailbox | undefined;
   /** The client has sent a cancel request since its statement was begun. */
   cancelled = false;
   /** What its statement does on every node, while it waits for that. */
@@ -141,25 +132,8 @@ export class Context implements ContextParts {
   waitsToRepeat = false;
   /** The client has sent Terminate, or is gone. */
   terminated = false;
-  transaction = new Transaction();
-  /** The last schema statement was EXPLAIN ANALYZE. */
-  explainsDdl = false;
-  /** The first transaction of this client that lost a conflict since its last commit. */
-  #senior: Gid | undefined;
-  #turn: Turn | undefined;
-  /**
-   * A table that has had a duplicate key since, which may come of a sequence that ran into another node's values; see
-   * session/features/sequences.ts.
-   */
-  duplicateIn: { readonly schema: string; readonly table: string } | undefined;
-  /** What COMMIT AND CHAIN has given to the transaction in progress. */
-  chained: Modes | undefined;
-  /** The last transaction was lost to such values. */
-  valuesLost = false;
-  /**
-   * The last transaction that wrote was SERIALIZABLE, or the next one will be: it waits until this node takes those.
-   */
-  isSerializable = false;
+  #transaction = new Transaction();
+  #advisory: SessionLocks | undefined;
 
   constructor(parts: ContextParts) {
     this.link = parts.link;
@@ -179,8 +153,26 @@ export class Context implements ContextParts {
     this.fail = parts.fail;
   }
 
+  get transaction(): Transaction {
+    return this.#transaction;
+  }
+
+  /** Set while a CALL or DO runs that ends transactions itself. */
+  get gate(): Gate | undefined {
+    return this.call.gate;
+  }
+
+  get isSerializable(): boolean {
+    return this.modes.expectsSerializable;
+  }
+
+  /** Undefined until `advisory` is first used. The plain path reads only this. */
+  get advisoryIfUsed(): SessionLocks | undefined {
+    return this.#advisory;
+  }
+
   get advisory(): SessionLocks {
-    return (this.advisoryIfUsed ??= new SessionLocks(this.commits.advisoryLocks, this.database, this.onLost));
+    return (this.#advisory ??= new SessionLocks(this.commits.advisoryLocks, this.database, this.onLost));
   }
 
   /** True if the session's transactions wait for the write lease, instead of failing in conflicts. */
@@ -191,7 +183,7 @@ export class Context implements ContextParts {
   /** True if any query may take advisory locks through an object whose name the classifier does not know. */
   get doubtsLocks(): boolean {
     const { definesLocks, hasViews } = this.backend.temporary;
-    return definesLocks || this.transaction.definesLocks || (hasViews && this.classifier.hidesAdvisoryLocks);
+    return definesLocks || this.transaction.advisory.definesLocks || (hasViews && this.classifier.hidesAdvisoryLocks);
   }
 
   /** True if the classifier may not know all unsafe names, so that even a read needs a transaction that can write. */
@@ -225,13 +217,7 @@ export class Context implements ContextParts {
 
   /** The procedure has ended: the session's own statements go straight to the server again. */
   leaveGate(): void {
-    for (const { segment, sql } of this.gate?.end() ?? []) this.link.add(segment, statement('extended', sql));
-    this.gate = undefined;
-  }
-
-  closeMailbox(): void {
-    this.mailbox?.close();
-    this.mailbox = undefined;
+    for (const { segment, sql } of this.call.returned()) this.link.add(segment, statement('extended', sql));
   }
 
   /** BEGIN for an implicit transaction of the client's. */
@@ -258,13 +244,14 @@ export class Context implements ContextParts {
   }
 
   forgetTransaction(): void {
-    const { revealed, gid } = this.transaction;
-    this.transaction.leaveLease();
-    if (revealed && gid !== undefined) this.commits.withdraw(gid);
+    const { gid } = this.transaction;
+    this.transaction.lease.release();
+    if (this.transaction.isMarked('gid revealed') && gid !== undefined) this.commits.withdraw(gid);
     this.link.undoReadOnly();
     this.advisoryIfUsed?.transactionEnded();
-    this.transaction = new Transaction();
-    if (this.link.status !== 'T') this.chained = undefined;
+    this.reads.transactionEnded();
+    this.#transaction = new Transaction();
+    if (this.link.status !== 'T') this.modes.endChain();
     // What comes next can lose a conflict of its own, also where it follows in the same batch, or AND CHAIN.
     if (this.link.status !== 'E') this.doomed = undefined;
   }
@@ -274,12 +261,9 @@ export class Context implements ContextParts {
    * `sets`: it is a SET or RESET. Without its `words` it may reach anything.
    */
   willRun(byText: boolean, sets = false, words?: Words): void {
-    if (!sets) {
-      this.transaction.hasRun = true;
-      this.transaction.confinement.add(this.classifier.reach, words);
-    }
-    if (byText || this.classifier.hidesLocks) this.transaction.mayHaveLocked = true;
-    this.transaction.runsSince ??= this.locks.position(this.database);
+    if (!sets) this.transaction.willRun(this.classifier.reach, words);
+    if (byText || this.classifier.hidesLocks) this.transaction.mark('may have locked');
+    if (this.transaction.runsSince === undefined) this.transaction.startsAt(this.locks.position(this.database));
   }
 
   /**
@@ -290,13 +274,13 @@ export class Context implements ContextParts {
    */
   get locksSince(): Lsn | undefined {
     const { hidesLocks, changingSince } = this.classifier;
-    const { mayHaveLocked, runsSince } = this.transaction;
-    return mayHaveLocked || hidesLocks || changingSince !== undefined ? runsSince : undefined;
+    const mayHaveLocked = this.transaction.isMarked('may have locked');
+    return mayHaveLocked || hidesLocks || changingSince !== undefined ? this.transaction.runsSince : undefined;
   }
 
   /** SAVEPOINT and its relatives come next. */
   savepoint(): void {
-    this.transaction.savepoints = true;
+    this.transaction.mark('savepoints');
     this.advisoryIfUsed?.rolledBackToSavepoint();
   }
 
@@ -304,38 +288,26 @@ export class Context implements ContextParts {
    * A statement that locks whole tables comes next: the transaction has its name, and with it its priority, from here
    * on.
    */
-  stand(): void {
+  takeConflictPriority(): void {
     this.transactionName();
-    this.transaction.stands = true;
+    this.transaction.willLockTables();
   }
 
   transactionName(): Gid {
-    this.transaction.gid ??= this.commits.allocate(this.database, this.#senior, this.transaction.isLeased);
-    return this.transaction.gid;
+    const { gid, lease } = this.transaction;
+    if (gid !== undefined) return gid;
+    return this.transaction.assignGid(this.commits.allocate(this.database, this.retries.firstLost, lease.hasPriority));
   }
 
-  /** The transaction in progress lost a conflict, which counts for the client's next ones. */
-  noteLoss(): void {
-    this.#senior ??= this.transactionName();
-    this.endTurn('lost');
+  /** The transaction in progress has lost a conflict. The session's next transactions inherit its priority. */
+  recordLoss(): void {
+    this.retries.lost(this.retries.firstLost ?? this.transactionName());
   }
 
-  noteCommit(): void {
-    this.#senior = undefined;
-    this.endTurn('committed');
-  }
-
-  /** Before a transaction of a client that lost its last one. Undefined where there is nothing to wait for. */
-  takeTurn(): Turn | undefined {
-    if (this.#senior === undefined || this.#turn !== undefined || this.usesLease) return undefined;
-    this.#turn = this.commits.turn(this.#senior, this.wake);
-    if (this.#turn === undefined) this.#senior = undefined;
-    return this.#turn;
-  }
-
-  endTurn(how: TurnEnd): void {
-    this.#turn?.end(how);
-    this.#turn = undefined;
+  /** Precedes a transaction. Returns the place to wait for, if the session lost a conflict and uses no lease. */
+  joinRetryQueue(): Turn | undefined {
+    if (this.retries.firstLost === undefined || this.usesLease) return undefined;
+    return this.retries.joinQueue(this.commits, this.wake);
   }
 
   sendError(error: PgError): void {
@@ -347,7 +319,7 @@ export class Context implements ContextParts {
   }
 
   sendReady(): void {
-    this.ownFailure = undefined;
+    this.link.takeOwnFailure();
     this.client.push(readyForQuery(this.link.status));
   }
 

@@ -116,7 +116,7 @@ export class Engine implements ConflictVictim {
       wake: () => this.#wake(),
       fail: (error) => this.#abort(error),
     });
-    this.#context.isSerializable = options.serializable === true;
+    if (options.serializable === true) this.#context.modes.serializableRequested();
     this.#dispatcher = new Dispatcher(this.#context, options.retryBytes);
     const startup = new PassSegment(false);
     startup.closed = true;
@@ -200,10 +200,10 @@ export class Engine implements ConflictVictim {
     this.#context.aborted = undefined;
     this.#context.job = undefined;
     this.#context.reads.cancel();
-    this.#context.endTurn('other');
+    this.#context.retries.leaveQueue();
     this.#context.forgetTransaction();
     this.#context.advisoryIfUsed?.close();
-    this.#context.closeMailbox();
+    this.#context.call.end();
   }
 
   /**
@@ -245,17 +245,17 @@ export class Engine implements ConflictVictim {
   }
 
   get precedence(): Gid | undefined {
-    const { stands, gid, isLeased } = this.#context.transaction;
-    if (isLeased && this.#context.aborted === undefined) return gid;
-    if (!stands || this.#link.status !== 'T') return undefined;
+    const { hasConflictPriority, gid, lease } = this.#context.transaction;
+    if (lease.hasPriority && this.#context.aborted === undefined) return gid;
+    if (!hasConflictPriority || this.#link.status !== 'T') return undefined;
     const runs = this.#procedure !== undefined || this.#link.queue.length > 0;
     return runs || performance.now() - this.#answeredAt < STANDS_IDLE ? gid : undefined;
   }
 
   abort(error: PgError): boolean {
-    const { lease, claim, hasRun } = this.#context.transaction;
+    const { lease, hasRun } = this.#context.transaction;
     // A transaction that waits before its first statement has no locks, so the request was meant for an earlier one.
-    const hasNoLocks = !hasRun && (lease?.state === 'waiting' || claim?.isNew === true);
+    const hasNoLocks = !hasRun && (lease.ticket?.state === 'waiting' || lease.claim?.isNew === true);
     return (!hasNoLocks || error.sqlstate === '40P01') && this.#abort(error);
   }
 
@@ -266,7 +266,7 @@ export class Engine implements ConflictVictim {
     // While it waits for a job it has nothing but a snapshot, and that only for a moment.
     if (this.idle || context.isGivingWay || context.job !== undefined) return false;
     context.aborted = { error, told: false };
-    context.transaction.stands = false;
+    context.transaction.lostConflict();
     if (!context.isSettled) {
       if (link.copying) this.#failCopy();
       context.backend.interrupt(
@@ -322,7 +322,7 @@ export class Engine implements ConflictVictim {
       if (this.#procedure !== undefined) return true;
     }
     if (!this.#hasTurn && this.#beginsSomething) {
-      const turn = this.#context.takeTurn();
+      const turn = this.#context.joinRetryQueue();
       if (turn !== undefined) {
         this.#hasTurn = true;
         this.#procedure = granted(turn);
@@ -331,7 +331,7 @@ export class Engine implements ConflictVictim {
     }
     const next = this.#dispatcher.next();
     if (next !== 'wait') this.#hasTurn = false;
-    else if (this.#context.isSettled) this.#context.transaction.claim?.settle();
+    else if (this.#context.isSettled) this.#context.transaction.lease.claim?.settle();
     if (typeof next === 'object') this.#procedure = next;
     return next !== 'wait';
   }
@@ -364,17 +364,16 @@ export class Engine implements ConflictVictim {
     if (this.idle) context.aborted = undefined;
     if (this.#link.status === 'I') {
       context.doomed = undefined;
-      if (!this.#hasTurn) context.endTurn('other');
-      const { revealed, stands, lease, claim, analysis, isReadOnly } = context.transaction;
-      if (revealed || stands || (lease ?? claim ?? analysis) !== undefined || isReadOnly) context.forgetTransaction();
+      if (!this.#hasTurn) context.retries.leaveQueue();
+      if (context.transaction.needsCleanup) context.forgetTransaction();
       context.advisoryIfUsed?.transactionEnded();
       context.advisoryIfUsed?.unfollow();
     }
     // Without savepoints, PostgreSQL releases the locks of a failed transaction at once.
-    if (this.#link.status === 'E' && !context.transaction.savepoints) context.transaction.leaveLease();
+    if (this.#link.status === 'E' && !context.transaction.isMarked('savepoints')) context.transaction.lease.release();
     if (context.hasLocksToSettle && this.#link.status !== 'E' && !context.backend.isLost)
       return settleLocks(context, 'extended');
-    if (context.duplicateIn !== undefined && this.#link.status === 'I' && !context.backend.isLost)
+    if (context.sequenceFailures.hasDuplicate && this.#link.status === 'I' && !context.backend.isLost)
       return leftDuplicates(context);
     const retry = this.#retry;
     this.#retry = undefined;
@@ -404,10 +403,8 @@ export class Engine implements ConflictVictim {
   }
 
   #onSegmentDone(segment: Segment): void {
-    if (this.#context.transaction.stands) this.#answeredAt = performance.now();
+    if (this.#context.transaction.hasConflictPriority) this.#answeredAt = performance.now();
     if (segment === this.#context.gate) this.#context.leaveGate();
-    if (segment.ofClient || segment.status !== 'E') this.#context.ownFailure = undefined;
-    else this.#context.ownFailure ??= segment.failed;
     if (segment instanceof PassSegment && segment.retry) this.#retry = segment;
   }
 

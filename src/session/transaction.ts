@@ -1,81 +1,133 @@
 import type { ClientName } from '../commit/core/types.ts';
-import type { LeaseTicket } from '../ports/lease.ts';
-import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
-import type { Analysis } from './analysis.ts';
-import type { SessionClaim } from './claim.ts';
-import { Confinement } from './commit/fast-path.ts';
+import type { Gid, Lsn } from '../runtime/ids.ts';
+import type { HashedReach, Words } from '../sql/reach.ts';
 import type { InjectedSegment } from './backend/segments.ts';
+import { Confinement } from './commit/fast-path.ts';
+import { TransactionLocks } from './features/advisory-locks/transaction-locks.ts';
+import { SchemaChanges } from './features/ddl-state.ts';
+import { TransactionLease } from './features/lease-state.ts';
+import { SequenceFetch } from './features/sequence-state.ts';
 
-/** What a session knows of its transaction in progress. Replaced whole at its end, so nothing reaches the next one. */
+/** Facts that stay true until the transaction ends, even after ROLLBACK TO SAVEPOINT. */
+type Mark =
+  /** BEGIN or SET TRANSACTION has specified READ ONLY. */
+  | 'read only'
+  /** The transaction may have savepoints. */
+  | 'savepoints'
+  /** A statement may have locked rows or tables, by its text or through a function. */
+  | 'may have locked'
+  /** A statement may have switched foreign key checks off and on again. */
+  | 'may skip checks'
+  /** A statement has done something that PREPARE TRANSACTION refuses, and that no catalog shows. */
+  | 'unpreparable'
+  /** The transaction contains LISTEN or UNLISTEN (features/listening.ts). */
+  | 'listens'
+  /** The client has asked for the gid. */
+  | 'gid revealed';
+
+/** A client's PREPARE TRANSACTION. */
+interface ClientPrepared {
+  readonly name: ClientName;
+  /** True if the transaction has a transaction ID only so that it can be prepared. */
+  readonly onlyReads: boolean;
+  /** The sequences whose values a separate transaction has allocated. */
+  readonly allocatedSequences: readonly number[];
+}
+
+/** The session's own statements that directly precede the probe. */
+interface BeforeProbe {
+  /** Fires the deferred triggers that may take advisory locks. */
+  readonly earlyTriggers: InjectedSegment | undefined;
+  /** Carries out the ON COMMIT clauses of temporary tables. */
+  readonly onCommit: InjectedSegment | undefined;
+}
+
+/** What the transaction in progress has done. Replaced whole at its end, so nothing carries over to the next one. */
 export class Transaction {
-  /** Its name, if it needed one before its end. */
-  gid: Gid | undefined;
-  /** The client has asked for that name. */
-  revealed = false;
-  /** How many schema statements it holds. */
-  ordinal = 0;
-  /** What multimaster.shared_rows() said after the last schema statement. */
-  sharedRows: string | undefined;
-  /** It may have savepoints. */
-  savepoints = false;
-  /** It has done something that PREPARE TRANSACTION refuses, and that no catalog shows. */
-  mustBeHeld = false;
-  /** It has taken an advisory lock both for itself and for the session. */
-  mixesLocks = false;
-  /** It has created or changed an object that may take advisory locks. */
-  definesLocks = false;
-  /** The routines that it has defined, and that take an advisory lock for the session and release it. */
-  releasing: Set<string> | undefined;
-  /** The functions that it has called, and that the server has yet to check for the same. */
-  uncheckedCalls: Set<string> | undefined;
-  /** It holds LISTEN or UNLISTEN; see session/features/listening.ts. */
-  listens = false;
-  /** The statement that has fired deferred triggers before the probe. */
-  earlyTriggers: InjectedSegment | undefined;
-  /** The statement that has carried out the ON COMMIT clauses of temporary tables. */
-  onCommit: InjectedSegment | undefined;
-  /** Position in the WAL before its first statement. */
-  runsSince: Lsn | undefined;
-  /** It has run something else than SET, so that it may have written, and may have a snapshot. */
-  hasRun = false;
-  /** True if it keeps the snapshot that it has taken; undefined while its isolation level is not known. */
-  keepsSnapshot: boolean | undefined;
+  readonly lease = new TransactionLease();
+  readonly schema = new SchemaChanges();
+  readonly advisory = new TransactionLocks();
+  readonly sequenceFetch = new SequenceFetch();
   readonly confinement = new Confinement();
-  /** True if the short probe relied on `confinement`. */
-  isProbedOnFastPath = false;
-  /** A text looked as if it locked something, or there was what locks rows or tables without any text that shows it. */
-  mayHaveLocked = false;
-  /** A text may have switched the checks of foreign keys off and on again. */
-  maySkipChecks = false;
-  /** It locks whole tables; see `ConflictVictim.precedence`. */
-  stands = false;
-  /** Set once it has asked for the whole write lease. */
-  lease: LeaseTicket | undefined;
-  /** Set once it has asked for scopes of the lease. */
-  claim: SessionClaim | undefined;
-  /** What finds the scopes of its statements. */
-  analysis: Analysis | undefined;
-  /** It has the priority of the lease, which a session that does not use the lease lacks even if SERIALIZABLE. */
-  isLeased = false;
-  /** It has asked for the lease as a SERIALIZABLE transaction. */
-  needsOneTerm = false;
-  /** Its BEGIN or a SET TRANSACTION says READ ONLY. */
-  isReadOnly = false;
-  /** What `Lease.admit` said of it. */
-  homeTerm: LogIndex | undefined;
-  /** Its client has said PREPARE TRANSACTION. */
-  parkAs: ClientName | undefined;
-  /** The move of sequences to this node that its next statement waits for. */
-  fetch: { done: boolean } | undefined;
-  /** The sequences whose values another transaction has claimed for it. */
-  claimedApart: readonly number[] | undefined;
-  /** It has a transaction id only in order to be parked. */
-  onlyReads = false;
-  /** See sql/renames.ts. */
-  renames = false;
+  #marks: Set<Mark> | undefined;
+  #gid: Gid | undefined;
+  #runsSince: Lsn | undefined;
+  #hasRun = false;
+  #hasConflictPriority = false;
+  #clientPrepared: ClientPrepared | undefined;
+  #beforeProbe: BeforeProbe | undefined;
 
-  leaveLease(): void {
-    this.lease?.end();
-    this.claim?.end();
+  /** Undefined until the transaction needs one. */
+  get gid(): Gid | undefined {
+    return this.#gid;
+  }
+
+  /** The WAL position before the first statement. */
+  get runsSince(): Lsn | undefined {
+    return this.#runsSince;
+  }
+
+  /** True after a statement other than SET: the transaction may have written, and may have a snapshot. */
+  get hasRun(): boolean {
+    return this.#hasRun;
+  }
+
+  /** True if the transaction locks whole tables; see `ConflictVictim.precedence`. */
+  get hasConflictPriority(): boolean {
+    return this.#hasConflictPriority;
+  }
+
+  get clientPrepared(): ClientPrepared | undefined {
+    return this.#clientPrepared;
+  }
+
+  get beforeProbe(): BeforeProbe | undefined {
+    return this.#beforeProbe;
+  }
+
+  /** True if this object must be replaced as soon as the transaction ends, rather than when the next one begins. */
+  get needsCleanup(): boolean {
+    return (
+      this.#hasConflictPriority || this.lease.isUsed || this.isMarked('gid revealed') || this.isMarked('read only')
+    );
+  }
+
+  isMarked(mark: Mark): boolean {
+    return this.#marks?.has(mark) === true;
+  }
+
+  mark(mark: Mark): void {
+    (this.#marks ??= new Set()).add(mark);
+  }
+
+  /** Returns the gid, which never changes once it is assigned. */
+  assignGid(gid: Gid): Gid {
+    return (this.#gid ??= gid);
+  }
+
+  startsAt(position: Lsn): void {
+    this.#runsSince ??= position;
+  }
+
+  /** A statement other than SET is about to be sent. */
+  willRun(sideEffects: HashedReach | undefined, words: Words | undefined): void {
+    this.#hasRun = true;
+    this.confinement.add(sideEffects, words);
+  }
+
+  willLockTables(): void {
+    this.#hasConflictPriority = true;
+  }
+
+  lostConflict(): void {
+    this.#hasConflictPriority = false;
+  }
+
+  willPrepareForClient(request: ClientPrepared): void {
+    this.#clientPrepared = request;
+  }
+
+  willProbe(after: BeforeProbe): void {
+    this.#beforeProbe = after;
   }
 }

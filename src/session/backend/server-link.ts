@@ -74,6 +74,7 @@ export class ServerLink implements ServerSink {
   readonly #events: LinkEvents;
   readonly #statements: Statements;
   #reportedReadOnly: boolean | undefined;
+  #ownFailure: Buffer | undefined;
 
   constructor(toClient: ClientOutbox, statements: Statements, readOnly: boolean, events: LinkEvents) {
     this.toClient = toClient;
@@ -110,6 +111,13 @@ export class ServerLink implements ServerSink {
   get open(): Segment | undefined {
     const last = this.queue.at(-1);
     return last?.closed === false ? last : undefined;
+  }
+
+  /** Returns and forgets the error with which a statement of the session's own has failed the transaction. */
+  takeOwnFailure(): Buffer | undefined {
+    const failure = this.#ownFailure;
+    this.#ownFailure = undefined;
+    return failure;
   }
 
   wants(type: number, length: number): boolean {
@@ -229,6 +237,8 @@ export class ServerLink implements ServerSink {
       // What is passed on ends a block by rolling it back, if at all.
       if (segment instanceof PassSegment) this.undoReadOnly();
     }
+    if (segment.ofClient || this.status !== 'E') this.#ownFailure = undefined;
+    else this.#ownFailure ??= segment.failed;
     this.#events.segmentDone(segment);
     return segment instanceof PassSegment && segment.tellsReady && !segment.retry;
   }

@@ -41,7 +41,7 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
   if (ofCursor !== undefined) return yield* refuse(context, style, ofCursor);
   if (result.type !== 'written' && result.type !== 'read-only') return yield* probeAgain(context, style, result);
   if (result.type === 'written') {
-    context.isSerializable = result.isSerializable;
+    context.modes.writeProbed(result);
     if (result.isFastPath) context.hooks.count('confined');
   }
   let refusal = result.advisoryLocks && (yield* claimLocks(context, style, result.advisoryLocks));
@@ -63,7 +63,8 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
   if (context.aborted !== undefined) return yield* abortWith(context, style, takeAbort(context));
   const { held, listening } = features;
   const { commits, database, locksSince } = context;
-  const { homeTerm, parkAs } = context.transaction;
+  const { leaseTerm } = context.transaction.lease;
+  const parkAs = context.transaction.clientPrepared?.name;
   const gid = context.transactionName();
 
   context.committing = true;
@@ -76,7 +77,7 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
     context.wake();
   };
   const { level } = written;
-  const pending = commits.begin({ gid, database, level, serializable: homeTerm, held, parkAs, timeout, onBlocked });
+  const pending = commits.begin({ gid, database, level, serializable: leaseTerm, held, parkAs, timeout, onBlocked });
   context.pending = pending;
   let outcome: CommitOutcome | undefined;
   void pending.outcome.then((value) => {
@@ -101,11 +102,11 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
   context.committing = false;
   context.pending = context.held = undefined;
   if (outcome.type === 'committed') {
-    context.noteCommit();
+    context.retries.committed();
     context.link.keepReadOnly();
     if (isOnCommitDue(context)) yield* applyOnCommit(context, style);
     if (hasStepsAfterCommit(context)) yield* afterCommit(context, style, gid, outcome.index, listening);
-  } else if (outcome.error.sqlstate === '40001') context.noteLoss();
+  } else if (outcome.error.sqlstate === '40001') context.recordLoss();
   else if (showsRow(outcome.error)) outcome = { ...outcome, error: yield* checkDetail(context, style, outcome.error) };
   context.hooks.count(outcome.type);
   if (outcome.type === 'unknown' && isOnCommitDue(context)) yield* terminateBeforeOnCommit(context, outcome.error);
@@ -115,7 +116,7 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
 
 /** Commits a transaction that wrote nothing, on this node alone. */
 function* commitRead(context: Context, style: Style): Procedure<CommitError> {
-  const due = context.transaction.listens ? yield* dueListening(context, style) : NO_FEATURES.listening;
+  const due = context.transaction.isMarked('listens') ? yield* dueListening(context, style) : NO_FEATURES.listening;
   if (Buffer.isBuffer(due)) return yield* abortWith(context, style, failureOf(context, due));
   if (context.aborted !== undefined) return yield* abortWith(context, style, takeAbort(context));
   const listening = due.map((sql) => context.inject(style, sql));
@@ -163,7 +164,7 @@ function* endUnprepared(
   prepare: InjectedSegment,
   error: PgError,
 ): Procedure<CommitError> {
-  const isClientPrepared = context.transaction.parkAs !== undefined;
+  const isClientPrepared = context.transaction.clientPrepared !== undefined;
   context.committing = false;
   context.pending = context.held = undefined;
   context.forgetTransaction();
@@ -197,7 +198,8 @@ function* probeAgain(
 
 /** PREPARE ends SET LOCAL. So the timeouts are read before it if the session uses that, or the replay locks tables. */
 const readsTimeoutEarly = ({ transaction, gate, backend }: Context): boolean =>
-  (backend.usesLocalTimeouts || (transaction.isLeased && transaction.stands)) && gate === undefined;
+  (backend.usesLocalTimeouts || (transaction.lease.hasPriority && transaction.hasConflictPriority)) &&
+  gate === undefined;
 
 /** The replay waits for a table lock. Whatever would end that wait on one server rolls the transaction back. */
 function* awaitReplay(context: Context, style: Style, pending: PendingCommit, isOver: () => boolean): Procedure {
@@ -224,8 +226,8 @@ interface Features {
 const NO_FEATURES: Features = { held: undefined, listening: [] };
 
 function usesFeatures({ gate, transaction }: Context, written: Written): boolean {
-  const { parkAs, renames, mustBeHeld, listens } = transaction;
-  return gate !== undefined || parkAs !== undefined || renames || mustBeHeld || listens || written.mayNotPrepare;
+  if (gate !== undefined || transaction.clientPrepared !== undefined || transaction.schema.renames) return true;
+  return transaction.isMarked('unpreparable') || transaction.isMarked('listens') || written.mayNotPrepare;
 }
 
 /** Runs before the coordinator learns of the transaction. Returns the ErrorResponse if it must be rolled back. */
@@ -234,7 +236,7 @@ function* readyFeatures(context: Context, style: Style, written: Written): Proce
   if (refusal !== undefined) return errorResponse(refusal);
   const held = isToBeHeld(context, written.mayNotPrepare) ? yield* readyToHold(context, style) : undefined;
   if (Buffer.isBuffer(held)) return failureOf(context, held);
-  const listening = context.transaction.listens ? yield* dueListening(context, style) : [];
+  const listening = context.transaction.isMarked('listens') ? yield* dueListening(context, style) : [];
   return Buffer.isBuffer(listening) ? failureOf(context, listening) : { held, listening };
 }
 

@@ -2,7 +2,7 @@ import type { PgError } from '../../runtime/errors.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import type { TransactionStatus } from '../../wire/codes.ts';
 import { answered, settled } from '../context.ts';
-import type { Context, Modes, Procedure } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
 import { queryMessage } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 import { PassSegment } from '../backend/segments.ts';
@@ -15,6 +15,7 @@ import { keepCursors, restoreCursors } from '../features/kept-cursors.ts';
 import { sendProbe, readModes, type Probe } from './probe.ts';
 import { failureOf, abortWith } from './rollback.ts';
 import type { CommitError } from './rollback.ts';
+import type { Modes } from '../modes.ts';
 
 /** Ends the client's own transaction block. With `chain`, a commit also returns the modes for the next one. */
 export function* commitExplicit(
@@ -43,7 +44,7 @@ export function* commitImplicit(context: Context, style: Style, probe?: Probe): 
 /** The new transaction of COMMIT AND CHAIN. */
 export function* beginChained(context: Context, style: Style, modes: Modes): Procedure {
   yield* answered(context.inject(style, `BEGIN ${modesSql(modes)}`));
-  context.chained = modes;
+  context.modes.beginChain(modes);
 }
 
 const modesSql = ({ isolation, readOnly, deferrable }: Modes): string =>
@@ -59,9 +60,9 @@ export function* keepModes(context: Context, style: Style, before: TransactionSt
   const { link } = context;
   if (link.status !== 'T') return;
   // The server hands on the modes itself, from here on through failures too.
-  if (before !== 'E') context.chained = undefined;
-  else if (context.chained !== undefined)
-    yield* answered(context.inject(style, `SET TRANSACTION ${modesSql(context.chained)}`));
+  if (before !== 'E') context.modes.endChain();
+  else if (context.modes.chained !== undefined)
+    yield* answered(context.inject(style, `SET TRANSACTION ${modesSql(context.modes.chained)}`));
   else if (!link.clientReadOnly) yield* answered(context.injectFixed(style, 'SET TRANSACTION READ WRITE'));
 }
 

@@ -6,6 +6,18 @@ export class Confinement {
   readonly sequences: number[] = [];
   #reach: HashedReach | undefined;
   #isBroken = false;
+  #isReliedOn = false;
+
+  /** True if the short probe has skipped its scan of the catalogs. */
+  get isReliedOn(): boolean {
+    return this.#isReliedOn;
+  }
+
+  /** The short probe is about to take the fast path. Returns the sequences that it must check, as an SQL array. */
+  relyOn(): string {
+    this.#isReliedOn = true;
+    return `{${this.sequences.join(',')}}`;
+  }
 
   /** A statement is about to be sent; `words` is undefined where they are not known. */
   add(reach: HashedReach | undefined, words: Words | undefined): void {

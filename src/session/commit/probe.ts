@@ -9,13 +9,14 @@ import { FrontendWriter } from '../../wire/frontend.ts';
 import { statement } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
-import type { Context, Modes } from '../context.ts';
+import type { Context } from '../context.ts';
 import { takeCallCheck } from '../features/advisory-locks/unchecked-calls.ts';
 import { heldExpression, heldLocks } from '../features/advisory-locks/held.ts';
 import { fireLockingTriggers, lastLookExpression } from '../features/last-look.ts';
 import { claimExpression } from '../features/sequences.ts';
 import { sessionExpression } from '../features/session-state.ts';
 import { sendOnCommit } from '../features/temporary-tables.ts';
+import type { Modes } from '../modes.ts';
 
 /**
  * The statement that checks, before a commit, whether the transaction wrote. If it did, the probe leaves the gid in the
@@ -54,8 +55,8 @@ export type ProbeResult =
 
 /** Sends the probe that the open transaction needs. With `chain`, `readModes` can read the answer. */
 export function sendProbe(context: Context, style: Style, chain = false): Probe {
-  fireLockingTriggers(context, style);
-  sendOnCommit(context, style);
+  const earlyTriggers = fireLockingTriggers(context, style);
+  context.transaction.willProbe({ earlyTriggers, onCommit: sendOnCommit(context, style) });
   return chain || needsFullProbe(context) ? sendFullProbe(context, style, { chain }) : sendShortProbe(context, style);
 }
 
@@ -64,8 +65,9 @@ export const sendProbeAhead = (context: Context, style: Style): Probe | undefine
   context.backend.holdsCursors === undefined ? sendProbe(context, style) : undefined;
 
 function needsFullProbe(context: Context): boolean {
-  const { sharedRows, savepoints, maySkipChecks } = context.transaction;
-  if (savepoints || maySkipChecks || sharedRows !== undefined) return true;
+  const { transaction } = context;
+  if (transaction.isMarked('savepoints') || transaction.isMarked('may skip checks')) return true;
+  if (transaction.schema.sharedRows !== undefined) return true;
   const { dependsOnSession, defersTriggers } = context.classifier;
   return mayHoldHiddenLocks(context) || dependsOnSession !== undefined || defersTriggers !== false;
 }
@@ -90,10 +92,9 @@ const writer = new FrontendWriter();
  */
 function sendShortProbe(context: Context, style: Style): Probe {
   const { backend, link, transaction } = context;
-  transaction.isProbedOnFastPath = isFastPath(context);
   const gid = context.transactionName();
   const checksSequences = String(context.ddl.sequences !== undefined);
-  const sequences = transaction.isProbedOnFastPath ? `{${transaction.confinement.sequences.join(',')}}` : null;
+  const sequences = isFastPath(context) ? transaction.confinement.relyOn() : null;
   if (context.gate === undefined && backend.probeOid !== undefined)
     return link.add(new CallSegment(), writer.functionCall(backend.probeOid, [gid, checksSequences, sequences]).take());
   const array = sequences === null ? 'NULL' : literal(sequences);
@@ -161,7 +162,8 @@ export function sendFullProbe(
   style: Style,
   { chain = false, claimed = false }: { readonly chain?: boolean; readonly claimed?: boolean } = {},
 ): Probe {
-  const { sharedRows, savepoints } = context.transaction;
+  const { sharedRows } = context.transaction.schema;
+  const savepoints = context.transaction.isMarked('savepoints');
   const claims = claimed ? undefined : claimExpression(context);
   const written = [
     `multimaster.unseen_change(${sharedRows ?? 'NULL'})`,
@@ -192,15 +194,18 @@ const READ_ONLY: ProbeResult = { type: 'read-only', advisoryLocks: undefined };
 /** Reads a probe that is done. */
 export function readProbe(context: Context, probe: Probe): ProbeResult {
   const row = probe.rows.at(0);
-  const { earlyTriggers, onCommit } = context.transaction;
+  const { beforeProbe } = context.transaction;
   if (probe.failed !== undefined || row === undefined)
-    return { type: 'failed', error: earlyTriggers?.failed ?? onCommit?.failed ?? probe.failed };
+    return {
+      type: 'failed',
+      error: beforeProbe?.earlyTriggers?.failed ?? beforeProbe?.onCommit?.failed ?? probe.failed,
+    };
   return row.length === 1 ? readShort(context, row[0]) : readFull(context, row);
 }
 
 function readShort(context: Context, commit: string | null): ProbeResult {
   if (commit === '') return READ_ONLY;
-  const { isProbedOnFastPath } = context.transaction;
+  const isProbedOnFastPath = context.transaction.confinement.isReliedOn;
   // A statement may have waited for a trigger to be created.
   if (commit === null || (isProbedOnFastPath && !isFastPath(context))) return { type: 'inconclusive' };
   return {

@@ -16,7 +16,7 @@ export function* abortWith(context: Context, style: Style, error: CommitError): 
 export function* rollBack(context: Context, style: Style): Procedure {
   const lost = context.aborted?.told === true;
   if (lost) {
-    context.noteLoss();
+    context.recordLoss();
     context.hooks.count('victim');
   }
   yield* uncancelled(context);
@@ -48,7 +48,6 @@ export function failureOf(context: Context, failed: Buffer): Buffer {
 
 /** Returns the error to send in place of 25P02, if a statement of the session's own has failed the transaction. */
 export function takeOwnFailure(context: Context): Buffer | undefined {
-  const { ownFailure } = context;
-  context.ownFailure = undefined;
+  const ownFailure = context.link.takeOwnFailure();
   return ownFailure && failureOf(context, ownFailure);
 }

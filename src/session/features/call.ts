@@ -109,7 +109,8 @@ export function* runCall(context: Context, call: CommittingCall, options: CallOp
   // What it has committed stays, so it is never run again.
   context.client.release();
   context.cancelled = false;
-  const mailbox = (context.mailbox = call.openMailbox());
+  const mailbox = call.openMailbox();
+  context.call.begin(mailbox);
   const { gating, copies } = nameCopies(call, mailbox.number);
   const gate = new Gate(mailbox, (error) => {
     context.hooks.log.error(
@@ -122,15 +123,13 @@ export function* runCall(context: Context, call: CommittingCall, options: CallOp
   let error = yield* locally(context, style, [DROP_COPIES, ...copies, ...writes]);
   if (error === undefined) {
     yield* beginTransaction(context, options);
-    context.gate = context.link.add(
-      gate,
-      options.messages(context.encode(call.statement.gatedStatement(gating) ?? '')),
-    );
+    context.link.add(gate, options.messages(context.encode(call.statement.gatedStatement(gating) ?? '')));
+    context.call.sent(gate);
     // The server says nothing of its transactions before the statement ends.
     context.link.status = 'T';
     error = yield* attend(context, gate, options);
   }
-  context.closeMailbox();
+  context.call.end();
   context.client.push(...gate.answer);
   if (error !== undefined) context.client.push(withoutCopies(error));
   // Copies that this fails to drop are dropped before the next call.

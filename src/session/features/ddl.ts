@@ -6,7 +6,6 @@ import { STATEMENT_SETTINGS, withoutDefaults } from '../../catalog/statement-set
 import { PgError } from '../../runtime/errors.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { GrammarFailure } from '../../sql/grammar.ts';
-import { renamesWithoutLock } from '../../sql/renames.ts';
 import { readyForBounds } from '../../sql/sequence-bounds.ts';
 import type { Style } from '../backend/injected.ts';
 import type { AnnouncedDdl } from '../../ports/schema.ts';
@@ -70,7 +69,6 @@ export function* describeDdl(context: Context, style: Style, text: ClientText): 
     if (asked.failed !== undefined) return failureOf(context, asked.failed);
     statement = statement.slice(0, start) + fromHex(asked.rows[0][0] ?? '') + statement.slice(end);
   }
-  context.explainsDdl = EXPLAIN.test(statement);
   return {
     statement,
     role: role ?? '',
@@ -113,12 +111,8 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
   const use = temporarySchemaUse(ddl);
   if (use === 'creates') return yield* leaveUnannounced(context, style);
   if (use === 'calls') return errorResponse(CALLS_TEMPORARY);
-  context.transaction.renames ||= renamesWithoutLock(ddl.statement);
-  const { message, token } = context.ddl.announce(
-    context.transactionName(),
-    ORDINAL_STEP * ++context.transaction.ordinal,
-    ddl,
-  );
+  const ordinal = ORDINAL_STEP * context.transaction.schema.add(ddl.statement);
+  const { message, token } = context.ddl.announce(context.transactionName(), ordinal, ddl);
   // Hexadecimal: independent of client_encoding and of standard_conforming_strings.
   const content = Buffer.from(message).toString('hex');
   const announcement = `multimaster.emit_message('pgmm:ddl', pg_catalog.decode('${content}', 'hex'))`;
@@ -128,7 +122,7 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
   // What functions and DO blocks have changed before it unseen goes first: afterwards nobody could tell any more.
   const announced = context.inject(
     style,
-    `${PROXY_MARK}SELECT ${[WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${letThrough} IS NULL END`,
+    `${PROXY_MARK}SELECT ${[WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.schema.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${letThrough} IS NULL END`,
   );
   yield* answered(announced);
   if (announced.failed !== undefined) return failureOf(context, announced.failed);
@@ -139,7 +133,7 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
     yield* answered(late);
     if (late.failed !== undefined) return failureOf(context, late.failed);
   }
-  context.stand();
+  context.takeConflictPriority();
   return undefined;
 }
 
@@ -157,8 +151,6 @@ const WITH_TRIGGERS = `CASE WHEN pg_catalog.current_setting('session_replication
 /** Another backend commits: what this one has counted of a dropped table or index would keep its statistics alive. */
 const END_SQL = `SELECT multimaster.shared_rows(), pg_catalog.pg_stat_force_next_flush(), pg_catalog.set_config('multimaster.ddl', '', true), multimaster.emit_message('pgmm:end', ''), CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' THEN multimaster.switch_triggers('replica') END`;
 
-/** No event trigger tells of what it makes. */
-const EXPLAIN = /^explain\b/i;
 const SETTLE_SQL = `${PROXY_MARK}SELECT multimaster.settle_new_tables()`;
 
 /**
@@ -169,10 +161,10 @@ const SETTLE_SQL = `${PROXY_MARK}SELECT multimaster.settle_new_tables()`;
 export function* endDdl(context: Context, style: Style): Procedure<Buffer | undefined> {
   if (context.link.status !== 'T') return undefined;
   if (context.backend.temporary.isChanged) return yield* leaveAfterSequence(context, style);
-  const settled = context.explainsDdl ? context.injectFixed(style, SETTLE_SQL) : undefined;
+  const settled = context.transaction.schema.isLastExplained ? context.injectFixed(style, SETTLE_SQL) : undefined;
   const ended = context.injectFixed(style, END_SQL);
   yield* answered(ended);
-  context.transaction.sharedRows = ended.rows.at(0)?.at(0) ?? undefined;
+  context.transaction.schema.sharedObjectsSent(ended.rows.at(0)?.at(0) ?? undefined);
   const failed = settled?.failed ?? ended.failed;
   return failed && failureOf(context, failed);
 }

@@ -97,7 +97,7 @@ function* begin(context: Context, { text, kind }: ExclusiveStatement): Procedure
   if (kind.type === 'ddl') return yield* announceDdl(context, 'simple', context.clientText(text));
   const refusal: PgError | undefined = context.commits.refusal();
   if (refusal === undefined) {
-    context.stand();
+    context.takeConflictPriority();
     return undefined;
   }
   context.hooks.count('refused');

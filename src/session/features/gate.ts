@@ -97,6 +97,37 @@ export class Gate extends Segment {
   }
 }
 
+/** A session's committing CALL or DO (call.ts). The mailbox is open from before the statement until after it. */
+export class CallState {
+  #mailbox: Mailbox | undefined;
+  #gate: Gate | undefined;
+
+  get gate(): Gate | undefined {
+    return this.#gate;
+  }
+
+  begin(mailbox: Mailbox): void {
+    this.#mailbox = mailbox;
+  }
+
+  sent(gate: Gate): void {
+    this.#gate = gate;
+  }
+
+  /** The statement has ended. Returns the session's own statements that must now go directly to the server. */
+  returned(): readonly Injected[] {
+    const remaining = this.#gate?.end() ?? [];
+    this.#gate = undefined;
+    return remaining;
+  }
+
+  /** Idempotent. */
+  end(): void {
+    this.#mailbox?.close();
+    this.#mailbox = undefined;
+  }
+}
+
 /** The fields of a row as PostgreSQL writes it ("Composite Type Input and Output Syntax"). */
 function readRecord(record: string): (string | null)[] {
   return [...record.matchAll(/[(,]((?:"[^"]*")+|[^,)]*)/gy)].map(([, field]) => {

@@ -19,9 +19,9 @@ interface Asked {
 /** True if the transaction is to stay unprepared. `mayNotPrepare` is the probe's finding. */
 export function isToBeHeld({ gate, transaction, isSerializable, commits }: Context, mayNotPrepare: boolean): boolean {
   if (gate !== undefined) return true;
-  if (transaction.parkAs !== undefined) return false;
+  if (transaction.clientPrepared !== undefined) return false;
   // These signs may be wrong: where nothing can be held PREPARE TRANSACTION is worth a try.
-  return (transaction.mustBeHeld || mayNotPrepare) && !isSerializable && commits.canHold?.() === true;
+  return (transaction.isMarked('unpreparable') || mayNotPrepare) && !isSerializable && commits.canHold?.() === true;
 }
 
 /** Runs what is deferred, as PREPARE TRANSACTION would. Answers the transaction, or the error that has ended it. */

@@ -42,7 +42,7 @@ export function* keepCursors(context: Context, style: Style): Procedure<readonly
   if (!keepsCursors(context)) return [];
   const { holdsCursors } = context.backend;
   // The end of a savepoint undoes the read-only mode that keeps other queries from writing.
-  const mayWrite = holdsCursors === 'writing' || context.transaction.savepoints || context.doubtsReads;
+  const mayWrite = holdsCursors === 'writing' || context.transaction.isMarked('savepoints') || context.doubtsReads;
   const asked = context.injectFixed(style, NEW_CURSORS + (mayWrite ? '' : HAS_WRITTEN));
   yield* answered(asked);
   if (asked.rows.length > 0 && holdsCursors === 'writing') {

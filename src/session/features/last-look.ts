@@ -4,6 +4,7 @@ import { textOf } from '../../runtime/sql-text.ts';
 import { answeredOrLost, awaited } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
+import type { InjectedSegment } from '../backend/segments.ts';
 
 const EXPECT_OWN_KIND = 'multimaster.expect_own_kind()';
 
@@ -33,11 +34,11 @@ export const mayDeferLocks = ({ classifier, backend, gate, doubtsLocks }: Contex
   (doubtsLocks || (classifier.hidesAdvisoryLocks && (classifier.defersTriggers !== false || backend.temporary.any)));
 
 /** Fires such triggers before the probe, which then finds their locks. */
-export function fireLockingTriggers(context: Context, style: Style): void {
-  if (!mayDeferLocks(context)) return;
+export function fireLockingTriggers(context: Context, style: Style): InjectedSegment | undefined {
+  if (!mayDeferLocks(context)) return undefined;
   const names = [...context.classifier.lockingFunctions].map(textOf).join(', ');
   const sql = `SELECT multimaster.fire_locking_triggers(ARRAY[${names}]::pg_catalog.name[])`;
-  context.transaction.earlyTriggers = context.inject(style, sql);
+  return context.inject(style, sql);
 }
 
 const TAKE_LATE_SEQUENCES = `SELECT pg_catalog.current_setting('${LATE_SEQUENCES}', true), pg_catalog.set_config('${LATE_SEQUENCES}', '', false)`;

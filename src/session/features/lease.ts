@@ -17,7 +17,7 @@ const READ_ONLY = /\bread\s+only\b/i;
 
 /** Records the modes that BEGIN or SET TRANSACTION names. */
 export function noteModes({ transaction }: Context, sql: string): void {
-  if (READ_ONLY.test(sql)) transaction.isReadOnly = true;
+  if (READ_ONLY.test(sql)) transaction.mark('read only');
 }
 
 /** Asks for what a statement needs of the lease. Returns false if it has to wait. */
@@ -31,7 +31,7 @@ export function* awaitLease(
   demand: Demand,
   cut?: () => Procedure<boolean>,
 ): Procedure<PgError | undefined> {
-  if (context.transaction.lease?.state === 'waiting') {
+  if (context.transaction.lease.ticket?.state === 'waiting') {
     if (cut !== undefined && !(yield* cut())) return undefined;
     const error = yield* awaitWhole(context, style);
     if (error !== undefined || context.aborted !== undefined) return error;
@@ -41,11 +41,11 @@ export function* awaitLease(
 
 function takeWhole(context: Context): boolean {
   const { transaction, commits } = context;
-  if (transaction.lease === undefined) {
+  if (transaction.lease.ticket === undefined) {
     if (commits.refusal() !== undefined) return true;
-    transaction.lease = commits.lease.request(leaseRequest(context), context.wake);
-  } else if (transaction.lease.state === 'revoked') transaction.lease.renew();
-  return transaction.lease.state !== 'waiting';
+    transaction.lease.requestWhole(commits.lease, leaseRequest(context), context.wake);
+  } else if (transaction.lease.ticket.state === 'revoked') transaction.lease.ticket.renew();
+  return transaction.lease.ticket?.state !== 'waiting';
 }
 
 /** The wait also ends if the transaction loses a conflict. */
@@ -57,7 +57,7 @@ function* awaitWhole(context: Context, style: Style): Procedure<PgError | undefi
   if (error === undefined && isWaiting(context)) {
     const timeout = canAsk(context) ? yield* readTimeout(context, style) : undefined;
     const isShort = timeout !== undefined && timeout.after < SHORT_TIMEOUT;
-    if (isShort) context.transaction.lease?.hurry();
+    if (isShort) context.transaction.lease.ticket?.hurry();
     error = yield* waitUntil(context, began + (isShort ? timeout.after : Infinity));
     if (isWaiting(context)) error ??= timeout?.error;
   }
@@ -67,7 +67,7 @@ function* awaitWhole(context: Context, style: Style): Procedure<PgError | undefi
 }
 
 const isWaiting = ({ transaction, aborted }: Context): boolean =>
-  transaction.lease?.state === 'waiting' && aborted === undefined;
+  transaction.lease.ticket?.state === 'waiting' && aborted === undefined;
 
 const canAsk = ({ isSettled, link, gate }: Context): boolean => isSettled && link.status === 'T' && gate === undefined;
 
@@ -78,7 +78,7 @@ function* waitUntil(context: Context, time: number): Procedure<PgError | undefin
 
 /** Takes the lease if the statement needs it. Returns the error that has ended the wait, if any. */
 export function* leaseFor(context: Context, style: Style, demand: Demand): Procedure<PgError | undefined> {
-  if (takeLease(context, demand, routeLease(context, demand, context.runsAhead))) return undefined;
+  if (takeLease(context, demand, routeLease(context, demand, context.retries.runsAhead))) return undefined;
   return yield* awaitLease(context, style, demand);
 }
 
@@ -86,13 +86,14 @@ const COMMIT: Demand = { kind: { type: 'commit', chain: false }, locks: false };
 
 /** The same for the deferred triggers and constraints of a transaction that is about to end. */
 export function* leaseForDeferred(context: Context, style: Style): Procedure<PgError | undefined> {
-  if (context.transaction.claim === undefined || takeScopes(context, COMMIT)) return undefined;
+  if (context.transaction.lease.claim === undefined || takeScopes(context, COMMIT)) return undefined;
   return yield* awaitScopes(context, style, COMMIT);
 }
 
 /** Before a SERIALIZABLE transaction that may write takes its snapshot. A cancel request only ends the wait. */
 export function* leaseForSerializable(context: Context): Procedure {
-  context.isSerializable = context.transaction.needsOneTerm = true;
+  context.modes.serializableRequested();
+  context.transaction.lease.beginSerializable();
   if (!takeWhole(context)) yield* awaitWhole(context, 'extended');
   context.link.idleAt = performance.now();
 }

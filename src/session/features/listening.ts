@@ -28,7 +28,7 @@ const RESET_ALL: Instead = { sql: perform('multimaster.reset_all_but_listening()
 
 /** What to run in place of a RESET ALL that would make the transaction forget them. */
 export const keepListening = ({ transaction }: Context, kind: StatementKind): Instead | undefined =>
-  transaction.listens && resetsAll(kind) ? RESET_ALL : undefined;
+  transaction.isMarked('listens') && resetsAll(kind) ? RESET_ALL : undefined;
 
 function statementsOf(change: string): string[] {
   const channel = channelIn(change);

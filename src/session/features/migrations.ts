@@ -21,8 +21,8 @@ const SAVEPOINT = 'SAVEPOINT "multimaster lock"';
 export const isMigration = ({ commits, transaction }: Context, kind: StatementKind): boolean =>
   kind.tables !== undefined &&
   commits.lease.migrations !== undefined &&
-  transaction.isLeased &&
-  !transaction.needsOneTerm;
+  transaction.lease.hasPriority &&
+  !transaction.lease.needsOneTerm;
 
 /**
  * Waits until no transaction on any node uses the tables that a statement will lock (docs/internals/migrations.md).
@@ -30,7 +30,7 @@ export const isMigration = ({ commits, transaction }: Context, kind: StatementKi
  */
 export function* awaitTables(context: Context, style: Style, kind: StatementKind): Procedure<Buffer | undefined> {
   if (!isMigration(context, kind)) return undefined;
-  context.stand();
+  context.takeConflictPriority();
   const error = yield* new TableWait(context, style, context.commits.lease.migrations!, kind).run();
   return error === undefined ? takeAbort(context) : failureOf(context, errorResponse(error));
 }
@@ -75,8 +75,8 @@ class TableWait {
       if (step instanceof PgError) return step;
       if (step.type === 'timed-out' && when !== 'perhaps')
         return timedOut(step.user, noWait ? undefined : timeout?.error);
-      const { claim, lease } = context.transaction;
-      const hadLease = claim === undefined ? lease?.state === 'granted' : !claim.isRecalled;
+      const { claim, ticket } = context.transaction.lease;
+      const hadLease = claim === undefined ? ticket?.state === 'granted' : !claim.isRecalled;
       const error = yield* leaseFor(context, this.#style, { kind: DDL, locks: false });
       if (error !== undefined || step.type === 'timed-out' || (step.type === 'run' && hadLease)) return error;
       if (step.type === 'deadlock') break;
@@ -92,7 +92,7 @@ class TableWait {
       context.wake();
     });
     context.waitsToRepeat = true;
-    context.transaction.claim?.settle();
+    context.transaction.lease.claim?.settle();
     const error = yield* waitActively(context, {
       style: this.#style,
       comment: `${this.#tables.summary}: waiting for a table lock`,

@@ -12,7 +12,7 @@ const SAVEPOINT = 'SAVEPOINT "multimaster keys"';
  * Returns the error that ends the wait, if any.
  */
 export function* findOtherKeys(context: Context, style: Style): Procedure<PgError | undefined> {
-  const { claim, analysis } = context.transaction;
+  const { claim, analysis } = context.transaction.lease;
   if (claim === undefined || context.isSerializable || context.link.encoding !== 'UTF8') return undefined;
   const lookups = claim.unexplored.flatMap((scope) => {
     const lookup = analysis?.analyzer?.lookupOf(scope);

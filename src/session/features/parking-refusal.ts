@@ -29,9 +29,9 @@ const NAMES_IN_USE = new PgError(
  * with.
  */
 export function parkingRefusal({ transaction, advisory, commits }: Context): PgError | undefined {
-  if (transaction.parkAs === undefined)
-    return transaction.renames && (commits.twoPhase?.known().length ?? 0) > 0 ? NAMES_IN_USE : undefined;
-  if (transaction.renames) return RENAMES;
+  if (transaction.clientPrepared === undefined)
+    return transaction.schema.renames && (commits.twoPhase?.known().length ?? 0) > 0 ? NAMES_IN_USE : undefined;
+  if (transaction.schema.renames) return RENAMES;
   if (!advisory.mayEndWithTransaction) return undefined;
-  return transaction.mixesLocks ? MIXED_LOCKS : ADVISORY_LOCKS;
+  return transaction.advisory.mixesLocks ? MIXED_LOCKS : ADVISORY_LOCKS;
 }

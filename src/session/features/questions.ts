@@ -61,6 +61,6 @@ async function lookUp(context: Context, names: ReadonlySet<string>, asksViews: b
 function reveal(context: Context): string {
   const gid = context.transactionName();
   context.commits.reveal(gid);
-  context.transaction.revealed = true;
+  context.transaction.mark('gid revealed');
   return gid;
 }

@@ -34,6 +34,7 @@ export class ReadState {
   /** `multimaster.write_lease`, which is read together with the others. Undefined if the session has not set it. */
   usesLease: boolean | undefined;
   #after: LogIndex | undefined;
+  #keepsSnapshot: boolean | undefined;
   /** The highest index that was waited for. */
   #reached = 0;
   /** The values of the settings as PostgreSQL told them last, for putting them back. */
@@ -46,6 +47,19 @@ export class ReadState {
 
   get texts(): Texts {
     return this.#texts;
+  }
+
+  /** True if the transaction in progress keeps its first snapshot; undefined while its isolation level is unknown. */
+  get keepsSnapshot(): boolean | undefined {
+    return this.#keepsSnapshot;
+  }
+
+  isolationShown(level: string | null | undefined): void {
+    this.#keepsSnapshot = level !== 'read committed';
+  }
+
+  transactionEnded(): void {
+    this.#keepsSnapshot = undefined;
   }
 
   /** A statement that may change the settings is about to run. */

@@ -47,13 +47,13 @@ export function* attendReads(context: Context, style: Style): Procedure<PgError 
   yield* settled(context);
   const { reads, link } = context;
   if (link.status === 'E') return undefined;
-  if (link.status === 'I') context.transaction.keepsSnapshot = undefined;
+  if (link.status === 'I') reads.transactionEnded();
   if (reads.unsettled) {
     const error = yield* ask(context, style);
     if (error !== undefined) return error;
   }
   const { needs } = reads;
-  if (needs === undefined || context.transaction.keepsSnapshot === true) return undefined;
+  if (needs === undefined || reads.keepsSnapshot === true) return undefined;
   const wait = context.commits.reads.wait(needs, context.wake);
   reads.wait = wait;
   if (link.status === 'T') yield* learnIsolation(context, style);
@@ -67,10 +67,10 @@ export function* attendReads(context: Context, style: Style): Procedure<PgError 
 }
 
 function* learnIsolation(context: Context, style: Style): Procedure {
-  if (context.transaction.keepsSnapshot !== undefined) return;
+  if (context.reads.keepsSnapshot !== undefined) return;
   const shown = context.injectFixed(style, SHOW_ISOLATION);
   yield* answered(shown);
-  context.transaction.keepsSnapshot = shown.rows.at(0)?.[0] !== 'read committed';
+  context.reads.isolationShown(shown.rows.at(0)?.[0]);
 }
 
 /** A transaction of this session was committed. */

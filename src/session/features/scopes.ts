@@ -2,10 +2,8 @@ import type { Claims, LeaseRequest } from '../../ports/lease.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { TABLE_USE, WHOLE_DATABASE, type Scope } from '../../sql/core/scopes.ts';
 import { locksTables } from '../../sql/kinds.ts';
-import { Analysis } from '../analysis.ts';
 import type { Style } from '../backend/injected.ts';
 import type { Demand } from '../backend/statements.ts';
-import { SessionClaim } from '../claim.ts';
 import { CANCELLED } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { waitActively, within } from './active-wait.ts';
@@ -24,7 +22,7 @@ const ACTIVE_AFTER = 2000;
 
 /** Names the transaction, with the priority of the lease if its session uses that. */
 export function leaseRequest(context: Context): LeaseRequest {
-  context.transaction.isLeased = context.usesLease;
+  context.transaction.lease.willRequest(context.usesLease);
   return { gid: context.transactionName(), database: context.database, backend: context.backend.pid };
 }
 
@@ -33,10 +31,10 @@ function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Dem
   const { transaction, classifier, database, link } = context;
   if (kind.tables !== undefined || locksTables(kind)) return [WHOLE_DATABASE];
   if (kind.type === 'read' && !locks) return [TABLE_USE];
-  if (kind.type === 'commit' || (kind.type === 'local' && !locks)) return transaction.claim?.deferred ?? [];
+  if (kind.type === 'commit' || (kind.type === 'local' && !locks)) return transaction.lease.claim?.deferred ?? [];
   // The catalog does not show the transaction's own schema changes.
-  if (source === undefined || transaction.ordinal > 0) return [WHOLE_DATABASE];
-  const analysis = (transaction.analysis ??= Analysis.of(classifier, claims, database, context.hooks.log));
+  if (source === undefined || transaction.schema.any) return [WHOLE_DATABASE];
+  const analysis = transaction.lease.analyze(classifier, claims, database, context.hooks.log);
   if (!analysis.isReady(context.wake)) return undefined;
   const { analyzer } = analysis;
   const scopes = analyzer?.privileges.limit(analyzer.scopesOf(source, link), link.user) ?? [WHOLE_DATABASE];
@@ -52,11 +50,12 @@ export function takeScopes(context: Context, demand: Demand): boolean {
   const { transaction, commits } = context;
   const { claims } = commits.lease;
   if (claims === undefined || !context.usesLease) return true;
-  if (transaction.claim?.isWaiting === true) return false;
-  if (transaction.claim === undefined && commits.refusal() !== undefined) return true;
+  if (transaction.lease.claim?.isWaiting === true) return false;
+  if (transaction.lease.claim === undefined && commits.refusal() !== undefined) return true;
   const scopes = scopesOf(context, claims, demand);
   if (scopes === undefined || scopes.length === 0) return scopes !== undefined;
-  return (transaction.claim ??= new SessionClaim(claims, leaseRequest(context), context.wake)).take(scopes);
+  const claim = transaction.lease.claim ?? transaction.lease.openClaim(claims, leaseRequest(context), context.wake);
+  return claim.take(scopes);
 }
 
 /**
@@ -74,7 +73,9 @@ export function* awaitScopes(
   const state = { isGranted: false };
   const isInterrupted = (): boolean => context.cancelled || context.aborted !== undefined || link.status === 'E';
   const isOver = (): boolean =>
-    isInterrupted() || (state.isGranted ||= takeScopes(context, demand)) || transaction.claim?.refusedIn !== undefined;
+    isInterrupted() ||
+    (state.isGranted ||= takeScopes(context, demand)) ||
+    transaction.lease.claim?.refusedIn !== undefined;
 
   context.cancelled = false;
   // An earlier statement of a pipeline may be running, and a cancel request must reach it.
@@ -85,7 +86,7 @@ export function* awaitScopes(
   const failure = isOver() ? undefined : yield* waitLonger(context, style, began, isOver);
   context.waitsToRepeat = false;
   const error = interruption(context) ?? failure;
-  transaction.claim?.withdraw();
+  transaction.lease.claim?.withdraw();
   return error;
 }
 
@@ -96,7 +97,7 @@ function* waitLonger(
   isOver: () => boolean,
 ): Procedure<PgError | undefined> {
   const { transaction, link, gate } = context;
-  transaction.claim?.settle();
+  transaction.lease.claim?.settle();
   const canAsk = link.status === 'T' && gate === undefined;
   context.waitsToRepeat = false;
   const unread = canAsk ? yield* findOtherKeys(context, style) : undefined;
@@ -108,7 +109,7 @@ function* waitLonger(
   const timeout = yield* readTimeout(context, style);
   if (link.status === 'E') return timeout?.error ?? CANCELLED;
   const limit = timeout?.after ?? Infinity;
-  if (limit < SHORT_TIMEOUT) transaction.claim?.hurry();
+  if (limit < SHORT_TIMEOUT) transaction.lease.claim?.hurry();
   const mayIdle = idleTimeout.rows.at(0)?.[0] === '0';
   if (mayIdle) yield* within(context, began + Math.min(limit, ACTIVE_AFTER) - performance.now(), isOver);
   const failure = yield* waitActively(context, {
@@ -126,7 +127,7 @@ function interruption({ aborted, cancelled, transaction }: Context): PgError | u
     aborted.told = true;
     return aborted.error;
   }
-  const table = transaction.claim?.refusedIn;
+  const table = transaction.lease.claim?.refusedIn;
   if (table === undefined) return cancelled ? CANCELLED : undefined;
   return new PgError('55P03', `could not obtain lock on row in relation "${table}"`);
 }

@@ -40,16 +40,15 @@ export function lacksSequences(context: Context, names: readonly string[]): bool
   const { transaction, database, link } = context;
   const { fronts } = context.ddl;
   if (names.length === 0 || fronts === undefined || !context.usesLease || link.status === 'E') return false;
-  if (transaction.fetch !== undefined) {
-    if (transaction.fetch.done) transaction.fetch = undefined;
-    return transaction.fetch !== undefined;
-  }
+  const { state } = transaction.sequenceFetch;
+  if (state === 'done') transaction.sequenceFetch.forget();
+  if (state !== 'none') return state === 'in progress';
   const [{ edition }, now] = [fronts, performance.now()];
   const due = names
     .map((name) => targetOf(fronts, database, name))
     .filter((target) => target.uses.take(now) && target.edition !== edition && target.waiting < MOST_WAITING);
   if (due.length === 0) return false;
-  const fetch = (transaction.fetch = { done: false as boolean });
+  const onFetched = transaction.sequenceFetch.begin();
   const wanted = due.map(({ name }) => name);
   for (const target of due) target.waiting += 1;
   void fronts.fetch(database, wanted).then(() => {
@@ -57,7 +56,7 @@ export function lacksSequences(context: Context, names: readonly string[]): bool
       target.edition = edition;
       target.waiting -= 1;
     }
-    fetch.done = true;
+    onFetched();
     context.wake();
   });
   return true;
@@ -70,7 +69,7 @@ export function* awaitSequences(context: Context): Procedure<PgError | undefined
   context.cancelled = false;
   // An earlier statement of a pipeline may be running, and a cancel request must reach it.
   context.waitsToRepeat = context.isSettled || !transaction.hasRun;
-  while (transaction.fetch?.done === false && context.aborted === undefined && !isCancelled()) yield;
+  while (transaction.sequenceFetch.state === 'in progress' && context.aborted === undefined && !isCancelled()) yield;
   context.waitsToRepeat = false;
   if (!transaction.hasRun) context.link.idleAt = performance.now();
   return isCancelled() ? CANCELLED : undefined;
@@ -80,6 +79,6 @@ export function* awaitSequences(context: Context): Procedure<PgError | undefined
 export function* sequencesFor(context: Context, names: readonly string[]): Procedure<PgError | undefined> {
   if (!lacksSequences(context, names)) return undefined;
   const error = yield* awaitSequences(context);
-  context.transaction.fetch = undefined;
+  context.transaction.sequenceFetch.forget();
   return error;
 }

@@ -15,7 +15,7 @@ const RENEWAL_WAIT = 2000;
 /** The question of the probe; undefined where nobody would tell the others. */
 export function claimExpression({ ddl, transaction }: Context): string | undefined {
   if (ddl.sequences === undefined) return undefined;
-  const [nodes, claimed] = [ddl.sequences.nodes.join(), transaction.claimedApart?.join() ?? ''];
+  const [nodes, claimed] = [ddl.sequences.nodes.join(), transaction.clientPrepared?.allocatedSequences.join() ?? ''];
   return `multimaster.claim_values('{${nodes}}', '{${claimed}}')`;
 }
 
@@ -23,11 +23,11 @@ export function claimExpression({ ddl, transaction }: Context): string | undefin
 export function* settleClaims(context: Context, style: Style, claims: SequenceClaims): Procedure<CommitError> {
   const { told, lost, due } = claims.lost === undefined ? yield* claimApart(context, claims) : claims;
   if (lost !== undefined) {
-    context.noteLoss();
+    context.recordLoss();
     yield* rollBack(context, style);
     // The next attempt needs the new values.
     yield* awaited(context, extend(context, due));
-    context.valuesLost = true;
+    context.sequenceFailures.valuesLost();
     return errorResponse(valuesLost(lost));
   }
   const failed = told === undefined ? undefined : yield* sendClaims(context, style, told);
@@ -83,13 +83,13 @@ const UNIQUE_VIOLATION = '23505';
 export function noteDuplicate(context: Context, sqlstate: string, message: Buffer): void {
   if (sqlstate !== UNIQUE_VIOLATION || context.ddl.sequences?.inBlocks() !== true) return;
   const { s: schema, t: table } = readErrorFields(message);
-  if (schema !== undefined && table !== undefined) context.duplicateIn = { schema, table };
+  if (schema !== undefined && table !== undefined) context.sequenceFailures.duplicateFound({ schema, table });
 }
 
 /** After a duplicate key, when the transaction is over: whether it came of a sequence, which goes on elsewhere then. */
 export function* leaveDuplicates(context: Context): Procedure<boolean> {
-  const { ddl, database, duplicateIn, wake } = context;
-  context.duplicateIn = undefined;
+  const { ddl, database, wake } = context;
+  const duplicateIn = context.sequenceFailures.takeDuplicate();
   if (duplicateIn === undefined || ddl.sequences === undefined) return false;
   let moved: boolean | undefined;
   void ddl.sequences.suspect(database, duplicateIn.schema, duplicateIn.table).then((answer) => {
@@ -102,9 +102,7 @@ export function* leaveDuplicates(context: Context): Procedure<boolean> {
 
 /** Whether a statement that has failed would succeed now, as it had been given values that another node hands out. */
 export function* valuesMoved(context: Context): Procedure<boolean> {
-  const { valuesLost: lost } = context;
-  context.valuesLost = false;
-  return lost || (yield* leaveDuplicates(context));
+  return context.sequenceFailures.takeLoss() || (yield* leaveDuplicates(context));
 }
 
 export const valuesLost = (sequence: string): PgError =>

@@ -1,4 +1,4 @@
-import { PgError } from '../../runtime/errors.ts';
+import type { PgError } from '../../runtime/errors.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
@@ -26,9 +26,6 @@ export function* becomeSerializable(context: Context, style: Style): Procedure<B
 /** Checks the lease for a SERIALIZABLE transaction that wrote. Returns the reason, if any, why it must not commit. */
 export function admitSerializable({ commits, gate, link, transaction }: Context): PgError | undefined {
   // In a procedure, multimaster.ready_to_hold() refuses it on every node.
-  if (gate !== undefined || transaction.onlyReads) return undefined;
-  const admitted = commits.lease.admit(link.idleAt);
-  if (admitted instanceof PgError) return admitted;
-  transaction.homeTerm = admitted;
-  return undefined;
+  if (gate !== undefined || transaction.clientPrepared?.onlyReads === true) return undefined;
+  return transaction.lease.admit(commits.lease, link.idleAt);
 }

@@ -20,7 +20,7 @@ const TELL_SKIPPED = `CASE WHEN multimaster.emit_message('pgmm:may-skip', '') IS
 /** For the close look at COMMIT: a list of expressions whose values are null. */
 export function sessionExpression(context: Context): string {
   const session = settingsExpression(context) ?? TELL_FOR_CHECKSUMS;
-  return context.transaction.maySkipChecks ? `${TELL_SKIPPED}, ${session}` : session;
+  return context.transaction.isMarked('may skip checks') ? `${TELL_SKIPPED}, ${session}` : session;
 }
 
 /**
@@ -45,7 +45,7 @@ const TELL_CHECKS = `multimaster.emit_message(CASE WHEN pg_catalog.current_setti
 
 /** Records that a text may skip foreign key checks. It is sent at COMMIT, as a query now would take a snapshot. */
 export function noteSkippedChecks({ transaction }: Context): void {
-  transaction.maySkipChecks = true;
+  transaction.mark('may skip checks');
 }
 
 /** Between two parts of a batch. */

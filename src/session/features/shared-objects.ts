@@ -25,7 +25,7 @@ export function* tellSharedObjects(context: Context, style: Style): Procedure<Bu
     `SELECT multimaster.tell_shared_objects(${textOf(before.objects)}, '${before.seal}'), multimaster.shared_rows()`,
   );
   yield* answered(told);
-  context.transaction.sharedRows = told.rows.at(0)?.at(1) ?? undefined;
+  context.transaction.schema.sharedObjectsSent(told.rows.at(0)?.at(1) ?? undefined);
   return told.failed;
 }
 

@@ -10,6 +10,7 @@ import type { Style } from '../backend/injected.ts';
 import type { ClientText } from '../backend/statements.ts';
 import { failureOf } from '../commit/rollback.ts';
 import { noteDefinition } from './advisory-locks/unforeseen.ts';
+import type { InjectedSegment } from '../backend/segments.ts';
 
 const OPEN = ['BEGIN READ WRITE', 'SELECT multimaster.open_temporary_schema()', 'COMMIT'];
 
@@ -29,14 +30,15 @@ export function openIfNeeded(context: Context, style: Style, makesTemporary = fa
 }
 
 /** Before the probe. At a gate the deferred triggers have run. */
-export function sendOnCommit(context: Context, style: Style): void {
+export function sendOnCommit(context: Context, style: Style): InjectedSegment | undefined {
   const { backend, transaction, gate } = context;
-  if (backend.temporary.actsAtCommit && transaction.parkAs === undefined)
-    transaction.onCommit = context.injectFixed(style, `SELECT multimaster.apply_on_commit(${gate !== undefined})`);
+  if (!backend.temporary.actsAtCommit || transaction.clientPrepared !== undefined) return undefined;
+  return context.injectFixed(style, `SELECT multimaster.apply_on_commit(${gate !== undefined})`);
 }
 
 /** True if the ON COMMIT clauses could not be carried out within the transaction. */
-export const isOnCommitDue = ({ transaction }: Context): boolean => transaction.onCommit?.rows.at(0)?.[0] === 'f';
+export const isOnCommitDue = ({ transaction }: Context): boolean =>
+  transaction.beforeProbe?.onCommit?.rows.at(0)?.[0] === 'f';
 
 const LATE_ON_COMMIT = [
   'BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE',
@@ -74,12 +76,12 @@ export function* noteOfSession(
   sql: Buffer,
 ): Procedure {
   const { temporary } = context.backend;
-  context.transaction.listens ||= kind.listens === true;
+  if (kind.listens === true) context.transaction.mark('listens');
   if (kind.temporary === undefined) return;
   temporary.any = true;
   temporary.hasViews ||= kind.temporary.isView === true;
   temporary.actsAtCommit ||= kind.temporary.actsAtCommit;
-  yield* noteDefinition(context, sql, temporary);
+  yield* noteDefinition(context, sql, 'session');
 }
 
 const IS_OWN = 'c.relnamespace OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()';

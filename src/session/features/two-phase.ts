@@ -29,7 +29,7 @@ export function* prepareTransaction(context: Context, style: Style, name: string
   const refusal = commits.refusal() ?? twoPhase.refusal() ?? (yield* leaseForDeferred(context, style));
   if (refusal !== undefined) return yield* abortWith(context, style, errorResponse(refusal));
   const ready = `multimaster.ready_to_park(${plainLiteral(name)}, ${twoPhase.known().length})`;
-  const refusing = context.injectFixed(style, `SELECT multimaster.refuse_parking(${transaction.listens})`);
+  const refusing = context.injectFixed(style, `SELECT multimaster.refuse_parking(${transaction.isMarked('listens')})`);
   const asked = context.inject(style, `SELECT ${nameAndRole(name)}, ${ready}, multimaster.unclaimed_sequences()`);
   yield* answered(asked);
   const error = refusing.error ?? asked.error;
@@ -40,20 +40,22 @@ export function* prepareTransaction(context: Context, style: Style, name: string
     return yield* abortWith(context, style, failureOf(context, failed));
   }
   const [hexName, hexRole, wrote, unclaimed] = asked.rows[0];
-  transaction.parkAs = { name: fromHex(hexName ?? ''), owner: fromHex(hexRole ?? '') };
-  transaction.onlyReads = wrote === 'f';
-  if (unclaimed !== null) yield* claimApart(context, unclaimed.split(',').map(Number));
+  transaction.willPrepareForClient({
+    name: { name: fromHex(hexName ?? ''), owner: fromHex(hexRole ?? '') },
+    onlyReads: wrote === 'f',
+    allocatedSequences: unclaimed === null ? [] : yield* claimApart(context, unclaimed.split(',').map(Number)),
+  });
   return yield* commitTransaction(context, style, sendProbe(context, style));
 }
 
 /** A claim in the transaction itself would keep this node's other users of the sequence waiting while it is parked. */
-function* claimApart(context: Context, relations: readonly number[]): Procedure {
+function* claimApart(context: Context, relations: readonly number[]): Procedure<number[]> {
   const { sequences } = context.ddl;
-  if (sequences === undefined) return;
+  if (sequences === undefined) return [];
   const claimed: number[] = [];
   for (const relation of relations)
     if (yield* awaited(context, sequences.claim(context.database, relation, false))) claimed.push(relation);
-  context.transaction.claimedApart = claimed;
+  return claimed;
 }
 
 const SESSION_SQL = `(SELECT r.rolsuper FROM pg_catalog.pg_roles r WHERE r.rolname OPERATOR(pg_catalog.=) current_user),

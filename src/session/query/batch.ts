@@ -310,7 +310,7 @@ export class Batch {
     yield* this.#ensureBlock(prepared.kind);
     if (this.#sender.failed || this.#block.state === 'none') return;
     const inBlock = this.#block.state === 'explicit';
-    const need = routeLease(context, demand, context.runsAhead && prepared.repeatable, inBlock);
+    const need = routeLease(context, demand, context.retries.runsAhead && prepared.repeatable, inBlock);
     if (takeLease(context, demand, need)) return;
     const error = yield* awaitLease(context, 'extended', demand, () => this.#sender.cut());
     if (error !== undefined) yield* this.#block.refuse(error);
@@ -472,7 +472,7 @@ export class Batch {
     const { commits, link } = this.#context;
     const refusal = kind.certain && link.status === 'T' ? commits.refusal() : undefined;
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
-    if (locksTables(kind)) this.#context.stand();
+    if (locksTables(kind)) this.#context.takeConflictPriority();
     if (kind.prelude !== undefined && !(yield* this.#block.prelude(kind.prelude))) return;
     if (kind.instead !== undefined) yield* this.#alone(forward);
     else if (kind.asksReadOnly === true) yield* this.#block.withClientsDefault(this.#alone(forward));
@@ -556,7 +556,7 @@ export function repeatableBatch(context: Context): Procedure {
   const kept = new KeptBatch(context);
   const attempt = (again: boolean): Procedure => {
     if (again) kept.again();
-    context.runsAhead &&= executesOnce(context);
+    if (context.retries.runsAhead && !executesOnce(context)) context.retries.requireLease();
     return new Batch(context, undefined, undefined, kept).run(false);
   };
   return repeated(context, attempt, () => kept.persists);

@@ -196,7 +196,7 @@ export class Block {
       forward();
       return;
     }
-    yield* noteDefinition(context, text.bytes, context.transaction);
+    yield* noteDefinition(context, text.bytes, 'transaction');
     const error = yield* announceDdl(context, protocol.style, text);
     if (error !== undefined) return yield* this.#fail(error);
     forward();

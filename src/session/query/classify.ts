@@ -81,7 +81,7 @@ export interface ClassifyState {
   readonly backend: { readonly statements: Pick<Statements, 'find'> };
   readonly doubtsReads?: boolean;
   readonly doubtsLocks?: boolean;
-  readonly transaction?: { readonly releasing?: ReadonlySet<string> | undefined };
+  readonly transaction?: { readonly advisory: { readonly releasing: ReadonlySet<string> | undefined } };
 }
 
 /** Classifies the text of a Query or Parse. */
@@ -150,9 +150,10 @@ export function releasesUnseen(
   { kind, start, end }: Pick<Statement, 'kind' | 'start' | 'end'>,
   text: Buffer,
 ): boolean {
-  if (transaction?.releasing === undefined) return false;
+  const releasing = transaction?.advisory.releasing;
+  if (releasing === undefined) return false;
   if (!mayCall(kind) && kind.type !== 'locking' && kind.type !== 'lock') return false;
-  return callsReleasing(asBuffer(readable(text.subarray(start, end), link)), charsetOf(link), transaction.releasing);
+  return callsReleasing(asBuffer(readable(text.subarray(start, end), link)), charsetOf(link), releasing);
 }
 
 /** The lexer judges the names of a COPY, or of a cursor that COMMIT will run, as it would those of a SELECT. */

@@ -191,7 +191,9 @@ export class Dispatcher {
   #query(): Dispatched {
     const context = this.#context;
     const { bytes, start, end, taken } = context.stream;
-    const forDump = context.transaction.isReadOnly ? sequenceDumpQuery(bytes.subarray(start + 5, end - 1)) : undefined;
+    const forDump = context.transaction.isMarked('read only')
+      ? sequenceDumpQuery(bytes.subarray(start + 5, end - 1))
+      : undefined;
     if (forDump !== undefined) {
       context.stream.unshift(queryMessage(forDump));
       return 'passed';
@@ -461,7 +463,7 @@ export class Dispatcher {
           return new Batch(context, context.link.open).run(true);
         context.willRun(prepared.locks, isSetting(prepared.kind), prepared.words);
         recordCalls(context, prepared.kind, prepared.source?.text ?? prepared.readText);
-        if (locksTables(prepared.kind)) context.stand();
+        if (locksTables(prepared.kind)) context.takeConflictPriority();
         if (prepared.kind.type === 'local') this.#openSegment().forgets.push(prepared.kind.forgets);
         if (prepared.setsReads) context.reads.touch();
         else if (prepared.kind.type === 'savepoint') {

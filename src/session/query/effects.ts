@@ -11,7 +11,7 @@ const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
 /** Records what the text of a Query or Parse means for a later commit. */
 export function recordText(context: Context, query: Classification, bytes: Buffer, start: number, end: number): void {
   if (context.link.status === 'T' && EXPORTS_SNAPSHOT.find(bytes, start, end) >= 0)
-    context.transaction.mustBeHeld = true;
+    context.transaction.mark('unpreparable');
   context.backend.usesLocalTimeouts ||= setsLocalTimeout(bytes, start, end);
   context.backend.noteCursors(query.holdsCursor);
 }
@@ -26,7 +26,7 @@ export function recordSettings(context: Context, query: Classified): void {
 
 /** Records whether a statement makes the session's later transactions SERIALIZABLE. */
 export function recordDefaultLevel(context: Context, kind: StatementKind): void {
-  context.isSerializable ||= serializesOf(kind) === 'session';
+  if (serializesOf(kind) === 'session') context.modes.serializableRequested();
 }
 
 /** Records that the exposed Query is about to run in the open transaction block. */

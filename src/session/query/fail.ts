@@ -42,7 +42,7 @@ export function* failTransaction(context: Context, style: Style): Procedure {
 /** The caller has the error for the client. */
 function* failBlock(context: Context, style: Style): Procedure {
   yield* answered(context.injectFixed(style, FAIL));
-  context.ownFailure = undefined;
+  context.link.takeOwnFailure();
 }
 
 /**
@@ -77,7 +77,7 @@ function* replaceBlock(context: Context): Procedure {
   const { aborted } = context;
   context.aborted = undefined;
   if (context.link.status === 'I' || aborted === undefined) return;
-  context.noteLoss();
+  context.recordLoss();
   context.hooks.count('victim');
   context.isGivingWay = true;
   yield* answered(context.injectFixed('extended', 'ROLLBACK'));

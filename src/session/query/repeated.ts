@@ -39,9 +39,9 @@ export function* repeated(
   for (let moves = SEQUENCE_MOVES, tries = LOCK_TRIES, again = false; ; again = true) {
     client.hold(context.retryBytes);
     notices.beginAttempt();
-    context.runsAhead = left > 0 && !hasLost;
+    if (left > 0 && !hasLost) context.retries.runAhead();
     yield* attempt(again);
-    context.runsAhead = false;
+    context.retries.requireLease();
     notices.endAttempt();
     const { sqlstate = '', reports } = client.heldAnswer;
     // PREPARE TRANSACTION makes settings of the session final: a second run would start from others than the first.
@@ -76,7 +76,7 @@ function endIfCancelled(context: Context): void {
 /** Until the next attempt may begin, or nobody wants it any more. */
 function* itsTurn(context: Context): Procedure {
   yield* uncancelled(context);
-  const turn = context.takeTurn();
+  const turn = context.joinRetryQueue();
   context.waitsToRepeat = true;
   while (turn?.granted === false && mayGoOn(context)) yield;
   context.link.idleAt = performance.now();

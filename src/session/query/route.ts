@@ -163,7 +163,8 @@ export function routeLease(
   if (link.status === 'E') return 'nothing';
   const writes = mayWrite(context, demand);
   // Once the lease has moved, a SERIALIZABLE transaction cannot commit a write. Taking it back would fail others too.
-  const mayAsk = transaction.lease?.state !== 'granted' && !(transaction.needsOneTerm && transaction.hasRun);
+  const mayAsk =
+    transaction.lease.ticket?.state !== 'granted' && !(transaction.lease.needsOneTerm && transaction.hasRun);
   if (mayAsk && isSerializable && !transaction.hasRun && (writes || (usesLease && locksTables(kind)))) return 'whole';
   if (!usesLease) return 'nothing';
   const need = commits.lease.claims !== undefined ? 'scopes' : mayAsk ? 'whole' : 'nothing';
@@ -176,7 +177,7 @@ export function routeLease(
 
 function mayWrite({ transaction, link }: Context, { kind, locks }: Demand): boolean {
   if (kind.type === 'write' && kind.certain) return kind.temporary === undefined;
-  if (transaction.isReadOnly || link.clientReadOnly) return false;
+  if (transaction.isMarked('read only') || link.clientReadOnly) return false;
   if (kind.type === 'write') return kind.temporary === undefined && kind.listens === undefined;
   return kind.type === 'locking' || (locks && takesSnapshot(kind) && !isSetting(kind) && kind.type !== 'lock');
 }
@@ -184,12 +185,12 @@ function mayWrite({ transaction, link }: Context, { kind, locks }: Demand): bool
 /** A block that has read a table cannot write it once another node's migration has locked it there. */
 function readsBeforeMigration({ commits, database, transaction, link }: Context, kind: StatementKind): boolean {
   if (commits.lease.migrations?.databases.includes(database) !== true) return false;
-  return kind.type === 'read' && !transaction.isReadOnly && !link.clientReadOnly;
+  return kind.type === 'read' && !transaction.isMarked('read only') && !link.clientReadOnly;
 }
 
 /** FETCH and SET CONSTRAINTS may take the locks of earlier statements. */
-const locksLate = ({ transaction: { claim } }: Context, kind: StatementKind): boolean =>
-  kind.type === 'local' && takesSnapshot(kind) && claim !== undefined && claim.deferred.length > 0;
+const locksLate = ({ transaction: { lease } }: Context, kind: StatementKind): boolean =>
+  kind.type === 'local' && takesSnapshot(kind) && lease.claim !== undefined && lease.claim.deferred.length > 0;
 
 /** What a FunctionCall needs before it runs. */
 export type CallRoute =

@@ -235,7 +235,7 @@ export class Script {
   /** Returns false if the wait for the write lease has failed. */
   *#lease(part: Part): Procedure<boolean> {
     const demand = { kind: part.writer, locks: part.locks, source: { text: this.#sql(part) } };
-    if (routeLease(this.#context, demand, this.#context.runsAhead) === 'nothing') return true;
+    if (routeLease(this.#context, demand, this.#context.retries.runsAhead) === 'nothing') return true;
     this.#ensureBlock();
     const error = yield* leaseFor(this.#context, 'simple', demand);
     if (error !== undefined) yield* this.#block.refuse(error);
@@ -264,7 +264,7 @@ export class Script {
     this.#context.willRun(part.locks, part.onlySets);
     recordCalls(this.#context, part.kind, this.#sql(part));
     if (part.onlySets) noteModes(this.#context, this.#sql(part).toString('latin1'));
-    if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.stand();
+    if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.takeConflictPriority();
     if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;
     const segment = this.#segment(part);
     if (part.kind.type === 'write') yield* noteOfSession(this.#context, part.kind, this.#sql(part));

@@ -65,8 +65,8 @@ export function* takeLocks(context: Context, locks: LockStatement, asked: Inject
     if (!isTaking(call) || values.includes(null)) continue;
     if (call.transaction) context.advisory.endWithTransaction();
     if (context.advisory.mixesKinds(values.join(), call.transaction)) {
-      context.transaction.mixesLocks = true;
-      context.transaction.mustBeHeld = true;
+      context.transaction.advisory.lockedAtBothLevels();
+      context.transaction.mark('unpreparable');
     }
     const outcome = yield* take(context, { key: values.join(), shared: call.shared }, call, limits);
     if (outcome === 'denied') denied.add(number);

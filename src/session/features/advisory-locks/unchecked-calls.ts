@@ -16,13 +16,13 @@ export function recordCalls(context: Context, kind: StatementKind, sql: Buffer |
   if (isAnalyzed && releasingFunctions.size === 0) return;
   if (kind.type === 'write' ? kind.temporary !== undefined : kind.type !== 'locking' && !mayCall(kind)) return;
   for (const name of calledNames(sql, link.encoding === 'UTF8'))
-    if (!isAnalyzed || releasingFunctions.has(name)) (transaction.uncheckedCalls ??= new Set()).add(name);
+    if (!isAnalyzed || releasingFunctions.has(name)) transaction.advisory.calledUnchecked(name);
 }
 
 /** Returns the expression that checks the recorded calls, if there are any, and forgets them. Its value is null. */
 export function takeCallCheck({ transaction }: Context): string | undefined {
-  if (transaction.uncheckedCalls === undefined) return undefined;
-  const names = [...transaction.uncheckedCalls].map(textOf).join(', ');
-  transaction.uncheckedCalls = undefined;
+  const calls = transaction.advisory.takeUncheckedCalls();
+  if (calls === undefined) return undefined;
+  const names = [...calls].map(textOf).join(', ');
   return `multimaster.refuse_releasing(ARRAY[${names}]::pg_catalog.name[])`;
 }

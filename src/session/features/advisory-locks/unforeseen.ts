@@ -31,19 +31,23 @@ const DEFINES_ROUTINE = /\b(?:create|replace)\s+(?:function|procedure)\b/i;
  * Before a statement that defines an object. Side-effect analysis sees neither uncommitted nor temporary objects, so
  * the session itself records that one may take advisory locks, for as long as `scope` lasts.
  */
-export function* noteDefinition(context: Context, sql: Buffer, scope: { definesLocks: boolean }): Procedure {
+export function* noteDefinition(context: Context, sql: Buffer, scope: 'transaction' | 'session'): Procedure {
   const { advisoryIfUsed, classifier, commits, transaction } = context;
   if (commits.advisoryLocks === undefined) return;
   const source = context.decode(sql, 0, sql.length);
-  const name = releasingRoutine(source, new Set([...classifier.releasingFunctions, ...(transaction.releasing ?? [])]));
-  if (name !== undefined) (transaction.releasing ??= new Set()).add(name);
+  const name = releasingRoutine(
+    source,
+    new Set([...classifier.releasingFunctions, ...(transaction.advisory.releasing ?? [])]),
+  );
+  if (name !== undefined) transaction.advisory.definedReleasingRoutine(name);
   // The definition may also name a function that has not been analyzed yet.
   const mayRelease = classifier.changingSince !== undefined && advisoryIfUsed?.any === true;
   // No later analysis covers a temporary routine.
-  const isAnalysisBehind = classifier.changingSince !== undefined || transaction.definesLocks;
-  const mayTake = isAnalysisBehind && scope !== transaction && DEFINES_ROUTINE.test(source);
+  const isAnalysisBehind = classifier.changingSince !== undefined || transaction.advisory.definesLocks;
+  const mayTake = isAnalysisBehind && scope === 'session' && DEFINES_ROUTINE.test(source);
   if (!mayRelease && !mayTake && !reachesLocks(source, classifier.lockingFunctions)) return;
-  scope.definesLocks = true;
+  if (scope === 'session') context.backend.temporary.definesLocks = true;
+  else transaction.advisory.definedLockingObject();
   if (!context.advisory.isFollowed) yield* beginUnforeseen(context);
 }
 

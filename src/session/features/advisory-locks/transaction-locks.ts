@@ -1,0 +1,45 @@
+/** What one transaction has done that concerns advisory locks. The locks themselves are in `SessionLocks`. */
+export class TransactionLocks {
+  #mixesLocks = false;
+  #definesLocks = false;
+  #releasing: Set<string> | undefined;
+  #uncheckedCalls: Set<string> | undefined;
+
+  /** True if one key is locked both for the transaction and for the session. */
+  get mixesLocks(): boolean {
+    return this.#mixesLocks;
+  }
+
+  /** True if the transaction has created or changed an object that may take advisory locks. */
+  get definesLocks(): boolean {
+    return this.#definesLocks;
+  }
+
+  /** The routines that the transaction has defined, and that take a session-level lock and release it. */
+  get releasing(): ReadonlySet<string> | undefined {
+    return this.#releasing;
+  }
+
+  lockedAtBothLevels(): void {
+    this.#mixesLocks = true;
+  }
+
+  definedLockingObject(): void {
+    this.#definesLocks = true;
+  }
+
+  definedReleasingRoutine(name: string): void {
+    (this.#releasing ??= new Set()).add(name);
+  }
+
+  /** The server has yet to check whether this function releases locks (unchecked-calls.ts). */
+  calledUnchecked(name: string): void {
+    (this.#uncheckedCalls ??= new Set()).add(name);
+  }
+
+  takeUncheckedCalls(): ReadonlySet<string> | undefined {
+    const names = this.#uncheckedCalls;
+    this.#uncheckedCalls = undefined;
+    return names;
+  }
+}

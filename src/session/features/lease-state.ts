@@ -1,0 +1,85 @@
+import type { Claims, Lease, LeaseRequest, LeaseTicket } from '../../ports/lease.ts';
+import { PgError } from '../../runtime/errors.ts';
+import type { LogIndex } from '../../runtime/ids.ts';
+import { Analysis } from '../analysis.ts';
+import { SessionClaim } from '../claim.ts';
+
+/** One transaction's use of the write lease (lease.ts, scopes.ts, serializable.ts). */
+export class TransactionLease {
+  #ticket: LeaseTicket | undefined;
+  #claim: SessionClaim | undefined;
+  #analysis: Analysis | undefined;
+  #hasPriority = false;
+  #needsOneTerm = false;
+  #leaseTerm: LogIndex | undefined;
+
+  /** The request for the whole lease. */
+  get ticket(): LeaseTicket | undefined {
+    return this.#ticket;
+  }
+
+  /** The request for scopes of the lease. */
+  get claim(): SessionClaim | undefined {
+    return this.#claim;
+  }
+
+  /** Finds the scopes of the transaction's statements. */
+  get analysis(): Analysis | undefined {
+    return this.#analysis;
+  }
+
+  /** True if the transaction wins conflicts against those without the lease. */
+  get hasPriority(): boolean {
+    return this.#hasPriority;
+  }
+
+  /** True if the transaction has requested the lease as SERIALIZABLE, and so cannot outlast the lease term. */
+  get needsOneTerm(): boolean {
+    return this.#needsOneTerm;
+  }
+
+  /** The term in which `admit` has allowed the commit. */
+  get leaseTerm(): LogIndex | undefined {
+    return this.#leaseTerm;
+  }
+
+  get isUsed(): boolean {
+    return (this.#ticket ?? this.#claim ?? this.#analysis) !== undefined;
+  }
+
+  /** A session that does not use the lease still requests it for SERIALIZABLE, but gets no priority. */
+  willRequest(usesLease: boolean): void {
+    this.#hasPriority = usesLease;
+  }
+
+  beginSerializable(): void {
+    this.#needsOneTerm = true;
+  }
+
+  requestWhole(lease: Lease, request: LeaseRequest, wake: () => void): void {
+    this.#ticket = lease.request(request, wake);
+  }
+
+  openClaim(claims: Claims, request: LeaseRequest, wake: () => void): SessionClaim {
+    return (this.#claim = new SessionClaim(claims, request, wake));
+  }
+
+  /** All statements of a transaction use the same analysis. */
+  analyze(...schema: Parameters<typeof Analysis.of>): Analysis {
+    return (this.#analysis ??= Analysis.of(...schema));
+  }
+
+  /** Returns the reason, if any, why a SERIALIZABLE write must not commit; see `Lease.admit`. */
+  admit(lease: Lease, beganAfter: number): PgError | undefined {
+    const admitted = lease.admit(beganAfter);
+    if (admitted instanceof PgError) return admitted;
+    this.#leaseTerm = admitted;
+    return undefined;
+  }
+
+  /** Idempotent. */
+  release(): void {
+    this.#ticket?.end();
+    this.#claim?.end();
+  }
+}
