@@ -11,8 +11,8 @@ import { CallState, type Gate } from './features/gate.ts';
 import { fixedStatement, statement } from './backend/injected.ts';
 import type { Style } from './backend/injected.ts';
 import type { ClientOutbox } from './frontend/client-outbox.ts';
-import type { Commits, LockCarrier, PendingCommit } from '../ports/commits.ts';
-import type { DdlAnnouncer, JobWait } from '../ports/schema.ts';
+import type { Commits, LockCarrier } from '../ports/commits.ts';
+import type { DdlAnnouncer } from '../ports/schema.ts';
 import type { Backend } from './backend/backend.ts';
 import { ReadState } from './features/read-state.ts';
 import { ClientSegment, InjectedSegment } from './backend/segments.ts';
@@ -23,6 +23,8 @@ import { Transaction } from './transaction.ts';
 import { SessionModes } from './modes.ts';
 import { RetryState } from './query/retry-state.ts';
 import { SequenceFailures } from './features/sequence-state.ts';
+import { Activity } from './activity.ts';
+import { TransactionPhase } from './phase.ts';
 
 /** What happens in sessions, for metrics. */
 export type SessionEvent =
@@ -79,18 +81,6 @@ export interface ContextParts {
   readonly fail: (error: PgError) => void;
 }
 
-/** A transaction that lost a conflict, and has been rolled back without its client's doing. */
-export interface Doomed {
-  readonly error: PgError;
-  /** The client has been given the error, and has not tried since to go back to a savepoint. */
-  told: boolean;
-  /**
-   * The block that stands in its place has failed, too. Not before the client runs something: preparing a statement
-   * does not lose conflicts on one server, and some clients take its failure for final.
-   */
-  failed: boolean;
-}
-
 /** The client's side of a session, which its procedures share. The server's side is `backend`. */
 export class Context implements ContextParts {
   readonly link: ServerLink;
@@ -105,6 +95,8 @@ export class Context implements ContextParts {
   readonly statementRetries: number;
   readonly retryBytes: number;
   readonly wake: () => void;
+  readonly activity = new Activity();
+  readonly phase = new TransactionPhase();
   readonly reads: ReadState;
   readonly modes = new SessionModes();
   readonly retries = new RetryState();
@@ -112,26 +104,6 @@ export class Context implements ContextParts {
   readonly call = new CallState();
   readonly onLost: (error: PgError) => void;
   readonly fail: (error: PgError) => void;
-  /** The transaction in progress has lost a conflict and has not been rolled back yet; `told`: the client knows. */
-  aborted: { readonly error: PgError; told: boolean } | undefined;
-  /** It is being rolled back: whoever it was in the way of may say so once more. */
-  isGivingWay = false;
-  /** It has been rolled back, and the server stands in another block in its place. */
-  doomed: Doomed | undefined;
-  /** PREPARE TRANSACTION has been sent and the outcome is not known: nothing may stop the session now. */
-  committing = false;
-  /** That transaction, as the coordinator has it. */
-  pending: PendingCommit | undefined;
-  /** That transaction, where the session holds it open meanwhile. */
-  held: Gid | undefined;
-  /** The client has sent a cancel request since its statement was begun. */
-  cancelled = false;
-  /** What its statement does on every node, while it waits for that. */
-  job: JobWait | undefined;
-  /** Nothing of its statement runs: it waits to be run, or run again, or to be judged. */
-  waitsToRepeat = false;
-  /** The client has sent Terminate, or is gone. */
-  terminated = false;
   #transaction = new Transaction();
   #advisory: SessionLocks | undefined;
 
@@ -253,7 +225,7 @@ export class Context implements ContextParts {
     this.#transaction = new Transaction();
     if (this.link.status !== 'T') this.modes.endChain();
     // What comes next can lose a conflict of its own, also where it follows in the same batch, or AND CHAIN.
-    if (this.link.status !== 'E') this.doomed = undefined;
+    if (this.link.status !== 'E') this.phase.blockEnded();
   }
 
   /**
@@ -352,17 +324,6 @@ export function* answered(...segments: readonly { readonly done: boolean }[]): P
 /** The same where the client has to be told an outcome, even if the server is gone. */
 export function* answeredOrLost(context: Context, ...segments: readonly { readonly done: boolean }[]): Procedure {
   while (segments.some((segment) => !segment.done) && !context.backend.isLost) yield;
-}
-
-/** For promises that never reject. */
-export function* awaited<T>(context: Context, promise: Promise<T>): Procedure<T> {
-  let result: { readonly value: T } | undefined;
-  void promise.then((value) => {
-    result = { value };
-    context.wake();
-  });
-  while (result === undefined) yield;
-  return result.value;
 }
 
 /** Until a cancel request of the session's own can't hit anything any more. */

@@ -9,10 +9,10 @@ import type { Authentication } from './access/authentication.ts';
 import { INPUT_TOO_LARGE } from './access/limits.ts';
 import { LOCKS_LOST } from './features/advisory-locks/session-locks.ts';
 import { settleLocks } from './features/advisory-locks/taking.ts';
-import { CANCELLED, Context } from './context.ts';
+import { Context } from './context.ts';
 import type { Procedure, SessionHooks } from './context.ts';
 import { COPY_FAIL } from './backend/injected.ts';
-import { Dispatcher } from './query/dispatch.ts';
+import { Dispatcher, type Dispatched } from './query/dispatch.ts';
 import { duplicateUnderLock } from './features/advisory-locks/unforeseen.ts';
 import { insteadError, withoutOwnBlock } from './backend/instead-error.ts';
 import { isStatement } from './query/look-ahead.ts';
@@ -23,14 +23,15 @@ import type { ConflictVictim } from '../ports/conflicts.ts';
 import type { DdlAnnouncer } from '../ports/schema.ts';
 import type { CancelKey } from './backend/backend-socket.ts';
 import type { Backend } from './backend/backend.ts';
-import { takeOwnFailure } from './commit/rollback.ts';
+import { takeOwnFailure, takeAbort } from './commit/rollback.ts';
 import { Batch } from './query/batch.ts';
-import { loseConflict, rearm } from './query/fail.ts';
+import { loseConflict, rearm, refuseNext } from './query/fail.ts';
 import { leaveDuplicates, noteDuplicate } from './features/sequences.ts';
 import { beginReads } from './features/reads.ts';
 import { ClientSegment, PassSegment } from './backend/segments.ts';
 import type { Segment } from './backend/segments.ts';
 import { ServerLink } from './backend/server-link.ts';
+import { handleCancel, refusesAbort, waitFor } from './wait.ts';
 
 /** Bytes that may wait while the session is busy, before the client's socket is paused. */
 const HIGH_WATER = 64 * 1024;
@@ -82,12 +83,10 @@ export class Engine implements ConflictVictim {
   readonly #link: ServerLink;
   readonly #stream = new ClientStream();
   readonly #dispatcher: Dispatcher;
-  #procedure: Procedure | undefined;
   #retry: PassSegment | undefined;
   /** Of those who lost a conflict, it is this client's turn, and its message has not been taken yet. */
   #hasTurn = false;
   #pumping = false;
-  #authenticating = true;
   /** When the server last answered a transaction that has precedence, in monotonic milliseconds. */
   #answeredAt = 0;
   /**
@@ -120,7 +119,7 @@ export class Engine implements ConflictVictim {
     this.#dispatcher = new Dispatcher(this.#context, options.retryBytes);
     const startup = new PassSegment(false);
     startup.closed = true;
-    this.#procedure = this.#authenticate(this.#link.add(startup));
+    this.#context.activity.authenticate(this.#authenticate(this.#link.add(startup)));
   }
 
   get toServer(): Outbox {
@@ -129,7 +128,7 @@ export class Engine implements ConflictVictim {
 
   /** The client should not be read from: what it has sent waits already. */
   get congested(): boolean {
-    if (this.#authenticating) return this.#stream.buffered > AUTHENTICATION_BYTES;
+    if (this.#context.activity.state === 'authenticating') return this.#stream.buffered > AUTHENTICATION_BYTES;
     return this.#stream.buffered > HIGH_WATER && (this.#hasTooMuch || this.#stream.peek() !== undefined);
   }
 
@@ -139,22 +138,26 @@ export class Engine implements ConflictVictim {
 
   /** Neither a transaction nor an answer is outstanding. */
   get idle(): boolean {
-    return this.#procedure === undefined && this.#link.queue.length === 0 && this.#link.status === 'I';
+    return !this.#isBusy && this.#link.status === 'I';
+  }
+
+  get #isBusy(): boolean {
+    return this.#context.activity.state !== 'dispatching' || this.#link.queue.length > 0;
   }
 
   /** From PREPARE TRANSACTION on until the outcome is known. */
   get committing(): boolean {
-    return this.#context.committing;
+    return this.#context.phase.isCommitting;
   }
 
   /** The conflict that the transaction in progress has lost, until it is rolled back. */
   get conflict(): PgError | undefined {
-    return this.#context.aborted?.error;
+    return this.#context.phase.aborted?.error;
   }
 
   /** The client has said that it leaves. */
   get terminated(): boolean {
-    return this.#context.terminated;
+    return this.#context.activity.hasClientLeft;
   }
 
   /** The client has been told, in the server's words, why the connection is about to close. */
@@ -184,22 +187,21 @@ export class Engine implements ConflictVictim {
 
   serverClosed(): void {
     this.#context.backend.isLost = true;
-    this.#context.pending?.interrupt(SERVER_GONE);
-    if (this.#context.committing) this.#pump();
+    this.#context.phase.interruptCommit(SERVER_GONE);
+    if (this.#context.phase.isCommitting) this.#pump();
     else this.toClient.release();
   }
 
   /** The client has closed its connection. */
   clientClosed(): void {
-    this.#context.terminated = true;
+    this.#context.activity.clientLeft();
   }
 
   /** Both connections are gone. What is being committed is the coordinator's already. */
   closed(): void {
     // What is still unanswered never will be: nobody must wait for that.
-    this.#context.aborted = undefined;
-    this.#context.job = undefined;
-    this.#context.reads.cancel();
+    this.#context.phase.abortEnded();
+    this.#context.activity.close();
     this.#context.retries.leaveQueue();
     this.#context.forgetTransaction();
     this.#context.advisoryIfUsed?.close();
@@ -221,23 +223,11 @@ export class Engine implements ConflictVictim {
 
   /** A cancel request has come; true when the server must not be told: it was for something else, or comes too late. */
   cancel(): boolean {
-    const context = this.#context;
-    context.cancelled = true;
-    if (context.committing) {
-      context.pending?.interrupt(CANCELLED);
-      return true;
-    }
-    if (context.job !== undefined) {
-      context.job.cancel();
-      return true;
-    }
-    if (!context.waitsToRepeat) return context.reads.cancel() || context.advisoryIfUsed?.cancel() === true;
-    this.#wake();
-    return true;
+    return handleCancel(this.#context);
   }
 
   get held(): Gid | undefined {
-    return this.#context.held;
+    return this.#context.phase.unprepared;
   }
 
   get usesLease(): boolean {
@@ -246,10 +236,9 @@ export class Engine implements ConflictVictim {
 
   get precedence(): Gid | undefined {
     const { hasConflictPriority, gid, lease } = this.#context.transaction;
-    if (lease.hasPriority && this.#context.aborted === undefined) return gid;
+    if (lease.hasPriority && !this.#context.phase.isAborted()) return gid;
     if (!hasConflictPriority || this.#link.status !== 'T') return undefined;
-    const runs = this.#procedure !== undefined || this.#link.queue.length > 0;
-    return runs || performance.now() - this.#answeredAt < STANDS_IDLE ? gid : undefined;
+    return this.#isBusy || performance.now() - this.#answeredAt < STANDS_IDLE ? gid : undefined;
   }
 
   abort(error: PgError): boolean {
@@ -262,15 +251,14 @@ export class Engine implements ConflictVictim {
   #abort(error: PgError): boolean {
     const context = this.#context;
     const link = this.#link;
-    if (context.committing || context.aborted !== undefined || context.doomed !== undefined) return false;
-    // While it waits for a job it has nothing but a snapshot, and that only for a moment.
-    if (this.idle || context.isGivingWay || context.job !== undefined) return false;
-    context.aborted = { error, told: false };
+    if (!context.phase.isNormal || this.idle || context.activity.state === 'closed' || refusesAbort(context))
+      return false;
+    context.phase.abort(error, { isReported: false });
     context.transaction.lostConflict();
     if (!context.isSettled) {
       if (link.copying) this.#failCopy();
       context.backend.interrupt(
-        () => context.aborted !== undefined && !context.isSettled && !context.backend.isLost,
+        () => context.phase.isAborted() && !context.isSettled && !context.backend.isLost,
         context.wake,
       );
     }
@@ -308,32 +296,32 @@ export class Engine implements ConflictVictim {
   #step(): boolean {
     // In the middle of a message the server can't be told anything else.
     if (this.#stream.rest > 0) return this.#restOfCopyData();
-    if (this.#procedure !== undefined) {
-      if (this.#procedure.next().done !== true) return false;
-      this.#procedure = undefined;
-      return true;
-    }
-    this.#procedure = this.#lostConflict();
-    if (this.#procedure !== undefined) return true;
-    // Whatever were sent now, be it the session's own statement, the request could hit.
-    if (this.#context.backend.ownCancel?.done === false) return false;
-    if (this.#link.queue.length === 0) {
-      this.#procedure = this.#ownBusiness();
-      if (this.#procedure !== undefined) return true;
-    }
-    if (!this.#hasTurn && this.#beginsSomething) {
-      const turn = this.#context.joinRetryQueue();
-      if (turn !== undefined) {
-        this.#hasTurn = true;
-        this.#procedure = granted(turn);
-        return true;
-      }
-    }
+    const { activity } = this.#context;
+    if (activity.state !== 'dispatching') return activity.resume();
+    const next = this.#lostConflict() ?? this.#next();
+    if (typeof next === 'object') activity.start(next);
+    return next !== 'wait';
+  }
+
+  /** The session's own work comes before the client's next message. */
+  #next(): Dispatched {
+    const context = this.#context;
+    // The session's cancel request could hit any statement that is sent now.
+    if (context.backend.ownCancel?.done === false) return 'wait';
+    const own = this.#link.queue.length === 0 ? this.#ownBusiness() : undefined;
+    if (own !== undefined) return own;
+    const place = !this.#hasTurn && this.#beginsSomething ? context.joinRetryQueue() : undefined;
+    if (place !== undefined) return this.#waitInRetryQueue(place);
     const next = this.#dispatcher.next();
     if (next !== 'wait') this.#hasTurn = false;
-    else if (this.#context.isSettled) this.#context.transaction.lease.claim?.settle();
-    if (typeof next === 'object') this.#procedure = next;
-    return next !== 'wait';
+    else if (context.isSettled) context.transaction.lease.claim?.settle();
+    return next;
+  }
+
+  *#waitInRetryQueue(place: Turn): Procedure {
+    const error = yield* waitFor(this.#context, 'retry queue', { isOver: () => place.granted });
+    if (error === undefined) this.#hasTurn = true;
+    else yield* refuseNext(this.#context, error);
   }
 
   /** The client's next message begins a transaction, implicit or not. */
@@ -353,7 +341,7 @@ export class Engine implements ConflictVictim {
 
   #lostConflict(): Procedure | undefined {
     const { open } = this.#link;
-    if (this.#context.aborted === undefined || this.idle) return undefined;
+    if (!this.#context.phase.isAborted() || this.idle) return undefined;
     return open === undefined ? loseConflict(this.#context) : new Batch(this.#context, open).run(false);
   }
 
@@ -361,9 +349,9 @@ export class Engine implements ConflictVictim {
   #ownBusiness(): Procedure | undefined {
     const context = this.#context;
     // Nothing is left of it.
-    if (this.idle) context.aborted = undefined;
+    if (this.idle) context.phase.abortEnded();
     if (this.#link.status === 'I') {
-      context.doomed = undefined;
+      context.phase.blockEnded();
       if (!this.#hasTurn) context.retries.leaveQueue();
       if (context.transaction.needsCleanup) context.forgetTransaction();
       context.advisoryIfUsed?.transactionEnded();
@@ -392,7 +380,7 @@ export class Engine implements ConflictVictim {
       }
       yield;
     }
-    this.#authenticating = false;
+    this.#context.activity.authenticated();
     yield* beginReads(this.#context);
   }
 
@@ -413,8 +401,8 @@ export class Engine implements ConflictVictim {
     if (this.#link.fatal) {
       // The server's end says nothing of the transaction that it holds prepared: its client must hear the outcome
       // first.
-      context.backend.isFatalWithheld = context.committing;
-      return context.committing ? 'drop' : undefined;
+      context.backend.isFatalWithheld = context.phase.isCommitting;
+      return context.phase.isCommitting ? 'drop' : undefined;
     }
     if (segment === undefined) return undefined;
     if (segment === context.gate) {
@@ -422,23 +410,17 @@ export class Engine implements ConflictVictim {
       // The session may have a better reason to tell.
       return 'drop';
     }
-    const { aborted, doomed } = context;
     const cause = sqlstate === '25P02' && segment.ofClient ? takeOwnFailure(context) : undefined;
     if (cause !== undefined) return cause;
-    if (aborted !== undefined && (sqlstate === '57014' || segment === this.#padded)) {
+    if (context.phase.isAborted() && (sqlstate === '57014' || segment === this.#padded)) {
       if (segment instanceof ClientSegment && segment.repeatable) {
         segment.withheld = true;
         return 'drop';
       }
-      aborted.told = true;
-      return errorResponse(aborted.error);
+      return takeAbort(context);
     }
-    if (doomed !== undefined && (sqlstate === '3B001' || (sqlstate === '25P02' && !doomed.told))) {
-      // A client that has gone back to its savepoint may go on as if that had helped: it is told once more, at COMMIT
-      // at the latest.
-      doomed.told = sqlstate !== '3B001';
-      return errorResponse(doomed.error);
-    }
+    const lost = context.phase.reportDoomed(sqlstate);
+    if (lost !== undefined) return errorResponse(lost);
     noteDuplicate(context, sqlstate, message);
     const conflict = duplicateUnderLock(context, sqlstate, message);
     if (conflict !== undefined) return errorResponse(conflict);
@@ -471,10 +453,6 @@ export class Engine implements ConflictVictim {
 
 function* leftDuplicates(context: Context): Procedure {
   yield* leaveDuplicates(context);
-}
-
-function* granted(turn: Turn): Procedure {
-  while (!turn.granted) yield;
 }
 
 /** The server counted from the beginning of the part it was given. */

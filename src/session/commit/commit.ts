@@ -1,13 +1,12 @@
-import type { CommitOutcome, PendingCommit } from '../../ports/commits.ts';
+import type { PendingCommit } from '../../ports/commits.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { editError, errorResponse, readSqlState } from '../../wire/backend-messages.ts';
 import type { Style } from '../backend/injected.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
-import { answered, answeredOrLost, awaited, refused } from '../context.ts';
+import { answered, answeredOrLost, refused } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
-import { waitActively } from '../features/active-wait.ts';
 import { claimLocks } from '../features/advisory-locks/unforeseen.ts';
 import { isToBeHeld, readyToHold } from '../features/held.ts';
 import type { HeldBySession } from '../features/held.ts';
@@ -25,7 +24,7 @@ import type { Probe, ProbeResult, Written } from './probe.ts';
 import { failureOf, abortWith, takeAbort } from './rollback.ts';
 import type { CommitError } from './rollback.ts';
 import { checkDetail, showsRow } from './violation.ts';
-import { readTimeout } from '../features/timeouts.ts';
+import { readTimeout, waitFor, watch, waitForResult } from '../wait.ts';
 
 /**
  * Ends the open transaction: by COMMIT if it wrote nothing, else by PREPARE TRANSACTION and the coordinator's decision.
@@ -33,7 +32,7 @@ import { readTimeout } from '../features/timeouts.ts';
  */
 export function* commitTransaction(context: Context, style: Style, probe: Probe): Procedure<CommitError> {
   yield* answered(probe);
-  if (context.aborted !== undefined) return yield* abortWith(context, style, takeAbort(context));
+  if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
   const result = readProbe(context, probe);
   if (result.type === 'failed') return yield* abortWith(context, style, result.error);
   const cursors = result.type === 'written' ? undefined : readCursors(probe);
@@ -60,14 +59,14 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
   const features = usesFeatures(context, written) ? yield* readyFeatures(context, style, written) : NO_FEATURES;
   if (Buffer.isBuffer(features)) return yield* abortWith(context, style, features);
   const timeout = readsTimeoutEarly(context) ? yield* readTimeout(context, style) : undefined;
-  if (context.aborted !== undefined) return yield* abortWith(context, style, takeAbort(context));
+  if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
   const { held, listening } = features;
   const { commits, database, locksSince } = context;
   const { leaseTerm } = context.transaction.lease;
   const parkAs = context.transaction.clientPrepared?.name;
   const gid = context.transactionName();
 
-  context.committing = true;
+  context.phase.beginCommit();
   if (locksSince !== undefined) context.locks.carry(gid, locksSince);
   const sql = held === undefined ? `PREPARE TRANSACTION ${literal(gid)}` : yield* held.begin(gid);
   if (listening.length > 0) commits.holdNotifications?.(database, gid);
@@ -78,13 +77,9 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
   };
   const { level } = written;
   const pending = commits.begin({ gid, database, level, serializable: leaseTerm, held, parkAs, timeout, onBlocked });
-  context.pending = pending;
-  let outcome: CommitOutcome | undefined;
-  void pending.outcome.then((value) => {
-    outcome = value;
-    context.wake();
-  });
-  if (pending.known !== undefined) yield* awaited(context, pending.known);
+  context.phase.handedToCoordinator(pending);
+  const decision = watch(context, pending.outcome);
+  if (pending.known !== undefined) yield* waitForResult(context, 'commit protocol', pending.known);
 
   const prepare = context.inject(style, sql);
   yield* answeredOrLost(context, prepare);
@@ -95,12 +90,13 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
     if (!context.backend.isLost) return yield* endUnprepared(context, style, prepare, error);
   } else if (held !== undefined) yield* held.serve(pending);
 
-  const isDecided = (): boolean => outcome !== undefined;
-  while (!isDecided() && !replay.isBlocked) yield;
-  if (!isDecided() && held === undefined) yield* awaitReplay(context, style, pending, isDecided);
-  while (outcome === undefined) yield;
-  context.committing = false;
-  context.pending = context.held = undefined;
+  yield* waitFor(context, 'commit protocol', { isOver: () => decision.isOver() || replay.isBlocked });
+  if (!decision.isOver()) {
+    if (held === undefined) yield* awaitReplay(context, style, pending, decision.isOver);
+    yield* waitFor(context, 'commit protocol', decision);
+  }
+  let outcome = decision.value();
+  context.phase.endCommit();
   if (outcome.type === 'committed') {
     context.retries.committed();
     context.link.keepReadOnly();
@@ -118,7 +114,7 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
 function* commitRead(context: Context, style: Style): Procedure<CommitError> {
   const due = context.transaction.isMarked('listens') ? yield* dueListening(context, style) : NO_FEATURES.listening;
   if (Buffer.isBuffer(due)) return yield* abortWith(context, style, failureOf(context, due));
-  if (context.aborted !== undefined) return yield* abortWith(context, style, takeAbort(context));
+  if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
   const listening = due.map((sql) => context.inject(style, sql));
   const commit = context.injectFixed(style, 'COMMIT');
   yield* answered(...listening, commit);
@@ -148,7 +144,7 @@ function writeRefusal(context: Context, written: Written): PgError | undefined {
 function prepareError(context: Context, prepare: InjectedSegment): PgError | undefined {
   if (!prepare.done) return new PgError('08006', 'connection to the server was lost during PREPARE TRANSACTION');
   if (prepare.failed !== undefined) return prepare.error;
-  if (context.held !== undefined || prepare.tag === 'PREPARE TRANSACTION') return undefined;
+  if (context.phase.unprepared !== undefined || prepare.tag === 'PREPARE TRANSACTION') return undefined;
   return new PgError('40000', `PREPARE TRANSACTION was answered by ${prepare.tag}`);
 }
 
@@ -165,8 +161,7 @@ function* endUnprepared(
   error: PgError,
 ): Procedure<CommitError> {
   const isClientPrepared = context.transaction.clientPrepared !== undefined;
-  context.committing = false;
-  context.pending = context.held = undefined;
+  context.phase.endCommit();
   context.forgetTransaction();
   context.hooks.count('aborted');
   if (context.link.status !== 'I') return yield* abortWith(context, style, prepare.failed);
@@ -206,11 +201,9 @@ function* awaitReplay(context: Context, style: Style, pending: PendingCommit, is
   if (context.backend.isLost) return;
   const timeout = readsTimeoutEarly(context) ? undefined : yield* readTimeout(context, style);
   if (timeout !== undefined) pending.interrupt(timeout.error, timeout.after);
-  const error = yield* waitActively(context, {
-    style,
-    comment: 'COMMIT: waiting for a table lock',
-    sparesSnapshot: false,
+  const error = yield* waitFor(context, 'blocked replay', {
     isOver,
+    keepActive: { style, comment: 'COMMIT: waiting for a table lock', sparesSnapshot: false },
   });
   if (error !== undefined) pending.interrupt(error);
 }

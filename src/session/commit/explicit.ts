@@ -70,8 +70,8 @@ export function* keepModes(context: Context, style: Style, before: TransactionSt
 export function* commitQuery(context: Context, sql: Buffer): Procedure {
   yield* settled(context);
   const { link } = context;
-  if (context.doomed?.told === false && link.status === 'E') {
-    context.client.push(yield* endDoomed(context, 'simple', context.doomed.error));
+  if (context.phase.doomed?.isReported === false && link.status === 'E') {
+    context.client.push(yield* endDoomed(context, 'simple', context.phase.doomed.error));
     context.sendReady();
     return;
   }

@@ -14,7 +14,7 @@ export function* abortWith(context: Context, style: Style, error: CommitError): 
 }
 
 export function* rollBack(context: Context, style: Style): Procedure {
-  const lost = context.aborted?.told === true;
+  const lost = context.phase.aborted?.isReported === true;
   if (lost) {
     context.recordLoss();
     context.hooks.count('victim');
@@ -27,7 +27,7 @@ export function* rollBack(context: Context, style: Style): Procedure {
     yield* uncancelled(context);
   }
   // Until the transaction is rolled back it blocks the other one, and would be aborted again.
-  if (lost) context.aborted = undefined;
+  if (lost) context.phase.abortEnded();
   // No rollback undoes what a function has done to the session's advisory locks.
   if (context.advisoryIfUsed?.isFollowed === true && !context.backend.isLost) context.advisory.dirty = true;
   context.forgetTransaction();
@@ -35,10 +35,8 @@ export function* rollBack(context: Context, style: Style): Procedure {
 
 /** Returns the error of a lost conflict, if any, and records that the client is sent it. Precedes the rollback. */
 export function takeAbort(context: Context): Buffer | undefined {
-  const { aborted } = context;
-  if (aborted === undefined) return undefined;
-  aborted.told = true;
-  return errorResponse(aborted.error);
+  const error = context.phase.reportAbort();
+  return error && errorResponse(error);
 }
 
 /** The client's error for a failed statement of the session's own. A lost conflict may be the real cause. */

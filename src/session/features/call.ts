@@ -108,7 +108,7 @@ export function* runCall(context: Context, call: CommittingCall, options: CallOp
   const { style } = options;
   // What it has committed stays, so it is never run again.
   context.client.release();
-  context.cancelled = false;
+  const { cancelRequests } = context.activity;
   const mailbox = call.openMailbox();
   context.call.begin(mailbox);
   const { gating, copies } = nameCopies(call, mailbox.number);
@@ -127,7 +127,7 @@ export function* runCall(context: Context, call: CommittingCall, options: CallOp
     context.call.sent(gate);
     // The server says nothing of its transactions before the statement ends.
     context.link.status = 'T';
-    error = yield* attend(context, gate, options);
+    error = yield* attend(context, gate, options, cancelRequests);
   }
   context.call.end();
   context.client.push(...gate.answer);
@@ -180,14 +180,14 @@ function* beginTransaction(context: Context, { style, locks, takesLocks }: CallO
 }
 
 /** From gate to gate, until the procedure has ended. */
-function* attend(context: Context, gate: Gate, options: CallOptions): Procedure<CommitError> {
+function* attend(context: Context, gate: Gate, options: CallOptions, cancelsSince: number): Procedure<CommitError> {
   const { style } = options;
   let error: CommitError;
   while (error === undefined) {
     while (!gate.done && !gate.isSettled) yield;
     if (gate.at === 'begins') yield* beginTransaction(context, options);
     if (gate.done) break;
-    const canceled = gate.canceled ?? (context.cancelled ? CANCELLED : undefined);
+    const canceled = gate.canceled ?? (context.activity.isCancelledSince(cancelsSince) ? CANCELLED : undefined);
     error = takeAbort(context) ?? (canceled && errorResponse(canceled));
     if (error !== undefined) break;
     if (gate.at === 'begins') gate.inject('COMMIT');
@@ -196,7 +196,7 @@ function* attend(context: Context, gate: Gate, options: CallOptions): Procedure<
   }
   if (gate.failed !== undefined) error ??= takeAbort(context) ?? gate.failed;
   yield* rollBack(context, style);
-  context.aborted = undefined;
+  context.phase.abortEnded();
   return error;
 }
 

@@ -1,7 +1,7 @@
 import type { PgError } from '../../runtime/errors.ts';
 import { insteadOf, type StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, readSqlState } from '../../wire/backend-messages.ts';
-import { answered } from '../context.ts';
+import { answered, CANCELLED } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { queryParts } from '../backend/injected.ts';
 import type { ClientSegment } from '../backend/segments.ts';
@@ -12,6 +12,8 @@ import type { CommitError } from '../commit/rollback.ts';
 import { announceDdl, endDdl } from './ddl.ts';
 import { leaseFor } from './lease.ts';
 import { awaitTables } from './migrations.ts';
+import { retry } from '../query/retry.ts';
+import { readLockTimeout } from '../wait.ts';
 
 /** A statement that locks whole tables, alone in its Query. */
 export interface ExclusiveStatement {
@@ -28,8 +30,6 @@ export interface ExclusiveStatement {
  */
 const TRIES = 10;
 
-const LOCK_TIMEOUT = `SELECT 1000 * pg_catalog.date_part('epoch', pg_catalog.current_setting('lock_timeout')::pg_catalog.interval)`;
-
 type Attempt = { readonly done: true } | { readonly done: false; readonly lost: Buffer };
 
 /**
@@ -40,26 +40,23 @@ type Attempt = { readonly done: true } | { readonly done: false; readonly lost: 
  */
 export function* exclusive(context: Context, statement: ExclusiveStatement): Procedure {
   const began = performance.now();
-  let patience = Infinity;
-  // A further try brings those once more.
+  // The reply is not buffered, so a retry skips the notices that the client already has.
   const told = { notices: 0 };
-  for (let tries = 1; ; tries++) {
-    const attempt = yield* attemptOnce(context, statement, told);
-    if (attempt.done) return;
-    if (tries === 1) patience = yield* lockTimeout(context);
-    if (tries === TRIES || context.backend.isLost || performance.now() - began > patience) {
-      context.client.push(attempt.lost);
-      return;
-    }
-    context.hooks.count('repeated');
-  }
-}
-
-/** Milliseconds. */
-function* lockTimeout(context: Context): Procedure<number> {
-  const asked = context.injectFixed('simple', LOCK_TIMEOUT);
-  yield* answered(asked);
-  return Number(asked.rows.at(0)?.at(0) ?? 0) || Infinity;
+  const last: { attempt?: Attempt } = {};
+  let tries = 0;
+  let lockTimeout: number | undefined;
+  const result = yield* retry(context, {
+    // A wait in the queue could exceed lock_timeout.
+    queues: false,
+    *attempt() {
+      last.attempt = yield* attemptOnce(context, statement, told);
+      if (last.attempt.done) return false;
+      lockTimeout ??= yield* readLockTimeout(context, 'simple');
+      return ++tries < TRIES && performance.now() - began <= lockTimeout;
+    },
+  });
+  if (result === 'cancelled') context.sendError(CANCELLED);
+  else if (last.attempt?.done === false) context.client.push(last.attempt.lost);
 }
 
 function* attemptOnce(context: Context, statement: ExclusiveStatement, told: { notices: number }): Procedure<Attempt> {
@@ -70,7 +67,7 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, told: { n
   if (unfinished !== undefined) return yield* fail(context, unfinished);
   context.willRun(statement.locks);
   const error = yield* begin(context, statement);
-  if (context.aborted !== undefined) return yield* lose(context);
+  if (context.phase.isAborted()) return yield* lose(context);
   if (error !== undefined) return yield* fail(context, error);
   const segment = context.clientSegment({
     offset: statement.offset,
@@ -114,7 +111,7 @@ function* commit(context: Context, segment: ClientSegment): Procedure<Attempt> {
 
 /** One of the session's own statements has failed. */
 function* fail(context: Context, error: Buffer): Procedure<Attempt> {
-  if (context.aborted !== undefined) return yield* lose(context);
+  if (context.phase.isAborted()) return yield* lose(context);
   yield* rollBack(context, 'simple');
   context.client.push(error);
   return { done: true };

@@ -6,6 +6,7 @@ import { answered, answeredOrLost, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { HeldTransaction, LentOrigin, PendingCommit } from '../../ports/commits.ts';
+import { waitFor } from '../wait.ts';
 
 const SESSION_GONE = new PgError('57P01', 'the session that held a transaction is gone');
 
@@ -56,7 +57,7 @@ export class HeldBySession implements HeldTransaction {
     const context = this.#context;
     yield* uncancelled(context);
     while (context.backend.clientCancels > 0) yield;
-    context.held = gid;
+    context.phase.staysUnprepared(gid);
     return `SELECT multimaster.hold(${literal(context.ddl.held?.(this.xid, gid) ?? '')})`;
   }
 
@@ -101,9 +102,10 @@ export class HeldBySession implements HeldTransaction {
   *serve(pending: PendingCommit): Procedure {
     const context = this.#context;
     const isOpen = (): boolean => !context.backend.isLost && context.link.status === 'T';
+    const hasWork = (): boolean => this.#asked !== undefined || this.#toConfirm.length > 0 || !isOpen();
     while (this.#asked === undefined && isOpen()) {
       const waiting = this.#toConfirm.splice(0);
-      if (waiting.length === 0) yield;
+      if (waiting.length === 0) yield* waitFor(context, 'commit protocol', { isOver: hasWork });
       else yield* answeredOrLost(context, context.injectFixed(this.#style, 'SELECT 1'));
       if (isOpen()) for (const confirmed of waiting) confirmed();
     }

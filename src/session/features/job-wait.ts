@@ -9,6 +9,7 @@ import { statement, type Style } from '../backend/injected.ts';
 import type { JobWait } from '../../ports/schema.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 import type { ClientText } from '../backend/statements.ts';
+import { waitFor } from '../wait.ts';
 
 interface Ordered {
   readonly job: JobStatement;
@@ -35,21 +36,19 @@ export function* awaitJob(
   wait: JobWait,
   ordered: Ordered,
 ): Procedure<PgError | undefined> {
-  context.job = wait;
-  if (Math.min(ordered.lockTimeout, ordered.statementTimeout) >= SHORTEST_TIMEOUT)
-    yield* standBy(context, style, wait, ordered);
-  yield* hear(context, wait, { done: false });
-  context.job = undefined;
+  const mayStandBy = Math.min(ordered.lockTimeout, ordered.statementTimeout) >= SHORTEST_TIMEOUT;
+  yield* waitFor(context, 'cluster job', {
+    isOver: () => poll(context, wait),
+    cancel: () => wait.cancel(),
+    meanwhile: mayStandBy ? standBy(context, style, wait, ordered) : undefined,
+  });
   return wait.result?.error;
 }
 
-/** Hands the job's notices on until it is over, or `call` is. */
-function* hear(context: Context, wait: JobWait, call: { readonly done: boolean }): Procedure {
-  for (;;) {
-    context.client.push(...wait.takeNotices().map(noticeResponse));
-    if (wait.result !== undefined || call.done) return;
-    yield;
-  }
+/** Sends the job's new notices to the client. Returns true if the job has ended. */
+function poll(context: Context, wait: JobWait): boolean {
+  context.client.push(...wait.takeNotices().map(noticeResponse));
+  return wait.result !== undefined;
 }
 
 /**
@@ -61,9 +60,9 @@ function* standBy(context: Context, style: Style, wait: JobWait, { job, text, st
   while (wait.result === undefined) {
     const began = performance.now();
     const call = context.link.add(new Standby(), statement(style, sql));
-    yield* hear(context, wait, call);
+    while (!poll(context, wait) && !call.done) yield;
     if (!call.done) {
-      context.backend.interrupt(() => context.job === wait && !call.done, context.wake);
+      context.backend.interrupt(() => context.activity.state !== 'closed' && !call.done, context.wake);
       yield* answered(call);
       return yield* uncancelled(context);
     }

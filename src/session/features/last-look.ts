@@ -1,10 +1,11 @@
 import { LATE_SEQUENCES } from '../../catalog/sql/constants.ts';
 import { HAS_HAD_TEMPORARY } from '../../catalog/sql/fragments.ts';
 import { textOf } from '../../runtime/sql-text.ts';
-import { answeredOrLost, awaited } from '../context.ts';
+import { answeredOrLost } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
+import { waitForResult } from '../wait.ts';
 
 const EXPECT_OWN_KIND = 'multimaster.expect_own_kind()';
 
@@ -52,5 +53,5 @@ export function* claimLateSequences(context: Context, style: Style): Procedure {
   yield* answeredOrLost(context, asked);
   const late = asked.rows.at(0)?.[0] ?? '';
   for (const relation of late === '' ? [] : late.split(',').map(Number))
-    yield* awaited(context, ddl.sequences.claim(database, relation, false));
+    yield* waitForResult(context, 'sequence allocation', ddl.sequences.claim(database, relation, false));
 }

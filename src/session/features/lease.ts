@@ -1,17 +1,10 @@
 import type { Style } from '../backend/injected.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { PgError } from '../../runtime/errors.ts';
-import { CANCELLED } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { routeLease, type LeaseNeed } from '../query/route.ts';
-import { within } from './active-wait.ts';
 import { awaitScopes, leaseRequest, takeScopes } from './scopes.ts';
-import { readTimeout } from './timeouts.ts';
-
-/** Milliseconds of a wait after which the session asks its server for the timeouts. Most waits are shorter. */
-const ASK_AFTER = 100;
-/** A timeout of fewer milliseconds makes the lease move sooner. */
-const SHORT_TIMEOUT = 5000;
+import { waitFor } from '../wait.ts';
 
 const READ_ONLY = /\bread\s+only\b/i;
 
@@ -34,7 +27,7 @@ export function* awaitLease(
   if (context.transaction.lease.ticket?.state === 'waiting') {
     if (cut !== undefined && !(yield* cut())) return undefined;
     const error = yield* awaitWhole(context, style);
-    if (error !== undefined || context.aborted !== undefined) return error;
+    if (error !== undefined || context.phase.isAborted()) return error;
   }
   return yield* awaitScopes(context, style, demand, cut);
 }
@@ -48,32 +41,14 @@ function takeWhole(context: Context): boolean {
   return transaction.lease.ticket?.state !== 'waiting';
 }
 
-/** The wait also ends if the transaction loses a conflict. */
 function* awaitWhole(context: Context, style: Style): Procedure<PgError | undefined> {
-  const began = performance.now();
-  context.cancelled = false;
-  context.waitsToRepeat = true;
-  let error = yield* waitUntil(context, began + ASK_AFTER);
-  if (error === undefined && isWaiting(context)) {
-    const timeout = canAsk(context) ? yield* readTimeout(context, style) : undefined;
-    const isShort = timeout !== undefined && timeout.after < SHORT_TIMEOUT;
-    if (isShort) context.transaction.lease.ticket?.hurry();
-    error = yield* waitUntil(context, began + (isShort ? timeout.after : Infinity));
-    if (isWaiting(context)) error ??= timeout?.error;
-  }
-  context.waitsToRepeat = false;
+  const { ticket } = context.transaction.lease;
+  const error = yield* waitFor(context, 'whole lease', {
+    isOver: () => ticket?.state !== 'waiting',
+    timed: { style, mayQuery: false, hurry: () => ticket?.hurry() },
+  });
   if (!context.transaction.hasRun) context.link.idleAt = performance.now();
   return error;
-}
-
-const isWaiting = ({ transaction, aborted }: Context): boolean =>
-  transaction.lease.ticket?.state === 'waiting' && aborted === undefined;
-
-const canAsk = ({ isSettled, link, gate }: Context): boolean => isSettled && link.status === 'T' && gate === undefined;
-
-function* waitUntil(context: Context, time: number): Procedure<PgError | undefined> {
-  yield* within(context, time - performance.now(), () => !isWaiting(context) || context.cancelled);
-  return context.cancelled ? CANCELLED : undefined;
 }
 
 /** Takes the lease if the statement needs it. Returns the error that has ended the wait, if any. */

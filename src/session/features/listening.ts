@@ -4,11 +4,12 @@ import { quote } from '../../runtime/sql-text.ts';
 import type { Instead, StatementKind } from '../../sql/kinds.ts';
 import { channelIn, isListening } from '../../sql/listening.ts';
 import { perform } from '../../sql/perform.ts';
-import { answered, answeredOrLost, awaited } from '../context.ts';
+import { answered, answeredOrLost } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { resetsAll } from '../backend/check-setting.ts';
 import { SYNC, type Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
+import { waitForResult } from '../wait.ts';
 
 const ASK = 'SELECT multimaster.due_listening()';
 
@@ -44,7 +45,7 @@ export function* listenAndHear(context: Context, style: Style, gid: Gid, stateme
   if (statements.length > 0) {
     yield* listen(context, style, statements);
     const delivery = context.commits.releaseNotifications?.(context.database, gid);
-    if (delivery !== undefined) yield* awaited(context, delivery);
+    if (delivery !== undefined) yield* waitForResult(context, 'notification delivery', delivery);
   }
   if (context.gate === undefined) yield* answeredOrLost(context, context.link.add(new InjectedSegment(), SYNC));
 }

@@ -8,9 +8,8 @@ import type { Style } from '../backend/injected.ts';
 import { failureOf, takeAbort } from '../commit/rollback.ts';
 import { answered, CANCELLED, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
-import { waitActively } from './active-wait.ts';
 import { leaseFor } from './lease.ts';
-import { endsWait, readTimeout } from './timeouts.ts';
+import { endsWait, readTimeout, waitFor, watch } from '../wait.ts';
 
 /** After so many waits for ever new users, a statement runs and queues for its locks, which ends starvation. */
 const ROUNDS = 5;
@@ -42,6 +41,7 @@ class TableWait {
   readonly #tables: ForeseenLocks;
   /** Unlike the other statements, LOCK TABLE takes no snapshot. */
   readonly #isLockTable: boolean;
+  readonly #cancelsSince: number;
 
   constructor(context: Context, style: Style, migrations: Migrations, kind: StatementKind) {
     this.#context = context;
@@ -49,12 +49,12 @@ class TableWait {
     this.#migrations = migrations;
     this.#tables = kind.tables!;
     this.#isLockTable = kind.type === 'local';
+    this.#cancelsSince = context.activity.cancelRequests;
   }
 
   *run(): Procedure<PgError | undefined> {
     const context = this.#context;
     const { locks, when, noWait } = this.#tables;
-    context.cancelled = false;
     const shown = ['search_path', 'role', 'session_authorization'].map((name) =>
       context.injectFixed(this.#style, `SHOW ${name}`),
     );
@@ -65,7 +65,7 @@ class TableWait {
     const migration = { ...session, locks, when, searchPath, role: setRole === 'none' ? user : setRole };
     const began = performance.now();
     let mayQueue = !noWait;
-    for (let round = 0; round < ROUNDS && context.aborted === undefined; round++) {
+    for (let round = 0; round < ROUNDS && !context.phase.isAborted(); round++) {
       const limit = noWait ? 0 : timeout && began + timeout.after - performance.now();
       let step = yield* this.#ask({ ...migration, limit, mayQueue });
       if (!(step instanceof PgError) && step.type === 'queue') {
@@ -86,22 +86,20 @@ class TableWait {
 
   *#ask(migration: Migration): Procedure<MigrationStep | PgError> {
     const context = this.#context;
-    const answer: { step?: MigrationStep } = {};
-    void this.#migrations.wait(migration).then((step) => {
-      answer.step = step;
-      context.wake();
-    });
-    context.waitsToRepeat = true;
+    const step = watch(context, this.#migrations.wait(migration));
     context.transaction.lease.claim?.settle();
-    const error = yield* waitActively(context, {
-      style: this.#style,
-      comment: `${this.#tables.summary}: waiting for a table lock`,
-      sparesSnapshot: this.#isLockTable || context.isSerializable,
-      isOver: () => answer.step !== undefined || context.cancelled || context.aborted !== undefined,
+    const error = yield* waitFor(context, 'table users', {
+      isOver: step.isOver,
+      cancelsSince: this.#cancelsSince,
+      keepActive: {
+        style: this.#style,
+        comment: `${this.#tables.summary}: waiting for a table lock`,
+        sparesSnapshot: this.#isLockTable || context.isSerializable,
+      },
     });
-    context.waitsToRepeat = false;
-    if (answer.step === undefined) this.#migrations.stop(migration.gid);
-    return error ?? (context.cancelled ? undefined : answer.step) ?? CANCELLED;
+    if (step.isOver()) return error ?? step.value();
+    this.#migrations.stop(migration.gid);
+    return error ?? CANCELLED;
   }
 
   /** Waits in the server's lock queue, within a savepoint so that it can leave the queue for another node's sake. */
@@ -114,13 +112,9 @@ class TableWait {
     const sent = locks.map(([relation, mode]) =>
       context.inject(this.#style, `/* ${this.#tables.summary} */ LOCK TABLE ONLY ${inAscii(relation)} IN ${mode} MODE`),
     );
-    const state = { isContested: false };
-    void this.#migrations.contested(gid).then(() => {
-      state.isContested = true;
-      context.wake();
-    });
-    while (!context.isSettled && !state.isContested) yield;
-    const leaves = !context.isSettled && context.aborted === undefined;
+    const contest = watch(context, this.#migrations.contested(gid));
+    while (!context.isSettled && !contest.isOver()) yield;
+    const leaves = !context.isSettled && !context.phase.isAborted();
     if (leaves) context.backend.interrupt(() => !context.isSettled && !context.backend.isLost, context.wake);
     yield* answered(...sent);
     this.#migrations.stop(gid);
@@ -129,7 +123,8 @@ class TableWait {
     const endings = error === undefined ? ['RELEASE'] : ['ROLLBACK TO', 'RELEASE'];
     const ended = endings.map((command) => context.injectFixed(this.#style, `${command} ${SAVEPOINT}`));
     yield* answered(...ended);
-    if (context.cancelled || context.link.status !== 'T') return ended[0].error ?? CANCELLED;
+    if (context.activity.isCancelledSince(this.#cancelsSince) || context.link.status !== 'T')
+      return ended[0].error ?? CANCELLED;
     if (leaves && error?.sqlstate === CANCELLED.sqlstate) return { type: 'ask-again' };
     // After any other error of LOCK TABLE the statement runs, and PostgreSQL reports what is wrong with it.
     return error !== undefined && endsWait(error) ? error : { type: 'run' };

@@ -2,7 +2,7 @@ import type { PgError } from '../../runtime/errors.ts';
 import type { Style } from '../backend/injected.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
-import { endsWait } from './timeouts.ts';
+import { endsWait } from '../wait.ts';
 
 const SAVEPOINT = 'SAVEPOINT "multimaster keys"';
 

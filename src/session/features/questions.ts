@@ -1,10 +1,11 @@
 import { PgError } from '../../runtime/errors.ts';
-import { answered, awaited, settled } from '../context.ts';
+import { answered, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { refuseNext } from '../query/fail.ts';
 import { showPrepared } from './two-phase.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { Questions } from '../query/find-questions.ts';
+import { waitForResult } from '../wait.ts';
 
 /** What the SQL functions read their answers from; see catalog/sql/transactions/outcome.sql. */
 const SETTING = 'multimaster.answers';
@@ -36,7 +37,7 @@ export function* answerQuestions(
   }
   if (names === undefined) return true;
   yield* settled(context);
-  const answers = yield* awaited(context, lookUp(context, names, asksViews));
+  const answers = yield* waitForResult(context, 'cluster state', lookUp(context, names, asksViews));
   const sql = `SELECT pg_catalog.set_config('${SETTING}', ${literal(JSON.stringify(answers))}, false)`;
   yield* answered(context.inject(style, sql));
   return true;

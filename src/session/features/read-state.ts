@@ -2,7 +2,7 @@ import { PgError } from '../../runtime/errors.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 import { readBoolean } from '../../sql/transactions.ts';
 import { READ_LEVELS } from '../../ports/reads.ts';
-import type { ReadLevel, ReadNeeds, Reads, ReadWait } from '../../ports/reads.ts';
+import type { ReadLevel, ReadNeeds, Reads } from '../../ports/reads.ts';
 
 export const LEVEL_SETTING = 'multimaster.read_level';
 export const AFTER_SETTING = 'multimaster.read_after';
@@ -27,8 +27,6 @@ export class ReadState {
   changed = true;
   /** The same, or it has been asked in a transaction that may undo the change yet. */
   unsettled = true;
-  /** What a read waits for at this moment. */
-  wait: ReadWait | undefined;
   /** Changed only by `told`. */
   level: ReadLevel;
   /** `multimaster.write_lease`, which is read together with the others. Undefined if the session has not set it. */
@@ -107,13 +105,6 @@ export class ReadState {
     this.#reached = Math.max(this.#reached, this.#after ?? 0);
     this.#after = undefined;
     this.#update();
-  }
-
-  /** Ends a wait because the client wants it; false where there is none. */
-  cancel(): boolean {
-    if (this.wait === undefined) return false;
-    this.wait.cancel();
-    return true;
   }
 
   #update(): void {

@@ -6,6 +6,7 @@ import type { Context, Procedure } from '../context.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { Style } from '../backend/injected.ts';
 import { AFTER_SETTING, LEASE_SETTING, LEVEL_SETTING } from './read-state.ts';
+import { waitFor } from '../wait.ts';
 
 /** Reported to clients at level `session`, as PostgreSQL reports its own settings. */
 const TOKEN = 'multimaster.token';
@@ -55,11 +56,13 @@ export function* attendReads(context: Context, style: Style): Procedure<PgError 
   const { needs } = reads;
   if (needs === undefined || reads.keepsSnapshot === true) return undefined;
   const wait = context.commits.reads.wait(needs, context.wake);
-  reads.wait = wait;
-  if (link.status === 'T') yield* learnIsolation(context, style);
-  // Another node's transaction may overrule this one meanwhile.
-  while (wait.result === undefined && context.aborted === undefined) yield;
-  reads.wait = undefined;
+  const cancel = (): void => wait.cancel();
+  yield* waitFor(context, 'read barrier', {
+    isOver: () => wait.result !== undefined,
+    cancel,
+    onClose: cancel,
+    meanwhile: link.status === 'T' ? learnIsolation(context, style) : undefined,
+  });
   if (wait.result === undefined) wait.cancel();
   else if (wait.result !== 'ready') return wait.result;
   else reads.satisfied();

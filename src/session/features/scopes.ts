@@ -4,21 +4,9 @@ import { TABLE_USE, WHOLE_DATABASE, type Scope } from '../../sql/core/scopes.ts'
 import { locksTables } from '../../sql/kinds.ts';
 import type { Style } from '../backend/injected.ts';
 import type { Demand } from '../backend/statements.ts';
-import { CANCELLED } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
-import { waitActively, within } from './active-wait.ts';
 import { findOtherKeys } from './other-keys.ts';
-import { readTimeout } from './timeouts.ts';
-
-// All times are milliseconds.
-/** Most grants arrive so soon. Only a longer wait interrupts a batch. */
-const BRIEF = 20;
-/** After so long the session asks its server for the timeouts. */
-const ASK_AFTER = 80;
-/** With a shorter timeout, the arbiter recalls the holders sooner. */
-const SHORT_TIMEOUT = 2000;
-/** An active backend notices a grant late, which only a long wait can afford. */
-const ACTIVE_AFTER = 2000;
+import { isInUsableBlock, waitFor } from '../wait.ts';
 
 /** Names the transaction, with the priority of the lease if its session uses that. */
 export function leaseRequest(context: Context): LeaseRequest {
@@ -68,66 +56,20 @@ export function* awaitScopes(
   demand: Demand,
   cut?: () => Procedure<boolean>,
 ): Procedure<PgError | undefined> {
-  const { transaction, link } = context;
-  const began = performance.now();
-  const state = { isGranted: false };
-  const isInterrupted = (): boolean => context.cancelled || context.aborted !== undefined || link.status === 'E';
-  const isOver = (): boolean =>
-    isInterrupted() ||
-    (state.isGranted ||= takeScopes(context, demand)) ||
-    transaction.lease.claim?.refusedIn !== undefined;
-
-  context.cancelled = false;
-  // An earlier statement of a pipeline may be running, and a cancel request must reach it.
-  context.waitsToRepeat = context.isSettled || !transaction.hasRun;
-  if (!isOver()) yield* within(context, BRIEF, isOver);
-  if (!isOver() && cut !== undefined) yield* cut();
-  while (!isOver() && !context.isSettled) yield;
-  const failure = isOver() ? undefined : yield* waitLonger(context, style, began, isOver);
-  context.waitsToRepeat = false;
-  const error = interruption(context) ?? failure;
-  transaction.lease.claim?.withdraw();
-  return error;
-}
-
-function* waitLonger(
-  context: Context,
-  style: Style,
-  began: number,
-  isOver: () => boolean,
-): Procedure<PgError | undefined> {
-  const { transaction, link, gate } = context;
-  transaction.lease.claim?.settle();
-  const canAsk = link.status === 'T' && gate === undefined;
-  context.waitsToRepeat = false;
-  const unread = canAsk ? yield* findOtherKeys(context, style) : undefined;
-  if (unread !== undefined) return unread;
-  context.waitsToRepeat = true;
-  yield* within(context, canAsk ? ASK_AFTER : Infinity, isOver);
-  if (isOver()) return undefined;
-  const idleTimeout = context.injectFixed(style, 'SHOW idle_in_transaction_session_timeout');
-  const timeout = yield* readTimeout(context, style);
-  if (link.status === 'E') return timeout?.error ?? CANCELLED;
-  const limit = timeout?.after ?? Infinity;
-  if (limit < SHORT_TIMEOUT) transaction.lease.claim?.hurry();
-  const mayIdle = idleTimeout.rows.at(0)?.[0] === '0';
-  if (mayIdle) yield* within(context, began + Math.min(limit, ACTIVE_AFTER) - performance.now(), isOver);
-  const failure = yield* waitActively(context, {
-    style,
-    comment: 'waiting for a transaction on another node',
-    sparesSnapshot: !transaction.hasRun,
-    idlesFor: mayIdle ? 0 : ACTIVE_AFTER,
-    isOver: () => isOver() || performance.now() - began >= limit,
+  const { lease } = context.transaction;
+  let isGranted = false;
+  const error = yield* waitFor(context, 'lease scopes', {
+    isOver: () => (isGranted ||= takeScopes(context, demand)) || lease.claim?.refusedIn !== undefined,
+    timed: { style, cut, mayQuery: true, hurry: () => lease.claim?.hurry(), onIdle: () => refineClaim(context, style) },
   });
-  return failure ?? (isOver() ? undefined : timeout?.error);
+  const table = lease.claim?.refusedIn;
+  lease.claim?.withdraw();
+  if (error !== undefined || table === undefined) return error;
+  return new PgError('55P03', `could not obtain lock on row in relation "${table}"`);
 }
 
-function interruption({ aborted, cancelled, transaction }: Context): PgError | undefined {
-  if (aborted !== undefined) {
-    aborted.told = true;
-    return aborted.error;
-  }
-  const table = transaction.lease.claim?.refusedIn;
-  if (table === undefined) return cancelled ? CANCELLED : undefined;
-  return new PgError('55P03', `could not obtain lock on row in relation "${table}"`);
+/** Reports to the arbiter that no statement is running, and which rows exactly the waiting statement needs. */
+function* refineClaim(context: Context, style: Style): Procedure<PgError | undefined> {
+  context.transaction.lease.claim?.settle();
+  return isInUsableBlock(context) ? yield* findOtherKeys(context, style) : undefined;
 }

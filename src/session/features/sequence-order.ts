@@ -1,8 +1,8 @@
 import type { SequenceFronts } from '../../ports/schema.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import { TokenBucket } from '../../runtime/token-bucket.ts';
-import { CANCELLED } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
+import { waitFor } from '../wait.ts';
 
 /** Statements for one target, at once and then per second, beyond which none of them waits for a handover. */
 const [BURST, PER_SECOND] = [50, 5];
@@ -65,14 +65,10 @@ export function lacksSequences(context: Context, names: readonly string[]): bool
 /** Waits for what `lacksSequences` has begun. Returns the error that has ended the wait, if any. */
 export function* awaitSequences(context: Context): Procedure<PgError | undefined> {
   const { transaction } = context;
-  const isCancelled = (): boolean => context.cancelled;
-  context.cancelled = false;
-  // An earlier statement of a pipeline may be running, and a cancel request must reach it.
-  context.waitsToRepeat = context.isSettled || !transaction.hasRun;
-  while (transaction.sequenceFetch.state === 'in progress' && context.aborted === undefined && !isCancelled()) yield;
-  context.waitsToRepeat = false;
+  const isOver = (): boolean => transaction.sequenceFetch.state !== 'in progress';
+  const error = yield* waitFor(context, 'sequence handover', { isOver });
   if (!transaction.hasRun) context.link.idleAt = performance.now();
-  return isCancelled() ? CANCELLED : undefined;
+  return error;
 }
 
 /** Both in one, for a statement that is not examined again after the wait. */

@@ -3,11 +3,12 @@ import { PROXY_MARK } from '../../catalog/sql/constants.ts';
 import { withTimeout } from '../../runtime/deadline.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { errorResponse, readErrorFields } from '../../wire/backend-messages.ts';
-import { answered, awaited } from '../context.ts';
+import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { failureOf, abortWith, rollBack } from '../commit/rollback.ts';
 import type { CommitError } from '../commit/rollback.ts';
+import { waitForResult } from '../wait.ts';
 
 /** Milliseconds after which a client gets the result of its commit, although a renewal is still in progress. */
 const RENEWAL_WAIT = 2000;
@@ -26,7 +27,7 @@ export function* settleClaims(context: Context, style: Style, claims: SequenceCl
     context.recordLoss();
     yield* rollBack(context, style);
     // The next attempt needs the new values.
-    yield* awaited(context, extend(context, due));
+    yield* waitForResult(context, 'sequence allocation', extend(context, due));
     context.sequenceFailures.valuesLost();
     return errorResponse(valuesLost(lost));
   }
@@ -42,7 +43,7 @@ export function* renewBlocks(context: Context, { due, apart }: SequenceClaims): 
   const relations = [...due, ...apart.map((claim) => claim.apart)];
   if (relations.length === 0) return;
   const renewal = extend(context, relations).then(() => true);
-  if (yield* awaited(context, withTimeout(renewal, RENEWAL_WAIT, false))) return;
+  if (yield* waitForResult(context, 'sequence allocation', withTimeout(renewal, RENEWAL_WAIT, false))) return;
   context.hooks.log.warn(
     { database: context.database, sequences: relations },
     `a commit has stopped waiting for more sequence values after ${RENEWAL_WAIT} ms`,
@@ -54,7 +55,8 @@ function* claimApart(context: Context, claims: SequenceClaims): Procedure<Sequen
   const { sequences } = context.ddl;
   for (const { apart, sequence, set } of claims.apart) {
     const isClaimed =
-      sequences !== undefined && (yield* awaited(context, sequences.claim(context.database, apart, set)));
+      sequences !== undefined &&
+      (yield* waitForResult(context, 'sequence allocation', sequences.claim(context.database, apart, set)));
     if (!isClaimed) return { ...claims, lost: sequence, due: [apart] };
   }
   return claims;
@@ -88,16 +90,11 @@ export function noteDuplicate(context: Context, sqlstate: string, message: Buffe
 
 /** After a duplicate key, when the transaction is over: whether it came of a sequence, which goes on elsewhere then. */
 export function* leaveDuplicates(context: Context): Procedure<boolean> {
-  const { ddl, database, wake } = context;
+  const { ddl, database } = context;
   const duplicateIn = context.sequenceFailures.takeDuplicate();
   if (duplicateIn === undefined || ddl.sequences === undefined) return false;
-  let moved: boolean | undefined;
-  void ddl.sequences.suspect(database, duplicateIn.schema, duplicateIn.table).then((answer) => {
-    moved = answer;
-    wake();
-  });
-  while (moved === undefined) yield;
-  return moved;
+  const hasMoved = ddl.sequences.suspect(database, duplicateIn.schema, duplicateIn.table);
+  return yield* waitForResult(context, 'sequence allocation', hasMoved);
 }
 
 /** Whether a statement that has failed would succeed now, as it had been given values that another node hands out. */

@@ -4,6 +4,7 @@ import { answered, refused } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { SharedObjects } from '../../ports/schema.ts';
+import { waitForResult } from '../wait.ts';
 
 const NOT_TOLD = refused(
   'roles, databases and other objects of the whole server cannot be changed inside a function, a DO block or another statement',
@@ -30,19 +31,12 @@ export function* tellSharedObjects(context: Context, style: Style): Procedure<Bu
 }
 
 /** Undefined where they can't be had. */
-function* findCommitted({ ddl, database, hooks, wake }: Context): Procedure<SharedObjects | undefined> {
+function* findCommitted(context: Context): Procedure<SharedObjects | undefined> {
+  const { ddl, database, hooks } = context;
   if (ddl.sharedObjects === undefined) return undefined;
-  const search: { found?: SharedObjects; over?: true } = {};
-  void ddl
-    .sharedObjects(database)
-    .then((found) => void (search.found = found))
-    .catch((error: unknown) => {
-      hooks.log.warn({ err: error }, 'could not read the roles and databases of this server');
-    })
-    .finally(() => {
-      search.over = true;
-      wake();
-    });
-  while (search.over !== true) yield;
-  return search.found;
+  const found = ddl.sharedObjects(database).catch((error: unknown) => {
+    hooks.log.warn({ err: error }, 'could not read the roles and databases of this server');
+    return undefined;
+  });
+  return yield* waitForResult(context, 'shared objects', found);
 }

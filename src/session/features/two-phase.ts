@@ -4,7 +4,7 @@ import { PgError } from '../../runtime/errors.ts';
 import { plainLiteral, textOf } from '../../runtime/sql-text.ts';
 import type { FinishPrepared } from '../../sql/kinds.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
-import { answered, awaited, refused, settled } from '../context.ts';
+import { answered, refused, settled, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { commitTransaction } from '../commit/commit.ts';
@@ -14,6 +14,7 @@ import type { CommitError } from '../commit/rollback.ts';
 import { fromHex, inUtf8 } from './ddl.ts';
 import { leaseForDeferred } from './lease.ts';
 import { reportToken } from './reads.ts';
+import { waitForResult } from '../wait.ts';
 
 const NO_CLUSTER = refused('two-phase commit is not supported here', 'Run it in a cluster.');
 
@@ -54,7 +55,8 @@ function* claimApart(context: Context, relations: readonly number[]): Procedure<
   if (sequences === undefined) return [];
   const claimed: number[] = [];
   for (const relation of relations)
-    if (yield* awaited(context, sequences.claim(context.database, relation, false))) claimed.push(relation);
+    if (yield* waitForResult(context, 'sequence allocation', sequences.claim(context.database, relation, false)))
+      claimed.push(relation);
   return claimed;
 }
 
@@ -69,7 +71,10 @@ export function* finishPrepared(context: Context, style: Style, { name, tag }: F
   yield* answered(asked);
   if (asked.failed !== undefined) return asked.failed;
   const [hexName, hexRole, superuser, level] = asked.rows[0];
-  context.committing = true;
+  // No transaction is open, so an abort that has missed the query above has nothing to roll back.
+  yield* uncancelled(context);
+  context.phase.abortEnded();
+  context.phase.beginCommit();
   const finished = twoPhase.finish({
     name: fromHex(hexName ?? ''),
     commit: tag === 'COMMIT PREPARED',
@@ -78,8 +83,8 @@ export function* finishPrepared(context: Context, style: Style, { name, tag }: F
     isSuperuser: superuser === 't',
     level: commitLevel(level, context.commits.usualLevel),
   });
-  const result = yield* awaited(context, finished);
-  context.committing = false;
+  const result = yield* waitForResult(context, 'commit protocol', finished);
+  context.phase.endCommit();
   if (result instanceof PgError) return errorResponse(result);
   reportToken(context, result);
   return undefined;
@@ -90,7 +95,7 @@ export function* showPrepared(context: Context, style: Style): Procedure<PgError
   const { twoPhase } = context.commits;
   yield* settled(context);
   if (twoPhase === undefined || context.link.status === 'E') return undefined;
-  const unavailable = yield* awaited(context, twoPhase.refresh());
+  const unavailable = yield* waitForResult(context, 'cluster state', twoPhase.refresh());
   if (unavailable !== undefined) return unavailable;
   const rows = textOf(JSON.stringify(twoPhase.known()));
   const set = context.inject(style, `SELECT pg_catalog.set_config('${PREPARED_SETTING}', ${rows}, false) IS NULL`);

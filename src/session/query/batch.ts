@@ -99,7 +99,7 @@ export class Batch {
     let have = current;
     while (!this.#over) {
       while (!have) {
-        if (this.#context.aborted !== undefined && !this.#sender.failed) yield* this.#loseConflict();
+        if (this.#context.phase.isAborted() && !this.#sender.failed) yield* this.#loseConflict();
         have = stream.next();
         if (!have) yield;
       }
@@ -116,7 +116,7 @@ export class Batch {
       case Frontend.sync:
         return yield* this.#sync();
       case Frontend.terminate:
-        this.#context.terminated = true;
+        this.#context.activity.clientLeft();
         this.#context.link.toServer.range(bytes, start, end);
         this.#over = true;
         return;
@@ -510,26 +510,26 @@ export class Batch {
   /** Another node's transaction needs what this one holds. */
   *#loseConflict(): Procedure {
     const context = this.#context;
-    const lost = context.aborted;
+    const lost = context.phase.aborted;
     if (this.#block.state === 'none' || lost === undefined) {
       // First, as the requests go on until then, and what was sent may wait for the client's Sync.
-      context.aborted = undefined;
+      context.phase.abortEnded();
       yield* uncancelled(context);
       return;
     }
     const isSound = (yield* this.#sender.cut()) && this.#block.state === 'explicit';
-    // The client gets the error when it next runs something; see `Doomed.failed`.
+    // The client gets the error when it next runs something; see `doomed` in phase.ts.
     if (isSound && this.#hasOnlyPrepared && !runsSomething(context, Frontend.parse))
       return yield* loseConflict(context);
-    if (!lost.told) {
+    if (!lost.isReported) {
       this.#sender.held = [];
       context.client.push(errorResponse(lost.error));
-      lost.told = true;
+      context.phase.reportAbort();
     }
     if (this.#block.state === 'explicit') yield* poison(context);
     else yield* rollBack(context, 'extended');
     yield* uncancelled(context);
-    context.aborted = undefined;
+    context.phase.abortEnded();
     this.#fail();
   }
 

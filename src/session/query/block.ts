@@ -91,8 +91,8 @@ export class Block {
     if (this.state === 'none') return yield* this.#leaveToServer(forward);
     if (!(yield* protocol.cut())) return;
     protocol.release();
-    if (context.doomed?.told === false && context.link.status === 'E') {
-      protocol.fail(yield* endDoomed(context, protocol.style, context.doomed.error));
+    if (context.phase.doomed?.isReported === false && context.link.status === 'E') {
+      protocol.fail(yield* endDoomed(context, protocol.style, context.phase.doomed.error));
       return;
     }
     if (context.link.status !== 'T') return yield* this.#leaveToServer(forward);

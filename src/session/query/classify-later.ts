@@ -1,8 +1,7 @@
-import type { Statement } from '../../sql/classify.ts';
-import { CANCELLED } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { classifyStatements, notUnderstood } from './classify.ts';
 import type { Classified, ClassifyState } from './classify.ts';
+import { waitFor, watch } from '../wait.ts';
 
 /**
  * Waits for another thread to classify a text for which `classify` returned 'later'. Meanwhile nothing of the client's
@@ -16,25 +15,18 @@ export function* classifyLater(
   state: ClassifyState = context,
 ): Procedure<Classified> {
   const text = bytes.subarray(start, end);
-  const found: { statements?: readonly Statement[] | undefined; error?: Error; done?: true } = {};
-  const settle = (result: typeof found): void => {
-    Object.assign(found, result, { done: true });
-    context.wake();
-  };
-  context.cancelled = false;
-  context.waitsToRepeat = true;
-  context.classifier
-    .classifyLater(text, { encoding: context.link.encoding, standardStrings: context.link.standardStrings })
-    .then(
-      (statements) => settle({ statements }),
-      (error: unknown) => settle({ error: error instanceof Error ? error : new Error(String(error)) }),
-    );
-  // The compiler assumes that the property keeps the assigned value, unless a function reads it.
-  const isCancelled = (): boolean => context.cancelled;
-  while (found.done !== true && !isCancelled()) yield;
-  context.waitsToRepeat = false;
-  if (isCancelled()) return { type: 'refused', error: CANCELLED };
-  if (found.error !== undefined) {
+  const { encoding, standardStrings } = context.link;
+  const parsing = watch(
+    context,
+    context.classifier.classifyLater(text, { encoding, standardStrings }).then(
+      (statements) => ({ statements }),
+      (error: unknown) => ({ error }),
+    ),
+  );
+  const cancelled = yield* waitFor(context, 'parser thread', parsing);
+  if (cancelled !== undefined) return { type: 'refused', error: cancelled };
+  const found = parsing.value();
+  if ('error' in found) {
     context.hooks.log.warn({ err: found.error, bytes: text.length }, 'could not parse a query');
     return { type: 'syntax-error', mayControl: true };
   }

@@ -77,7 +77,7 @@ export class Dispatcher {
     if (link.controlInFlight > 0) return 'wait';
     const type = stream.peek();
     if (type === undefined) return 'wait';
-    if (this.#context.doomed?.failed === false && runsSomething(this.#context, type)) return failDoomed(this.#context);
+    if (this.#context.phase.mustFailBlock && runsSomething(this.#context, type)) return failDoomed(this.#context);
     if (link.open === undefined && isStatement(type)) {
       const refusal = link.status === 'E' ? undefined : this.#context.commits.readRefusal();
       if (refusal !== undefined) return refuseNext(this.#context, refusal);
@@ -107,7 +107,7 @@ export class Dispatcher {
       case Frontend.sync:
         return this.#sync();
       case Frontend.terminate:
-        this.#context.terminated = true;
+        this.#context.activity.clientLeft();
         return this.#pass();
       default:
         return this.#pass();
@@ -126,7 +126,7 @@ export class Dispatcher {
   *#attend(style: Style): Procedure {
     const context = this.#context;
     const error = yield* attendReads(context, style);
-    if (context.aborted !== undefined) return;
+    if (context.phase.isAborted()) return;
     if (error === undefined) this.#attended = true;
     else yield* refuseNext(context, error);
   }

@@ -27,8 +27,8 @@ export function* refuseNext(context: Context, error: PgError): Procedure {
   while (stream.type !== Frontend.sync) {
     stream.dropRest();
     while (!stream.next()) yield;
-    if (stream.type === Frontend.terminate) context.terminated = true;
-    if (context.terminated) return;
+    if (stream.type === Frontend.terminate) context.activity.clientLeft();
+    if (context.activity.hasClientLeft) return;
   }
   context.sendReady();
 }
@@ -59,33 +59,30 @@ export function* poison(context: Context): Procedure {
  * told.
  */
 export function* undo(context: Context, error: PgError): Procedure {
-  context.aborted ??= { error, told: true };
+  context.phase.abort(error, { isReported: true });
   yield* poison(context);
 }
 
 /** Lets the block fail that stands in the place of a transaction that lost a conflict. */
 export function* failDoomed(context: Context): Procedure {
-  const { doomed } = context;
-  if (doomed === undefined || doomed.failed) return;
-  doomed.failed = true;
+  if (!context.phase.mustFailBlock) return;
+  context.phase.blockFailed();
   yield* failBlock(context, 'extended');
 }
 
 function* replaceBlock(context: Context): Procedure {
   yield* uncancelled(context);
   yield* settled(context);
-  const { aborted } = context;
-  context.aborted = undefined;
-  if (context.link.status === 'I' || aborted === undefined) return;
+  if (context.link.status === 'I') context.phase.abortEnded();
+  if (!context.phase.isAborted()) return;
+  context.phase.beginReplacement();
   context.recordLoss();
   context.hooks.count('victim');
-  context.isGivingWay = true;
   yield* answered(context.injectFixed('extended', 'ROLLBACK'));
   yield* giveBackDisowned(context, 'extended');
   yield* answered(context.injectFixed('extended', 'BEGIN'));
   context.forgetTransaction();
-  context.doomed = { ...aborted, failed: false };
-  context.isGivingWay = false;
+  context.phase.blockReplaced();
 }
 
 /** A client's own transaction that lost a conflict while no procedure was at work. */

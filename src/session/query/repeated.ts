@@ -1,8 +1,8 @@
-import { Frontend } from '../../wire/codes.ts';
-import { CANCELLED, settled, uncancelled } from '../context.ts';
+import { CANCELLED, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { ProgressNotices } from '../frontend/progress-notices.ts';
 import { valuesMoved } from '../features/sequences.ts';
+import { retry, type Retryable } from './retry.ts';
 
 /**
  * Errors after which a transaction may succeed as it is, whether another node's transaction overruled it or PostgreSQL
@@ -18,76 +18,76 @@ const SEQUENCE_MOVES = 3;
 const LOCK_TRIES = 10;
 
 /**
- * Runs a statement that is the whole of an implicit transaction, and runs it again where it loses a conflict: what the
- * client would be told is held back until it is known. An error means that nothing of the statement is left in the
- * database, here or elsewhere, and the client has not learned of it either. `attempt` ends the transaction and tells
- * everything up to ReadyForQuery. It may let go of what is held: then it was the last. So does an answer that is too
- * long to be held. `persists`: what has been run is to be run again in any case; see repeatable.ts.
+ * Runs a statement that is a whole implicit transaction, and buffers its reply so that it can be retried. `run` ends
+ * the transaction and sends everything up to ReadyForQuery. An attempt is the last one if it releases the buffer, or if
+ * its reply does not fit. `persists`: the statement is retried whatever the session's setting; see repeatable.ts.
  */
 export function* repeated(
   context: Context,
-  attempt: (again: boolean) => Procedure,
+  run: (isRetry: boolean) => Procedure,
   persists: () => boolean = () => false,
 ): Procedure {
-  const { client } = context;
   yield* settled(context);
-  context.cancelled = false;
-  let left = context.statementRetries;
-  let hasLost = false;
-  let hasDeadlocked = false;
-  const notices = new ProgressNotices(client, left > 0, context.wake);
-  for (let moves = SEQUENCE_MOVES, tries = LOCK_TRIES, again = false; ; again = true) {
-    client.hold(context.retryBytes);
-    notices.beginAttempt();
-    if (left > 0 && !hasLost) context.retries.runAhead();
-    yield* attempt(again);
-    context.retries.requireLease();
-    notices.endAttempt();
-    const { sqlstate = '', reports } = client.heldAnswer;
-    // PREPARE TRANSACTION makes settings of the session final: a second run would start from others than the first.
-    if (reports || sqlstate === '') break;
-    // The session's advisory locks outlast the rollback, so the next attempt may close the same cycle.
-    if (sqlstate === '40P01' && hasDeadlocked && context.advisoryIfUsed?.any === true) break;
-    hasDeadlocked ||= sqlstate === '40P01';
-    const lostLock = context.advisoryIfUsed?.takeUndone() === true || persists();
-    if (lostLock && tries > 0 && sqlstate === '40001') tries--;
-    else if (moves > 0 && (yield* valuesMoved(context))) moves--;
-    else if (left > 0 && MAY_SUCCEED.has(sqlstate)) left--;
-    else break;
-    hasLost ||= !lostLock && sqlstate === '40001';
-    yield* itsTurn(context);
-    endIfCancelled(context);
-    if (!mayGoOn(context)) break;
-    client.discard();
-    context.hooks.count('repeated');
+  const statement = new BufferedStatement(context, run, persists);
+  if ((yield* retry(context, statement)) === 'cancelled') {
+    context.client.discard();
+    context.sendError(CANCELLED);
+    context.sendReady();
+  } else statement.sendReply();
+}
+
+class BufferedStatement implements Retryable {
+  readonly queues = true;
+  readonly #context: Context;
+  readonly #run: (isRetry: boolean) => Procedure;
+  readonly #persists: () => boolean;
+  readonly #notices: ProgressNotices;
+  #conflictRetries: number;
+  #sequenceRetries = SEQUENCE_MOVES;
+  #lockRetries = LOCK_TRIES;
+  /** After a lost conflict, further attempts take the write lease. */
+  #hasLost = false;
+  #hasDeadlocked = false;
+
+  constructor(context: Context, run: (isRetry: boolean) => Procedure, persists: () => boolean) {
+    this.#context = context;
+    this.#run = run;
+    this.#persists = persists;
+    this.#conflictRetries = context.statementRetries;
+    this.#notices = new ProgressNotices(context.client, context.statementRetries > 0, context.wake);
   }
-  notices.dropRepeated();
-  client.release();
-}
 
-/** As PostgreSQL would while a statement waits. */
-function endIfCancelled(context: Context): void {
-  if (!context.cancelled) return;
-  context.client.discard();
-  context.sendError(CANCELLED);
-  context.sendReady();
-}
+  *attempt(isRetry: boolean): Procedure<boolean> {
+    const { client, retries, retryBytes } = this.#context;
+    if (isRetry) client.discard();
+    client.hold(retryBytes);
+    this.#notices.beginAttempt();
+    if (this.#conflictRetries > 0 && !this.#hasLost) retries.runAhead();
+    yield* this.#run(isRetry);
+    retries.requireLease();
+    this.#notices.endAttempt();
+    const { sqlstate = '', reports } = client.heldAnswer;
+    // PREPARE TRANSACTION makes changed settings final, so a retry would start with different ones.
+    return !reports && sqlstate !== '' && (yield* this.#takeRetry(sqlstate));
+  }
 
-/** Until the next attempt may begin, or nobody wants it any more. */
-function* itsTurn(context: Context): Procedure {
-  yield* uncancelled(context);
-  const turn = context.joinRetryQueue();
-  context.waitsToRepeat = true;
-  while (turn?.granted === false && mayGoOn(context)) yield;
-  context.link.idleAt = performance.now();
-  context.waitsToRepeat = false;
-  // Nothing was under way that could have lost another conflict.
-  context.aborted = undefined;
-}
+  sendReply(): void {
+    this.#notices.dropRepeated();
+    this.#context.client.release();
+  }
 
-function mayGoOn(context: Context): boolean {
-  const { commits, link, stream } = context;
-  if (context.cancelled || context.terminated || stream.peek() === Frontend.terminate) return false;
-  if (context.backend.isLost || link.fatal || link.status !== 'I') return false;
-  return commits.refusal() === undefined && commits.readRefusal() === undefined;
+  /** Counts a retry against the limit for this kind of failure. Returns false if none is left. */
+  *#takeRetry(sqlstate: string): Procedure<boolean> {
+    const advisory = this.#context.advisoryIfUsed;
+    // The session's advisory locks outlast the rollback, so the next attempt may close the same cycle.
+    if (sqlstate === '40P01' && this.#hasDeadlocked && advisory?.any === true) return false;
+    this.#hasDeadlocked ||= sqlstate === '40P01';
+    const lostLock = advisory?.takeUndone() === true || this.#persists();
+    if (lostLock && this.#lockRetries > 0 && sqlstate === '40001') this.#lockRetries--;
+    else if (this.#sequenceRetries > 0 && (yield* valuesMoved(this.#context))) this.#sequenceRetries--;
+    else if (this.#conflictRetries > 0 && MAY_SUCCEED.has(sqlstate)) this.#conflictRetries--;
+    else return false;
+    this.#hasLost ||= !lostLock && sqlstate === '40001';
+    return true;
+  }
 }

@@ -30,6 +30,7 @@ function messages(bytes: Buffer): Received[] {
 
 interface BenchOptions {
   readonly hasLease?: boolean;
+  readonly followsLocks?: boolean;
   readonly cut?: (length: number) => number;
   readonly statementRetries?: number;
   /** The server lets the client in. */
@@ -71,7 +72,13 @@ export class Bench {
   /** The session wants more of them. */
   cancels: () => boolean = () => false;
 
-  constructor({ cut = (length) => length, statementRetries = 0, greets = true, hasLease = false }: BenchOptions = {}) {
+  constructor({
+    cut = (length) => length,
+    statementRetries = 0,
+    greets = true,
+    hasLease = false,
+    followsLocks = false,
+  }: BenchOptions = {}) {
     this.#cut = cut;
     let sequence = 0;
     this.options = {
@@ -133,7 +140,7 @@ export class Bench {
         position: () => lsn(BigInt(this.position)),
         carry: (gid, since) => this.carried.push(`${gid} ${formatLsn(since)}`),
       },
-      classifier: new Classifier(() => this.names),
+      classifier: new Classifier(() => this.names, followsLocks),
       hooks: {
         log: pino({ level: 'silent' }),
         count: (event) => this.events.push(event),

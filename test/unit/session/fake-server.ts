@@ -42,6 +42,8 @@ const READ_SETTINGS = Buffer.from('D\0\0\0\x19\0\x03\0\0\0\x05local\0\0\0\0\0\0\
 export class FakeServer {
   /** Texts in the order of execution. */
   readonly executed: string[] = [];
+  /** The row to return for a statement that contains the key. The first match counts. */
+  readonly rows = new Map<string, readonly string[]>();
   /** SQLSTATEs with which the next INSERTs fail. */
   readonly failures: string[] = [];
   /** So many of the next INSERTs wait until they are interrupted. */
@@ -194,6 +196,9 @@ export class FakeServer {
   #carryOut(sql: string): Buffer[] {
     const word = /^\w*/.exec(sql.toUpperCase())![0];
     if (this.status === 'E' && word !== 'ROLLBACK' && word !== 'COMMIT') return this.#fail('25P02', 'aborted');
+    const row = [...this.rows].find(([part]) => sql.includes(part))?.[1];
+    if (row !== undefined)
+      return [message('D', Buffer.from([0, row.length]), ...row.map(field)), commandComplete(word)];
     switch (word) {
       case 'BEGIN':
         this.status = 'T';

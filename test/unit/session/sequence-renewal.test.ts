@@ -2,6 +2,7 @@ import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import type { SequenceClaims } from '../../../src/catalog/sequence-message.ts';
 import type { Context } from '../../../src/session/context.ts';
 import { renewBlocks } from '../../../src/session/features/sequences.ts';
+import { Activity } from '../../../src/session/activity.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
@@ -12,7 +13,8 @@ it.each([
 ])('a commit waits $wait ms for a renewal of $renewal ms', async ({ renewal, wait, warnings }) => {
   const warn = vi.fn();
   const extend = () => new Promise((resolve) => setTimeout(resolve, renewal));
-  const context = { ddl: { sequences: { extend } }, hooks: { log: { warn } }, wake: vi.fn() } as unknown as Context;
+  const [activity, ddl] = [new Activity(), { sequences: { extend } }];
+  const context = { activity, ddl, hooks: { log: { warn } }, wake: vi.fn() } as unknown as Context;
   const commit = renewBlocks(context, { due: [1], apart: [] } as unknown as SequenceClaims);
   commit.next();
   await vi.advanceTimersByTimeAsync(wait - 1);

@@ -35,7 +35,6 @@ export class SessionLocks {
   readonly #kinds = new Map<string, boolean>();
   readonly #open: () => LockSession | undefined;
   #session: LockSession | undefined;
-  #wait: LockWait | undefined;
   /** Of the statement in progress, or the transaction, that takes locks of its own accord. */
   #unforeseen: UnforeseenLocks | undefined;
   /** Taken by a statement that was undone; PostgreSQL may hold them still. */
@@ -84,8 +83,7 @@ export class SessionLocks {
   acquire(lock: HeldLock, options: AcquireOptions, wake: () => void): LockWait {
     this.#session ??= this.#open();
     if (this.#session === undefined) throw new Error('advisory locks are not coordinated in this cluster');
-    this.#wait = this.#session.acquire(lock.key, lock.shared, options, wake);
-    return this.#wait;
+    return this.#session.acquire(lock.key, lock.shared, options, wake);
   }
 
   /** Before a statement that may take locks of its own accord; see unforeseen.ts. */
@@ -153,7 +151,6 @@ export class SessionLocks {
 
   granted(lock: HeldLock): void {
     this.#held.set(nameOf(lock.key, lock.shared), lock);
-    this.#wait = undefined;
   }
 
   /** Undefined where nothing is to be released. */
@@ -164,13 +161,6 @@ export class SessionLocks {
       locks.map(({ key, shared }) => [key, shared]),
       wake,
     );
-  }
-
-  /** A cancel request has come; false where nothing is waited for. */
-  cancel(): boolean {
-    if (this.#wait?.result !== undefined || this.#wait === undefined) return false;
-    this.#wait.cancel(new PgError('57014', 'canceling statement due to user request'));
-    return true;
   }
 
   /** PostgreSQL could not be asked: again when the client says something. */

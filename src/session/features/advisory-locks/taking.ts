@@ -3,7 +3,7 @@ import type { LockCall, LockStatement } from '../../../sql/kinds.ts';
 import { DENIED_SETTING, keysSql } from '../../../sql/advisory.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import { errorResponse, noticeResponse } from '../../../wire/backend-messages.ts';
-import { answered, settled } from '../../context.ts';
+import { answered, settled, CANCELLED } from '../../context.ts';
 import type { Context, Procedure } from '../../context.ts';
 import { literal } from '../../../runtime/sql-text.ts';
 import { statementWith } from '../../backend/injected.ts';
@@ -14,6 +14,7 @@ import type { HeldLock } from '../../../ports/locks.ts';
 import { failureOf } from '../../commit/rollback.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 import { beginUnforeseen, giveBackDisowned } from './unforeseen.ts';
+import { waitFor } from '../../wait.ts';
 
 /** Numbers of try_ calls that the cluster denies, or the ErrorResponse. */
 export type Taken = { readonly denied: ReadonlySet<number> } | { readonly error: Buffer };
@@ -89,16 +90,16 @@ function* take(
   const counts = wait.result === undefined && idleTimeout !== '0' && context.link.status === 'T';
   // To PostgreSQL the transaction is idle while it waits here.
   if (counts) setIdleTimeout(context, '0');
-  // Another node's transaction may overrule this one meanwhile.
-  while (wait.result === undefined && context.aborted === undefined) yield;
+  const conflict = yield* waitFor(context, 'advisory lock', {
+    isOver: () => wait.result !== undefined,
+    cancel: () => wait.cancel(CANCELLED),
+  });
   if (counts) setIdleTimeout(context, idleTimeout);
-  const { aborted } = context;
-  if (aborted !== undefined) {
-    aborted.told = true;
-    wait.cancel(aborted.error);
+  if (conflict !== undefined) {
+    wait.cancel(conflict);
     if (wait.result === 'granted') advisory.granted(lock);
     advisory.dirty = true;
-    return aborted.error;
+    return conflict;
   }
   if (wait.result === 'granted') {
     advisory.granted(lock);
@@ -156,13 +157,14 @@ export function* settleLocks(context: Context, style: Style): Procedure {
     advisory.held.filter((lock) => !isHeld(lock)),
     context.wake,
   );
-  while (release !== undefined && release.result === undefined) yield;
+  if (release !== undefined)
+    yield* waitFor(context, 'advisory settlement', { isOver: () => release.result !== undefined });
 }
 
 function* keep(context: Context, style: Style, lock: HeldLock): Procedure {
   if (!context.advisory.isFollowed) yield* beginUnforeseen(context);
   const wait = context.advisory.claim(lock, context.wake);
-  while (wait !== undefined && wait.result === undefined) yield;
+  if (wait !== undefined) yield* waitFor(context, 'advisory settlement', { isOver: () => wait.result !== undefined });
   if (wait?.result === 'granted' || wait?.result === 'doubtful') {
     context.advisory.granted(lock);
     return;

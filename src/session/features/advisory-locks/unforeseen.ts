@@ -7,6 +7,7 @@ import type { Style } from '../../backend/injected.ts';
 import type { HeldLock } from '../../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 import { takeCallCheck } from './unchecked-calls.ts';
+import { waitFor } from '../../wait.ts';
 
 /**
  * Advisory locks that a statement takes where its text does not show which: in a function or a trigger, in a WHERE
@@ -22,7 +23,7 @@ export function* beginUnforeseen(context: Context): Procedure {
     // A deadlock: the statement waits in PostgreSQL, which sees but a part of the circle.
     failed: (error) => context.fail(error),
   });
-  while (!advisory.isReady && context.aborted === undefined) yield;
+  if (!advisory.isReady) yield* waitFor(context, 'advisory stand-ins', { isOver: () => advisory.isReady });
 }
 
 const DEFINES_ROUTINE = /\b(?:create|replace)\s+(?:function|procedure)\b/i;
@@ -115,7 +116,7 @@ function* claim(context: Context, lock: HeldLock): Procedure<PgError | undefined
   if (refusal !== undefined) return refusal;
   const wait = advisory.claim(lock, context.wake);
   if (wait === undefined) return context.classifier.changingSince === undefined ? UNSEEN : conflict(lock);
-  while (wait.result === undefined && context.aborted === undefined) yield;
+  yield* waitFor(context, 'advisory confirmation', { isOver: () => wait.result !== undefined });
   if (wait.result === undefined) wait.cancel(conflict(lock));
   const { result } = wait;
   if (result === 'granted' || result === 'doubtful') advisory.granted(lock);

@@ -1,0 +1,113 @@
+import type { WaitReason } from './wait-reasons.ts';
+
+type Steps = Iterator<void, void, void>;
+
+/** How events from outside the procedure reach the request that it waits for. */
+export interface WaitCallbacks {
+  /** Passes on a cancel request. */
+  readonly cancel?: () => void;
+  /** Called if the session ends during the wait. */
+  readonly onClose?: () => void;
+}
+
+interface Waiting {
+  readonly type: 'waiting';
+  readonly procedure: Steps;
+  readonly reason: WaitReason;
+  readonly callbacks: WaitCallbacks;
+}
+
+/**
+ * ```
+ * dispatching ──authenticate──▶ authenticating ──authenticated──▶ running
+ * dispatching ──start──▶ running ──the procedure returns──▶ dispatching
+ * running ──beginWait──▶ waiting ──endWait──▶ running
+ * any state ──close──▶ closed
+ * ```
+ */
+type State =
+  /** Only password messages are passed on. */
+  | { readonly type: 'authenticating'; readonly procedure: Steps }
+  /** The dispatcher takes the client's messages. Statements that it has passed on may be running. */
+  | { readonly type: 'dispatching' }
+  /** A procedure is exchanging messages with the server or the client. Later statements queue behind it. */
+  | { readonly type: 'running'; readonly procedure: Steps }
+  /** The procedure waits inside the proxy (wait.ts), where PostgreSQL can neither cancel it nor time it out. */
+  | Waiting
+  | { readonly type: 'closed' };
+
+const DISPATCHING: State = { type: 'dispatching' };
+
+/** What a session is doing, and whether its client still wants the result. */
+export class Activity {
+  #state = DISPATCHING;
+  #cancelRequests = 0;
+  #hasClientLeft = false;
+
+  get state(): State['type'] {
+    return this.#state.type;
+  }
+
+  get wait(): Pick<Waiting, 'reason' | 'callbacks'> | undefined {
+    return this.#state.type === 'waiting' ? this.#state : undefined;
+  }
+
+  /** Never reset. Work that can be cancelled reads the count when it begins, for `isCancelledSince`. */
+  get cancelRequests(): number {
+    return this.#cancelRequests;
+  }
+
+  /** True if the client has sent Terminate, or has disconnected. */
+  get hasClientLeft(): boolean {
+    return this.#hasClientLeft;
+  }
+
+  isCancelledSince(cancelRequests: number): boolean {
+    return this.#cancelRequests > cancelRequests;
+  }
+
+  cancelRequested(): void {
+    this.#cancelRequests++;
+  }
+
+  clientLeft(): void {
+    this.#hasClientLeft = true;
+  }
+
+  authenticate(procedure: Steps): void {
+    this.#state = { type: 'authenticating', procedure };
+  }
+
+  authenticated(): void {
+    if (this.#state.type === 'authenticating') this.#state = { type: 'running', procedure: this.#state.procedure };
+  }
+
+  start(procedure: Steps): void {
+    if (this.#state.type === 'dispatching') this.#state = { type: 'running', procedure };
+  }
+
+  /** Runs the procedure up to its next `yield`. Returns true if it has returned, so that dispatching continues. */
+  resume(): boolean {
+    const state = this.#state;
+    if (state.type === 'dispatching' || state.type === 'closed') return false;
+    // The procedure itself may close the session.
+    if (state.procedure.next().done !== true || this.#state.type === 'closed') return false;
+    this.#state = DISPATCHING;
+    return true;
+  }
+
+  beginWait(reason: WaitReason, callbacks: WaitCallbacks): void {
+    if (this.#state.type !== 'running') return;
+    this.#state = { type: 'waiting', procedure: this.#state.procedure, reason, callbacks };
+  }
+
+  endWait(): void {
+    if (this.#state.type === 'waiting') this.#state = { type: 'running', procedure: this.#state.procedure };
+  }
+
+  close(): void {
+    const { wait } = this;
+    this.#state = { type: 'closed' };
+    wait?.callbacks.onClose?.();
+  }
+}

@@ -1,0 +1,39 @@
+import { Frontend } from '../../wire/codes.ts';
+import { uncancelled } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
+import { waitFor } from '../wait.ts';
+
+/** A statement that is a whole implicit transaction, and whose failed attempts the client does not see. */
+export interface Retryable {
+  /** False if the statement bypasses the node's retry queue. */
+  readonly queues: boolean;
+  /** Runs the statement and ends its transaction. Returns true if it has failed, and its limits allow a retry. */
+  attempt(isRetry: boolean): Procedure<boolean>;
+}
+
+/**
+ * The session's one retry loop. Afterwards the caller sends the client 57014 if the result is `cancelled`, and
+ * otherwise what it has withheld of the last attempt.
+ */
+export function* retry(context: Context, statement: Retryable): Procedure<'ended' | 'cancelled'> {
+  const cancelsSince = context.activity.cancelRequests;
+  for (let isRetry = false; yield* statement.attempt(isRetry); isRetry = true) {
+    yield* uncancelled(context);
+    const place = statement.queues ? context.joinRetryQueue() : undefined;
+    const isOver = (): boolean => place?.granted !== false || !mayRetry(context);
+    const cancelled = yield* waitFor(context, 'retry queue', { isOver, cancelsSince });
+    context.link.idleAt = performance.now();
+    // No transaction was open, so an abort during the wait was meant for the failed attempt.
+    context.phase.abortEnded();
+    if (cancelled !== undefined) return 'cancelled';
+    if (!mayRetry(context)) break;
+    context.hooks.count('repeated');
+  }
+  return 'ended';
+}
+
+function mayRetry({ activity, backend, commits, link, stream }: Context): boolean {
+  if (activity.hasClientLeft || stream.peek() === Frontend.terminate) return false;
+  if (backend.isLost || link.fatal || link.status !== 'I') return false;
+  return commits.refusal() === undefined && commits.readRefusal() === undefined;
+}

@@ -1,0 +1,83 @@
+/** What can end a wait early. wait.ts applies these rules. */
+interface WaitRules {
+  /**
+   * The effect of a cancel request.
+   * - `fails`: the wait ends with 57014.
+   * - `delegated`: the cluster gets the request and reports the result, because it may have work to undo.
+   * - `coordinator`: the transaction is rolled back only if its replay waits for a table lock.
+   * - `ignored`: the wait continues. The request goes to the backend, which ignores it if it is idle.
+   */
+  readonly cancel: 'fails' | 'delegated' | 'coordinator' | 'ignored';
+  /**
+   * The effect of lock_timeout and statement_timeout.
+   * - `fails`: the wait ends with the error of the shorter one. The session cannot read them before BEGIN, or inside a
+   *   procedure that commits, so they do not apply there.
+   * - `delegated`: the request to the cluster carries them, and its result reports their expiry.
+   */
+  readonly timeout: 'fails' | 'delegated' | 'ignored';
+  /**
+   * The effect of a conflict that the transaction loses meanwhile.
+   * - `fails`: the wait ends with the conflict's error.
+   * - `ends`: the wait ends without an error, and a later step finds the transaction aborted.
+   * - `ignored`: the same, but the wait runs to its end.
+   * - `refused`: the session cannot be aborted.
+   */
+  readonly conflict: 'fails' | 'ends' | 'ignored' | 'refused';
+}
+
+const UNINTERRUPTED = { cancel: 'ignored', timeout: 'ignored', conflict: 'ignored' } as const;
+
+/** Every reason for which a statement waits inside the proxy. Search for a name to find where it waits. */
+export const WAIT_REASONS = {
+  // Before the statement runs.
+
+  /** The session has lost a conflict, and earlier losers retry first. Limited by `conflicts.retry_patience`. */
+  'retry queue': { cancel: 'fails', timeout: 'ignored', conflict: 'ignored' },
+  /** This node has yet to commit what the session's read level requires. Limited by `reads.wait_timeout`. */
+  'read barrier': { cancel: 'delegated', timeout: 'ignored', conflict: 'ends' },
+  /** The statement reads pg_prepared_xacts, or a function or view whose result the proxy supplies. */
+  'cluster state': UNINTERRUPTED,
+  /** Another thread is parsing a long or deeply nested text. */
+  'parser thread': { cancel: 'fails', timeout: 'ignored', conflict: 'ignored' },
+  /** The write lease must move to this node: for SERIALIZABLE, or while some proxy is too old for scopes. */
+  'whole lease': { cancel: 'fails', timeout: 'fails', conflict: 'ends' },
+  /** The arbiter has yet to grant the statement's rows, keys or tables. Another node's transaction may have them. */
+  'lease scopes': { cancel: 'fails', timeout: 'fails', conflict: 'fails' },
+  /** Transactions on any node still use the tables that a migration will lock. */
+  'table users': { cancel: 'fails', timeout: 'delegated', conflict: 'fails' },
+  /** The statement's sequences are moving to this node, so that their values are in time order. */
+  'sequence handover': { cancel: 'fails', timeout: 'ignored', conflict: 'ends' },
+  /** The cluster has yet to grant an advisory lock that the statement names. */
+  'advisory lock': { cancel: 'delegated', timeout: 'delegated', conflict: 'fails' },
+  /** The statement may take advisory locks that it does not name, so this server first takes those of other nodes. */
+  'advisory stand-ins': { cancel: 'ignored', timeout: 'ignored', conflict: 'ends' },
+
+  // In place of the statement.
+
+  /** Every node runs a statement such as CREATE INDEX CONCURRENTLY. The session has at most a brief snapshot. */
+  'cluster job': { cancel: 'delegated', timeout: 'delegated', conflict: 'refused' },
+
+  // After the statement, and at COMMIT.
+
+  /** The cluster has yet to confirm an advisory lock that PostgreSQL has granted. */
+  'advisory confirmation': { cancel: 'ignored', timeout: 'ignored', conflict: 'ends' },
+  /** The cluster is recording which advisory locks the backend has released or kept. */
+  'advisory settlement': UNINTERRUPTED,
+  /** Another connection is reading the committed roles and databases, to find what the transaction has changed. */
+  'shared objects': UNINTERRUPTED,
+  /** A separate transaction is allocating sequence values to this node. */
+  'sequence allocation': UNINTERRUPTED,
+  /** The members replay the transaction and vote, the log decides, and the nodes commit. */
+  'commit protocol': { cancel: 'coordinator', timeout: 'ignored', conflict: 'refused' },
+  /** The transaction's replay waits for a table lock on another node. */
+  'blocked replay': { cancel: 'coordinator', timeout: 'delegated', conflict: 'refused' },
+  /** The committed transaction's notifications are on their way to this node's server. */
+  'notification delivery': UNINTERRUPTED,
+} as const satisfies Record<string, WaitRules>;
+
+export type WaitReason = keyof typeof WAIT_REASONS;
+
+/** The reasons that have these rules. */
+export type ReasonWith<Rules extends Partial<WaitRules>> = {
+  [Reason in WaitReason]: (typeof WAIT_REASONS)[Reason] extends Rules ? Reason : never;
+}[WaitReason];

@@ -1,0 +1,298 @@
+import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
+import type { CommitOutcome, Commits } from '../../../src/ports/commits.ts';
+import type { LockSession, LockWait } from '../../../src/ports/locks.ts';
+import type { Migrations } from '../../../src/ports/migrations.ts';
+import type { ClusterJobs } from '../../../src/ports/schema.ts';
+import { PgError } from '../../../src/runtime/errors.ts';
+import { Activity } from '../../../src/session/activity.ts';
+import { CANCELLED } from '../../../src/session/context.ts';
+import type { WaitReason } from '../../../src/session/wait-reasons.ts';
+import { loadParser } from '../../../src/sql/parser.ts';
+import { send } from '../../postgres/session-raw.ts';
+import { Bench } from './bench.ts';
+
+beforeAll(loadParser);
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => {
+  vi.useRealTimers();
+  vi.restoreAllMocks();
+});
+
+const INSERT = 'INSERT INTO t DEFAULT VALUES';
+const LOST: CommitOutcome = { type: 'aborted', error: new PgError('40001', 'lost') };
+const LOCK_TIMEOUT = new PgError('55P03', 'canceling statement due to lock timeout');
+const STATEMENT_TIMEOUT = new PgError('57014', 'canceling statement due to statement timeout');
+
+/** lock_timeout and statement_timeout, in milliseconds. */
+type Timeouts = readonly [string, string];
+
+const never = (): Promise<never> => new Promise(() => undefined);
+const nothing = (): undefined => undefined;
+const lockWait = (result?: LockWait['result']): LockWait => ({ result, cancel: nothing });
+
+/** A request that the cluster never grants. It ends when it is cancelled, or by the timeouts that it carries. */
+function ungranted(wake: () => void, lockTimeout = 0, statementTimeout = 0) {
+  const request = {
+    result: undefined as PgError | undefined,
+    cancel: (error = CANCELLED): void => {
+      request.result = error;
+      wake();
+    },
+  };
+  if (lockTimeout > 0) setTimeout(request.cancel, lockTimeout, LOCK_TIMEOUT);
+  if (statementTimeout > 0) setTimeout(request.cancel, statementTimeout, STATEMENT_TIMEOUT);
+  return request;
+}
+
+function withLocks({ options, server }: Bench, timeouts: Timeouts, session: Partial<LockSession>): void {
+  server.rows.set('deadlock_timeout', ['1', '0', ...timeouts, '1000', '1']);
+  Object.assign(options.commits, { advisoryLocks: { open: () => ({ isSure: true, ...session }) } });
+}
+
+const unforeseen = (ready: boolean): Partial<LockSession> => ({
+  unforeseen: () => ({ ready, claim: () => lockWait(), isContested: () => false, end: nothing }),
+});
+
+interface Case {
+  readonly endsBy: readonly ('cancel' | 'timeout')[];
+  /** The last one waits. */
+  readonly queries: readonly string[];
+  readonly arrange: (bench: Bench, timeouts: Timeouts) => unknown;
+}
+
+const CASES: Record<WaitReason, Case> = {
+  'retry queue': {
+    endsBy: ['cancel'],
+    queries: [INSERT, 'BEGIN'],
+    arrange: (bench) => {
+      Object.assign(bench.options.commits.lease, { isAvailable: false });
+      bench.outcomes.push(LOST);
+      bench.turn = { granted: false, end: nothing };
+    },
+  },
+  'read barrier': {
+    endsBy: ['cancel'],
+    queries: ['SET multimaster.read_level = strict', 'SELECT 1'],
+    arrange: ({ server, options }) => {
+      server.rows.set("'multimaster.read_level'", ['strict', '', 'on']);
+      options.commits.reads.wait = (_needs, wake) => ungranted(wake);
+    },
+  },
+  'cluster state': {
+    endsBy: [],
+    queries: ["SELECT multimaster.outcome('pgmm:c:1:1:1:1')"],
+    arrange: ({ options }) => (options.commits.outcome = never),
+  },
+  'parser thread': {
+    endsBy: ['cancel'],
+    queries: [`CREATE VIEW v AS SELECT '${'x'.repeat(20_000)}'`],
+    arrange: ({ options }) => (options.classifier.classifyLater = never),
+  },
+  'whole lease': {
+    endsBy: ['cancel', 'timeout'],
+    queries: ['BEGIN', INSERT],
+    arrange: (bench) => (bench.lease = 'waiting'),
+  },
+  'lease scopes': {
+    endsBy: ['cancel', 'timeout'],
+    queries: ['BEGIN', INSERT],
+    arrange: ({ options }) => {
+      const claims = { schema: async () => undefined, open: () => ({ step: nothing, end: nothing }) };
+      Object.assign(options.commits.lease, { claims });
+    },
+  },
+  'table users': {
+    endsBy: ['cancel', 'timeout'],
+    queries: ['BEGIN', 'LOCK TABLE t'],
+    arrange: ({ options }) => {
+      const step = { type: 'timed-out', user: { relation: 'public.t', pid: 7, node: 2 } };
+      const wait = ({ limit }: Parameters<Migrations['wait']>[0]): Promise<unknown> =>
+        limit === undefined ? never() : new Promise((resolve) => setTimeout(resolve, limit, step));
+      Object.assign(options.commits.lease, { migrations: { databases: [], wait, stop: nothing } });
+    },
+  },
+  'sequence handover': {
+    endsBy: ['cancel'],
+    queries: [INSERT],
+    arrange: ({ options }) => Object.assign(options.ddl, { fronts: { edition: 1, fetch: never } }),
+  },
+  'advisory lock': {
+    endsBy: ['cancel', 'timeout'],
+    queries: ['SELECT pg_advisory_lock(1)'],
+    arrange: (bench, timeouts) =>
+      withLocks(bench, timeouts, {
+        acquire: (_key, _shared, limits, wake) => ungranted(wake, limits.lockTimeout, limits.statementTimeout),
+      }),
+  },
+  'advisory stand-ins': {
+    endsBy: [],
+    queries: ['SELECT pg_advisory_lock(a) FROM t'],
+    arrange: (bench, timeouts) => withLocks(bench, timeouts, unforeseen(false)),
+  },
+  'cluster job': {
+    endsBy: ['cancel', 'timeout'],
+    queries: ['CREATE DATABASE d'],
+    arrange: ({ options, server }, timeouts) => {
+      server.rows.set('session_user', ['61', '61']);
+      server.rows.set('pg_stat_force_next_flush', [...timeouts, 'notice', ...timeouts]);
+      server.held.push('CALL');
+      const order: ClusterJobs['order'] = (_database, _job, { settings }, wake) => {
+        const request = ungranted(wake, Number(settings['lock_timeout']), Number(settings['statement_timeout']));
+        return {
+          get result() {
+            return request.result && { error: request.result };
+          },
+          takeNotices: () => [],
+          cancel: request.cancel,
+        };
+      };
+      Object.assign(options.ddl, { jobs: { order } });
+    },
+  },
+  'advisory confirmation': {
+    endsBy: [],
+    queries: ['SELECT pg_advisory_lock(a) FROM t'],
+    arrange: (bench, timeouts) => {
+      bench.server.rows.set('pg_locks', ['0 1 1 ExclusiveLock']);
+      withLocks(bench, timeouts, unforeseen(true));
+    },
+  },
+  'advisory settlement': {
+    endsBy: [],
+    queries: ['SELECT pg_advisory_xact_lock(1)'],
+    arrange: (bench, timeouts) => {
+      bench.server.rows.set('pg_locks', ['']);
+      withLocks(bench, timeouts, { acquire: () => lockWait('granted'), release: () => lockWait() });
+    },
+  },
+  'shared objects': {
+    endsBy: [],
+    queries: ['BEGIN', INSERT, 'COMMIT AND CHAIN'],
+    arrange: ({ options, server }) => {
+      server.rows.set('unseen_change', ['shared objects', 'on']);
+      Object.assign(options.ddl, { sharedObjects: never });
+    },
+  },
+  'sequence allocation': {
+    endsBy: [],
+    queries: ['BEGIN', INSERT, "PREPARE TRANSACTION 'a'"],
+    arrange: ({ options, server }) => {
+      server.rows.set('ready_to_park', ['61', '61', 't', '16384']);
+      Object.assign(options.commits, { twoPhase: { refusal: nothing, known: () => [] } });
+      Object.assign(options.ddl, { sequences: { claim: never } });
+    },
+  },
+  'commit protocol': { endsBy: [], queries: [INSERT], arrange: (bench) => (bench.later = never()) },
+  'blocked replay': {
+    endsBy: ['cancel', 'timeout'],
+    queries: [INSERT],
+    arrange: ({ options }) => (options.commits.begin = beginBlocked),
+  },
+  'notification delivery': {
+    endsBy: [],
+    queries: ['BEGIN', INSERT, 'LISTEN c', 'COMMIT'],
+    arrange: ({ options, server }) => {
+      server.rows.set('due_listening', ['+63']);
+      options.commits.releaseNotifications = never;
+    },
+  },
+};
+
+const beginBlocked: Commits['begin'] = ({ onBlocked }) => {
+  let decide: (outcome: CommitOutcome) => void = nothing;
+  return {
+    outcome: new Promise((resolve) => (decide = resolve)),
+    prepared: () => onBlocked?.(),
+    interrupt: (error, after) => void setTimeout(() => decide({ type: 'aborted', error }), after),
+    lost: nothing,
+  };
+};
+
+/** Returns a session that waits for this reason. */
+async function waiting(reason: WaitReason, timeouts: Timeouts = ['0', '0'], idleTimeout = '0'): Promise<Bench> {
+  const beginWait = vi.spyOn(Activity.prototype, 'beginWait');
+  const bench = new Bench({ hasLease: true, followsLocks: true });
+  bench.server.rows
+    .set('SHOW lock_timeout', [timeouts[0]])
+    .set('SHOW statement_timeout', [timeouts[1]])
+    .set('SHOW idle_in_transaction_session_timeout', [idleTimeout])
+    .set('has_function_privilege', ['f'])
+    .set('SHOW', ['read committed']);
+  CASES[reason].arrange(bench, timeouts);
+  for (const sql of CASES[reason].queries) await bench.say(send.query(sql));
+  expect(beginWait.mock.lastCall?.[0]).toBe(reason);
+  return bench;
+}
+
+async function replyAfter(bench: Bench, milliseconds: number): Promise<string[]> {
+  await vi.advanceTimersByTimeAsync(milliseconds);
+  return bench.say();
+}
+
+const failure = ({ sqlstate, message }: PgError): unknown[] => [
+  expect.stringContaining(`${sqlstate} ${message}`),
+  expect.stringMatching(/^Z [IE]/),
+];
+
+describe.each(Object.keys(CASES) as WaitReason[])('the wait for %s', (reason) => {
+  const [cancels, timesOut] = [CASES[reason].endsBy.includes('cancel'), CASES[reason].endsBy.includes('timeout')];
+
+  it.each([0, 3000])(`${cancels ? 'ends by' : 'outlasts'} a cancel request after %i ms`, async (delay) => {
+    const bench = await waiting(reason);
+    expect(await replyAfter(bench, delay)).toEqual([]);
+    expect(bench.engine.cancel()).toBe(cancels || reason === 'commit protocol');
+    expect(await replyAfter(bench, 1)).toEqual(cancels ? failure(CANCELLED) : []);
+  });
+
+  it.each<[string, Timeouts, number, PgError]>([
+    ['lock_timeout', ['500', '9000'], 500, LOCK_TIMEOUT],
+    ['statement_timeout', ['0', '6000'], 6000, STATEMENT_TIMEOUT],
+  ])(`${timesOut ? 'ends by' : 'outlasts'} %s`, async (_name, timeouts, limit, error) => {
+    const bench = await waiting(reason, timeouts);
+    expect(await replyAfter(bench, limit - 1)).toEqual([]);
+    expect(await replyAfter(bench, 101)).toEqual(timesOut ? failure(error) : []);
+  });
+});
+
+it.each([
+  ['1999', ['hurry']],
+  ['2000', []],
+])('a wait with a timeout of %s ms sends the cluster %j', async (timeout, calls) => {
+  const bench = await waiting('whole lease', [timeout, '0']);
+  await replyAfter(bench, 200);
+  expect(bench.tickets[0].calls).toEqual(calls);
+});
+
+it('a wait for the whole lease prevents the idle timeout without taking a snapshot', async () => {
+  const bench = await waiting('whole lease', ['0', '0'], '1s');
+  await replyAfter(bench, 4000);
+  const statements = bench.server.executed.slice(1);
+  expect(statements.length).toBeGreaterThan(30);
+  expect(statements.filter((sql) => !sql.includes('SHOW'))).toEqual([]);
+});
+
+it('a cancel request does not end the wait of a later statement', async () => {
+  const bench = await waiting('whole lease');
+  bench.engine.cancel();
+  await bench.say(send.query('ROLLBACK'), send.query('BEGIN'));
+  expect(await bench.say(send.query(INSERT))).toEqual([]);
+});
+
+it('a cancel request reaches the statement of a pipeline that runs while the next one waits', async () => {
+  const bench = new Bench();
+  bench.options.classifier.classifyLater = never;
+  bench.server.waits = 1;
+  await bench.say(send.run(INSERT), send.run(CASES['parser thread'].queries[0]), send.sync());
+  expect(bench.engine.cancel()).toBe(false);
+});
+
+it('a statement that locks whole tables is not retried after a cancel request', async () => {
+  const bench = new Bench();
+  bench.server.rows.set('TRUNCATE', []);
+  bench.server.rows.set('multimaster.probe(', ['on', '1']);
+  bench.later = new Promise((resolve) => setTimeout(resolve, 10, LOST));
+  await bench.say(send.query('TRUNCATE t'));
+  bench.engine.cancel();
+  expect(await replyAfter(bench, 10)).toEqual(failure(CANCELLED));
+  expect(bench.begun).toHaveLength(1);
+});
