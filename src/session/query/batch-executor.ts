@@ -1,0 +1,352 @@
+import { RELEASED } from '../../sql/advisory.ts';
+import { commitsOnItsWay, type JobStatement } from '../../sql/jobs.ts';
+import { insteadOf, isSetting, locksTables, MAYBE, mayCommit, needsTransaction } from '../../sql/kinds.ts';
+import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
+import { NO_TARGETS } from '../../sql/sequence-targets.ts';
+import { noticeResponse } from '../../wire/backend-messages.ts';
+import { Frontend } from '../../wire/codes.ts';
+import { readExecute } from '../../wire/frontend-fields.ts';
+import { answered, needsHome, refused } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
+import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
+import { askForKeys, setDenied } from '../features/advisory-locks/taking.ts';
+import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
+import { boundStatement } from '../backend/injected.ts';
+import { ClientSegment, PassSegment } from '../backend/segments.ts';
+import type { BatchSender } from './batch-sender.ts';
+import type { ClientText, Demand, Prepared } from '../backend/statements.ts';
+import { ALREADY_IN_TRANSACTION, IN_TRANSACTION, onlyInBlock } from './block.ts';
+import type { Block, Forward } from './block.ts';
+import { examineCall, runCall } from '../features/call.ts';
+import { failureOf, rollBack } from '../commit/rollback.ts';
+import { keepListening } from '../features/listening.ts';
+import { attendReads } from '../features/reads.ts';
+import { tellBeforeExecute } from '../features/session-state.ts';
+import { becomeSerializable } from '../features/serializable.ts';
+import { concernsTemporary, noteOfSession, openIfNeeded, openTemporarySchema } from '../features/temporary-tables.ts';
+import { recordDefaultLevel } from './effects.ts';
+import {
+  concernsSession,
+  makesSerializable,
+  isTemporary,
+  needsSettingsReport,
+  mayLockUnseen,
+  mayTakeHiddenLocks,
+  routeLease,
+} from './route.ts';
+import { awaitLease, leaseForSerializable, noteModes, takeLease } from '../features/lease.ts';
+import { sequencesFor } from '../features/sequence-order.ts';
+import { continuesPipeline, executesOnce } from './look-ahead.ts';
+
+/**
+ * Runs the statements of a `Batch`, each according to its kind, after opening the implicit transaction and taking the
+ * write lease as needed. `Script` does the same for the statements of a Query.
+ */
+export class BatchExecutor {
+  readonly #context: Context;
+  readonly #sender: BatchSender;
+  readonly #block: Block;
+  /** Sends the client an ErrorResponse, and skips the rest of the batch. */
+  readonly #fail: (error: Buffer) => void;
+  /** Something has run in the implicit transaction. */
+  #hasExecuted = false;
+  /** True if the last statement left PostgreSQL's implicit transaction open, in which no job can run. */
+  #followsLocal = false;
+
+  constructor(context: Context, sender: BatchSender, block: Block, fail: (error: Buffer) => void) {
+    this.#context = context;
+    this.#sender = sender;
+    this.#block = block;
+    this.#fail = fail;
+  }
+
+  *execute(prepared: Prepared, bytes: Buffer, start: number, end: number): Procedure {
+    const { kind } = prepared;
+    this.#sender.setFlushing(false);
+    yield* this.ready(prepared, this.#context.backend.statements.demandOf(readExecute(bytes, start, end)));
+    if (this.#sender.failed) return;
+    const cancelled = yield* sequencesFor(this.#context, prepared.targets ?? NO_TARGETS);
+    if (cancelled !== undefined) return yield* this.#block.refuse(cancelled);
+    if (mayCommit(kind) && (yield* this.#committingCall(prepared, readExecute(bytes, start, end)))) return;
+    if (this.#block.state !== 'none' && needsSettingsReport(this.#context, prepared)) {
+      if (!(yield* this.#sender.cut())) return;
+      if (this.#context.link.status === 'T') tellBeforeExecute(this.#context, prepared);
+    }
+    if (kind.tables !== undefined && !(yield* this.#block.tables(kind))) return;
+    recordDefaultLevel(this.#context, kind);
+    if (makesSerializable(prepared) && !(yield* this.#becomeSerializable())) return;
+    this.#hasExecuted = true;
+    this.#followsLocal = kind.type === 'local' && kind.commits !== true && kind.forgets.what !== 'everything';
+    this.#context.willRun(prepared.locks, isSetting(kind), prepared.words);
+    recordCalls(this.#context, kind, prepared.source?.text ?? prepared.readText);
+    if (prepared.setsReads) this.#context.reads.touch();
+    else if (!needsTransaction(kind)) this.#context.reads.control();
+    const forward = (): void => this.#sender.forward(bytes, start, end, insteadOf(kind));
+    switch (kind.type) {
+      case 'commit':
+        return yield* this.#block.commit(kind.chain, forward);
+      case 'rollback':
+        return yield* this.#block.rollback(kind.chain, forward);
+      case 'begin':
+        return yield* this.#beginBlock(kind, forward);
+      case 'prepare-transaction':
+        return yield* this.#block.prepare(kind.name, forward);
+      case 'finish-prepared':
+        if (this.#block.state === 'none') return yield* this.#block.finish(kind);
+        break;
+      case 'ddl':
+        return yield* this.#block.ddl(textOf(prepared), forward);
+      case 'job':
+        return yield* this.#job(prepared, kind.job, forward);
+      case 'lock':
+        return yield* this.#lock(prepared, kind.locks, readExecute(bytes, start, end), forward);
+      case 'locking':
+        if (kind.releases === true) return yield* this.#block.refuse(refused(RELEASED.reason, RELEASED.hint));
+        return yield* this.#block.locking(
+          kind.byOid,
+          this.#write({ type: 'write', certain: false, copyIn: false }, forward),
+        );
+      case 'unsupported':
+        return yield* this.#block.refuse(refused(kind.reason, kind.hint, kind.sqlstate));
+      case 'set-read-only':
+        return yield* this.#setReadOnly(kind);
+      case 'write':
+        if (concernsSession(kind)) yield* noteOfSession(this.#context, kind, textOf(prepared).bytes);
+        if (!this.#context.classifier.firesAdvisoryLocks) return yield* this.#write(kind, forward);
+        return yield* this.#block.locking(false, this.#write(kind, forward));
+      case 'local':
+        this.#sender.open().forgets.push(kind.forgets);
+        if (kind.forgets.what === 'everything') this.#context.advisoryIfUsed?.expectRelease();
+        break;
+      case 'savepoint':
+        if (this.#block.state === 'implicit') return yield* this.#block.refuse(onlyInBlock(kind.command));
+        this.#context.savepoint();
+        break;
+      case 'read':
+        if (!mayLockUnseen(this.#context, prepared)) break;
+        this.#context.advisory.expectRelease();
+        yield* beginUnforeseen(this.#context);
+        break;
+      case 'show-read-only':
+        break;
+    }
+    forward();
+  }
+
+  /** False where the batch has failed. */
+  *#becomeSerializable(): Procedure<boolean> {
+    if (!(yield* this.#sender.cut())) return false;
+    const error = yield* becomeSerializable(this.#context, 'extended');
+    if (error === undefined) return true;
+    this.#sender.releaseHeld();
+    this.#fail(error);
+    return false;
+  }
+
+  /**
+   * A CALL or DO that ends transactions runs outside the block that it was bound in. Answers whether it is dealt with.
+   */
+  *#committingCall(prepared: Prepared, portal: string): Procedure<boolean> {
+    const context = this.#context;
+    if (this.#block.state !== 'implicit' || this.#hasExecuted) return false;
+    const bind = context.backend.statements.boundBy(portal);
+    if (!(yield* this.#sender.cut())) return true;
+    const call = yield* examineCall(context, 'extended', { sql: textOf(prepared).bytes, kind: prepared.kind });
+    // PostgreSQL ends the procedure's last transaction with the pipeline, and a gate can end it only with the call.
+    if (call === undefined || (yield* continuesPipeline(context))) return false;
+    this.#sender.releaseHeld();
+    yield* rollBack(context, 'extended');
+    this.#sender.failed = yield* runCall(context, call, {
+      style: 'extended',
+      locks: prepared.locks,
+      takesLocks: prepared.kind.type === 'locking',
+      messages: (sql) => boundStatement(sql, prepared.parameterTypes ?? Buffer.alloc(2), bind),
+    });
+    this.#block.followServer();
+    return true;
+  }
+
+  /** Opens the implicit transaction and takes the write lease, as far as the statement needs them. */
+  *ready(prepared: Prepared, demand: Demand = prepared): Procedure {
+    const context = this.#context;
+    yield* this.#ensureBlock(prepared.kind);
+    if (this.#sender.failed || this.#block.state === 'none') return;
+    const inBlock = this.#block.state === 'explicit';
+    const need = routeLease(context, demand, context.retries.runsAhead && prepared.repeatable, inBlock);
+    if (takeLease(context, demand, need)) return;
+    const error = yield* awaitLease(context, 'extended', demand, () => this.#sender.cut());
+    if (error !== undefined) yield* this.#block.refuse(error);
+  }
+
+  /** Opens the implicit transaction before a message that may read or write. */
+  *#ensureBlock(kind: StatementKind): Procedure {
+    if (this.#block.state !== 'none') return;
+    if (!needsTransaction(kind) && !(kind.type === 'job' && this.#followsLocal)) return;
+    const context = this.#context;
+    if (this.#sender.segment !== undefined) yield* this.#sender.cut();
+    if (this.#sender.failed) return;
+    const refusal = kind.type === 'write' && kind.certain ? context.commits.refusal() : undefined;
+    if (refusal !== undefined) return yield* this.#block.refuse(refusal);
+    context.hooks.count('wrapped');
+    // The later statements of a pipeline are not known yet.
+    openIfNeeded(context, 'extended', isTemporary(kind) || !executesOnce(context));
+    if (mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
+    this.#sender.begin = context.injectBegin('extended');
+    this.#block.state = 'implicit';
+    this.#hasExecuted = false;
+    yield* this.attendReads();
+  }
+
+  /** A Sync in between would end the portal of BEGIN once it is there. */
+  *beforeBlock(): Procedure {
+    const context = this.#context;
+    if (this.#block.state !== 'none' || context.backend.temporary.isOpen || context.ddl.temporaryTables !== true)
+      return;
+    if (this.#sender.segment !== undefined) yield* this.#sender.cut();
+    if (!this.#sender.failed) openTemporarySchema(context, 'extended');
+  }
+
+  /** Behind a statement of this batch that changed how new the session's reads must be. */
+  *attendReads(): Procedure {
+    if (!this.#context.reads.changed || this.#block.state === 'none') return;
+    yield* this.#sender.cut();
+    const error = this.#sender.failed ? undefined : yield* attendReads(this.#context, 'extended');
+    if (error !== undefined) yield* this.#block.refuse(error);
+  }
+
+  *#beginBlock(kind: Extract<StatementKind, { type: 'begin' }>, forward: Forward): Procedure {
+    const context = this.#context;
+    const addsMode = kind.readWrite !== kind.unchanged;
+    const bare = kind.unchanged === 'BEGIN' || kind.unchanged === 'START TRANSACTION';
+    if (this.#block.state !== 'none' && bare) {
+      if (!(yield* this.#sender.cut())) return;
+      // It was prepared with READ WRITE, which would be an error in a block in which a query has run.
+      if (context.link.status === 'T') {
+        this.#beginInBlock(kind.unchanged);
+        return;
+      }
+    }
+    const opens = this.#block.state === 'none';
+    if (opens) context.forgetTransaction();
+    if (opens && needsHome(context, kind)) yield* leaseForSerializable(context);
+    noteModes(context, kind.unchanged);
+    const segment = this.#sender.open();
+    if (this.#block.state === 'implicit' && segment instanceof ClientSegment) segment.suppressed = IN_TRANSACTION;
+    forward();
+    if (this.#block.state === 'implicit') {
+      if (!(yield* this.#sender.cut())) return;
+    }
+    this.#block.state = 'explicit';
+    // The text says nothing; the client's default does.
+    if (!opens || !context.link.clientReadOnly || !addsMode) return;
+    yield* this.#sender.cut();
+    if (!this.#sender.failed) yield* answered(context.injectFixed('extended', 'SET TRANSACTION READ ONLY'));
+  }
+
+  /**
+   * What BEGIN does inside a block: nothing but a warning in a block of the client's; an implicit block becomes one.
+   */
+  #beginInBlock(sql: string): void {
+    this.#sender.releaseHeld();
+    if (this.#block.state === 'explicit') this.#context.client.push(noticeResponse(ALREADY_IN_TRANSACTION));
+    this.#context.sendComplete(sql.startsWith('START') ? 'START TRANSACTION' : 'BEGIN');
+    this.#block.state = 'explicit';
+    this.#sender.begin = undefined;
+  }
+
+  /** Where anything stands in the same transaction, PostgreSQL has an error of its own for most of them. */
+  *#job(prepared: Prepared, job: JobStatement, forward: Forward): Procedure {
+    if (this.#block.state === 'none') yield* this.#jobOutsideBlock(job, textOf(prepared));
+    else if (job.inBlocks) yield* this.#block.ddl(textOf(prepared), forward, job.prelude);
+    else forward();
+  }
+
+  /** A statement that commits on its way leaves its last transaction open for the rest of the pipeline. */
+  *#jobOutsideBlock(job: JobStatement, text: ClientText): Procedure {
+    const context = this.#context;
+    yield* this.#block.job(job, text, 0);
+    if (this.#sender.failed || !commitsOnItsWay(job) || context.stream.peek() === Frontend.sync) return;
+    if (job.tag !== 'VACUUM' && (yield* concernsTemporary(context, 'extended', text))) return;
+    yield* this.#ensureBlock(MAYBE);
+    this.#hasExecuted = true;
+  }
+
+  #lock(prepared: Prepared, statement: LockStatement, portal: string, forward: Forward): Procedure {
+    const context = this.#context;
+    const types = prepared.parameterTypes ?? Buffer.alloc(0);
+    return this.#block.lock(statement, {
+      forward,
+      askForKeys: () =>
+        askForKeys(context, 'extended', statement, { bind: context.backend.statements.boundBy(portal), types }),
+      runWithout: (denied) => this.#runWithout(denied, forward),
+    });
+  }
+
+  /** The text is prepared already: it finds in a setting which of its calls the cluster has denied. */
+  *#runWithout(denied: ReadonlySet<number>, forward: Forward): Procedure {
+    if (denied.size > 0) yield* setDenied(this.#context, denied);
+    forward();
+    if (denied.size > 0 && (yield* this.#sender.cut())) yield* setDenied(this.#context, new Set());
+  }
+
+  *#setReadOnly(kind: Extract<StatementKind, { type: 'set-read-only' }>): Procedure {
+    const context = this.#context;
+    if (!(yield* this.#sender.cut())) return;
+    this.#sender.releaseHeld();
+    if (kind.sql !== undefined) {
+      const step = context.inject('extended', keepListening(context, kind)?.sql ?? kind.sql);
+      yield* answered(step);
+      if (step.failed !== undefined) {
+        this.#fail(failureOf(context, step.failed));
+        return;
+      }
+    }
+    context.sendComplete(kind.tag);
+    context.link.setReadOnly(kind.value, this.#block.state !== 'none');
+  }
+
+  *#write(kind: Extract<StatementKind, { type: 'write' }>, forward: Forward): Procedure {
+    const { commits, link } = this.#context;
+    const refusal = kind.certain && link.status === 'T' ? commits.refusal() : undefined;
+    if (refusal !== undefined) return yield* this.#block.refuse(refusal);
+    if (locksTables(kind)) this.#context.takeConflictPriority();
+    if (kind.prelude !== undefined && !(yield* this.#block.prelude(kind.prelude))) return;
+    if (kind.instead !== undefined) yield* this.#alone(forward);
+    else if (kind.asksReadOnly === true) yield* this.#block.withClientsDefault(this.#alone(forward));
+    else if (kind.copyIn) yield* this.#copyIn(forward);
+    else forward();
+  }
+
+  /** In a segment of its own. */
+  *#alone(forward: Forward): Procedure {
+    if (!(yield* this.#sender.cut())) return;
+    forward();
+    yield* this.#sender.cut();
+  }
+
+  /** While the server takes CopyData it ignores Sync and Flush ("COPY Operations"); so they are left out. */
+  *#copyIn(forward: Forward): Procedure {
+    if (this.#sender.segment instanceof PassSegment) yield* this.#sender.cut();
+    if (this.#sender.failed) return;
+    forward();
+    const segment = this.#sender.open();
+    const { stream, link } = this.#context;
+    if (!(segment instanceof ClientSegment)) return;
+    while (!segment.copying && segment.failed === undefined && segment.commands === 0 && !segment.done) yield;
+    while (segment.copying) {
+      if (!stream.next()) {
+        yield;
+        continue;
+      }
+      if (stream.type === Frontend.sync || stream.type === Frontend.flush) continue;
+      link.toServer.range(stream.bytes, stream.start, stream.end);
+      if (stream.type !== Frontend.copyData) segment.copying = false;
+    }
+  }
+}
+
+/** Other nodes are told it. */
+function textOf({ kind, text }: Prepared): ClientText {
+  if (text === undefined) throw new Error(`the text of a statement of type "${kind.type}" was not kept`);
+  return text;
+}
