@@ -157,7 +157,9 @@ describe('a single statement that loses a conflict, with session.statement_retri
       END $$;
       CREATE FUNCTION after_you() RETURNS trigger LANGUAGE plpgsql AS $$
       BEGIN
-        WHILE EXISTS (SELECT FROM pg_locks WHERE NOT granted) LOOP PERFORM pg_sleep(0.01); END LOOP;
+        IF current_setting('deadlock_timeout') = '10ms' AND (SELECT is_called FROM attempts) THEN
+          WHILE (SELECT b FROM u) <> 10 LOOP PERFORM pg_sleep(0.01); END LOOP;
+        END IF;
         RETURN NULL;
       END $$;
       CREATE TABLE u (a int, b int);
