@@ -2,6 +2,7 @@
 // it what the server would: it handles cancel requests, lock_timeout and statement_timeout. wait-reasons.ts lists the
 // waits and their rules. A procedure that only waits for a message from the server or the client needs none of this.
 
+import { LEASE_TIMES } from '../commit/core/lease-times.ts';
 import type { Timeout } from '../ports/commits.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { WaitCallbacks } from './activity.ts';
@@ -11,20 +12,6 @@ import { answeredOrLost, CANCELLED } from './context.ts';
 import type { Context, Procedure } from './context.ts';
 import { WAIT_REASONS, type ReasonWith, type WaitReason } from './wait-reasons.ts';
 
-// All times are milliseconds.
-/** Most grants arrive within this time. Only a longer wait interrupts a batch. */
-const BRIEF = 20;
-/** After this further time the session reads its timeouts, so that most waits cost no round trip. */
-const READ_TIMEOUTS_AFTER = 80;
-/**
- * A shorter timeout makes a request urgent. An idle holder of the lease or of scopes is normally recalled after
- * `lease.patience`, by default one second, so a timeout of twice that need not disturb the holder any sooner.
- */
-const SHORT_TIMEOUT = 2000;
-/** An active backend notices a grant late, which only a long wait can afford. */
-const ACTIVE_AFTER = 2000;
-/** The duration of one statement that keeps the backend active. */
-const SLICE = 100;
 /** A timer keeps a closed session in memory, so longer delays are divided. */
 const LONGEST_TIMER = 10_000;
 
@@ -181,22 +168,22 @@ export const isInUsableBlock = ({ link, gate }: Context): boolean => link.status
 function* untilTimeout(context: Context, wait: TimedWait, isOver: () => boolean): Procedure<PgError | undefined> {
   const { style } = wait;
   const began = performance.now();
-  yield* within(context, BRIEF, isOver);
+  yield* within(context, LEASE_TIMES.briefWait, isOver);
   if (!isOver() && wait.cut !== undefined) yield* wait.cut();
   while (!isOver() && !context.isSettled) yield;
   if (isOver()) return undefined;
 
   const error = wait.onIdle === undefined ? undefined : yield* onServer(context, wait.onIdle());
   if (error !== undefined) return error;
-  yield* within(context, isInUsableBlock(context) ? READ_TIMEOUTS_AFTER : Infinity, isOver);
+  yield* within(context, isInUsableBlock(context) ? LEASE_TIMES.readTimeoutsAfter : Infinity, isOver);
   if (isOver()) return undefined;
 
   const idleTimeout = context.injectFixed(style, 'SHOW idle_in_transaction_session_timeout');
   const timeout = yield* readTimeout(context, style);
   if (context.link.status === 'E') return timeout?.error ?? CANCELLED;
   const limit = timeout?.after ?? Infinity;
-  if (limit < SHORT_TIMEOUT) wait.hurry();
-  const activeAfter = wait.mayQuery ? ACTIVE_AFTER : Infinity;
+  if (limit < LEASE_TIMES.shortTimeout) wait.hurry();
+  const activeAfter = wait.mayQuery ? LEASE_TIMES.backendActiveAfter : Infinity;
   const mayIdle = idleTimeout.rows.at(0)?.[0] === '0';
   if (mayIdle) yield* within(context, began + Math.min(limit, activeAfter) - performance.now(), isOver);
 
@@ -254,7 +241,7 @@ function toMilliseconds(shown: string | null | undefined): number {
 
 // ---- the backend during a wait
 
-const SLEEP = `SELECT pg_catalog.pg_sleep(${SLICE / 1000})`;
+const SLEEP = `SELECT pg_catalog.pg_sleep(${LEASE_TIMES.backendSleep / 1000})`;
 const ISOLATION = 'SHOW transaction_isolation';
 const MAY_SLEEP = `SELECT pg_catalog.has_function_privilege('pg_catalog.pg_sleep(pg_catalog.float8)', 'EXECUTE')`;
 
@@ -277,16 +264,16 @@ function* keepActive(
     return sent[0].rows.at(0)?.[0];
   }
 
-  yield* within(context, SLICE, isOver);
-  for (let left = options.idlesFor ?? 0; left > 0 && !isOver(); left -= SLICE) {
+  yield* within(context, LEASE_TIMES.backendSleep, isOver);
+  for (let left = options.idlesFor ?? 0; left > 0 && !isOver(); left -= LEASE_TIMES.backendSleep) {
     yield* ask(ISOLATION);
-    yield* within(context, SLICE, isOver);
+    yield* within(context, LEASE_TIMES.backendSleep, isOver);
   }
   const mayQuery = !options.sparesSnapshot || (yield* ask(ISOLATION)) === 'read committed';
   const maySleep = mayQuery && (yield* ask(MAY_SLEEP)) === 't';
   while (!isOver()) {
     if (!maySleep) {
-      yield* within(context, SLICE, isOver);
+      yield* within(context, LEASE_TIMES.backendSleep, isOver);
       yield* ask(ISOLATION);
     } else if (sent.at(0)?.done === true) sent.shift();
     // With the next statement already sent, the backend is never idle.

@@ -33,6 +33,25 @@ export const LEASE_TIMES = {
   /** NOWAIT and SKIP LOCKED then recall busy holders too. Many holders take longer to finish, as do their stand-ins. */
   queuePatience: ({ patience }: LeaseSettings, holders: number): number => patience * Math.min(holders / 10, 1),
 
+  // ---- a waiting session (session/wait.ts)
+
+  /** Most grants arrive within this time, so only a longer wait interrupts an extended-protocol batch. */
+  briefWait: 20,
+  /** The session reads its timeout settings only after this further time, so that most waits cost no round trip. */
+  readTimeoutsAfter: 80,
+  /**
+   * A lock_timeout or statement_timeout below this value makes a request urgent. A longer timeout outlasts the normal
+   * recall of an idle holder, which comes after `lease.patience`, by default one second.
+   */
+  shortTimeout: 2000,
+  /**
+   * After this time the backend runs pg_sleep(), so that pg_cancel_backend() can end the wait. The session then notices
+   * a grant late, which only a long wait can afford.
+   */
+  backendActiveAfter: 2000,
+  /** The duration of each pg_sleep() that keeps the backend active. It limits how late the session notices a grant. */
+  backendSleep: 100,
+
   // ---- the arbiter
 
   /** A timer wakes the arbiter while time alone may soon grant a request, because ticks are too far apart. */
