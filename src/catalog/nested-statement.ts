@@ -1,8 +1,10 @@
+import type { ObjectType } from '@pgsql/types';
 import { PgError } from '../runtime/errors.ts';
-import { descendants, parse, text } from '../sql/parser.ts';
-import type { Node, RawStatement } from '../sql/parser.ts';
+import { parse } from '../sql/parser.ts';
+import type { RawStatement } from '../sql/parser.ts';
 import { hasComputedBound, withBound } from '../sql/partition-bounds.ts';
 import { sessionValues } from '../sql/session-values.ts';
+import { descendants, fieldsOf, isOneOf, objectTypeOf, rolesIn, type StatementType } from '../sql/tree.ts';
 import type { DdlStatement } from './ddl-message.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from './statement-settings.ts';
 
@@ -58,17 +60,16 @@ const MIXED_GRANT = new PgError('0A000', 'temporary and permanent tables cannot 
  * Whether a GRANT or REVOKE names only temporary relations. Such a statement must not be replayed, because on this node
  * the names could resolve to permanent tables.
  */
-function grantsOnTemporary({ temporary, settings }: NestedStatement, { node }: RawStatement): boolean {
-  const relations = [...descendants(node['objects'], 'RangeVar')];
-  const found = relations.filter((relation) => {
-    const schema = text(relation, 'schemaname');
-    if (schema !== '') return /^pg_temp(?:_\d+)?$/.test(schema);
-    return temporary?.includes(text(relation, 'relname')) === true;
+function grantsOnTemporary({ temporary, settings }: NestedStatement, statement: RawStatement): boolean {
+  const relations = [...descendants(fieldsOf(statement).objects, 'RangeVar')];
+  const found = relations.filter(({ schemaname, relname = '' }) => {
+    if (schemaname !== undefined) return /^pg_temp(?:_\d+)?$/.test(schemaname);
+    return temporary?.includes(relname) === true;
   });
   if (found.length === 0) return false;
   if (found.length < relations.length) throw MIXED_GRANT;
   // If search_path lists pg_temp after another schema, an unqualified name may have resolved to a permanent table.
-  if (/,.*\bpg_temp\b/.test(settings['search_path']) && found.some((one) => text(one, 'schemaname') === ''))
+  if (/,.*\bpg_temp\b/.test(settings['search_path']) && found.some((one) => one.schemaname === undefined))
     throw AMBIGUOUS_GRANT;
   return true;
 }
@@ -119,52 +120,67 @@ const unknownText = (tag: string): PgError =>
   });
 
 /** Statement types that fire no event trigger, or that the proxy's event triggers ignore. */
-const SILENT = new Set([
-  ...[
-    'SelectStmt',
-    'InsertStmt',
-    'UpdateStmt',
-    'DeleteStmt',
-    'MergeStmt',
-    'TruncateStmt',
-    'CopyStmt',
-    'CallStmt',
-    'DoStmt',
-  ],
-  ...[
-    'ExecuteStmt',
-    'ExplainStmt',
-    'PrepareStmt',
-    'DeallocateStmt',
-    'TransactionStmt',
-    'VariableSetStmt',
-    'VariableShowStmt',
-  ],
-  ...['NotifyStmt', 'ListenStmt', 'UnlistenStmt', 'LockStmt', 'ConstraintsSetStmt', 'DeclareCursorStmt', 'FetchStmt'],
-  ...[
-    'ClosePortalStmt',
-    'DiscardStmt',
-    'LoadStmt',
-    'CheckPointStmt',
-    'VacuumStmt',
-    'ClusterStmt',
-    'ReindexStmt',
-    'RepackStmt',
-  ],
-  ...['CreateRoleStmt', 'AlterRoleStmt', 'AlterRoleSetStmt', 'DropRoleStmt', 'GrantRoleStmt', 'ReassignOwnedStmt'],
-  ...['CreatedbStmt', 'AlterDatabaseStmt', 'AlterDatabaseSetStmt', 'AlterDatabaseRefreshCollStmt', 'DropdbStmt'],
-  ...['CreateTableSpaceStmt', 'DropTableSpaceStmt', 'AlterTableSpaceOptionsStmt', 'AlterSystemStmt'],
-  ...['CreateEventTrigStmt', 'AlterEventTrigStmt'],
+const SILENT = new Set<StatementType>([
+  'SelectStmt',
+  'InsertStmt',
+  'UpdateStmt',
+  'DeleteStmt',
+  'MergeStmt',
+  'TruncateStmt',
+  'CopyStmt',
+  'CallStmt',
+  'DoStmt',
+  'ExecuteStmt',
+  'ExplainStmt',
+  'PrepareStmt',
+  'DeallocateStmt',
+  'TransactionStmt',
+  'VariableSetStmt',
+  'VariableShowStmt',
+  'NotifyStmt',
+  'ListenStmt',
+  'UnlistenStmt',
+  'LockStmt',
+  'ConstraintsSetStmt',
+  'DeclareCursorStmt',
+  'FetchStmt',
+  'ClosePortalStmt',
+  'DiscardStmt',
+  'LoadStmt',
+  'CheckPointStmt',
+  'VacuumStmt',
+  'ClusterStmt',
+  'ReindexStmt',
+  'CreateRoleStmt',
+  'AlterRoleStmt',
+  'AlterRoleSetStmt',
+  'DropRoleStmt',
+  'GrantRoleStmt',
+  'ReassignOwnedStmt',
+  'CreatedbStmt',
+  'AlterDatabaseStmt',
+  'AlterDatabaseSetStmt',
+  'AlterDatabaseRefreshCollStmt',
+  'DropdbStmt',
+  'CreateTableSpaceStmt',
+  'DropTableSpaceStmt',
+  'AlterTableSpaceOptionsStmt',
+  'AlterSystemStmt',
+  'CreateEventTrigStmt',
+  'AlterEventTrigStmt',
 ]);
 /** Object types whose statements fire no event trigger. */
-const GLOBAL = new Set([
-  ...['OBJECT_DATABASE', 'OBJECT_TABLESPACE', 'OBJECT_ROLE', 'OBJECT_EVENT_TRIGGER', 'OBJECT_PARAMETER_ACL'],
-]);
-const OBJECT_KEYS = ['objtype', 'objectType', 'renameType', 'removeType'];
+const GLOBAL: readonly ObjectType[] = [
+  'OBJECT_DATABASE',
+  'OBJECT_TABLESPACE',
+  'OBJECT_ROLE',
+  'OBJECT_EVENT_TRIGGER',
+  'OBJECT_PARAMETER_ACL',
+];
 
-function firesEventTriggers({ name, node }: RawStatement): boolean {
-  if (name === 'SelectStmt') return 'intoClause' in node;
-  return !SILENT.has(name) && !OBJECT_KEYS.some((key) => GLOBAL.has(text(node, key)));
+function firesEventTriggers(statement: RawStatement): boolean {
+  if (statement.name === 'SelectStmt') return statement.node.intoClause !== undefined;
+  return !SILENT.has(statement.name) && !isOneOf(objectTypeOf(statement), GLOBAL);
 }
 
 /** Returns the text of the statement, with `user` substituted wherever SESSION_USER is used as a role name. */
@@ -172,17 +188,10 @@ function withSessionUser(source: string, { node, start, end }: RawStatement, use
   const bytes = Buffer.from(source);
   const parts: Buffer[] = [];
   let at = Buffer.byteLength(source.slice(0, start));
-  for (const place of [...sessionUsers(node)].sort((a, b) => a - b)) {
+  const users = [...rolesIn(node)].filter(({ roletype }) => roletype === 'ROLESPEC_SESSION_USER');
+  for (const place of users.map(({ location = 0 }) => location).sort((a, b) => a - b)) {
     parts.push(bytes.subarray(at, place), Buffer.from(`"${user.replaceAll('"', '""')}"`));
     at = place + 'SESSION_USER'.length;
   }
   return Buffer.concat([...parts, bytes.subarray(at, Buffer.byteLength(source.slice(0, end)))]).toString();
-}
-
-/** Yields the byte offset of each SESSION_USER that is used as a role name. */
-function* sessionUsers(tree: unknown): Generator<number> {
-  if (typeof tree !== 'object' || tree === null) return;
-  const node = tree as Node;
-  if (node['roletype'] === 'ROLESPEC_SESSION_USER') yield Number(node['location'] ?? 0);
-  else for (const value of Object.values(node)) yield* sessionUsers(value);
 }

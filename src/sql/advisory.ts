@@ -1,8 +1,20 @@
+import type { DoStmt, FuncCall, Node, SelectStmt, TypeCast } from '@pgsql/types';
 import type { Charset, RawToken } from './grammar.ts';
 import type { LockCall, LockStatement, StatementKind } from './kinds.ts';
 import { unsupported } from './kinds.ts';
-import { child, descendants, flag, list, text, tokensOf } from './parser.ts';
-import type { Node, RawStatement } from './parser.ts';
+import { tokensOf } from './parser.ts';
+import type { RawStatement } from './parser.ts';
+import {
+  contains,
+  descendants,
+  hasAnalyze,
+  scalarsIn,
+  stringOf,
+  tagged,
+  unwrap,
+  unwrapAll,
+  type StatementNode,
+} from './tree.ts';
 
 const SETTING_HINT =
   'If locks that are valid on only one node suffice, set advisory_locks to local in the configuration of the nodes.';
@@ -65,9 +77,15 @@ const SAFE_FUNCTIONS: ReadonlySet<string> = new Set([
 ]);
 
 /** What of a SELECT may stand beside its list. */
-const PLAIN_FIELDS: ReadonlySet<string> = new Set(['targetList', 'fromClause', 'limitOption', 'limitCount', 'op']);
+const PLAIN_FIELDS: ReadonlySet<string> = new Set<keyof SelectStmt>([
+  'targetList',
+  'fromClause',
+  'limitOption',
+  'limitCount',
+  'op',
+]);
 
-const nameOf = (call: Node): string => text(child(list(call, 'funcname').at(-1) ?? {}, 'String'), 'sval');
+const nameOf = (call: FuncCall | undefined): string => stringOf(call?.funcname?.at(-1));
 
 /** What the catalog knows of functions and views that take advisory locks in their bodies. */
 export interface HiddenLocks {
@@ -104,12 +122,8 @@ export function classifyLocks(
   hidden: HiddenLocks,
 ): StatementKind | undefined {
   const { name, node } = statement;
-  if (
-    name === 'ExplainStmt' &&
-    !list(node, 'options').some((one) => text(child(one, 'DefElem'), 'defname') === 'analyze')
-  )
-    return undefined;
-  const used = new Set(name === 'DoStmt' ? wordsOf(textOfBlock(node)) : namesIn(node, hidden));
+  if (name === 'ExplainStmt' && !hasAnalyze(node)) return undefined;
+  const used = new Set(name === 'DoStmt' ? wordsOf(textOfBlock(node)) : calledFunctions(statement, hidden));
   const hides = [...used].filter((one) => hidden.functions.has(one));
   const byOid = hides.some((one) => hidden.byOid.has(one));
   if (hides.some((one) => hidden.releasing.has(one)))
@@ -122,21 +136,21 @@ export function classifyLocks(
       : undefined;
   }
   const calls = [...descendants(node, 'FuncCall')].filter((call) => FUNCTION.test(nameOf(call)));
-  const isHidden = hides.length > 0 || [...descendants(node, 'RangeVar')].some(namesOneOf(hidden.relations));
+  const isHidden =
+    hides.length > 0 || [...descendants(node, 'RangeVar')].some(({ relname = '' }) => hidden.relations.has(relname));
   if (calls.length === 0 && !isHidden) return undefined;
   if (name === 'PrepareStmt' || name === 'DeclareCursorStmt') return PREPARED;
   if (calls.some(namesByOid)) return BY_OID;
   const known =
     name === 'SelectStmt' && !isHidden && isPlain(node)
-      ? new LockReader(statement, sql, charset).read(calls)
+      ? new LockReader(statement, sql, charset).read(node, calls)
       : undefined;
   if (known !== undefined) return known;
   if (releasesWhatItTakes(calls.map((call) => `${nameOf(call)}(`).join(' '))) return RELEASED;
   return { type: 'locking', byOid: byOid || mayNameByOid(sql.toString('latin1', statement.start, statement.end)) };
 }
 
-const textOfBlock = (node: Node): string =>
-  [...descendants(node, 'String')].map((part) => text(part, 'sval')).join(' ');
+const textOfBlock = (node: DoStmt): string => scalarsIn(node).join(' ');
 
 /** Whether a text, such as that of a function, names one of the functions. */
 export const mentionsLocks = (source: string): boolean => /pg_(?:try_)?advisory_/i.test(source);
@@ -162,25 +176,19 @@ export function* wordsOf(body: string): Iterable<string> {
   }
 }
 
-function* namesIn(node: Node, { functions }: HiddenLocks): Iterable<string> {
+function* calledFunctions({ name, node }: StatementNode, { functions }: HiddenLocks): Iterable<string> {
   if (functions.size === 0) return;
-  yield nameOf(child(node, 'funccall'));
+  if (name === 'CallStmt') yield nameOf(node.funccall);
   for (const call of descendants(node, 'FuncCall')) yield nameOf(call);
 }
 
-const namesOneOf =
-  (relations: ReadonlySet<string>) =>
-  (relation: Node): boolean =>
-    relations.has(text(relation, 'relname'));
-
 /** One row, made of nothing but its list, or of functions for locks in FROM. */
-function isPlain(node: Node): boolean {
-  if (Object.keys(node).some((key) => !PLAIN_FIELDS.has(key))) return false;
-  if (text(node, 'op') !== 'SETOP_NONE' || [...descendants(node, 'SubLink')].length > 0) return false;
-  return list(node, 'fromClause').every((from) => {
-    const functions = list(child(from, 'RangeFunction'), 'functions');
-    const [call = {}] = functions.flatMap((one) => list(child(one, 'List'), 'items'));
-    return functions.length === 1 && FUNCTION.test(nameOf(child(call, 'FuncCall')));
+function isPlain(select: SelectStmt): boolean {
+  if (Object.keys(select).some((key) => !PLAIN_FIELDS.has(key))) return false;
+  if (select.op !== 'SETOP_NONE' || contains(select, 'SubLink')) return false;
+  return (select.fromClause ?? []).every((from) => {
+    const functions = unwrapAll(unwrap(from, 'RangeFunction')?.functions, 'List');
+    return functions.length === 1 && FUNCTION.test(nameOf(unwrap(functions[0].items?.at(0), 'FuncCall')));
   });
 }
 
@@ -201,9 +209,9 @@ class LockReader {
   }
 
   /** Undefined where a key is not to be known before the statement runs. */
-  read(nodes: readonly Node[]): StatementKind | undefined {
+  read(select: SelectStmt, nodes: readonly FuncCall[]): StatementKind | undefined {
     const inFrom = new Set(
-      [...descendants(this.#statement.node, 'RangeFunction')].flatMap((from) => [...descendants(from, 'FuncCall')]),
+      [...descendants(select, 'RangeFunction')].flatMap((from) => [...descendants(from, 'FuncCall')]),
     );
     const calls: LockCall[] = [];
     for (const node of nodes) {
@@ -213,23 +221,20 @@ class LockReader {
       calls.push(call);
     }
     calls.sort((a, b) => a.start - b.start);
-    const { node } = this.#statement;
-    const isBare = list(node, 'targetList').every((target) => 'FuncCall' in child(child(target, 'ResTarget'), 'val'));
-    const onlyTakes = isBare && !('limitCount' in node) && calls.every(({ effect }) => effect === 'lock');
+    const isBare = unwrapAll(select.targetList, 'ResTarget').every(({ val }) => tagged(val).name === 'FuncCall');
+    const onlyTakes = isBare && select.limitCount === undefined && calls.every(({ effect }) => effect === 'lock');
     return { type: 'lock', locks: { calls, parameters: this.#parameters, onlyTakes } };
   }
 
-  #call(node: Node): LockCall | undefined {
+  #call(node: FuncCall): LockCall | undefined {
     const name = nameOf(node);
     const [, tries, xact, unlock, all, shared] = (FUNCTION.exec(name) ?? []) as (string | undefined)[];
-    const nodes = list(node, 'args');
+    const nodes = node.args ?? [];
     const count = all !== undefined ? 0 : nodes.length;
     const isCall = nodes.length === count && (all !== undefined || count === 1 || count === 2);
-    if (!isCall || flag(node, 'func_variadic') || 'over' in node || 'agg_filter' in node || !nodes.every(isKnown))
-      return undefined;
-    const range = this.#arguments(
-      (typeof node['location'] === 'number' ? node['location'] : 0) - this.#statement.start,
-    );
+    const hasModifier = node.func_variadic === true || node.over !== undefined || node.agg_filter !== undefined;
+    if (!isCall || hasModifier || !nodes.every(isKnown)) return undefined;
+    const range = this.#arguments((node.location ?? 0) - this.#statement.start);
     if (range?.args.length !== count) return undefined;
     return {
       effect: all !== undefined ? 'unlock all' : unlock !== undefined ? 'unlock' : tries !== undefined ? 'try' : 'lock',
@@ -287,50 +292,38 @@ const OID_TYPE = /^(?:oid|reg[a-z]+)$/;
 const OID_FUNCTION =
   /^(?:(?:to_)?reg(?:class|proc|procedure|oper|operator|type|role|namespace|collation)|oid|pg_typeof|pg_relation_filenode)$/;
 
-function namesByOid(call: Node): boolean {
+function namesByOid(call: FuncCall): boolean {
   const casts = [...descendants(call, 'TypeCast')];
   // As text it is a name.
-  const named = new Set(
-    casts.filter((cast) => TEXT_TYPE.test(typeOf(cast))).flatMap((cast) => Object.values(child(cast, 'arg'))),
-  );
+  const named = new Set(casts.filter((cast) => TEXT_TYPE.test(typeOf(cast))).map(({ arg }) => tagged(arg).node));
   if ([...descendants(call, 'FuncCall')].some((one) => OID_FUNCTION.test(nameOf(one)) && !named.has(one))) return true;
   if (casts.some((cast) => OID_TYPE.test(typeOf(cast)) && !named.has(cast))) return true;
-  return [...descendants(call, 'ColumnRef')].some((column) =>
-    /^(?:table)?oid$/.test(text(child(list(column, 'fields').at(-1) ?? {}, 'String'), 'sval')),
-  );
+  return [...descendants(call, 'ColumnRef')].some(({ fields }) => /^(?:table)?oid$/.test(stringOf(fields?.at(-1))));
 }
 
 const TEXT_TYPE = /^(?:text|varchar|bpchar)$/;
 
-const typeOf = (cast: Node): string =>
-  text(child(list(child(cast, 'typeName'), 'names').at(-1) ?? {}, 'String'), 'sval');
+const typeOf = ({ typeName }: TypeCast): string => stringOf(typeName?.names?.at(-1));
 
 /** An expression that is the same wherever and whenever it is computed, and reads no row. */
-function isKnown(node: Node): boolean {
-  for (const [type, body] of Object.entries(node)) {
-    switch (type) {
-      case 'A_Const':
-      case 'ParamRef':
-        continue;
-      case 'TypeCast':
-        if (!isKnown(child(body as Node, 'arg'))) return false;
-        continue;
-      case 'A_Expr': {
-        const sides = ['lexpr', 'rexpr'].filter((side) => side in (body as Node));
-        if (!sides.every((side) => isKnown(child(body as Node, side)))) return false;
-        continue;
-      }
-      case 'CoalesceExpr':
-        if (!list(body as Node, 'args').every(isKnown)) return false;
-        continue;
-      case 'FuncCall':
-        if (!SAFE_FUNCTIONS.has(nameOf(body as Node)) || !list(body as Node, 'args').every(isKnown)) return false;
-        continue;
-      default:
-        return false;
-    }
+function isKnown(expression: Node | undefined): boolean {
+  const { name, node } = tagged(expression);
+  switch (name) {
+    case undefined:
+    case 'A_Const':
+    case 'ParamRef':
+      return true;
+    case 'TypeCast':
+      return isKnown(node.arg);
+    case 'A_Expr':
+      return isKnown(node.lexpr) && isKnown(node.rexpr);
+    case 'CoalesceExpr':
+      return (node.args ?? []).every(isKnown);
+    case 'FuncCall':
+      return SAFE_FUNCTIONS.has(nameOf(node)) && (node.args ?? []).every(isKnown);
+    default:
+      return false;
   }
-  return true;
 }
 
 /** Where the session leaves the numbers of calls that the cluster denies, as `,1,3,`. */

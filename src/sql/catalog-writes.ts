@@ -1,5 +1,6 @@
+import type { DeleteStmt, DoStmt, InsertStmt, MergeStmt, UpdateStmt } from '@pgsql/types';
 import { DDL, MAYBE, unsupported, WRITE, type StatementKind } from './kinds.ts';
-import { child, descendants, list, text, type Node } from './parser.ts';
+import { contains, scalarsIn, unwrapAll } from './tree.ts';
 
 /** The catalogs of one database that hold its schema. Changes of the shared ones are noticed at COMMIT. */
 export const CATALOGS: readonly string[] = `aggregate am amop amproc attrdef attribute cast class collation constraint
@@ -14,8 +15,11 @@ const IN_BODY = new RegExp(
   String.raw`\b(update|delete\s+from|insert\s+into)\s+("?pg_catalog"?\.)?"?(${CATALOGS.join('|')})\b`,
   'i',
 );
-/** As the parser's tree has them: a parameter, what may be the number of a user's object, another write. */
-const NOT_REPLAYABLE = /"ParamRef"|"[ifs]val":"?\d{5,}\b|"(Insert|Update|Delete|Merge)Stmt"/;
+/** A number that may be the OID of a user's object, which differs between nodes. */
+const POSSIBLE_OID = /^\d{5,}\b/;
+
+type WriteStmt = InsertStmt & UpdateStmt & DeleteStmt & MergeStmt;
+
 /** The columns of pg_class that ANALYZE sets, on each node by itself. */
 export const STATISTICS: readonly string[] = ['reltuples', 'relpages', 'relallvisible', 'relallfrozen'];
 /** It may set them in pg_class, also through a view, and then does so on its own node only. */
@@ -37,22 +41,26 @@ const REFUSED = unsupported(
  * `DELETE FROM pg_enum`, is replayed like a schema statement. Any other write to a catalog is refused at
  * COMMIT (catalog/sql/commit/catalog-writes.sql).
  */
-export function classifyWrite(node: Node): StatementKind {
-  const [schema, name] = ['schemaname', 'relname'].map((key) => text(child(node, 'relation'), key));
+export function classifyWrite(node: WriteStmt): StatementKind {
+  const { schemaname = 'pg_catalog', relname = '' } = node.relation ?? {};
   const setsStatistics = setsOnlyStatistics(node);
-  if (!CATALOGS.includes(name) || !['', 'pg_catalog'].includes(schema)) return setsStatistics ? SETS_STATISTICS : WRITE;
+  if (!CATALOGS.includes(relname) || schemaname !== 'pg_catalog') return setsStatistics ? SETS_STATISTICS : WRITE;
   // A large number of rows or pages is not the number of an object.
-  const judged = setsStatistics && !JSON.stringify(node).includes('"ParamRef"') ? { ...node, targetList: [] } : node;
-  if (!NOT_REPLAYABLE.test(JSON.stringify(judged))) return DDL;
+  const checked: WriteStmt = setsStatistics ? { ...node, targetList: [] } : node;
+  const isReplayable =
+    !contains(node, 'ParamRef') &&
+    !contains(checked, 'InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt') &&
+    !scalarsIn(checked).some((value) => POSSIBLE_OID.test(value));
+  if (isReplayable) return DDL;
   return setsStatistics ? SETS_STATISTICS : REFUSED;
 }
 
-function setsOnlyStatistics(node: Node): boolean {
-  const clauses = list(node, 'mergeWhenClauses').map((clause) => child(clause, 'MergeWhenClause'));
-  if (clauses.some((clause) => text(clause, 'commandType') !== 'CMD_UPDATE')) return false;
-  const targets = [node, ...clauses].flatMap((one) => list(one, 'targetList'));
-  return targets.length > 0 && targets.every((one) => STATISTICS.includes(text(child(one, 'ResTarget'), 'name')));
+function setsOnlyStatistics(node: WriteStmt): boolean {
+  const clauses = unwrapAll(node.mergeWhenClauses, 'MergeWhenClause');
+  if (clauses.some(({ commandType }) => commandType !== 'CMD_UPDATE')) return false;
+  const targets = [node, ...clauses].flatMap(({ targetList }) => unwrapAll(targetList, 'ResTarget'));
+  return targets.length > 0 && targets.every(({ name = '' }) => STATISTICS.includes(name));
 }
 
-export const classifyDo = (node: Node): StatementKind =>
-  [...descendants(node, 'String')].some((part) => IN_BODY.test(text(part, 'sval'))) ? REFUSED : MAYBE;
+export const classifyDo = (node: DoStmt): StatementKind =>
+  scalarsIn(node).some((part) => IN_BODY.test(part)) ? REFUSED : MAYBE;

@@ -1,3 +1,21 @@
+/**
+ * Classifies parsed statements: decides for each one how the session must handle it.
+ *
+ * To add a kind of statement:
+ *
+ * 1. Give its node type a rule in `RULES` below, or in `DDL_RULES` (ddl.ts) if it changes the schema. The compiler
+ *    requires a rule for every statement type of `@pgsql/types`. A type without a rule is refused at run time.
+ * 2. Let the rule return a `StatementKind` (kinds.ts). Only a new variant of that type needs a change in the session,
+ *    which starts at session/query/route.ts.
+ * 3. If the statement blocks the writers of a table, add its locks to table-locks.ts. If it fires no event trigger,
+ *    list it in catalog/nested-statement.ts. scopes/statements.ts assumes that an unlisted type may lock any row.
+ * 4. Add an example to test/unit/sql/replicated-statements.txt, or to docs/reference/statements.md if the statement is
+ *    not simply replicated. A schema statement also needs an example in test/unit/sql/classify.test.ts.
+ *
+ * Most queries never get here, because lexer.ts classifies them without parsing. A new form of SELECT, INSERT, UPDATE,
+ * DELETE or MERGE that needs special handling must make that lexer return `parse`.
+ */
+import type { CopyStmt, DeclareCursorStmt, ExplainStmt, VariableShowStmt } from '@pgsql/types';
 import { classifyLocks, RELEASED } from './advisory.ts';
 import type { HiddenLocks } from './advisory.ts';
 import { classifyDo, classifyWrite } from './catalog-writes.ts';
@@ -22,8 +40,8 @@ import { listenLater, unlistenLater } from './listening.ts';
 import type { Routine } from './lock-modes.ts';
 import { notify, withoutNotify } from './notify.ts';
 import type { Charset } from './grammar.ts';
-import { child, descendants, firstEntry, flag, list, parseBytes, text } from './parser.ts';
-import type { Node, RawStatement } from './parser.ts';
+import { parseBytes } from './parser.ts';
+import type { RawStatement } from './parser.ts';
 import { mayEndTransactions } from './procedure-text.ts';
 import { hasComputedBound, toldAfterwards } from './partition-bounds.ts';
 import { isTemporaryReleasing } from './releasing-routines.ts';
@@ -31,7 +49,18 @@ import { foreseeLocks } from './table-locks.ts';
 import { temporaryFunction } from './temporary-functions.ts';
 import { namesTemporarySchema, temporaryRelation } from './temporary-tables.ts';
 import { classifySet, classifyTransaction } from './transactions.ts';
-import { intoClause } from './without-rows.ts';
+import {
+  applyRule,
+  contains,
+  hasAnalyze,
+  intoClause,
+  scalarsIn,
+  statementIn,
+  unwrap,
+  type StatementNode,
+  type StatementRules,
+  type StatementType,
+} from './tree.ts';
 
 export interface Statement {
   readonly kind: StatementKind;
@@ -50,15 +79,14 @@ export interface Statement {
   readonly end: number;
 }
 
-const QUERIES = new Set(['SelectStmt', 'InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt']);
-
-type Rule = StatementKind | ((node: Node) => StatementKind);
+const QUERIES = new Set<StatementType>(['SelectStmt', 'InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt']);
 
 /** What becomes of a statement that is no DDL, by the name of its node in PostgreSQL's grammar. */
-const RULES: Readonly<Partial<Record<string, Rule>>> = {
+const RULES: StatementRules<StatementKind> = {
+  ...DDL_RULES,
   SelectStmt: (node) => {
     const into = intoClause(node);
-    return into === undefined ? MAYBE : fillTable(into, node);
+    return into === undefined ? MAYBE : fillTable(into, { SelectStmt: node });
   },
   InsertStmt: classifyWrite,
   UpdateStmt: classifyWrite,
@@ -76,12 +104,11 @@ const RULES: Readonly<Partial<Record<string, Rule>>> = {
   NotifyStmt: notify,
 
   PrepareStmt: LOCAL,
-  DeallocateStmt: (node) => ({
+  DeallocateStmt: ({ isall, name = '' }) => ({
     type: 'local',
-    forgets: flag(node, 'isall') ? { what: 'statements' } : { what: 'statement', name: text(node, 'name') },
+    forgets: isall ? { what: 'statements' } : { what: 'statement', name },
   }),
-  DiscardStmt: (node) =>
-    text(node, 'target') === 'DISCARD_ALL' ? { type: 'local', forgets: { what: 'everything' } } : LOCAL,
+  DiscardStmt: (node) => (node.target === 'DISCARD_ALL' ? { type: 'local', forgets: { what: 'everything' } } : LOCAL),
   DeclareCursorStmt: declareCursor,
   FetchStmt: LOCAL,
   ClosePortalStmt: LOCAL,
@@ -119,7 +146,7 @@ export function classify(
     ),
     locks: takesLocks(statement),
     query: QUERIES.has(statement.name),
-    ...(statement.name === 'ExecuteStmt' && { executes: asProtocolReads(text(statement.node, 'name'), charset) }),
+    ...(statement.name === 'ExecuteStmt' && { executes: asProtocolReads(statement.node.name ?? '', charset) }),
     setsReads: namesReads && READ_SETTINGS.test(bytes.toString('latin1', statement.start, statement.end)),
     start: statement.start,
     end: statement.end,
@@ -149,13 +176,13 @@ function classifyStatement(
   charset: Charset,
   hidden: HiddenLocks | undefined,
 ): StatementKind {
-  const { name, node } = statement;
-  const kind = byRule(name, node);
+  const { name } = statement;
+  const kind = byRule(statement);
   if (kind === TEMPORARY) return temporaryRelation(textOf(statement, sql, charset)) ?? kind;
   const ofSubscriptions = withEnabledSubscriptions(statement, () => textOf(statement, sql, charset));
   if (ofSubscriptions !== undefined) return ofSubscriptions;
   const instead = withoutNotify(statement, () => textOf(statement, sql, charset));
-  if (kind.type === 'ddl' && namesTemporarySchema(node)) {
+  if (kind.type === 'ddl' && namesTemporarySchema(statement)) {
     const definition = instead?.sql ?? textOf(statement, sql, charset);
     if (hidden !== undefined && isTemporaryReleasing(statement, definition, hidden.releasing)) return RELEASED;
     return temporaryFunction(definition) ?? OF_SESSION;
@@ -175,11 +202,11 @@ function classifyStatement(
 /** What set_config() does to that setting the session learns from the server's report, which must not be masked. */
 const asksReadOnly = (sql: string): boolean => /'default_transaction_read_only'/i.test(sql) && !/set_config/i.test(sql);
 
-function byRule(name: string, node: Node): StatementKind {
-  const rule = RULES[name] ?? DDL_RULES[name];
-  if (rule === undefined)
-    return unsupported(`${name} is not supported in a coordinated database`, 'Report it if you need this statement.');
-  return typeof rule === 'function' ? rule(node) : rule;
+function byRule(statement: StatementNode): StatementKind {
+  return (
+    applyRule(RULES, statement) ??
+    unsupported(`${statement.name} is not supported in a coordinated database`, 'Report it if you need this statement.')
+  );
 }
 
 /** The text of a DO block that may lock something; of a dynamic statement in it one sees at least the words. */
@@ -192,44 +219,40 @@ function takesLocks({ name, node }: RawStatement): boolean {
     case 'ExecuteStmt':
       return true;
     case 'DoStmt':
-      return [...descendants(node, 'String')].some((part) => LOCKING_BODY.test(text(part, 'sval')));
+      return scalarsIn(node).some((part) => LOCKING_BODY.test(part));
     default:
       return namesLocks(node);
   }
 }
 
 /** FOR UPDATE and the like. */
-const namesLocks = (node: Node): boolean => descendants(node, 'LockingClause').next().done !== true;
+const namesLocks = (node: object): boolean => contains(node, 'LockingClause');
 
 /** CURSOR_OPT_HOLD in parsenodes.h. */
 const HOLD = 0x20;
 
 const HOLDS_CURSOR: StatementKind = { type: 'local', forgets: { what: 'nothing' }, holdsCursor: true };
 
-function declareCursor(node: Node): StatementKind {
-  return ((node['options'] as number | undefined) ?? 0) & HOLD ? HOLDS_CURSOR : LOCAL;
+function declareCursor({ options = 0 }: DeclareCursorStmt): StatementKind {
+  return options & HOLD ? HOLDS_CURSOR : LOCAL;
 }
 
 const COPY_OUT: StatementKind = { type: 'read', runsQuery: true };
 
-function classifyCopy(node: Node): StatementKind {
-  if (flag(node, 'is_from')) return text(node, 'filename') === '' && !flag(node, 'is_program') ? COPY_IN : WRITE;
-  const query = child(node, 'query');
-  const [name, body] = firstEntry(query);
-  if (name === '') return COPY_OUT;
-  return name === 'SelectStmt' && !('withClause' in body) && !namesLocks(body) ? COPY_OUT : MAYBE;
+function classifyCopy(node: CopyStmt): StatementKind {
+  if (node.is_from) return (node.filename ?? '') === '' && !node.is_program ? COPY_IN : WRITE;
+  if (node.query === undefined) return COPY_OUT;
+  const select = unwrap(node.query, 'SelectStmt');
+  return select !== undefined && select.withClause === undefined && !namesLocks(select) ? COPY_OUT : MAYBE;
 }
 
 /** Without ANALYZE nothing is run. With it even CREATE TABLE AS is. */
-function classifyExplain(node: Node): StatementKind {
-  const analyzes = list(node, 'options').some((option) => text(child(option, 'DefElem'), 'defname') === 'analyze');
-  if (!analyzes) return READ;
-  const [name, body] = firstEntry(child(node, 'query'));
-  return byRule(name, body);
+function classifyExplain(node: ExplainStmt): StatementKind {
+  return hasAnalyze(node) ? byRule(statementIn(node.query)) : READ;
 }
 
-function classifyShow(node: Node): StatementKind {
-  const name = text(node, 'name').toLowerCase();
+function classifyShow(node: VariableShowStmt): StatementKind {
+  const name = node.name?.toLowerCase();
   return name === 'default_transaction_read_only' || name === 'transaction_read_only'
     ? { type: 'show-read-only', name }
     : READ;

@@ -1,16 +1,32 @@
+import type { Node, ObjectType, RangeVar, SelectStmt, TypeName } from '@pgsql/types';
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
-import { child, descendants, list, parse, text } from './parser.ts';
-import type { Node, RawStatement } from './parser.ts';
-import { namesIn, stringsOf } from './temporary-tables.ts';
-import { intoClause } from './without-rows.ts';
+import { parse } from './parser.ts';
+import type { RawStatement } from './parser.ts';
+import {
+  descendants,
+  fieldsOf,
+  intoClause,
+  isOneOf,
+  objectName,
+  objectTypeOf,
+  quotedName,
+  stringsOf,
+  unwrap,
+  unwrapAll,
+  type StatementNode,
+} from './tree.ts';
 
 /** Their names stand behind that of their table. */
-const PARTS = new Set(['RULE', 'TRIGGER', 'POLICY', 'COLUMN', 'TABCONSTRAINT'].map((type) => `OBJECT_${type}`));
-const ROUTINES = new Set(['OBJECT_FUNCTION', 'OBJECT_PROCEDURE', 'OBJECT_ROUTINE']);
+const PARTS: readonly ObjectType[] = [
+  'OBJECT_RULE',
+  'OBJECT_TRIGGER',
+  'OBJECT_POLICY',
+  'OBJECT_COLUMN',
+  'OBJECT_TABCONSTRAINT',
+];
+const ROUTINES: readonly ObjectType[] = ['OBJECT_FUNCTION', 'OBJECT_PROCEDURE', 'OBJECT_ROUTINE'];
 /** The grammar does not call the tables of these by the name of their type. */
-const WRITES = ['InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt'];
-/** Where a statement says of what kind its object is. */
-const KINDS = ['removeType', 'objtype', 'objectType', 'renameType'];
+const WRITES = ['InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt'] as const;
 
 /**
  * The relations that a schema statement changes, or makes something from: as SQL expressions for their object ids, null
@@ -25,18 +41,16 @@ export function concernedRelations(statement: string): string[] {
 function readRelations({ name, node }: RawStatement): string[] | undefined {
   switch (name) {
     case 'CreateStmt':
-      return [...descendants(node, 'TableLikeClause')].map((like) => ofRelation(child(like, 'relation')));
+      return [...descendants(node, 'TableLikeClause')].map((like) => ofRelation(like.relation));
     case 'CreateFunctionStmt': {
-      const parameters = [...descendants(node, 'FunctionParameter')].map((one) => child(one, 'argType'));
-      const inBody = [...descendants(node['sql_body'], 'RangeVar')].map(ofRelation);
-      const changed = WRITES.flatMap((type) => [...descendants(node['sql_body'], type)]).map((one) =>
-        child(one, 'relation'),
-      );
-      return [...[...parameters, child(node, 'returnType')].map(ofRowType), ...inBody, ...changed.map(ofRelation)];
+      const parameters = [...descendants(node, 'FunctionParameter')].map((one) => one.argType);
+      const inBody = [...descendants(node.sql_body, 'RangeVar')].map(ofRelation);
+      const changed = WRITES.flatMap((type) => [...descendants(node.sql_body, type)]).map((one) => one.relation);
+      return [...[...parameters, node.returnType].map(ofRowType), ...inBody, ...changed.map(ofRelation)];
     }
     case 'ViewStmt':
     case 'CreateTableAsStmt':
-      return queried(node['query']);
+      return queried(node.query);
     case 'SelectStmt':
       return intoClause(node) === undefined ? [] : queried(node);
     default:
@@ -45,36 +59,36 @@ function readRelations({ name, node }: RawStatement): string[] | undefined {
 }
 
 /** A WITH query hides a relation of its name. */
-function queried(query: unknown): string[] {
-  const hidden = [...descendants(query, 'CommonTableExpr')].map((one) => text(one, 'ctename'));
-  const inner = [...descendants(query, 'CommonTableExpr')].flatMap((one) => [...descendants(one, 'RangeVar')]);
-  const isHidden = (one: Node): boolean =>
-    text(one, 'schemaname') === '' && hidden.includes(text(one, 'relname')) && !inner.includes(one);
+function queried(query: Node | SelectStmt | undefined): string[] {
+  const withQueries = [...descendants(query, 'CommonTableExpr')];
+  const hidden = withQueries.map(({ ctename }) => ctename);
+  const inner = [...descendants(withQueries, 'RangeVar')];
+  const isHidden = (one: RangeVar): boolean =>
+    one.schemaname === undefined && hidden.includes(one.relname) && !inner.includes(one);
   return [...descendants(query, 'RangeVar')].filter((one) => !isHidden(one)).map(ofRelation);
 }
 
-function changedRelations({ name, node }: RawStatement): string[] {
-  const wrapped = [...list(node, 'objects'), ...list(node, 'relations'), child(node, 'object')];
-  const kinds = KINDS.map((key) => text(node, key));
-  if (kinds.some((kind) => ROUTINES.has(kind)))
-    return [...wrapped, { ObjectWithArgs: child(node, 'func') }].map((one) => ofFunction(namesIn(one).at(-1)));
-  if (name === 'ReindexStmt' && text(node, 'kind') === 'REINDEX_OBJECT_SCHEMA') return [ofSchema(text(node, 'name'))];
-  if (name === 'AlterStatsStmt') return [ofStatistics(stringsOf(list(node, 'defnames')))];
-  if (kinds.includes('OBJECT_STATISTIC_EXT')) return wrapped.map((one) => ofStatistics(namesIn(one)));
-  const vacuumed = list(node, 'rels').map((one) => child(child(one, 'VacuumRelation'), 'relation'));
-  const relations = [...['relation', 'table'].map((key) => child(node, key)), ...vacuumed];
-  const isPart = kinds.some((kind) => PARTS.has(kind));
-  const named = wrapped.flatMap((one) => {
-    const names = isPart ? namesIn(one).slice(0, -1) : namesIn(one);
-    return names.length === 0 ? [child(one, 'RangeVar')] : [{ relname: names.at(-1), schemaname: names.at(-2) ?? '' }];
+function changedRelations(statement: StatementNode): string[] {
+  const { name, node } = statement;
+  if (name === 'ReindexStmt' && node.kind === 'REINDEX_OBJECT_SCHEMA') return [ofSchema(node.name ?? '')];
+  if (name === 'AlterStatsStmt') return [ofStatistics(stringsOf(node.defnames))];
+  if (name === 'AlterFunctionStmt') return [ofFunction(stringsOf(node.func?.objname).at(-1))];
+  if (name === 'VacuumStmt') return unwrapAll(node.rels, 'VacuumRelation').map((one) => ofRelation(one.relation));
+  const { objects = [], relations = [], object, relation, table } = fieldsOf(statement);
+  const targets = [...objects, ...relations, object];
+  const type = objectTypeOf(statement);
+  const isPart = isOneOf(type, PARTS);
+  if (isOneOf(type, ROUTINES)) return targets.map((target) => ofFunction(objectName(target).at(-1)));
+  if (type === 'OBJECT_STATISTIC_EXT') return targets.map((target) => ofStatistics(objectName(target)));
+  const named = targets.map((target): RangeVar | undefined => {
+    const names = objectName(target).slice(0, isPart ? -1 : undefined);
+    return names.length === 0 ? unwrap(target, 'RangeVar') : { relname: names.at(-1), schemaname: names.at(-2) };
   });
-  return [...relations, ...named].map(ofRelation);
+  return [relation, table, ...named].map(ofRelation);
 }
 
-function ofRelation(relation: Node): string {
-  const [schema, name] = [text(relation, 'schemaname'), text(relation, 'relname')];
-  if (name === '') return '';
-  return `pg_catalog.to_regclass(${plainLiteral(schema === '' ? quote(name) : `${quote(schema)}.${quote(name)}`)})`;
+function ofRelation(relation: RangeVar | undefined): string {
+  return relation?.relname ? `pg_catalog.to_regclass(${plainLiteral(quotedName(relation))})` : '';
 }
 
 /** One relation stands for all of the session's temporary schema. */
@@ -84,8 +98,8 @@ function ofSchema(name: string): string {
   return `(SELECT pg_catalog.min(r.oid) FROM pg_catalog.pg_class r WHERE r.relnamespace OPERATOR(pg_catalog.=) ${schema})`;
 }
 
-function ofRowType(type: Node): string {
-  const names = stringsOf(list(type, 'names'));
+function ofRowType(type: TypeName | undefined): string {
+  const names = stringsOf(type?.names);
   const isTemporary = names.length === 1 || (names.length === 2 && names[0] === 'pg_temp');
   return isTemporary ? ofRelation({ schemaname: names.at(-2), relname: names.at(-1) }) : '';
 }

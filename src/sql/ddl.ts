@@ -1,4 +1,15 @@
-import { plainLiteral, quote } from '../runtime/sql-text.ts';
+import type {
+  AlterTableMoveAllStmt,
+  AlterTableStmt,
+  CreateSchemaStmt,
+  CreateStmt,
+  IntoClause,
+  Node,
+  ObjectType,
+  RangeVar,
+  RefreshMatViewStmt,
+} from '@pgsql/types';
+import { plainLiteral } from '../runtime/sql-text.ts';
 import type { StatementKind } from './kinds.ts';
 import {
   createDatabaseJob,
@@ -12,11 +23,19 @@ import { alterEventTrigger } from './event-triggers.ts';
 import { createIndexJob, detachJob, dropIndexJob } from './jobs.ts';
 import { asJob, DDL, LOCAL_COMMIT, TRUNCATE, unsupported, WRITE } from './kinds.ts';
 import { dropOfOwn } from './own-objects.ts';
-import { child, descendants, firstEntry, flag, list, text } from './parser.ts';
-import type { Node } from './parser.ts';
 import { perform } from './perform.ts';
 import { alterSubscription, createSubscription, dropSubscription } from './subscriptions.ts';
 import { callsTemporary } from './temporary-tables.ts';
+import {
+  applyRule,
+  contains,
+  quotedName,
+  statementIn,
+  tagged,
+  unwrap,
+  unwrapAll,
+  type StatementRules,
+} from './tree.ts';
 
 /** Marks what temporary-tables.ts makes. As a refusal it is left under EXPLAIN, of which no event trigger hears. */
 export const TEMPORARY = unsupported(
@@ -33,17 +52,10 @@ const LABEL = unsupported(
 );
 
 /**
- * What ALTER, GRANT and COMMENT may name and the other nodes are not given as a statement: they hear of large objects
- * at the end of the transaction (catalog/sql/large-objects/capture.sql).
+ * Classifies a statement that can name many types of object. A statement about a large object is not replayed: the
+ * other nodes receive those changes at the end of the transaction (catalog/sql/large-objects.ts).
  */
-const OBJECTS: Readonly<Partial<Record<string, StatementKind>>> = {
-  OBJECT_LARGEOBJECT: WRITE,
-};
-
-const byObject =
-  (key: string) =>
-  (node: Node): StatementKind =>
-    OBJECTS[text(node, key)] ?? DDL;
+const byObject = (type: ObjectType | undefined): StatementKind => (type === 'OBJECT_LARGEOBJECT' ? WRITE : DDL);
 
 /** A schema statement that the event triggers describe. The client may have set what says that it was announced. */
 const UNANNOUNCED: StatementKind = {
@@ -53,28 +65,25 @@ const UNANNOUNCED: StatementKind = {
   prelude: `SET LOCAL multimaster.ddl = ''`,
 };
 
-type Rule = StatementKind | ((node: Node) => StatementKind);
-
 /**
  * What becomes of a schema statement, by the name of its node in PostgreSQL's grammar. One that is not here and nowhere
  * else in this folder either is refused: a new kind of statement must be thought about first.
  */
-export const DDL_RULES: Readonly<Partial<Record<string, Rule>>> = {
+export const DDL_RULES = {
   CreateStmt: createTable,
   AlterTableStmt: alterTable,
-  DropStmt: (node) =>
-    flag(node, 'concurrent') ? asJob(dropIndexJob(node)) : (dropOfOwn(node) ?? byObject('removeType')(node)),
+  DropStmt: (node) => (node.concurrent ? asJob(dropIndexJob(node)) : (dropOfOwn(node) ?? byObject(node.removeType))),
   RenameStmt: (node) =>
-    text(node, 'renameType') === 'OBJECT_DATABASE' ? asJob(renameDatabaseJob(node)) : byObject('renameType')(node),
-  AlterObjectSchemaStmt: byObject('objectType'),
-  AlterOwnerStmt: byObject('objectType'),
-  AlterObjectDependsStmt: byObject('objectType'),
-  CommentStmt: byObject('objtype'),
-  SecLabelStmt: (node) => (text(node, 'objtype') === 'OBJECT_LARGEOBJECT' ? LABEL : DDL),
-  GrantStmt: byObject('objtype'),
-  IndexStmt: (node) => (flag(node, 'concurrent') ? asJob(createIndexJob(node)) : DDL),
-  ViewStmt: (node) => (isTemporary(child(node, 'view')) ? TEMPORARY : DDL),
-  CreateTableAsStmt: createFromQuery,
+    node.renameType === 'OBJECT_DATABASE' ? asJob(renameDatabaseJob(node)) : byObject(node.renameType),
+  AlterObjectSchemaStmt: (node) => byObject(node.objectType),
+  AlterOwnerStmt: (node) => byObject(node.objectType),
+  AlterObjectDependsStmt: (node) => byObject(node.objectType),
+  CommentStmt: (node) => byObject(node.objtype),
+  SecLabelStmt: (node) => (node.objtype === 'OBJECT_LARGEOBJECT' ? LABEL : DDL),
+  GrantStmt: (node) => byObject(node.objtype),
+  IndexStmt: (node) => (node.concurrent ? asJob(createIndexJob(node)) : DDL),
+  ViewStmt: (node) => (isTemporary(node.view) ? TEMPORARY : DDL),
+  CreateTableAsStmt: (node) => fillTable(node.into, node.query),
   CreateSchemaStmt: createSchema,
   RefreshMatViewStmt: refresh,
 
@@ -118,7 +127,7 @@ export const DDL_RULES: Readonly<Partial<Record<string, Rule>>> = {
   ReassignOwnedStmt: DDL,
   DropOwnedStmt: DDL,
 
-  CreateSeqStmt: (node) => (isTemporary(child(node, 'sequence')) ? TEMPORARY : DDL),
+  CreateSeqStmt: (node) => (isTemporary(node.sequence) ? TEMPORARY : DDL),
   AlterSeqStmt: DDL,
   CreateTableSpaceStmt: (node) => asJob(createTablespaceJob(node)),
   DropTableSpaceStmt: (node) => asJob(dropTablespaceJob(node)),
@@ -135,7 +144,7 @@ export const DDL_RULES: Readonly<Partial<Record<string, Rule>>> = {
   AlterDatabaseRefreshCollStmt: DDL,
   /** Each server has a configuration of its own, as it has a machine of its own. */
   AlterSystemStmt: LOCAL_COMMIT,
-  CreateEventTrigStmt: (node) => (text(node, 'eventname') === 'login' ? LOGIN_TRIGGER : DDL),
+  CreateEventTrigStmt: (node) => (node.eventname === 'login' ? LOGIN_TRIGGER : DDL),
   AlterEventTrigStmt: alterEventTrigger,
   CreatePublicationStmt: DDL,
   AlterPublicationStmt: DDL,
@@ -143,7 +152,7 @@ export const DDL_RULES: Readonly<Partial<Record<string, Rule>>> = {
   AlterSubscriptionStmt: alterSubscription,
   DropSubscriptionStmt: dropSubscription,
   CreateAmStmt: DDL,
-  CreateForeignTableStmt: (node) => createTable(child(node, 'base')),
+  CreateForeignTableStmt: (node) => createTable(node.base),
   CreateForeignServerStmt: DDL,
   AlterForeignServerStmt: DDL,
   CreateFdwStmt: DDL,
@@ -153,20 +162,18 @@ export const DDL_RULES: Readonly<Partial<Record<string, Rule>>> = {
   DropUserMappingStmt: DDL,
   /** Not announced: see catalog/sql/ddl/imported-tables.sql. */
   ImportForeignSchemaStmt: UNANNOUNCED,
-};
+} satisfies Partial<StatementRules<StatementKind>>;
 
-/** See catalog/sql/ddl/refresh.sql. */
-function refresh(node: Node): StatementKind {
-  if (!flag(node, 'concurrent') || flag(node, 'skipData')) return DDL;
-  const [schema, name] = ['schemaname', 'relname'].map((key) => text(child(node, 'relation'), key));
-  const view = schema === '' ? quote(name) : `${quote(schema)}.${quote(name)}`;
+/** See catalog/sql/refresh.ts. */
+function refresh(node: RefreshMatViewStmt): StatementKind {
+  if (!node.concurrent || node.skipData) return DDL;
   // By way of text, so that a prepared statement looks the name up whenever it runs.
-  const relation = `${plainLiteral(view)}::pg_catalog.text::pg_catalog.regclass`;
+  const relation = `${plainLiteral(quotedName(node.relation))}::pg_catalog.text::pg_catalog.regclass`;
   const sql = perform(`multimaster.refresh_concurrently(${relation}, pg_catalog.current_setting('search_path'))`);
   return { ...TRUNCATE, instead: { sql, tag: 'REFRESH MATERIALIZED VIEW' } };
 }
 
-const MOVED: Readonly<Partial<Record<string, string>>> = {
+const MOVED: Readonly<Partial<Record<ObjectType, string>>> = {
   OBJECT_TABLE: 'ALTER TABLE',
   OBJECT_INDEX: 'ALTER INDEX',
   OBJECT_MATVIEW: 'ALTER MATERIALIZED VIEW',
@@ -176,33 +183,30 @@ const MOVED: Readonly<Partial<Record<string, string>>> = {
  * See catalog/sql/ddl/move-all.sql. Where NOWAIT is given, it waits no longer than for any other lock that is about to
  * be free.
  */
-function moveAll(node: Node): StatementKind {
-  const command = MOVED[text(node, 'objtype')] ?? 'ALTER TABLE';
-  const names = ['orig_tablespacename', 'new_tablespacename'].map((key) => plainLiteral(text(node, key)));
-  const owners = list(node, 'roles').map((wrapped) => {
-    const role = child(wrapped, 'RoleSpec');
-    if (text(role, 'roletype') === 'ROLESPEC_CSTRING') return plainLiteral(text(role, 'rolename'));
-    return text(role, 'roletype') === 'ROLESPEC_SESSION_USER' ? 'session_user' : 'current_user';
+function moveAll(node: AlterTableMoveAllStmt): StatementKind {
+  const command = (node.objtype && MOVED[node.objtype]) ?? 'ALTER TABLE';
+  const names = [node.orig_tablespacename, node.new_tablespacename].map((name = '') => plainLiteral(name));
+  const owners = unwrapAll(node.roles, 'RoleSpec').map(({ roletype, rolename = '' }) => {
+    if (roletype === 'ROLESPEC_CSTRING') return plainLiteral(rolename);
+    return roletype === 'ROLESPEC_SESSION_USER' ? 'session_user' : 'current_user';
   });
   const of = owners.length === 0 ? 'NULL' : `ARRAY[${owners.join(', ')}]::pg_catalog.text[]`;
   const sql = perform(
-    `multimaster.move_all(${plainLiteral(command)}, ${names.join(', ')}, ${of}, ${flag(node, 'nowait')})`,
+    `multimaster.move_all(${plainLiteral(command)}, ${names.join(', ')}, ${of}, ${node.nowait ?? false})`,
   );
   return { ...TRUNCATE, instead: { sql, tag: command } };
 }
 
-const isTemporary = (relation: Node): boolean =>
-  text(relation, 'relpersistence') === 't' || text(relation, 'schemaname') === 'pg_temp';
+const isTemporary = ({ relpersistence, schemaname }: RangeVar = {}): boolean =>
+  relpersistence === 't' || schemaname === 'pg_temp';
 
-function createTable(node: Node): StatementKind {
-  return isTemporary(child(node, 'relation')) ? TEMPORARY : DDL;
+function createTable({ relation }: CreateStmt = {}): StatementKind {
+  return isTemporary(relation) ? TEMPORARY : DDL;
 }
 
-function createSchema(node: Node): StatementKind {
-  for (const element of list(node, 'schemaElts')) {
-    const [name, body] = firstEntry(element);
-    const rule = DDL_RULES[name] ?? DDL;
-    const kind = typeof rule === 'function' ? rule(body) : rule;
+function createSchema({ schemaElts = [] }: CreateSchemaStmt): StatementKind {
+  for (const element of schemaElts) {
+    const kind = applyRule<StatementKind>(DDL_RULES, statementIn(element)) ?? DDL;
     // PostgreSQL's own error is the answer.
     if (kind === TEMPORARY) return WRITE;
     if (kind.type !== 'ddl') return kind;
@@ -210,38 +214,21 @@ function createSchema(node: Node): StatementKind {
   return DDL;
 }
 
-function createFromQuery(node: Node): StatementKind {
-  return fillTable(child(node, 'into'), child(node, 'query'));
-}
-
 /**
  * CREATE TABLE … AS and SELECT … INTO: the rows travel as rows; see without-rows.ts. The other nodes lack the
  * client's parameters, prepared statements and temporary functions: what is made with those is not announced, so the
  * event triggers describe it to them.
  */
-export function fillTable(into: Node, query: Node): StatementKind {
-  if (isTemporary(child(into, 'rel'))) return TEMPORARY;
-  const isOfClient = 'ExecuteStmt' in query || descendants(query, 'ParamRef').next().done !== true;
+export function fillTable(into: IntoClause | undefined, query: Node | undefined): StatementKind {
+  if (isTemporary(into?.rel)) return TEMPORARY;
+  const isOfClient = tagged(query).name === 'ExecuteStmt' || contains(query, 'ParamRef');
   return isOfClient || callsTemporary(query) ? UNANNOUNCED : DDL;
 }
 
-function alterTable(node: Node): StatementKind {
-  const object = OBJECTS[text(node, 'objtype')];
-  if (object !== undefined) return object;
-  for (const wrapped of list(node, 'cmds')) {
-    const kind = alterCommand(child(wrapped, 'AlterTableCmd'), node);
-    if (kind !== undefined) return kind;
+function alterTable(node: AlterTableStmt): StatementKind {
+  for (const { subtype, def } of unwrapAll(node.cmds, 'AlterTableCmd')) {
+    const partition = unwrap(def, 'PartitionCmd');
+    if (subtype === 'AT_DetachPartition' && partition?.concurrent) return asJob(detachJob(node, partition));
   }
   return DDL;
-}
-
-function alterCommand(command: Node, table: Node): StatementKind | undefined {
-  switch (text(command, 'subtype')) {
-    case 'AT_DetachPartition': {
-      const partition = child(child(command, 'def'), 'PartitionCmd');
-      return flag(partition, 'concurrent') ? asJob(detachJob(table, partition)) : undefined;
-    }
-    default:
-      return undefined;
-  }
 }

@@ -1,8 +1,9 @@
+import type { SelectStmt } from '@pgsql/types';
 import { quote } from '../runtime/sql-text.ts';
 import type { StatementKind } from './kinds.ts';
-import { child, descendants, list, parse, text } from './parser.ts';
-import type { Node, RawStatement } from './parser.ts';
-import { stringsOf } from './temporary-tables.ts';
+import { parse } from './parser.ts';
+import type { RawStatement } from './parser.ts';
+import { descendants, stringsOf, unwrap, unwrapAll } from './tree.ts';
 
 export const SUBENABLED = 'subenabled';
 const REFERENCE = /^(?:(?:"[^"]*"|\w+)\s*\.\s*)*(?:"subenabled"|subenabled)/i;
@@ -18,15 +19,14 @@ export function withEnabledSubscriptions(
   const table = name === 'SelectStmt' ? onlySubscriptions(node) : undefined;
   if (table === undefined) return undefined;
   let sql = Buffer.from(textOf());
-  const query = parse(sql.toString())?.at(0)?.node ?? {};
-  const placeOf = (reference: Node): number => Number(reference['location'] ?? 0);
-  const unnamed = list(query, 'targetList')
-    .map((target) => child(target, 'ResTarget'))
-    .filter((target) => text(target, 'name') === '')
-    .map((target) => placeOf(child(child(target, 'val'), 'ColumnRef')));
-  const places = [...descendants(query, 'ColumnRef')]
-    .filter((reference) => stringsOf(list(reference, 'fields')).at(-1) === SUBENABLED)
-    .map(placeOf);
+  const query = parse(sql.toString())?.at(0);
+  if (query?.name !== 'SelectStmt') return undefined;
+  const unnamed = unwrapAll(query.node.targetList, 'ResTarget')
+    .filter((target) => target.name === undefined)
+    .map(({ val }) => unwrap(val, 'ColumnRef')?.location);
+  const places = [...descendants(query.node, 'ColumnRef')]
+    .filter((reference) => stringsOf(reference.fields).at(-1) === SUBENABLED)
+    .map(({ location = 0 }) => location);
   if (places.length === 0) return undefined;
   for (const at of places.sort((a, b) => b - a)) {
     const written = REFERENCE.exec(sql.toString('utf8', at))?.[0];
@@ -38,10 +38,9 @@ export function withEnabledSubscriptions(
 }
 
 /** What the query calls pg_subscription, if that is all it has behind FROM, and it gives rows and locks none. */
-function onlySubscriptions(node: Node): string | undefined {
-  const from = list(node, 'fromClause');
-  const table = child(from.at(0) ?? {}, 'RangeVar');
-  if (from.length !== 1 || text(table, 'relname') !== 'pg_subscription') return undefined;
-  if (['intoClause', 'lockingClause', 'withClause'].some((clause) => clause in node)) return undefined;
-  return quote(text(child(table, 'alias'), 'aliasname') || 'pg_subscription');
+function onlySubscriptions(select: SelectStmt): string | undefined {
+  const table = select.fromClause?.length === 1 ? unwrap(select.fromClause[0], 'RangeVar') : undefined;
+  if (table?.relname !== 'pg_subscription') return undefined;
+  if (select.intoClause || select.lockingClause || select.withClause) return undefined;
+  return quote(table.alias?.aliasname ?? table.relname);
 }

@@ -1,8 +1,7 @@
+import type { AlterEventTrigStmt } from '@pgsql/types';
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
 import { DDL, unsupported } from './kinds.ts';
 import type { StatementKind } from './kinds.ts';
-import { text } from './parser.ts';
-import type { Node } from './parser.ts';
 
 const TAG = 'ALTER EVENT TRIGGER';
 /** The names in catalog/sql/triggers/event-triggers.ts. */
@@ -23,10 +22,9 @@ export const keptAsNotice = (name: string, clause: string): string =>
  * No event trigger may fire on replay: its work is in the replayed transaction already. A client's schema statements
  * fire the enabled ones whatever its session_replication_role, so ENABLE does all that ENABLE ALWAYS asks for.
  */
-export function alterEventTrigger(node: Node): StatementKind {
-  const name = text(node, 'trigname');
+export function alterEventTrigger({ trigname: name = '', tgenabled = '' }: AlterEventTrigStmt): StatementKind {
   if (OWN_NAME.test(name)) return OF_PROXY;
-  const clause = KEPT_AS[text(node, 'tgenabled')];
+  const clause = KEPT_AS[tgenabled];
   if (clause === undefined) return DDL;
   const body = `BEGIN ${TAG} ${quote(name)} ${clause}; ${keptAsNotice(plainLiteral(name), plainLiteral(clause))}; END`;
   return { type: 'ddl', instead: { sql: `DO ${plainLiteral(body)}`, tag: TAG } };

@@ -1,5 +1,6 @@
 import { readFile } from 'node:fs/promises';
 import { createRequire } from 'node:module';
+import type { ParseResult } from '@pgsql/types';
 import make from 'libpg-query/wasm/libpg-query.js';
 import type { PgQueryModule } from 'libpg-query/wasm/libpg-query.js';
 
@@ -11,14 +12,6 @@ export class GrammarFailure extends Error {}
 
 /** A fault of the text, such as a quote that does not end, which PostgreSQL's own lexer will find as well. */
 export class LexicalError extends GrammarFailure {}
-
-export interface RawTree {
-  readonly stmts?: readonly {
-    readonly stmt?: Readonly<Record<string, unknown>>;
-    readonly stmt_location?: number;
-    readonly stmt_len?: number;
-  }[];
-}
 
 /** A word, a constant, a sign or a comment. Offsets count bytes. */
 export interface RawToken {
@@ -60,7 +53,7 @@ export class Grammar {
   }
 
   /** The tree of a text; undefined where the grammar refuses it. Throws GrammarFailure. */
-  parse(text: Uint8Array, charset: Charset): RawTree | undefined {
+  parse(text: Uint8Array, charset: Charset): ParseResult | undefined {
     const tree = this.#guarded((module) => readTree(module, text, charset));
     // It may have lost its mind without a word.
     if (tree === undefined) this.#check();
@@ -170,8 +163,8 @@ function withResult<Result>(
   return used;
 }
 
-const readTree = (module: PgQueryModule, text: Uint8Array, charset: Charset): RawTree | undefined =>
-  withResult(module, text, (tree) => JSON.parse(readString(module, tree, charset)) as RawTree);
+const readTree = (module: PgQueryModule, text: Uint8Array, charset: Charset): ParseResult | undefined =>
+  withResult(module, text, (tree) => JSON.parse(readString(module, tree, charset)) as ParseResult);
 
 function readString(module: PgQueryModule, pointer: number, charset: Charset): string {
   if (pointer === 0) throw new Error('no answer');

@@ -1,6 +1,8 @@
+import type { A_Const, IndexStmt } from '@pgsql/types';
 import { quote } from '../runtime/sql-text.ts';
 import { GrammarFailure } from './grammar.ts';
-import { child, descendants, flag, list, parse, text, type Node, type RawStatement } from './parser.ts';
+import { parse, type RawStatement } from './parser.ts';
+import { descendants, stringsOf, unwrap, unwrapAll } from './tree.ts';
 
 /** What decides whether the parse analysis of a CREATE INDEX can run a user's function. */
 export interface IndexStatement {
@@ -28,32 +30,32 @@ export function readIndexStatement(sql: string): IndexStatement | undefined {
   }
   if (statements?.length !== 1 || statements[0].name !== 'IndexStmt') return undefined;
   const { node } = statements[0];
-  const relation = child(node, 'relation');
-  const strings = [...descendants(node, 'A_Const')].filter((constant) => 'sval' in constant);
+  const strings = [...descendants(node, 'A_Const')].filter((constant) => constant.sval !== undefined);
   const types = typesOfConstants(node);
   const known = strings.flatMap((constant) => types.get(constant) ?? []);
   return {
-    schema: text(relation, 'schemaname'),
-    table: text(relation, 'relname'),
-    ifNotExists: flag(node, 'if_not_exists'),
-    hasExpressions: 'whereClause' in node || [...descendants(node, 'IndexElem')].some((element) => 'expr' in element),
+    schema: node.relation?.schemaname ?? '',
+    table: node.relation?.relname ?? '',
+    ifNotExists: node.if_not_exists ?? false,
+    hasExpressions:
+      node.whereClause !== undefined || [...descendants(node, 'IndexElem')].some(({ expr }) => expr !== undefined),
     hasStrings: strings.length > 0,
     types: known.length === strings.length ? [...new Set(known)] : undefined,
   };
 }
 
-function typesOfConstants(statement: Node): Map<Node, string> {
-  const types = new Map<Node, string>();
+function typesOfConstants(statement: IndexStmt): Map<A_Const | undefined, string> {
+  const types = new Map<A_Const | undefined, string>();
   for (const cast of descendants(statement, 'TypeCast')) {
-    const names = list(child(cast, 'typeName'), 'names').map((part) => text(child(part, 'String'), 'sval'));
+    const names = stringsOf(cast.typeName?.names);
     const qualified = names.length === 1 ? ['pg_catalog', ...names] : names;
-    types.set(child(child(cast, 'arg'), 'A_Const'), qualified.map(quote).join('.'));
+    types.set(unwrap(cast.arg, 'A_Const'), qualified.map(quote).join('.'));
   }
   // The grammar turns the keywords of EXTRACT and NORMALIZE into strings. No such function is polymorphic.
   for (const call of descendants(statement, 'FuncCall'))
-    if (text(call, 'funcformat') === 'COERCE_SQL_SYNTAX')
-      for (const argument of list(call, 'args')) types.set(child(argument, 'A_Const'), 'pg_catalog.text');
+    if (call.funcformat === 'COERCE_SQL_SYNTAX')
+      for (const argument of unwrapAll(call.args, 'A_Const')) types.set(argument, 'pg_catalog.text');
   for (const call of descendants(statement, 'JsonFuncExpr'))
-    types.set(child(child(call, 'pathspec'), 'A_Const'), 'pg_catalog.jsonpath');
+    types.set(unwrap(call.pathspec, 'A_Const'), 'pg_catalog.jsonpath');
   return types;
 }

@@ -1,7 +1,16 @@
+import type {
+  AlterTableStmt,
+  ClusterStmt,
+  DefElem,
+  DropStmt,
+  IndexStmt,
+  PartitionCmd,
+  ReindexStmt,
+  VacuumStmt,
+} from '@pgsql/types';
 import { scan } from './parser.ts';
-import { child, flag, list, text } from './parser.ts';
-import type { Node } from './parser.ts';
 import { quote } from '../runtime/sql-text.ts';
+import { objectName, quotedName, stringOf, stringsOf, unwrap, unwrapAll } from './tree.ts';
 
 /**
  * What PostgreSQL runs in no transaction block, or commits on its way, and what rewrites tables: no such statement can
@@ -104,94 +113,81 @@ export interface JobStatement {
 export const commitsOnItsWay = ({ action, tag, sweep }: JobStatement): boolean =>
   ['create-index', 'reindex', 'detach-partition'].includes(action) || tag === 'VACUUM' || sweep !== undefined;
 
-const qualified = (relation: Node): string =>
-  [text(relation, 'schemaname'), text(relation, 'relname')].filter(Boolean).map(quote).join('.');
-
-const names = (object: Node): string =>
-  list(child(object, 'List'), 'items')
-    .map((part) => quote(text(child(part, 'String'), 'sval')))
-    .join('.');
-
-export function createIndexJob(node: Node): JobStatement {
-  const name = text(node, 'idxname');
-  const target = qualified(child(node, 'relation'));
+export function createIndexJob(node: IndexStmt): JobStatement {
+  const name = node.idxname ?? '';
+  const target = quotedName(node.relation);
   return { action: 'create-index', tag: 'CREATE INDEX', target, ...(name !== '' && { name }), inBlocks: false };
 }
 
-export function dropIndexJob(node: Node): JobStatement {
-  const [object = {}] = list(node, 'objects');
-  return { action: 'drop-index', tag: 'DROP INDEX', target: names(object), inBlocks: false };
+export function dropIndexJob({ objects }: DropStmt): JobStatement {
+  const target = objectName(objects?.at(0)).map(quote).join('.');
+  return { action: 'drop-index', tag: 'DROP INDEX', target, inBlocks: false };
 }
 
-export function detachJob(table: Node, command: Node): JobStatement {
-  const target = qualified(child(table, 'relation'));
-  const name = qualified(child(command, 'name'));
+export function detachJob(table: AlterTableStmt, command: PartitionCmd): JobStatement {
+  const target = quotedName(table.relation);
+  const name = quotedName(command.name);
   return { action: 'detach-partition', tag: 'ALTER TABLE', target, name, inBlocks: false };
 }
 
 /** Whether an option of VACUUM and the like is on: there without a value, or with one that says so. */
-function isOn(options: readonly Node[], name: string): boolean {
-  const option = options.map((one) => child(one, 'DefElem')).findLast((one) => text(one, 'defname') === name);
+function isOn(options: readonly DefElem[], name: string): boolean {
+  const option = options.findLast(({ defname }) => defname === name);
   if (option === undefined) return false;
-  const value = child(option, 'arg');
-  const word = text(child(value, 'String'), 'sval').toLowerCase();
-  const isZero = 'Integer' in value && child(value, 'Integer')['ival'] === undefined;
-  return !isZero && !['off', 'false', 'no', '0'].includes(word);
+  const integer = unwrap(option.arg, 'Integer');
+  if (integer !== undefined) return (integer.ival ?? 0) !== 0;
+  return !['off', 'false', 'no', '0'].includes(stringOf(option.arg).toLowerCase());
 }
 
 /** Options as they are written, but those that are left out. */
-function written(options: readonly Node[], without: readonly string[] = []): string {
-  const parts = options.flatMap((wrapped) => {
-    const option = child(wrapped, 'DefElem');
-    const name = text(option, 'defname');
-    if (without.includes(name)) return [];
-    const value = child(option, 'arg');
-    const word = text(child(value, 'String'), 'sval');
-    const number = child(value, 'Integer')['ival'];
-    const shown = 'Integer' in value ? String(Number(number ?? 0)) : word === '' ? '' : quote(word);
-    return [`${name} ${shown}`.trim()];
+function written(options: readonly DefElem[], without: readonly string[] = []): string {
+  const parts = options.flatMap(({ defname = '', arg }) => {
+    if (without.includes(defname)) return [];
+    const [integer, word] = [unwrap(arg, 'Integer'), stringOf(arg)];
+    if (integer !== undefined) return `${defname} ${integer.ival ?? 0}`;
+    return word === '' ? defname : `${defname} ${quote(word)}`;
   });
   return parts.length === 0 ? '' : ` (${parts.join(', ')})`;
 }
 
 /** Undefined for ANALYZE, and for VACUUM without FULL: both concern one server only. But see `parallel-vacuum.ts`. */
-export function vacuumJob(node: Node): JobStatement | undefined {
-  const options = list(node, 'options');
+export function vacuumJob(node: VacuumStmt): JobStatement | undefined {
+  const options = unwrapAll(node.options, 'DefElem');
   const isFull = isOn(options, 'full');
-  if (!flag(node, 'is_vacuumcmd') || !(isFull || isOn(options, 'parallel'))) return undefined;
+  if (!node.is_vacuumcmd || !(isFull || isOn(options, 'parallel'))) return undefined;
   const each = `VACUUM${written(options)}`;
-  const targets = list(node, 'rels').map((wrapped) => {
-    const relation = child(wrapped, 'VacuumRelation');
-    const columns = list(relation, 'va_cols').map((column) => quote(text(child(column, 'String'), 'sval')));
-    return `${qualified(child(relation, 'relation'))}${columns.length === 0 ? '' : ` (${columns.join(', ')})`}`;
+  const targets = unwrapAll(node.rels, 'VacuumRelation').map((target) => {
+    const columns = stringsOf(target.va_cols).map(quote);
+    return `${quotedName(target.relation)}${columns.length === 0 ? '' : ` (${columns.join(', ')})`}`;
   });
   const base = { action: 'rewrite', tag: 'VACUUM', each, inBlocks: false } as const;
   if (!isFull) return targets.length === 0 ? undefined : { ...base, action: 'parallel-vacuum', targets };
   return targets.length === 0 ? { ...base, sweep: { over: 'tables' } } : { ...base, targets };
 }
 
-export function clusterJob(node: Node): JobStatement {
-  const each = `CLUSTER${written(list(node, 'params'))}`;
+export function clusterJob(node: ClusterStmt): JobStatement {
+  const each = `CLUSTER${written(unwrapAll(node.params, 'DefElem'))}`;
   const base = { action: 'rewrite', tag: 'CLUSTER', each } as const;
-  if (!('relation' in node)) return { ...base, sweep: { over: 'clustered' }, inBlocks: false };
-  const index = text(node, 'indexname');
-  const target = `${qualified(child(node, 'relation'))}${index === '' ? '' : ` USING ${quote(index)}`}`;
+  if (node.relation === undefined) return { ...base, sweep: { over: 'clustered' }, inBlocks: false };
+  const index = node.indexname ?? '';
+  const target = `${quotedName(node.relation)}${index === '' ? '' : ` USING ${quote(index)}`}`;
   return { ...base, targets: [target], inBlocks: true };
 }
 
-export function reindexJob(node: Node): JobStatement {
-  const options = list(node, 'params');
-  const kind = text(node, 'kind').replace('REINDEX_OBJECT_', '');
-  const relation = 'relation' in node ? qualified(child(node, 'relation')) : undefined;
+export function reindexJob(node: ReindexStmt): JobStatement {
+  const options = unwrapAll(node.params, 'DefElem');
+  const kind = node.kind === 'REINDEX_OBJECT_INDEX' ? 'INDEX' : 'TABLE';
+  const relation = node.relation && quotedName(node.relation);
   const tag = 'REINDEX';
   if (isOn(options, 'concurrently'))
     return { action: 'reindex', tag, ...(relation !== undefined && { target: relation }), inBlocks: false };
-  const each = `REINDEX${written(options, ['concurrently'])} ${relation === undefined ? 'TABLE' : kind}`;
+  const each = `REINDEX${written(options, ['concurrently'])} ${kind}`;
   const base = { action: 'rewrite', tag, each } as const;
   if (relation !== undefined) return { ...base, targets: [relation], inBlocks: true };
-  const name = text(node, 'name');
-  const place = kind === 'SCHEMA' ? { schema: name } : name === '' ? {} : { database: name };
-  return { ...base, sweep: { over: kind === 'SYSTEM' ? 'catalogs' : 'tables', ...place }, inBlocks: false };
+  const name = node.name ?? '';
+  const place = node.kind === 'REINDEX_OBJECT_SCHEMA' ? { schema: name } : name === '' ? {} : { database: name };
+  const over = node.kind === 'REINDEX_OBJECT_SYSTEM' ? 'catalogs' : 'tables';
+  return { ...base, sweep: { over, ...place }, inBlocks: false };
 }
 
 /** CREATE INDEX, DROP INDEX or REINDEX. Where it is no option in parentheses, the rest keeps its place. */

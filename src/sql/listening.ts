@@ -1,7 +1,6 @@
+import type { ListenStmt, UnlistenStmt } from '@pgsql/types';
 import { plainLiteral } from '../runtime/sql-text.ts';
 import type { StatementKind } from './kinds.ts';
-import { text } from './parser.ts';
-import type { Node } from './parser.ts';
 import { perform } from './perform.ts';
 
 /**
@@ -19,8 +18,8 @@ export const channelIn = (change: string): string => Buffer.from(change.slice(1)
  */
 const later =
   (sign: '+' | '-', tag: string) =>
-  (node: Node): StatementKind => {
-    const change = plainLiteral(`${sign}${Buffer.from(text(node, 'conditionname')).toString('hex')}`);
+  ({ conditionname = '' }: ListenStmt | UnlistenStmt): StatementKind => {
+    const change = plainLiteral(`${sign}${Buffer.from(conditionname).toString('hex')}`);
     const sql = perform(`multimaster.note_listening(${change})`);
     return { type: 'write', certain: false, copyIn: false, instead: { sql, tag }, listens: true };
   };

@@ -1,9 +1,11 @@
+import type { NotifyStmt, RuleStmt } from '@pgsql/types';
 import { plainLiteral } from '../runtime/sql-text.ts';
 import { LexicalError } from './grammar.ts';
 import type { Instead, StatementKind } from './kinds.ts';
-import { child, descendants, flag, list, parse, scan, text } from './parser.ts';
-import type { Node, RawStatement, Token } from './parser.ts';
+import { parse, scan } from './parser.ts';
+import type { RawStatement, Token } from './parser.ts';
 import { perform } from './perform.ts';
+import { bodyIn } from './tree.ts';
 
 /** A statement of PL/pgSQL begins behind one of these. */
 export const BEFORE_STATEMENT: ReadonlySet<string> = new Set([';', 'begin', 'then', 'else', 'loop']);
@@ -21,13 +23,11 @@ const BUILT_AS_CALL = [
   .map(plainLiteral)
   .join(', ');
 
-const callOf = (node: Node): string =>
-  `pg_catalog.pg_notify(${['conditionname', 'payload'].map((key) => plainLiteral(text(node, key))).join(', ')})`;
+const callOf = ({ conditionname = '', payload = '' }: NotifyStmt): string =>
+  `pg_catalog.pg_notify(${plainLiteral(conditionname)}, ${plainLiteral(payload)})`;
 
-/**
- * Only pg_notify() reaches the other nodes, and lets its transaction be prepared: catalog/sql/notifications/notify.sql.
- */
-export const notify = (node: Node): StatementKind => ({
+/** Only pg_notify() reaches the other nodes, and lets its transaction be prepared: catalog/sql/notifications.ts. */
+export const notify = (node: NotifyStmt): StatementKind => ({
   type: 'write',
   certain: true,
   copyIn: false,
@@ -49,7 +49,7 @@ export function withoutNotify({ name, node }: RawStatement, written: () => strin
   if (constant === undefined) return undefined;
   return {
     sql: `${statement.slice(0, constant.start)} ${plainLiteral(calling)} ${statement.slice(constant.end)}`,
-    tag: flag(node, 'is_procedure') ? 'CREATE PROCEDURE' : 'CREATE FUNCTION',
+    tag: node.is_procedure ? 'CREATE PROCEDURE' : 'CREATE FUNCTION',
   };
 }
 
@@ -59,13 +59,13 @@ export function withoutNotify({ name, node }: RawStatement, written: () => strin
 export const RULE_COLUMN = 'pgmm: in the place of NOTIFY';
 
 /** The subquery runs once for a statement, however many rows that has, as a rule's NOTIFY does. It is never null. */
-const asAction = (node: Node): string => `SELECT 1 AS "${RULE_COLUMN}" WHERE (SELECT ${callOf(node)}) IS NULL`;
+const asAction = (node: NotifyStmt): string => `SELECT 1 AS "${RULE_COLUMN}" WHERE (SELECT ${callOf(node)}) IS NULL`;
 
-function ruleWithoutNotify(node: Node, statement: string): Instead | undefined {
+function ruleWithoutNotify(node: RuleStmt, statement: string): Instead | undefined {
   // PostgreSQL refuses NOTIFY in these, and would take a query.
-  if (!MAY_NOTIFY.test(statement) || 'whereClause' in node || text(node, 'event') === 'CMD_SELECT') return undefined;
+  if (!MAY_NOTIFY.test(statement) || node.whereClause !== undefined || node.event === 'CMD_SELECT') return undefined;
   // WITH and COPY would take such a query for the statement itself, where they refuse a NOTIFY.
-  if (flag(node, 'instead') && list(node, 'actions').length === 1) return undefined;
+  if (node.instead && node.actions?.length === 1) return undefined;
   const sql = replaced(statement, notifyActions(scan(statement)), (action) => {
     const parsed = parse(action)?.at(0);
     return parsed?.name === 'NotifyStmt' ? asAction(parsed.node) : undefined;
@@ -98,16 +98,6 @@ function replaced(source: string, places: Iterable<Place>, change: (part: string
     copied = end;
   }
   return result + source.slice(copied);
-}
-
-/** Of DO or CREATE FUNCTION. */
-export function bodyIn(node: Node): { readonly body: string | undefined; readonly language: string } {
-  const options = [...list(node, 'args'), ...list(node, 'options')].map((option) => child(option, 'DefElem'));
-  const [body, language = 'plpgsql'] = ['as', 'language'].map((name) => {
-    const value = [...descendants(options.find((option) => text(option, 'defname') === name) ?? {}, 'String')].at(0);
-    return value === undefined ? undefined : text(value, 'sval');
-  });
-  return { body, language };
 }
 
 /** A body that does the same on any PostgreSQL, with pg_notify() for each NOTIFY. */

@@ -1,8 +1,11 @@
+import type { DropStmt, Node, ObjectType } from '@pgsql/types';
 import type { StatementKind } from './kinds.ts';
-import { child, flag, list, text } from './parser.ts';
-import type { Node } from './parser.ts';
+import { objectName, stringOf } from './tree.ts';
 
-const TAGS: Readonly<Partial<Record<string, string>>> = { OBJECT_TABLE: 'DROP TABLE', OBJECT_SCHEMA: 'DROP SCHEMA' };
+const TAGS: Readonly<Partial<Record<ObjectType, string>>> = {
+  OBJECT_TABLE: 'DROP TABLE',
+  OBJECT_SCHEMA: 'DROP SCHEMA',
+};
 
 const NOTICE = `DO $$ BEGIN RAISE NOTICE 'schema "multimaster" belongs to pgmm, skipping'; END $$`;
 
@@ -11,14 +14,14 @@ const NOTICE = `DO $$ BEGIN RAISE NOTICE 'schema "multimaster" belongs to pgmm, 
  * what its models say write such statements for every schema that no model names, among those that the application
  * needs.
  */
-export function dropOfOwn(node: Node): StatementKind | undefined {
-  const tag = TAGS[text(node, 'removeType')];
-  if (tag === undefined || !flag(node, 'missing_ok') || !list(node, 'objects').every(isOwn)) return undefined;
+export function dropOfOwn(node: DropStmt): StatementKind | undefined {
+  const tag = node.removeType && TAGS[node.removeType];
+  if (tag === undefined || !node.missing_ok || !node.objects?.every(isOwn)) return undefined;
   return { type: 'write', certain: true, copyIn: false, instead: { sql: NOTICE, tag } };
 }
 
 /** The name of the schema, or one of something in it. */
-function isOwn(name: Node): boolean {
-  const parts = 'List' in name ? list(child(name, 'List'), 'items') : [name, name];
-  return parts.length > 1 && text(child(parts[0], 'String'), 'sval') === 'multimaster';
+function isOwn(object: Node): boolean {
+  const parts = objectName(object);
+  return (parts.length > 1 ? parts[0] : stringOf(object)) === 'multimaster';
 }

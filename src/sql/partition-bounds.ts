@@ -1,26 +1,34 @@
 import { plainLiteral } from '../runtime/sql-text.ts';
 import { TRUNCATE, type StatementKind } from './kinds.ts';
-import { child, descendants, scan, type RawStatement } from './parser.ts';
+import { scan, type RawStatement } from './parser.ts';
 import { executeNested, perform } from './perform.ts';
 import { charactersOf } from './source.ts';
+import { contains, descendants, fieldsOf, scalarsIn, type StatementNode, type StatementType } from './tree.ts';
 
 /**
  * PostgreSQL computes the bounds of a partition once, when it is made. Bounds such as `current_date + 1` would be
  * others on each node, so the other nodes are given the values that the origin has come to.
  */
 
-const COMPUTED = /"(FuncCall|SQLValueFunction)"|"sval":"[^"]*\b(now|today|tomorrow|yesterday)\b/i;
+const RELATIVE_TIME = /\b(now|today|tomorrow|yesterday)\b/i;
 
-const TAGS: Readonly<Partial<Record<string, string>>> = {
+const TAGS: Readonly<Partial<Record<StatementType, string>>> = {
   CreateStmt: 'CREATE TABLE',
   CreateForeignTableStmt: 'CREATE FOREIGN TABLE',
   AlterTableStmt: 'ALTER TABLE',
 };
 
-export function hasComputedBound({ name, node }: RawStatement): boolean {
-  if (TAGS[name] === undefined) return false;
-  const attached = [...descendants(node['cmds'], 'PartitionCmd')].map((command) => command['bound']);
-  return COMPUTED.test(JSON.stringify([node['partbound'], child(node, 'base')['partbound'], attached]));
+/**
+ * Whether a statement gives a partition a bound such as `current_date + 1`. PostgreSQL evaluates a bound once, and each
+ * node could get a different value, so the other nodes receive the value that the origin computed.
+ */
+export function hasComputedBound(statement: StatementNode): boolean {
+  if (TAGS[statement.name] === undefined) return false;
+  const { partbound, base, cmds } = fieldsOf(statement);
+  const bounds = [partbound, base?.partbound, ...[...descendants(cmds, 'PartitionCmd')].map(({ bound }) => bound)];
+  return (
+    contains(bounds, 'FuncCall', 'SQLValueFunction') || scalarsIn(bounds).some((value) => RELATIVE_TIME.test(value))
+  );
 }
 
 /** Run inside a function, a statement is told to the other nodes when it is done, and its bounds are known. */

@@ -1,9 +1,10 @@
 import { plainLiteral } from '../runtime/sql-text.ts';
 import { wordsOf } from './advisory.ts';
 import { GrammarFailure } from './grammar.ts';
-import { BEFORE_STATEMENT, bodyIn, withNotifyCalls } from './notify.ts';
+import { BEFORE_STATEMENT, withNotifyCalls } from './notify.ts';
 import { parse, scan } from './parser.ts';
 import type { Token } from './parser.ts';
+import { bodyIn } from './tree.ts';
 
 /**
  * How a text is to be changed, so that each of its transactions comes to a gate (catalog/sql/transactions/gate.sql).
@@ -164,6 +165,8 @@ const setGate = ({ mailbox }: Gating, isNew: boolean): string =>
 const atomic = (statement: string): string => `BEGIN ${statement}; EXCEPTION WHEN SQLSTATE 'PGMM0' THEN RAISE; END`;
 
 function bodyOf(statement: string): ProcedureText | undefined {
-  const { body, language } = bodyIn(parse(statement)?.at(0)?.node ?? {});
+  const parsed = parse(statement)?.at(0);
+  if (parsed?.name !== 'DoStmt') return undefined;
+  const { body, language } = bodyIn(parsed.node);
   return body !== undefined && language === 'plpgsql' ? new ProcedureText(body) : undefined;
 }

@@ -3,10 +3,9 @@
 
 import { classifyLocks, NOTHING_HIDDEN, RELEASED, releasesWhatItTakes, wordsOf } from './advisory.ts';
 import type { Charset } from './grammar.ts';
-import { bodyIn } from './notify.ts';
-import { child, flag, list, parse, parseBytes, text } from './parser.ts';
+import { parse, parseBytes } from './parser.ts';
 import { skipComment, skipDollar, skipEscapeString, skipString } from './lexer.ts';
-import type { Node, RawStatement } from './parser.ts';
+import { bodyIn, fieldsOf, stringOf, stringsOf, type StatementNode } from './tree.ts';
 
 const namesAny = (source: string, names: ReadonlySet<string>): boolean =>
   names.size > 0 && [...wordsOf(source)].some((word) => names.has(word));
@@ -14,20 +13,19 @@ const namesAny = (source: string, names: ReadonlySet<string>): boolean =>
 const releases = (source: string, known: ReadonlySet<string>): boolean =>
   releasesWhatItTakes(source) || namesAny(source, known);
 
-const nameParts = (node: Node): string[] => list(node, 'funcname').map((part) => text(child(part, 'String'), 'sval'));
-
 /** The name of such a routine, if the statement defines one. `known`: the others, which it may call. */
 export function releasingRoutine(sql: string, known: ReadonlySet<string>): string | undefined {
   const only = releases(sql, known) ? parse(sql)?.at(0) : undefined;
   if (only?.name !== 'CreateFunctionStmt' || !releases(bodyIn(only.node).body ?? sql, known)) return undefined;
-  return nameParts(only.node).at(-1);
+  return stringsOf(only.node.funcname).at(-1);
 }
 
 /** True if the statement defines a temporary one that no call could use. A procedure that commits may release locks. */
-export function isTemporaryReleasing({ node }: RawStatement, sql: string, known: ReadonlySet<string>): boolean {
-  const { body = sql } = bodyIn(node);
-  if (nameParts(node).at(0) !== 'pg_temp' || (flag(node, 'is_procedure') && /\bcommit\b/i.test(body))) return false;
-  return releases(body, known);
+export function isTemporaryReleasing(statement: StatementNode, sql: string, known: ReadonlySet<string>): boolean {
+  if (stringOf(fieldsOf(statement).funcname?.at(0)) !== 'pg_temp') return false;
+  if (statement.name !== 'CreateFunctionStmt') return releases(sql, known);
+  const { body = sql } = bodyIn(statement.node);
+  return !(statement.node.is_procedure && /\bcommit\b/i.test(body)) && releases(body, known);
 }
 
 /** True if a statement of the text calls one of these routines. */

@@ -1,6 +1,7 @@
-import { child, descendants, list, parse } from './parser.ts';
+import { parse } from './parser.ts';
+import { contains, unwrapAll, type StatementType } from './tree.ts';
 
-const WITHOUT_EXPRESSIONS = new Set(['AlterRoleSetStmt', 'AlterDatabaseSetStmt', 'AlterFunctionStmt']);
+const WITHOUT_EXPRESSIONS = new Set<StatementType>(['AlterRoleSetStmt', 'AlterDatabaseSetStmt', 'AlterFunctionStmt']);
 
 /**
  * True for a statement that may store a value of `role` or `session_authorization`, and contains no expression.
@@ -11,7 +12,7 @@ export function storesRole(statement: string): boolean {
   if (only === undefined) return false;
   if (WITHOUT_EXPRESSIONS.has(only.name)) return true;
   // Where a string ends can depend on standard_conforming_strings.
-  if (only.name !== 'CreateFunctionStmt' || 'sql_body' in only.node || statement.includes("\\'")) return false;
-  const hasDefault = list(only.node, 'parameters').some((one) => 'defexpr' in child(one, 'FunctionParameter'));
-  return !hasDefault && [...descendants(only.node, 'VariableSetStmt')].length > 0;
+  if (only.name !== 'CreateFunctionStmt' || only.node.sql_body !== undefined || statement.includes("\\'")) return false;
+  const hasDefault = unwrapAll(only.node.parameters, 'FunctionParameter').some(({ defexpr }) => defexpr !== undefined);
+  return !hasDefault && contains(only.node, 'VariableSetStmt');
 }

@@ -1,28 +1,40 @@
+import type {
+  AlterSubscriptionStmt,
+  AlterSubscriptionType,
+  CreateSubscriptionStmt,
+  DropSubscriptionStmt,
+  Node,
+} from '@pgsql/types';
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
 import type { SubscriptionStatement } from './jobs.ts';
 import { asJob, DDL, unsupported, type StatementKind } from './kinds.ts';
-import { child, firstEntry, flag, list, text, type Node } from './parser.ts';
+import { stringOf, stringsOf, tagged, unwrapAll } from './tree.ts';
 
 type Option = readonly [name: string, value: string];
 
 const BOOLEAN = /^(true|false|on|off|1|0)$/i;
-const PUBLICATION_CHANGE = /^ALTER_SUBSCRIPTION_(SET|ADD|DROP)_PUBLICATION$/;
+const PUBLICATION_CHANGE: Readonly<Partial<Record<AlterSubscriptionType, string>>> = {
+  ALTER_SUBSCRIPTION_SET_PUBLICATION: 'SET',
+  ALTER_SUBSCRIPTION_ADD_PUBLICATION: 'ADD',
+  ALTER_SUBSCRIPTION_DROP_PUBLICATION: 'DROP',
+};
 
-export function createSubscription(node: Node): StatementKind {
+export function createSubscription(node: CreateSubscriptionStmt): StatementKind {
   const options = optionsOf(node);
   if (!isOn(options, 'connect')) return DDL;
-  const name = text(node, 'subname');
+  const name = node.subname ?? '';
   const [enables, createsSlot, copiesData] = ['enabled', 'create_slot', 'copy_data'].map((one) => isOn(options, one));
   // PostgreSQL refuses that by itself.
   if ((enables || createsSlot) && new Map(options).get('slot_name') === 'none') return DDL;
-  const sql = `CREATE SUBSCRIPTION ${quote(name)} CONNECTION ${plainLiteral(text(node, 'conninfo'))}
+  const sql = `CREATE SUBSCRIPTION ${quote(name)} CONNECTION ${plainLiteral(node.conninfo ?? '')}
     ${publications(node)} ${switchedOff(options, ['connect', 'enabled', 'create_slot', 'copy_data'])}`;
   const hasFailover = new Map(options).has('failover') && isOn(options, 'failover');
   return job('CREATE', { verb: 'create', name, sql, enables, createsSlot, copiesData, hasFailover });
 }
 
-export function alterSubscription(node: Node): StatementKind {
-  const [name, kind, options] = [text(node, 'subname'), text(node, 'kind'), optionsOf(node)];
+export function alterSubscription(node: AlterSubscriptionStmt): StatementKind {
+  const { subname: name = '', kind } = node;
+  const options = optionsOf(node);
   const alter = `ALTER SUBSCRIPTION ${quote(name)}`;
   const copiesData = isOn(options, 'copy_data');
   if (kind === 'ALTER_SUBSCRIPTION_ENABLED') {
@@ -35,15 +47,15 @@ export function alterSubscription(node: Node): StatementKind {
     const hint = 'REFRESH PUBLICATION takes copy_data, with a Boolean value.';
     return { ...unsupported(`unrecognized subscription parameter: "${wrong[0]}"`, hint), sqlstate: '42601' };
   }
-  const change = PUBLICATION_CHANGE.exec(kind)?.[1];
+  const change = kind && PUBLICATION_CHANGE[kind];
   if (change === undefined || !isOn(options, 'refresh')) return DDL;
   const sql = `${alter} ${change} ${publications(node)} ${switchedOff(options, ['refresh'])}`;
   return job('ALTER', { verb: 'refresh', name, sql, copiesData });
 }
 
-export function dropSubscription(node: Node): StatementKind {
-  const name = text(node, 'subname');
-  const sql = `DROP SUBSCRIPTION ${flag(node, 'missing_ok') ? 'IF EXISTS ' : ''}${quote(name)}`;
+export function dropSubscription(node: DropSubscriptionStmt): StatementKind {
+  const name = node.subname ?? '';
+  const sql = `DROP SUBSCRIPTION ${node.missing_ok ? 'IF EXISTS ' : ''}${quote(name)}`;
   return job('DROP', { verb: 'drop', name, sql });
 }
 
@@ -60,23 +72,21 @@ const job = (command: string, subscription: SubscriptionStatement, prelude?: str
     ...(prelude !== undefined && { prelude }),
   });
 
-const strings = (node: Node, key: string): string[] => list(node, key).map((one) => text(child(one, 'String'), 'sval'));
+const publications = ({ publication }: CreateSubscriptionStmt | AlterSubscriptionStmt): string =>
+  `PUBLICATION ${stringsOf(publication).map(quote).join(', ')}`;
 
-const publications = (node: Node): string => `PUBLICATION ${strings(node, 'publication').map(quote).join(', ')}`;
-
-function optionsOf(node: Node): Option[] {
-  return list(node, 'options')
-    .map((wrapped) => child(wrapped, 'DefElem'))
-    .map((option) => [text(option, 'defname'), valueOf(child(option, 'arg'))]);
+function optionsOf({ options }: CreateSubscriptionStmt | AlterSubscriptionStmt): Option[] {
+  return unwrapAll(options, 'DefElem').map(({ defname = '', arg }) => [defname, valueOf(arg)]);
 }
 
 /** The grammar takes a bare word, such as `off`, for the name of a type. */
-function valueOf(argument: Node): string {
-  const [type, value] = firstEntry(argument);
-  if (type === '') return 'true';
-  if (type === 'Boolean') return String(flag(value, 'boolval'));
-  if (type === 'Integer') return String(Number(value['ival'] ?? 0));
-  return type === 'TypeName' ? strings(value, 'names').join('.') : text(value, 'sval') + text(value, 'fval');
+function valueOf(argument: Node | undefined): string {
+  const { name, node } = tagged(argument);
+  if (name === undefined) return 'true';
+  if (name === 'Boolean') return String(node.boolval ?? false);
+  if (name === 'Integer') return String(node.ival ?? 0);
+  if (name === 'Float') return node.fval ?? '';
+  return name === 'TypeName' ? stringsOf(node.names).join('.') : stringOf(argument);
 }
 
 const isOn = (options: readonly Option[], name: string): boolean =>

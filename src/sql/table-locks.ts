@@ -1,9 +1,33 @@
+import type {
+  AlterTableCmd,
+  AlterTableStmt,
+  AlterTableType,
+  CreateStmt,
+  DropStmt,
+  Node,
+  ObjectType,
+  RangeVar,
+  TruncateStmt,
+} from '@pgsql/types';
 import { STRONG_MODES } from './lock-modes.ts';
 import type { ForeseenLocks, NamedLock, Routine, StrongMode } from './lock-modes.ts';
-import { BEFORE_STATEMENT, bodyIn, tokensOfBody } from './notify.ts';
-import { child, descendants, flag, list, parse, text } from './parser.ts';
-import type { Node, RawStatement } from './parser.ts';
-import { namesIn } from './temporary-tables.ts';
+import { BEFORE_STATEMENT, tokensOfBody } from './notify.ts';
+import { parse } from './parser.ts';
+import type { RawStatement } from './parser.ts';
+import {
+  applyRule,
+  bodyIn,
+  descendants,
+  fieldsOf,
+  isOneOf,
+  objectName,
+  stringOf,
+  unwrap,
+  unwrapAll,
+  type StatementNode,
+  type StatementRules,
+  type StatementType,
+} from './tree.ts';
 
 const SUMMARY_LENGTH = 200;
 /** The connection that resolves the names also finds the conflicts of replays, so it must not be kept busy. */
@@ -23,105 +47,140 @@ export function foreseeLocks(
   const summary = sql()
     .slice(0, SUMMARY_LENGTH)
     .replace(/[^\w"'$(),.;]+/g, ' ');
-  return { locks: locks.slice(0, MOST_LOCKS), when, noWait: flag(statement.node, 'nowait'), summary };
+  return { locks: locks.slice(0, MOST_LOCKS), when, noWait: fieldsOf(statement).nowait ?? false, summary };
 }
 
 type Found = Pick<ForeseenLocks, 'locks' | 'when'>;
 
-function locksOf({ name, node }: RawStatement): Found {
+function locksOf(statement: StatementNode): Found {
+  const { name, node } = statement;
   const mayDoNothing =
-    (name === 'CreateStmt' && flag(node, 'if_not_exists')) ||
-    (flag(node, 'missing_ok') && PARTS.has(text(node, 'removeType')));
-  return { locks: RULES[name]?.(node) ?? [], when: mayDoNothing ? 'perhaps' : 'first' };
+    (name === 'CreateStmt' && node.if_not_exists) ||
+    (name === 'DropStmt' && node.missing_ok && isOneOf(node.removeType, PARTS));
+  return { locks: applyRule(RULES, statement) ?? [], when: mayDoNothing ? 'perhaps' : 'first' };
 }
 
-const objects = (names: string): ReadonlySet<string> => new Set(names.split(' ').map((name) => `OBJECT_${name}`));
-const RELATIONS = objects('TABLE VIEW MATVIEW FOREIGN_TABLE');
+const RELATIONS: readonly ObjectType[] = ['OBJECT_TABLE', 'OBJECT_VIEW', 'OBJECT_MATVIEW', 'OBJECT_FOREIGN_TABLE'];
 /** Their names follow that of their table. */
-const PARTS = objects('TRIGGER POLICY RULE');
+const PARTS: readonly ObjectType[] = ['OBJECT_TRIGGER', 'OBJECT_POLICY', 'OBJECT_RULE'];
 
 /** ShareLock in lockdefs.h; the stronger modes follow it. */
 const SHARE_LOCK = 5;
 
 /** The modes are those of "Table-Level Locks" in PostgreSQL's manual. */
-const RULES: Readonly<Partial<Record<string, (node: Node) => NamedLock[]>>> = {
-  AlterTableStmt: (node) => (RELATIONS.has(text(node, 'objtype')) ? alterTable(node) : []),
-  AlterObjectSchemaStmt: (node) => only(child(node, 'relation')),
-  AlterPolicyStmt: (node) => only(child(node, 'table')),
-  CreatePolicyStmt: (node) => only(child(node, 'table')),
+const RULES: Partial<StatementRules<NamedLock[]>> = {
+  AlterTableStmt: (node) => (isOneOf(node.objtype, RELATIONS) ? alterTable(node) : []),
+  AlterObjectSchemaStmt: (node) => only(node.relation),
+  AlterPolicyStmt: (node) => only(node.table),
+  CreatePolicyStmt: (node) => only(node.table),
   CreateStmt: (node) => [
-    ...('partbound' in node ? listed(node, 'inhRelations') : []).flatMap((parent) => only(parent)),
+    ...(node.partbound ? unwrapAll(node.inhRelations, 'RangeVar') : []).flatMap((parent) => only(parent)),
     ...referenced(node),
   ],
-  CreateTrigStmt: (node) => only(child(node, 'relation'), 'SHARE ROW EXCLUSIVE'),
-  DropStmt: (node) => list(node, 'objects').flatMap((object) => dropped(node, object)),
-  IndexStmt: (node) => withChildren(child(node, 'relation'), 'SHARE'),
-  LockStmt: (node) => {
-    const rank = Number(node['mode']) - SHARE_LOCK;
-    return rank < 0 ? [] : listed(node, 'relations').flatMap((table) => withChildren(table, STRONG_MODES[rank]));
+  CreateTrigStmt: (node) => only(node.relation, 'SHARE ROW EXCLUSIVE'),
+  DropStmt: (node) => (node.objects ?? []).flatMap((object) => dropped(node, object)),
+  IndexStmt: (node) => withChildren(node.relation, 'SHARE'),
+  LockStmt: ({ mode = 0, relations }) => {
+    const rank = mode - SHARE_LOCK;
+    return rank < 0 ? [] : unwrapAll(relations, 'RangeVar').flatMap((table) => withChildren(table, STRONG_MODES[rank]));
   },
-  RefreshMatViewStmt: (node) => (flag(node, 'concurrent') ? [] : only(child(node, 'relation'))),
-  RenameStmt: (node) => (text(node, 'renameType') === 'OBJECT_COLUMN' ? withChildren : only)(child(node, 'relation')),
-  RuleStmt: (node) => only(child(node, 'relation')),
+  RefreshMatViewStmt: (node) => (node.concurrent ? [] : only(node.relation)),
+  RenameStmt: (node) => (node.renameType === 'OBJECT_COLUMN' ? withChildren : only)(node.relation),
+  RuleStmt: (node) => only(node.relation),
   TruncateStmt: (node) => {
-    const locks = listed(node, 'relations').flatMap((table) => withChildren(table));
+    const locks = unwrapAll(node.relations, 'RangeVar').flatMap((table) => withChildren(table));
     return cascades(node) ? locks.map((lock) => ({ ...lock, related: 'referencing' })) : locks;
   },
-  ViewStmt: (node) => (flag(node, 'replace') ? only(child(node, 'view')) : []),
+  ViewStmt: (node) => (node.replace ? only(node.view) : []),
 };
 
-const listed = (node: Node, key: string): Node[] => list(node, key).map((wrapped) => child(wrapped, 'RangeVar'));
-const cascades = (node: Node): boolean => text(node, 'behavior') === 'DROP_CASCADE';
+const cascades = ({ behavior }: DropStmt | TruncateStmt): boolean => behavior === 'DROP_CASCADE';
 
-function only(relation: Node, mode: StrongMode = 'ACCESS EXCLUSIVE'): NamedLock[] {
-  const name = text(relation, 'relname');
-  return name === '' ? [] : [{ schema: text(relation, 'schemaname'), name, mode, recurses: false }];
+function only(relation: RangeVar | undefined, mode: StrongMode = 'ACCESS EXCLUSIVE'): NamedLock[] {
+  const { schemaname: schema = '', relname: name } = relation ?? {};
+  return name === undefined ? [] : [{ schema, name, mode, recurses: false }];
 }
 
-const withChildren = (relation: Node, mode?: StrongMode): NamedLock[] =>
-  only(relation, mode).map((lock) => ({ ...lock, recurses: flag(relation, 'inh') }));
+const withChildren = (relation: RangeVar | undefined, mode?: StrongMode): NamedLock[] =>
+  only(relation, mode).map((lock) => ({ ...lock, recurses: relation?.inh ?? false }));
 
 /** The tables to which a statement adds foreign keys. */
-const referenced = (node: Node): NamedLock[] =>
-  [...descendants(node, 'pktable')].flatMap((table) => withChildren(table, 'SHARE ROW EXCLUSIVE'));
+const referenced = (node: CreateStmt | AlterTableStmt): NamedLock[] =>
+  [...descendants(node, 'Constraint')].flatMap(({ pktable }) => withChildren(pktable, 'SHARE ROW EXCLUSIVE'));
 
-function dropped(statement: Node, object: Node): NamedLock[] {
-  const type = text(statement, 'removeType');
-  const names = namesIn(object).slice(0, PARTS.has(type) ? -1 : undefined);
+function dropped(statement: DropStmt, object: Node): NamedLock[] {
+  const type = statement.removeType;
+  const names = objectName(object).slice(0, isOneOf(type, PARTS) ? -1 : undefined);
   const lock = { schema: names.at(-2) ?? '', name: names.at(-1) ?? '', mode: 'ACCESS EXCLUSIVE' } as const;
-  if (PARTS.has(type)) return [{ ...lock, recurses: false }];
-  if (RELATIONS.has(type)) return [{ ...lock, recurses: true, related: 'dropped' }];
+  if (isOneOf(type, PARTS)) return [{ ...lock, recurses: false }];
+  if (isOneOf(type, RELATIONS)) return [{ ...lock, recurses: true, related: 'dropped' }];
   if (type === 'OBJECT_INDEX') return [{ ...lock, recurses: true, related: 'indexed' }];
   if (type !== 'OBJECT_SCHEMA' || !cascades(statement)) return [];
-  return [{ ...lock, schema: text(child(object, 'String'), 'sval'), recurses: false }];
+  return [{ ...lock, schema: stringOf(object), recurses: false }];
 }
 
 /** The subcommands that can do with SHARE UPDATE EXCLUSIVE on the altered table. */
-const LETS_WRITE = /Statistics|(Set|Reset)(Rel)?Options|Cluster|ValidateConstraint|AttachPartition|Finalize/;
-const RECURSES = /Column|NotNull|Constraint|Expression|Storage/;
+const LETS_WRITE: readonly AlterTableType[] = [
+  'AT_SetStatistics',
+  'AT_SetOptions',
+  'AT_ResetOptions',
+  'AT_SetRelOptions',
+  'AT_ResetRelOptions',
+  'AT_ClusterOn',
+  'AT_DropCluster',
+  'AT_ValidateConstraint',
+  'AT_AttachPartition',
+  'AT_DetachPartitionFinalize',
+];
+
+/** The subcommands that need only SHARE ROW EXCLUSIVE, as does adding a foreign key. */
+const LETS_READ: readonly AlterTableType[] = [
+  'AT_EnableTrig',
+  'AT_EnableAlwaysTrig',
+  'AT_EnableReplicaTrig',
+  'AT_EnableTrigAll',
+  'AT_EnableTrigUser',
+  'AT_DisableTrig',
+  'AT_DisableTrigAll',
+  'AT_DisableTrigUser',
+];
+
+/** The subcommands that also lock partitions and child tables. */
+const RECURSES: readonly AlterTableType[] = [
+  'AT_AddColumn',
+  'AT_DropColumn',
+  'AT_ColumnDefault',
+  'AT_AlterColumnType',
+  'AT_AlterColumnGenericOptions',
+  'AT_SetNotNull',
+  'AT_DropNotNull',
+  'AT_AddConstraint',
+  'AT_AlterConstraint',
+  'AT_DropConstraint',
+  'AT_SetExpression',
+  'AT_DropExpression',
+  'AT_SetStorage',
+];
 
 /** ALTER TABLE takes the strongest mode that any of its subcommands needs. */
-function alterTable(node: Node): NamedLock[] {
-  const commands = list(node, 'cmds').map((wrapped) => child(wrapped, 'AlterTableCmd'));
-  const blocking = commands.filter((command) => !LETS_WRITE.test(text(command, 'subtype')));
+function alterTable(node: AlterTableStmt): NamedLock[] {
+  const blocking = unwrapAll(node.cmds, 'AlterTableCmd').filter(({ subtype }) => !isOneOf(subtype, LETS_WRITE));
   const mode = blocking.every(letsRead) ? 'SHARE ROW EXCLUSIVE' : 'ACCESS EXCLUSIVE';
-  const own = blocking.flatMap((command): NamedLock[] => {
-    const subtype = text(command, 'subtype');
-    const locks = (RECURSES.test(subtype) ? withChildren : only)(child(node, 'relation'), mode);
+  const own = blocking.flatMap(({ subtype, name }): NamedLock[] => {
+    const locks = (isOneOf(subtype, RECURSES) ? withChildren : only)(node.relation, mode);
     if (subtype !== 'AT_DropConstraint') return locks;
-    return locks.map((lock) => ({ ...lock, related: 'constraint', constraint: text(command, 'name') }));
+    return locks.map((lock) => ({ ...lock, related: 'constraint', constraint: name }));
   });
-  const partitions = [...descendants(node, 'PartitionCmd')].flatMap((command) => withChildren(child(command, 'name')));
+  const partitions = [...descendants(node, 'PartitionCmd')].flatMap(({ name }) => withChildren(name));
   return [...own, ...partitions, ...referenced(node)];
 }
 
-const letsRead = (command: Node): boolean =>
-  text(command, 'subtype').includes('Trig') ||
-  text(child(child(command, 'def'), 'Constraint'), 'contype') === 'CONSTR_FOREIGN';
+const letsRead = ({ subtype, def }: AlterTableCmd): boolean =>
+  isOneOf(subtype, LETS_READ) || unwrap(def, 'Constraint')?.contype === 'CONSTR_FOREIGN';
 
 // ---- DO and functions
 
-const CALLING: ReadonlySet<string> = new Set(['DoStmt', 'CallStmt', 'SelectStmt']);
+const CALLING = new Set<StatementType>(['DoStmt', 'CallStmt', 'SelectStmt']);
 const MAY_LOCK = /\b(?:alter|create|drop|lock|refresh|truncate)\b/i;
 /** The first words of a statement after which the next one may not run, or may have another timeout. */
 const DIVERTS = /^(?:if|case|for|foreach|while|loop|exit|return|exception|set|<<)/i;

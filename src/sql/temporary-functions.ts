@@ -1,10 +1,10 @@
+import type { DropStmt, ObjectType } from '@pgsql/types';
 import { plainLiteral } from '../runtime/sql-text.ts';
 import type { StatementKind } from './kinds.ts';
-import { child, flag, list, parse, text, tokens } from './parser.ts';
-import type { Node } from './parser.ts';
+import { parse, tokens } from './parser.ts';
 import { perform } from './perform.ts';
 import { nameEnd, Source } from './source.ts';
-import { namesIn } from './temporary-tables.ts';
+import { stringsOf, unwrapAll } from './tree.ts';
 
 /**
  * A statement that makes or drops one function in schema pg_temp, as catalog/sql/temporary/functions.sql does it, so
@@ -18,7 +18,7 @@ export function temporaryFunction(statement: string): StatementKind | undefined 
   if (start === -1) return undefined;
   switch (only.name) {
     case 'CreateFunctionStmt': {
-      const tag = flag(only.node, 'is_procedure') ? 'CREATE PROCEDURE' : 'CREATE FUNCTION';
+      const tag = only.node.is_procedure ? 'CREATE PROCEDURE' : 'CREATE FUNCTION';
       return instead('create', [source.between(0, start), source.between(start + 1)], tag);
     }
     case 'DropStmt':
@@ -28,17 +28,17 @@ export function temporaryFunction(statement: string): StatementKind | undefined 
   }
 }
 
-const KINDS: Readonly<Partial<Record<string, string>>> = {
+const KINDS: Readonly<Partial<Record<ObjectType, string>>> = {
   OBJECT_FUNCTION: 'DROP FUNCTION',
   OBJECT_PROCEDURE: 'DROP PROCEDURE',
 };
 
-function drop(node: Node, source: Source, start: number, statement: string): StatementKind | undefined {
-  const tag = KINDS[text(node, 'removeType')];
-  const objects = list(node, 'objects');
-  if (tag === undefined || objects.length !== 1 || namesIn(objects[0])[0] !== 'pg_temp') return undefined;
+function drop(node: DropStmt, source: Source, start: number, statement: string): StatementKind | undefined {
+  const tag = node.removeType && KINDS[node.removeType];
+  const objects = unwrapAll(node.objects, 'ObjectWithArgs');
+  if (tag === undefined || objects.length !== 1 || stringsOf(objects[0].objname)[0] !== 'pg_temp') return undefined;
   const end = nameEnd(source, start);
-  const isWhole = flag(child(objects[0], 'ObjectWithArgs'), 'args_unspecified');
+  const isWhole = objects[0].args_unspecified;
   const last = source.tokens.findLastIndex((_, i) => source.is(i, ')'));
   return instead('drop', [source.between(start, isWhole ? end : last + 1), statement], tag);
 }

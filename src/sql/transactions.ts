@@ -1,19 +1,19 @@
+import type { Node, TransactionStmt, VariableSetKind, VariableSetStmt } from '@pgsql/types';
 import type { Serializes, StatementKind } from './kinds.ts';
 import { CHECK_SETTING, MAYBE, READ_SETTING, SETTING } from './kinds.ts';
-import { child, flag, list, text } from './parser.ts';
-import type { Node } from './parser.ts';
+import { unwrap } from './tree.ts';
 
 /** BEGIN, COMMIT and their relatives ("TransactionStmt"). */
-export function classifyTransaction(node: Node): StatementKind {
-  switch (text(node, 'kind')) {
+export function classifyTransaction({ kind, options = [], chain = false, gid = '' }: TransactionStmt): StatementKind {
+  switch (kind) {
     case 'TRANS_STMT_BEGIN':
-      return begin('BEGIN', node);
+      return begin('BEGIN', options);
     case 'TRANS_STMT_START':
-      return begin('START TRANSACTION', node);
+      return begin('START TRANSACTION', options);
     case 'TRANS_STMT_COMMIT':
-      return { type: 'commit', chain: flag(node, 'chain') };
+      return { type: 'commit', chain };
     case 'TRANS_STMT_ROLLBACK':
-      return { type: 'rollback', chain: flag(node, 'chain') };
+      return { type: 'rollback', chain };
     case 'TRANS_STMT_SAVEPOINT':
       return { type: 'savepoint', command: 'SAVEPOINT' };
     case 'TRANS_STMT_RELEASE':
@@ -21,16 +21,15 @@ export function classifyTransaction(node: Node): StatementKind {
     case 'TRANS_STMT_ROLLBACK_TO':
       return { type: 'savepoint', command: 'ROLLBACK TO SAVEPOINT' };
     case 'TRANS_STMT_PREPARE':
-      return { type: 'prepare-transaction', name: text(node, 'gid') };
+      return { type: 'prepare-transaction', name: gid };
     case 'TRANS_STMT_COMMIT_PREPARED':
-      return { type: 'finish-prepared', name: text(node, 'gid'), tag: 'COMMIT PREPARED' };
+      return { type: 'finish-prepared', name: gid, tag: 'COMMIT PREPARED' };
     default:
-      return { type: 'finish-prepared', name: text(node, 'gid'), tag: 'ROLLBACK PREPARED' };
+      return { type: 'finish-prepared', name: gid, tag: 'ROLLBACK PREPARED' };
   }
 }
 
-function begin(verb: string, node: Node): StatementKind {
-  const options = list(node, 'options');
+function begin(verb: string, options: readonly Node[]): StatementKind {
   const modes = transactionModes(options);
   const says = options.some((option) => modeName(option) === 'transaction_read_only');
   const write = (all: readonly string[]): string => [verb, all.join(', ')].join(' ').trim();
@@ -41,22 +40,20 @@ function begin(verb: string, node: Node): StatementKind {
   return { type: 'begin', unchanged: write(modes), readWrite, serializable };
 }
 
-const modeName = (option: Node): string => text(child(option, 'DefElem'), 'defname');
+const modeName = (option: Node): string => unwrap(option, 'DefElem')?.defname ?? '';
 
 /** The constant of a DefElem or a SET: A_Const in its several forms. An integer of zero is written as `{}`. */
-function constant(node: Node): string {
-  const value = child(node, 'A_Const');
-  if ('sval' in value) return text(child(value, 'sval'), 'sval');
-  if ('boolval' in value) return flag(child(value, 'boolval'), 'boolval') ? 'on' : 'off';
-  if ('ival' in value)
-    return typeof child(value, 'ival')['ival'] === 'number' ? String(child(value, 'ival')['ival']) : '0';
-  return '';
+function constant(node: Node | undefined): string {
+  const { sval, boolval, ival } = unwrap(node, 'A_Const') ?? {};
+  if (boolval !== undefined) return boolval.boolval ? 'on' : 'off';
+  if (ival !== undefined) return String(ival.ival ?? 0);
+  return sval?.sval ?? '';
 }
 
 /** Writes transaction modes back as SQL. */
 function transactionModes(options: readonly Node[]): string[] {
   return options.map((option) => {
-    const value = constant(child(child(option, 'DefElem'), 'arg'));
+    const value = constant(unwrap(option, 'DefElem')?.arg);
     switch (modeName(option)) {
       case 'transaction_isolation':
         return `ISOLATION LEVEL ${value.toUpperCase()}`;
@@ -82,7 +79,7 @@ export function readBoolean(word: string): boolean | undefined {
  * value is kept by the session. Making the current transaction READ WRITE must never happen in a statement that is
  * passed on as a read.
  */
-export function classifySet(node: Node): StatementKind {
+export function classifySet(node: VariableSetStmt): StatementKind {
   const [kind, serializes] = [classifySetting(node), madeSerializable(node)];
   const isSet = kind.type === 'local' || kind.type === 'write' || kind.type === 'set-read-only';
   return isSet && serializes !== undefined ? { ...kind, serializes } : kind;
@@ -95,29 +92,28 @@ const SERIALIZES: Readonly<Partial<Record<string, Serializes>>> = {
   default_transaction_isolation: 'session',
 };
 
-function madeSerializable(node: Node): Serializes | undefined {
-  const scope = SERIALIZES[text(node, 'name').toLowerCase()];
+function madeSerializable({ name = '', kind, args = [] }: VariableSetStmt): Serializes | undefined {
+  const scope = SERIALIZES[name.toLowerCase()];
   if (scope === undefined) return undefined;
-  if (text(node, 'kind') !== 'VAR_SET_MULTI')
-    return list(node, 'args').map(constant).join().toLowerCase() === 'serializable' ? scope : undefined;
-  const modes = transactionModes(list(node, 'args'));
+  if (kind !== 'VAR_SET_MULTI') return args.map(constant).join().toLowerCase() === 'serializable' ? scope : undefined;
+  const modes = transactionModes(args);
   return modes.includes('ISOLATION LEVEL SERIALIZABLE') && !modes.includes('READ ONLY') ? scope : undefined;
 }
 
-function classifySetting(node: Node): StatementKind {
-  const name = text(node, 'name').toLowerCase();
-  const kind = text(node, 'kind');
+function classifySetting(node: VariableSetStmt): StatementKind {
+  const name = (node.name ?? '').toLowerCase();
+  const { kind, args = [] } = node;
   if (kind === 'VAR_RESET_ALL') return { type: 'set-read-only', value: 'reset', tag: 'RESET', sql: 'RESET ALL' };
-  if (kind === 'VAR_SET_MULTI') return classifyModes(name, list(node, 'args'));
+  if (kind === 'VAR_SET_MULTI') return classifyModes(name, args);
   if (name === 'transaction_read_only') return MAYBE;
   if (name === 'session_replication_role') return CHECK_SETTING;
   if (name === 'multimaster.read_after') return READ_SETTING;
-  if (name === 'multimaster.write_lease') return classifyWriteLease(kind, list(node, 'args').map(constant).join());
-  if (name === 'multimaster.read_level') return classifyReadLevel(kind, list(node, 'args').map(constant).join());
-  if (name !== 'default_transaction_read_only' || flag(node, 'is_local')) return SETTING;
+  if (name === 'multimaster.write_lease') return classifyWriteLease(kind, args.map(constant).join());
+  if (name === 'multimaster.read_level') return classifyReadLevel(kind, args.map(constant).join());
+  if (name !== 'default_transaction_read_only' || node.is_local) return SETTING;
   if (kind === 'VAR_RESET') return { type: 'set-read-only', value: 'reset', tag: 'RESET', sql: undefined };
   if (kind === 'VAR_SET_DEFAULT') return { type: 'set-read-only', value: 'reset', tag: 'SET', sql: undefined };
-  const value = readBoolean(list(node, 'args').map(constant).join());
+  const value = readBoolean(args.map(constant).join());
   // What is no boolean gets PostgreSQL's own error.
   return value === undefined ? SETTING : { type: 'set-read-only', value, tag: 'SET', sql: undefined };
 }
@@ -135,12 +131,12 @@ function classifyModes(name: string, modes: readonly Node[]): StatementKind {
 const READ_LEVELS = ['local', 'session', 'strict'];
 
 /** PostgreSQL takes any value for a setting that it does not know. */
-function classifyReadLevel(kind: string, value: string): StatementKind {
+function classifyReadLevel(kind: VariableSetKind | undefined, value: string): StatementKind {
   const isValid = kind !== 'VAR_SET_VALUE' || value === '' || READ_LEVELS.includes(value.toLowerCase());
   return isValid ? READ_SETTING : invalidValue('multimaster.read_level', value, READ_LEVELS);
 }
 
-function classifyWriteLease(kind: string, value: string): StatementKind {
+function classifyWriteLease(kind: VariableSetKind | undefined, value: string): StatementKind {
   const isValid = kind !== 'VAR_SET_VALUE' || value === '' || readBoolean(value) !== undefined;
   return isValid ? READ_SETTING : invalidValue('multimaster.write_lease', value, ['on', 'off']);
 }

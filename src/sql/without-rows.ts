@@ -1,6 +1,7 @@
-import { child, firstEntry, flag, parse, text, tokens } from './parser.ts';
-import type { Node } from './parser.ts';
+import type { IntoClause } from '@pgsql/types';
+import { parse, tokens } from './parser.ts';
 import { nameEnd, Source } from './source.ts';
+import { intoClause, statementIn, type StatementNode } from './tree.ts';
 
 /**
  * A statement that fills a relation from a query, as the other nodes run it: the relation is made there, or emptied,
@@ -11,20 +12,13 @@ export function withoutRows(statement: string): string {
   if (!/\b(?:as|into|refresh)\b/i.test(statement)) return statement;
   const only = parse(statement)?.at(0);
   if (only === undefined) return statement;
-  return rewrite(only.name, only.node, new Source(statement, tokens(statement))) ?? statement;
+  return rewrite(only, new Source(statement, tokens(statement))) ?? statement;
 }
 
-/** Whether a SELECT makes a table: INTO stands in its first arm. */
-export function intoClause(select: Node): Node | undefined {
-  let node = select;
-  while ('larg' in node) node = child(node, 'larg');
-  return 'intoClause' in node ? child(node, 'intoClause') : undefined;
-}
-
-function rewrite(name: string, node: Node, source: Source): string | undefined {
+function rewrite({ name, node }: StatementNode, source: Source): string | undefined {
   switch (name) {
     case 'CreateTableAsStmt':
-      return flag(child(node, 'into'), 'skipData') ? undefined : withNoData(source);
+      return node.into?.skipData ? undefined : withNoData(source);
     case 'SelectStmt': {
       const into = intoClause(node);
       return into === undefined ? undefined : createInstead(into, source);
@@ -34,7 +28,7 @@ function rewrite(name: string, node: Node, source: Source): string | undefined {
       return `REFRESH MATERIALIZED VIEW ${source.between(name, nameEnd(source, name))} WITH NO DATA`;
     }
     case 'ExplainStmt':
-      return rewrite(...firstEntry(child(node, 'query')), source.from(explained(source)));
+      return rewrite(statementIn(node.query), source.from(explained(source)));
     default:
       return undefined;
   }
@@ -59,13 +53,13 @@ function withNoData(source: Source): string {
 }
 
 /** SELECT … INTO has no form without data. */
-function createInstead(into: Node, source: Source): string {
-  const location = Number(child(into, 'rel')['location']);
+function createInstead(into: IntoClause, source: Source): string {
+  const { location, relpersistence } = into.rel ?? {};
   const name = source.tokens.findIndex(({ start }) => start === location);
   let keyword = name - 1;
   while (!source.is(keyword, 'into')) keyword--;
   const end = nameEnd(source, name);
-  const unlogged = text(child(into, 'rel'), 'relpersistence') === 'u' ? 'UNLOGGED ' : '';
+  const unlogged = relpersistence === 'u' ? 'UNLOGGED ' : '';
   const query = `${source.between(0, keyword)} ${withNoData(source.from(end))}`;
   return `CREATE ${unlogged}TABLE ${source.between(name, end)} AS ${query}`;
 }

@@ -1,7 +1,9 @@
+import type { Constraint } from '@pgsql/types';
 import { COPY_BLOCKED } from '../../catalog/sql/constants.ts';
 import { fragment } from '../../catalog/sql/library.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
-import { child, descendants, flag, list, parseBytes, text, type Node, type RawStatement } from '../../sql/parser.ts';
+import { parseBytes, type RawStatement } from '../../sql/parser.ts';
+import { descendants, fieldsOf, stringsOf } from '../../sql/tree.ts';
 
 /**
  * A copy is restored under the proxy's role, so the code of ordinary roles must not run meanwhile. The exceptions are
@@ -57,26 +59,28 @@ export function guarded(script: string): string {
 function mustBlock({ name, node }: RawStatement): boolean | undefined {
   if (name === 'CommentStmt' || name === 'VariableSetStmt') return undefined;
   if (name === 'IndexStmt') return false;
-  return !(name === 'AlterTableStmt' && text(constraintOf(node), 'contype') === 'CONSTR_EXCLUSION');
+  return !(name === 'AlterTableStmt' && constraintOf(node).contype === 'CONSTR_EXCLUSION');
 }
 
 /** Returns the constraint that a statement adds, or an empty node. pg_dump adds at most one in each statement. */
-const constraintOf = (node: Node): Node => [...descendants(node, 'Constraint')].at(0) ?? {};
+const constraintOf = (node: RawStatement['node']): Constraint => [...descendants(node, 'Constraint')].at(0) ?? {};
 
 /**
  * If the statement adds a CHECK constraint, returns a suffix that marks the constraint as validated without checking
  * rows. pg_dump writes such a separate statement to break a dependency cycle.
  */
-function withoutCheck({ name, node }: RawStatement): string {
+function withoutCheck(statement: RawStatement): string {
+  const { name, node } = statement;
   const constraint = constraintOf(node);
-  if (text(constraint, 'contype') !== 'CONSTR_CHECK' || flag(constraint, 'skip_validation')) return '';
+  if (constraint.contype !== 'CONSTR_CHECK' || constraint.skip_validation) return '';
   const markValid = `UPDATE pg_catalog.pg_constraint SET convalidated = true
-    WHERE conname = ${literal(text(constraint, 'conname'))}`;
+    WHERE conname = ${literal(constraint.conname ?? '')}`;
   if (name === 'AlterDomainStmt') {
-    const domain = list(node, 'typeName').map((part) => quote(text(child(part, 'String'), 'sval')));
+    const domain = stringsOf(node.typeName).map(quote);
     return `NOT VALID; ${markValid} AND contypid = ${literal(domain.join('.'))}::pg_catalog.regtype`;
   }
-  const table = ['schemaname', 'relname'].map((part) => quote(text(child(node, 'relation'), part))).join('.');
+  const { schemaname = '', relname = '' } = fieldsOf(statement).relation ?? {};
+  const table = `${quote(schemaname)}.${quote(relname)}`;
   return `NOT VALID; WITH RECURSIVE tree (id) AS (
       SELECT ${literal(table)}::pg_catalog.regclass::pg_catalog.oid
       UNION SELECT i.inhrelid FROM pg_catalog.pg_inherits i JOIN tree ON i.inhparent = tree.id)

@@ -1,13 +1,14 @@
 import { literal, quote } from '../../runtime/sql-text.ts';
 import { parse } from '../../sql/parser.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
+import { isOneOf, type StatementType } from '../../sql/tree.ts';
 import type { Relation } from '../pgoutput/messages.ts';
 
-const STATEMENTS = new Set(['CreateExtensionStmt', 'AlterExtensionStmt']);
+const STATEMENTS: readonly StatementType[] = ['CreateExtensionStmt', 'AlterExtensionStmt'];
 
 /** Whether a schema statement runs the script of an extension, which may fill the extension's own tables. */
 export function runsScript(statement: string): boolean {
-  return /\bextension\b/i.test(statement) && STATEMENTS.has(parse(statement)?.at(0)?.name ?? '');
+  return /\bextension\b/i.test(statement) && isOneOf(parse(statement)?.at(0)?.name, STATEMENTS);
 }
 
 /**

@@ -1,4 +1,4 @@
-import { parse, text } from '../../sql/parser.ts';
+import { parse } from '../../sql/parser.ts';
 
 export interface SchemaRename {
   readonly from: string;
@@ -10,8 +10,8 @@ export function schemaRename(statement: string): SchemaRename | undefined {
   // Most statements need not be parsed. A statement that is nested too deeply to parse is no rename either.
   if (!/\bschema\b/i.test(statement)) return undefined;
   const only = parse(statement)?.at(0);
-  if (only?.name !== 'RenameStmt' || text(only.node, 'renameType') !== 'OBJECT_SCHEMA') return undefined;
-  return { from: text(only.node, 'subname'), to: text(only.node, 'newname') };
+  if (only?.name !== 'RenameStmt' || only.node.renameType !== 'OBJECT_SCHEMA') return undefined;
+  return { from: only.node.subname ?? '', to: only.node.newname ?? '' };
 }
 
 /** Tracks the schemas that one transaction has renamed. */

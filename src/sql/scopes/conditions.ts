@@ -1,7 +1,7 @@
-import { child, firstEntry, list, text } from '../parser.ts';
-import type { Node } from '../parser.ts';
+import type { Node, RangeVar } from '@pgsql/types';
+import { stringsOf, tagged, unwrap } from '../tree.ts';
 import type { Table } from './tables.ts';
-import { namesIn, oneOf, termOf } from './terms.ts';
+import { oneOf, termOf } from './terms.ts';
 import type { Row, Term, TermSource } from './terms.ts';
 import { LONGEST_LIST } from './values.ts';
 
@@ -19,44 +19,57 @@ export const ANY_ROWS: Selection = { values: new Map(), fit: 'loose' };
 const SOME_ROWS: Selection = { values: new Map(), fit: 'partial' };
 
 /** The name by which a statement refers to a FROM item. */
-export const aliasOf = (item: Node): string => text(child(item, 'alias'), 'aliasname') || text(item, 'relname');
+export function aliasOf(item: Node | undefined): string {
+  const { name, node } = tagged(item);
+  switch (name) {
+    case 'RangeVar':
+      return node.alias?.aliasname ?? node.relname ?? '';
+    case 'JoinExpr':
+    case 'JsonTable':
+    case 'RangeFunction':
+    case 'RangeSubselect':
+    case 'RangeTableFunc':
+      return node.alias?.aliasname ?? '';
+    default:
+      return '';
+  }
+}
 
 /** The equalities that a condition implies for the table that `range` names. An empty node is no condition. */
-export function selectionOf(condition: Node, range: Node, table: Table, source: TermSource): Selection {
-  const columnOf = (expression: Node): string | undefined => {
+export function selectionOf(condition: Node | undefined, range: RangeVar, table: Table, source: TermSource): Selection {
+  const rangeName = aliasOf({ RangeVar: range });
+  const columnOf = (expression: Node | undefined): string | undefined => {
     const { schema: own } = table.relation;
-    const [name = '', alias = aliasOf(range), schema = own] = namesIn(
-      child(expression, 'ColumnRef'),
-      'fields',
-    ).reverse();
-    return alias === aliasOf(range) && schema === own && table.columns.has(name) ? name : undefined;
+    const [name = '', alias = rangeName, schema = own] = stringsOf(unwrap(expression, 'ColumnRef')?.fields).reverse();
+    return alias === rangeName && schema === own && table.columns.has(name) ? name : undefined;
   };
-  const bound = (left: Node, term: Term): Selection => {
+  const bound = (left: Node | undefined, term: Term): Selection => {
     const column = columnOf(left);
     if (column === undefined || term.type === 'unknown' || term.type === 'fresh') return SOME_ROWS;
     return { values: new Map([[column, term]]), fit: 'complete' };
   };
-  const equal = (left: Node, right: Node): Selection => {
-    const [lefts, rights] = [left, right].map((side) => list(child(side, 'RowExpr'), 'args'));
+  const equal = (left: Node | undefined, right: Node | undefined): Selection => {
+    const [lefts, rights] = [left, right].map((side) => unwrap(side, 'RowExpr')?.args ?? []);
     source.budget.spend(1 + lefts.length + rights.length);
     if (lefts.length > 0 && lefts.length === rights.length)
       return allOf(lefts.map((one, at) => equal(one, rights[at])));
-    return 'ColumnRef' in left ? bound(left, termOf(right, source)) : bound(right, termOf(left, source));
+    return unwrap(left, 'ColumnRef') ? bound(left, termOf(right, source)) : bound(right, termOf(left, source));
   };
-  const select = (expression: Node): Selection => {
+  const select = (expression: Node | undefined): Selection => {
     source.budget.spend(1);
-    const [type, node] = firstEntry(expression);
-    if (type === '' || node['boolop'] === 'AND_EXPR') return allOf(list(node, 'args').map(select));
-    if (node['boolop'] === 'OR_EXPR') return anyOf(list(node, 'args').map(select));
-    if (type !== 'A_Expr' || !['=', 'pg_catalog.='].includes(namesIn(node, 'name').join('.'))) return SOME_ROWS;
-    const [left, right] = [child(node, 'lexpr'), child(node, 'rexpr')];
-    if (node['kind'] === 'AEXPR_OP') return equal(left, right);
-    const items = list(child(right, 'List'), 'items');
+    const { name, node } = tagged(expression);
+    if (name === undefined) return allOf([]);
+    if (name === 'BoolExpr' && node.boolop === 'AND_EXPR') return allOf((node.args ?? []).map(select));
+    if (name === 'BoolExpr' && node.boolop === 'OR_EXPR') return anyOf((node.args ?? []).map(select));
+    if (name !== 'A_Expr' || !['=', 'pg_catalog.='].includes(stringsOf(node.name).join('.'))) return SOME_ROWS;
+    const { kind, lexpr: left, rexpr: right } = node;
+    if (kind === 'AEXPR_OP') return equal(left, right);
+    const items = unwrap(right, 'List')?.items ?? [];
     if (items.length > LONGEST_LIST) return SOME_ROWS;
-    if (node['kind'] === 'AEXPR_IN') return anyOf(items.map((item) => equal(left, item)));
-    return node['kind'] === 'AEXPR_OP_ANY' ? bound(left, termOf(right, source, true)) : SOME_ROWS;
+    if (kind === 'AEXPR_IN') return anyOf(items.map((item) => equal(left, item)));
+    return kind === 'AEXPR_OP_ANY' ? bound(left, termOf(right, source, true)) : SOME_ROWS;
   };
-  return 'colnames' in child(range, 'alias') ? ANY_ROWS : select(condition);
+  return range.alias?.colnames ? ANY_ROWS : select(condition);
 }
 
 /** The selection under further conditions, such as a join. */
@@ -83,10 +96,12 @@ function anyOf(parts: readonly Selection[]): Selection {
 }
 
 /** The subqueries and other expressions with which a condition requires columns to be equal. */
-export function equatedIn(condition: Node): Node[] {
-  const [type, node] = firstEntry(condition);
-  if (node['boolop'] === 'AND_EXPR') return list(node, 'args').flatMap(equatedIn);
-  if (node['subLinkType'] === 'ANY_SUBLINK')
-    return (namesIn(node, 'operName').at(-1) ?? '=') === '=' ? [condition] : [];
-  return type === 'A_Expr' && namesIn(node, 'name').at(-1) === '=' ? [child(node, 'lexpr'), child(node, 'rexpr')] : [];
+export function equatedIn(condition: Node | undefined): Node[] {
+  if (condition === undefined) return [];
+  const { name, node } = tagged(condition);
+  if (name === 'BoolExpr' && node.boolop === 'AND_EXPR') return (node.args ?? []).flatMap(equatedIn);
+  if (name === 'SubLink' && node.subLinkType === 'ANY_SUBLINK')
+    return (stringsOf(node.operName).at(-1) ?? '=') === '=' ? [condition] : [];
+  if (name !== 'A_Expr' || stringsOf(node.name).at(-1) !== '=') return [];
+  return [node.lexpr, node.rexpr].filter((side) => side !== undefined);
 }

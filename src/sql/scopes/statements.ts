@@ -1,7 +1,38 @@
+import type {
+  CommonTableExpr,
+  CopyStmt,
+  DeleteStmt,
+  ExplainStmt,
+  FuncCall,
+  InsertStmt,
+  LockClauseStrength,
+  LockingClause,
+  LockWaitPolicy,
+  MergeStmt,
+  Node,
+  RangeVar,
+  ResTarget,
+  SelectStmt,
+  UpdateStmt,
+  WithClause,
+} from '@pgsql/types';
 import type { Scope, ScopeMode } from '../core/scopes.ts';
-import { bodyIn } from '../notify.ts';
-import { child, descendants, firstEntry, flag, list, text } from '../parser.ts';
-import type { Node, RawStatement } from '../parser.ts';
+import type { RawStatement } from '../parser.ts';
+import {
+  bodyIn,
+  childrenOf,
+  descendants,
+  fieldsOf,
+  hasAnalyze,
+  isStatement,
+  stringsOf,
+  tagged,
+  unwrap,
+  unwrapAll,
+  type StatementNode,
+  type StatementType,
+  type Subtree,
+} from '../tree.ts';
 import { changesOf, conflictOf, isLimited, newRowOf, newRowsOf, targetsIn } from './assignments.ts';
 import { aliasOf, ANY_ROWS, equatedIn, narrowed, selectionOf } from './conditions.ts';
 import { Effects, uncertain } from './effects.ts';
@@ -9,26 +40,40 @@ import type { Database, Manner } from './effects.ts';
 import type { Plan } from './plan.ts';
 import { parseBody } from './routines.ts';
 import type { Table } from './tables.ts';
-import { hasAlternatives, namesIn, UNKNOWN } from './terms.ts';
+import { hasAlternatives, UNKNOWN } from './terms.ts';
 import type { TermSource } from './terms.ts';
 
 /** FETCH, SET CONSTRAINTS and COMMIT lock only what an earlier statement has announced as deferred. */
-const LOCKS_NOTHING =
-  /^(Variable.+|Transaction|ConstraintsSet|Fetch|ClosePortal|Notify|Listen|Unlisten|Prepare|Deallocate)Stmt$/;
+const LOCKS_NOTHING = new Set<StatementType>([
+  'VariableSetStmt',
+  'VariableShowStmt',
+  'TransactionStmt',
+  'ConstraintsSetStmt',
+  'FetchStmt',
+  'ClosePortalStmt',
+  'NotifyStmt',
+  'ListenStmt',
+  'UnlistenStmt',
+  'PrepareStmt',
+  'DeallocateStmt',
+]);
 const SYSTEM_SCHEMAS = ['pg_catalog', 'information_schema', 'multimaster'];
-const MODES: Partial<Record<string, ScopeMode>> = {
+const MODES: Partial<Record<LockClauseStrength, ScopeMode>> = {
   LCS_FORKEYSHARE: 'key share',
   LCS_FORSHARE: 'share',
   LCS_FORNOKEYUPDATE: 'no key update',
 };
-const POLICIES: Record<string, Scope['policy']> = { LockWaitSkip: 'skip locked', LockWaitError: 'nowait' };
+const POLICIES: Partial<Record<LockWaitPolicy, Scope['policy']>> = {
+  LockWaitSkip: 'skip locked',
+  LockWaitError: 'nowait',
+};
 
 interface Context {
   readonly source: TermSource;
   readonly manner: Manner;
   /** The WITH queries that are visible. */
-  readonly queries: ReadonlyMap<string, Node>;
-  readonly statement: Node;
+  readonly queries: ReadonlyMap<string | undefined, CommonTableExpr>;
+  readonly statement: StatementNode['node'];
 }
 
 /** Throws GrammarFailure. Statements that are too complex, or nested too deeply, may do anything. */
@@ -43,20 +88,19 @@ export function planOf(statements: readonly RawStatement[], database: Database):
   return walker.effects.plan;
 }
 
-const queryOf = (range: Node, { queries }: Context): Node | undefined =>
-  'schemaname' in range ? undefined : queries.get(text(range, 'relname'));
+const queryOf = ({ schemaname, relname }: RangeVar, { queries }: Context): CommonTableExpr | undefined =>
+  schemaname === undefined ? queries.get(relname) : undefined;
 
 /** EXPLAIN EXECUTE evaluates its parameters even without ANALYZE. */
-const explainRuns = (explain: Node): boolean =>
-  'params' in child(child(explain, 'query'), 'ExecuteStmt') ||
-  list(explain, 'options').some((one) => child(one, 'DefElem')['defname'] === 'analyze');
+const explainRuns = (explain: ExplainStmt): boolean =>
+  unwrap(explain.query, 'ExecuteStmt')?.params !== undefined || hasAnalyze(explain);
 
 /** Finds the operations on tables and the calls in parse trees. */
 class Walker {
   readonly effects: Effects;
   readonly #database: Database;
   /** The tables that each SELECT locks with NOWAIT or SKIP LOCKED. */
-  readonly #policies = new Map<Node, Map<Table, Scope['policy']>>();
+  readonly #policies = new Map<SelectStmt, Map<Table, Scope['policy']>>();
 
   constructor(database: Database) {
     this.#database = database;
@@ -71,62 +115,90 @@ class Walker {
       kindOf,
       isRoutine: (name) => routines.named(name)?.length !== 0,
     };
-    for (const { name, node } of statements)
-      this.#visit(name, node, { source, manner, queries: new Map(), statement: node });
+    for (const statement of statements)
+      this.#visit(statement, { source, manner, queries: new Map(), statement: statement.node });
   }
 
-  /** `type` is the type of a node, or the name of the field or the position that holds it. */
-  #visit(type: string, node: Node, outer: Context): void {
-    if (type === 'withClause' || type === 'lockingClause' || LOCKS_NOTHING.test(type)) return;
-    if (type === 'ExplainStmt' && !explainRuns(node)) return;
+  /** Visits a subtree, children first. WITH and locking clauses are handled with the statement that has them. */
+  #visit(subtree: Subtree, outer: Context): void {
+    if (subtree.name === 'WithClause' || subtree.name === 'LockingClause') return;
+    if (isStatement(subtree)) return this.#visitStatement(subtree, outer);
     this.effects.budget.spend(1);
-    let context = 'withClause' in node ? this.#with(child(node, 'withClause'), outer) : outer;
-    if (type === 'DeclareCursorStmt') context = { ...context, manner: { ...context.manner, isDeferred: true } };
-    for (const [key, value] of Object.entries(node))
-      if (typeof value === 'object' && value !== null) this.#visit(key, value as Node, context);
-    if (/^[A-Z]\w+Stmt$/.test(type)) this.#statement(type, node, context);
-    else this.#expression(type, node, context);
+    for (const child of childrenOf(subtree)) this.#visit(child, outer);
+    this.#expression(subtree, outer);
   }
 
-  #with(clause: Node, outer: Context): Context {
-    const all = list(clause, 'ctes').map((one) => child(one, 'CommonTableExpr'));
+  #visitStatement(statement: StatementNode, outer: Context): void {
+    const { name, node } = statement;
+    if (LOCKS_NOTHING.has(name) || (name === 'ExplainStmt' && !explainRuns(node))) return;
+    this.effects.budget.spend(1);
+    const { withClause } = fieldsOf(statement);
+    let context = withClause === undefined ? outer : this.#with(withClause, outer);
+    if (name === 'DeclareCursorStmt') context = { ...context, manner: { ...context.manner, isDeferred: true } };
+    for (const child of childrenOf(statement)) this.#visit(child, context);
+    this.#statement(statement, context);
+  }
+
+  #with({ ctes, recursive }: WithClause, outer: Context): Context {
+    const all = unwrapAll(ctes, 'CommonTableExpr');
     const queries = new Map(outer.queries);
     const context = { ...outer, queries };
-    if (flag(clause, 'recursive')) for (const query of all) queries.set(text(query, 'ctename'), query);
+    if (recursive) for (const query of all) queries.set(query.ctename, query);
     for (const query of all) {
-      this.#visit('', query, context);
-      queries.set(text(query, 'ctename'), query);
+      this.#visit({ name: 'CommonTableExpr', node: query }, context);
+      queries.set(query.ctename, query);
     }
     return context;
   }
 
-  #expression(type: string, node: Node, context: Context): void {
-    const { effects } = this;
-    const { routines, typeUses } = this.#database;
+  #expression({ name, node }: Subtree, context: Context): void {
     const { manner } = context;
-    if (type === 'FuncCall' || type === 'funccall') {
-      const [name, schema] = namesIn(node, 'funcname').reverse();
-      const called = routines.named(name, schema);
-      if (called === undefined) effects.anything(manner);
-      else for (const { oid } of called) effects.call(oid, manner);
-    } else if (type === 'ColumnRef' || type === 'A_Indirection') {
-      for (const name of [...namesIn(node, 'fields').slice(1), ...namesIn(node, 'indirection')])
-        for (const { oid, takesRow } of routines.named(name) ?? []) if (takesRow) effects.call(oid, manner);
-    } else if (type === 'A_Expr' || type === 'SubLink') {
-      const name = namesIn(node, type === 'A_Expr' ? 'name' : 'operName').at(-1) ?? '=';
-      for (const operator of name.includes('BETWEEN') ? ['<', '<=', '>', '>='] : [name])
-        for (const oid of routines.ofOperator(operator)) effects.call(oid, manner);
-    } else if (type === 'TypeCast') effects.evaluate(typeUses, manner);
-    else if (type === 'RangeVar') this.#read(node, context);
-    else if (type === 'intoClause') effects.anything(manner);
-    // The branches of a set operation appear without their type.
-    else if (type === 'larg' || type === 'rarg') this.#statement('SelectStmt', node, context);
+    switch (name) {
+      case 'FuncCall':
+        return this.#call(node, manner);
+      case 'ColumnRef':
+        return this.#selectFields(stringsOf(node.fields).slice(1), manner);
+      case 'A_Indirection':
+        return this.#selectFields(stringsOf(node.indirection), manner);
+      case 'A_Expr':
+        return this.#operator(node.name, manner);
+      case 'SubLink':
+        return this.#operator(node.operName, manner);
+      case 'TypeCast':
+        return this.effects.evaluate(this.#database.typeUses, manner);
+      case 'RangeVar':
+        return this.#read(node, context);
+      case 'IntoClause':
+        return this.effects.anything(manner);
+      default:
+        return;
+    }
   }
 
-  #statement(type: string, node: Node, context: Context): void {
-    switch (type) {
+  #call({ funcname }: FuncCall, manner: Manner): void {
+    const [name, schema] = stringsOf(funcname).reverse();
+    const called = this.#database.routines.named(name, schema);
+    if (called === undefined) this.effects.anything(manner);
+    else for (const { oid } of called) this.effects.call(oid, manner);
+  }
+
+  /** Follows the functions that field selection can call: PostgreSQL accepts `t.f` for `f(t)`. */
+  #selectFields(names: readonly string[], manner: Manner): void {
+    for (const name of names)
+      for (const { oid, takesRow } of this.#database.routines.named(name) ?? [])
+        if (takesRow) this.effects.call(oid, manner);
+  }
+
+  #operator(qualifiedName: readonly Node[] | undefined, manner: Manner): void {
+    const name = stringsOf(qualifiedName).at(-1) ?? '=';
+    for (const operator of name.includes('BETWEEN') ? ['<', '<=', '>', '>='] : [name])
+      for (const oid of this.#database.routines.ofOperator(operator)) this.effects.call(oid, manner);
+  }
+
+  #statement({ name, node }: StatementNode, context: Context): void {
+    switch (name) {
       case 'SelectStmt':
-        for (const clause of list(node, 'lockingClause')) this.#lock(node, child(clause, 'LockingClause'), context);
+        for (const clause of unwrapAll(node.lockingClause, 'LockingClause')) this.#lock(node, clause, context);
         return;
       case 'InsertStmt':
         return this.#insert(node, context);
@@ -153,10 +225,10 @@ class Walker {
   }
 
   /** The tables that a name may mean. One of them must have the assigned columns, or the schema is out of date. */
-  #tables(range: Node, { manner, source }: Context, targets: readonly Node[] = []): [Table, Manner][] {
-    const tables = this.#database.tables.named(text(range, 'schemaname'), text(range, 'relname'));
+  #tables(range: RangeVar, { manner, source }: Context, targets: readonly ResTarget[] = []): [Table, Manner][] {
+    const tables = this.#database.tables.named(range.schemaname ?? '', range.relname ?? '');
     source.budget.spend(tables.length);
-    if (!tables.some(({ columns }) => targets.every((target) => columns.has(text(target, 'name')))))
+    if (!tables.some(({ columns }) => targets.every(({ name = '' }) => columns.has(name))))
       this.effects.anything(manner);
     if (tables.length === 1) return [[tables[0], manner]];
     return tables.map((table) => [
@@ -165,8 +237,8 @@ class Walker {
     ]);
   }
 
-  #read(range: Node, context: Context): void {
-    const [schema, name] = [text(range, 'schemaname'), text(range, 'relname')];
+  #read(range: RangeVar, context: Context): void {
+    const { schemaname: schema = '', relname: name = '' } = range;
     if (queryOf(range, context) !== undefined) return;
     const { tables } = this.#database;
     const isTransition = !context.source.isShape && tables.isTransitionTable(name);
@@ -175,28 +247,29 @@ class Walker {
     for (const [{ relation }, manner] of this.#tables(range, context)) this.effects.evaluate(relation.readUses, manner);
   }
 
-  #lock(select: Node, clause: Node, context: Context): void {
-    const only = list(clause, 'lockedRels').map((one) => aliasOf(child(one, 'RangeVar')));
-    const policy = POLICIES[text(clause, 'waitPolicy')];
-    const items = list(select, 'fromClause');
+  #lock(select: SelectStmt, clause: LockingClause, context: Context): void {
+    const only = (clause.lockedRels ?? []).map(aliasOf);
+    const mode = (clause.strength && MODES[clause.strength]) ?? 'update';
+    const policy = clause.waitPolicy && POLICIES[clause.waitPolicy];
+    const items: (Node | undefined)[] = [...(select.fromClause ?? [])];
     for (const item of items) {
       this.effects.budget.spend(items.length + only.length);
-      const [type, node] = firstEntry(item);
-      if (type === 'JoinExpr') items.push(child(node, 'larg'), child(node, 'rarg'));
-      else if (type === 'RangeTableSample') items.push(child(node, 'relation'));
-      else if (only.length > 0 && !only.includes(aliasOf(node))) continue;
+      const { name: type, node } = tagged(item);
+      if (type === 'JoinExpr') items.push(node.larg, node.rarg);
+      else if (type === 'RangeTableSample') items.push(node.relation);
+      else if (only.length > 0 && !only.includes(aliasOf(item))) continue;
       else if (type === 'RangeSubselect') {
         const inner = { ...context, manner: uncertain(context.manner) };
-        this.#lock(child(child(node, 'subquery'), 'SelectStmt'), { ...clause, lockedRels: [] }, inner);
+        this.#lock(unwrap(node.subquery, 'SelectStmt') ?? {}, { ...clause, lockedRels: [] }, inner);
       } else if (type === 'RangeVar' && queryOf(node, context) === undefined) {
         // The alias of a join hides or renames the columns of its tables.
-        const isHidden = items.some((one) => 'alias' in child(one, 'JoinExpr'));
+        const isHidden = items.some((one) => unwrap(one, 'JoinExpr')?.alias !== undefined);
         for (const [table, manner] of this.#tables(node, context)) {
-          let rows = isHidden ? ANY_ROWS : selectionOf(child(select, 'whereClause'), node, table, context.source);
+          let rows = isHidden ? ANY_ROWS : selectionOf(select.whereClause, node, table, context.source);
           if (items.length > 1 || isLimited(select) || select !== context.statement) rows = narrowed(rows);
           if (isLimited(select) && [...rows.values.values()].some(hasAlternatives)) rows = { ...rows, fit: 'loose' };
           const waiting = { table: table.root.name, policy };
-          this.effects.lock(table, MODES[text(clause, 'strength')] ?? 'update', rows, { ...manner, waiting });
+          this.effects.lock(table, mode, rows, { ...manner, waiting });
           this.#policies.set(
             select,
             (this.#policies.get(select) ?? new Map<Table, Scope['policy']>()).set(table, policy),
@@ -206,56 +279,53 @@ class Walker {
     }
   }
 
-  #insert(node: Node, context: Context): void {
-    const targets = [...targetsIn(node, 'cols'), ...targetsIn(child(node, 'onConflictClause'), 'targetList')];
-    for (const [table, manner] of this.#tables(child(node, 'relation'), context, targets)) {
+  #insert(node: InsertStmt, context: Context): void {
+    const targets = [...targetsIn(node.cols), ...targetsIn(node.onConflictClause?.targetList)];
+    for (const [table, manner] of this.#tables(node.relation ?? {}, context, targets)) {
       const { rows, isCertain } = newRowsOf(node, table, context.source);
       const conflict = conflictOf(node, table, context.source);
       for (const row of rows) this.effects.insert(table, row, isCertain ? manner : uncertain(manner), conflict);
     }
   }
 
-  #modify(node: Node, context: Context): void {
-    const [range, condition] = [child(node, 'relation'), child(node, 'whereClause')];
-    const joined = [...list(node, 'fromClause'), ...list(node, 'usingClause')];
+  #modify(node: UpdateStmt & DeleteStmt, context: Context): void {
+    const { relation: range = {}, whereClause: condition, targetList } = node;
+    const joined = node.fromClause ?? node.usingClause ?? [];
     const feeders = feedersOf(condition, joined, context);
-    for (const [table, outer] of this.#tables(range, context, targetsIn(node, 'targetList'))) {
+    for (const [table, outer] of this.#tables(range, context, targetsIn(targetList))) {
       const selected = selectionOf(condition, range, table, context.source);
       const rows = joined.length > 0 ? narrowed(selected) : selected;
       // A queue statement changes only rows that its subquery has locked without waiting.
       const policy = feeders.map((select) => this.#policies.get(select)?.get(table)).find((one) => one !== undefined);
       const manner = { ...outer, waiting: { table: table.root.name, policy } };
-      if ('targetList' in node) this.effects.update(table, rows, changesOf(node, context.source), manner);
+      if (targetList !== undefined) this.effects.update(table, rows, changesOf(targetList, context.source), manner);
       else this.effects.delete(table, rows, manner);
     }
   }
 
-  #merge(node: Node, context: Context): void {
-    const range = child(node, 'relation');
+  #merge(node: MergeStmt, context: Context): void {
+    const range = node.relation ?? {};
     const { source } = context;
-    for (const clause of list(node, 'mergeWhenClauses').map((one) => child(one, 'MergeWhenClause'))) {
-      for (const [table, outer] of this.#tables(range, context, targetsIn(clause, 'targetList'))) {
+    for (const clause of unwrapAll(node.mergeWhenClauses, 'MergeWhenClause')) {
+      for (const [table, outer] of this.#tables(range, context, targetsIn(clause.targetList))) {
         const manner = uncertain(outer);
-        const isMatched = clause['matchKind'] === 'MERGE_WHEN_MATCHED';
-        const rows = isMatched ? selectionOf(child(node, 'joinCondition'), range, table, source) : ANY_ROWS;
-        const command = text(clause, 'commandType');
-        if (command === 'CMD_UPDATE') this.effects.update(table, rows, changesOf(clause, source), manner);
+        const isMatched = clause.matchKind === 'MERGE_WHEN_MATCHED';
+        const rows = isMatched ? selectionOf(node.joinCondition, range, table, source) : ANY_ROWS;
+        const command = clause.commandType;
+        if (command === 'CMD_UPDATE') this.effects.update(table, rows, changesOf(clause.targetList, source), manner);
         else if (command === 'CMD_DELETE') this.effects.delete(table, rows, manner);
         else if (command === 'CMD_INSERT')
-          this.effects.insert(table, newRowOf(clause, list(clause, 'values'), table, source), manner);
+          this.effects.insert(table, newRowOf(clause, clause.values ?? [], table, source), manner);
       }
     }
   }
 
-  #copy(node: Node, context: Context): void {
-    if (!('relation' in node)) return;
-    if (!flag(node, 'is_from')) return this.#read(child(node, 'relation'), context);
-    const listed = namesIn(node, 'attlist');
-    for (const [table, manner] of this.#tables(
-      child(node, 'relation'),
-      context,
-      listed.map((name) => ({ name })),
-    )) {
+  #copy(node: CopyStmt, context: Context): void {
+    if (node.relation === undefined) return;
+    if (!node.is_from) return this.#read(node.relation, context);
+    const listed = stringsOf(node.attlist);
+    const targets = listed.map((name): ResTarget => ({ name }));
+    for (const [table, manner] of this.#tables(node.relation, context, targets)) {
       const names = listed.length > 0 ? listed : [...table.columns.keys()];
       this.effects.insert(table, new Map(names.map((name) => [name, UNKNOWN])), uncertain(manner));
     }
@@ -263,11 +333,12 @@ class Walker {
 }
 
 /** The SELECTs whose results a condition compares for equality: directly, or through FROM items and WITH queries. */
-function feedersOf(condition: Node, joined: readonly Node[], context: Context): Node[] {
-  const sources = new Set(equatedIn(condition));
-  const columns = [...sources].map((side) => namesIn(child(side, 'ColumnRef'), 'fields'));
+function feedersOf(condition: Node | undefined, joined: readonly Node[], context: Context): SelectStmt[] {
+  const sides = equatedIn(condition);
+  const sources = new Set<Node | CommonTableExpr>(sides);
+  const columns = unwrapAll(sides, 'ColumnRef').map(({ fields }) => stringsOf(fields));
   for (const item of joined)
-    if (columns.some((names) => names.length === 1 || names[0] === aliasOf(firstEntry(item)[1]))) sources.add(item);
+    if (columns.some((names) => names.length === 1 || names[0] === aliasOf(item))) sources.add(item);
   for (const source of sources) {
     context.source.budget.spendOn(JSON.stringify(source));
     for (const range of descendants(source, 'RangeVar')) sources.add(queryOf(range, context) ?? source);

@@ -1,5 +1,5 @@
-import { child, firstEntry, flag, list, text } from '../parser.ts';
-import type { Node } from '../parser.ts';
+import type { A_Const, Node } from '@pgsql/types';
+import { stringOf, tagged } from '../tree.ts';
 import type { Budget } from './budget.ts';
 import { FRESH_FUNCTIONS } from './schema.ts';
 import type { ValueKind } from './schema.ts';
@@ -33,10 +33,6 @@ export const oneOf = (terms: readonly Term[]): Term =>
 export const hasAlternatives = (term: Term): boolean =>
   term.type === 'one of' || ('isArray' in term && term.isArray === true);
 
-/** The parts of a qualified name, or the names in a list. A `*` is empty. */
-export const namesIn = (node: Node, key: string): string[] =>
-  list(node, key).map((part) => text(child(part, 'String'), 'sval'));
-
 export interface TermSource {
   /** True in the shape of a client's text. In the body of a routine, constants are real and parameters unknown. */
   readonly isShape: boolean;
@@ -46,27 +42,27 @@ export interface TermSource {
 }
 
 /** With `isArray`, the term stands for the elements of the expression. */
-export function termOf(expression: Node, source: TermSource, isArray = false): Term {
+export function termOf(expression: Node | undefined, source: TermSource, isArray = false): Term {
   source.budget.spend(1);
-  const [type, node] = firstEntry(expression);
+  const { name: type, node } = tagged(expression);
   switch (type) {
     case 'A_Const':
       return constantOf(node, source.isShape, isArray);
     case 'ParamRef':
-      return source.isShape ? { type: 'parameter', number: Number(node['number'] ?? 0), isArray } : UNKNOWN;
+      return source.isShape ? { type: 'parameter', number: node.number ?? 0, isArray } : UNKNOWN;
     case 'SetToDefault':
       return DEFAULT;
     case 'A_ArrayExpr':
-      return isArray ? oneOf(list(node, 'elements').map((element) => termOf(element, source))) : UNKNOWN;
+      return isArray ? oneOf((node.elements ?? []).map((element) => termOf(element, source))) : UNKNOWN;
     case 'FuncCall': {
-      const name = namesIn(node, 'funcname').at(-1) ?? '';
+      const name = stringOf(node.funcname?.at(-1));
       return FRESH_FUNCTIONS.test(name) && !source.isRoutine(name) ? FRESH : UNKNOWN;
     }
     case 'TypeCast': {
-      const target = child(node, 'typeName');
-      const isPlain = !('typmods' in target) && 'arrayBounds' in target === isArray;
-      const kind = isPlain ? source.kindOf(namesIn(target, 'names').at(-1) ?? '') : undefined;
-      const term = termOf(child(node, 'arg'), source, isArray);
+      const { names, typmods, arrayBounds } = node.typeName ?? {};
+      const isPlain = typmods === undefined && (arrayBounds !== undefined) === isArray;
+      const kind = isPlain ? source.kindOf(stringOf(names?.at(-1))) : undefined;
+      const term = termOf(node.arg, source, isArray);
       if (term.type === 'one of') source.budget.spend(term.terms.length);
       return cast(term, kind);
     }
@@ -75,13 +71,12 @@ export function termOf(expression: Node, source: TermSource, isArray = false): T
   }
 }
 
-function constantOf(node: Node, isShape: boolean, isArray: boolean): Term {
-  if (flag(node, 'isnull')) return NULL;
-  if ('boolval' in node)
-    return { type: 'constant', kind: 'boolean', text: String(flag(child(node, 'boolval'), 'boolval')) };
-  if (!('ival' in node || 'sval' in node)) return UNKNOWN;
-  const kind = 'ival' in node ? 'integer' : undefined;
-  const value = 'ival' in node ? String(Number(child(node, 'ival')['ival'] ?? 0)) : text(child(node, 'sval'), 'sval');
+function constantOf({ isnull, boolval, ival, sval }: A_Const, isShape: boolean, isArray: boolean): Term {
+  if (isnull) return NULL;
+  if (boolval !== undefined) return { type: 'constant', kind: 'boolean', text: String(boolval.boolval ?? false) };
+  if (ival === undefined && sval === undefined) return UNKNOWN;
+  const kind = ival ? 'integer' : undefined;
+  const value = ival ? String(ival.ival ?? 0) : (sval?.sval ?? '');
   if (isShape) return { type: 'literal', number: Number(value), kind, isArray };
   return /^[ -~]*$/.test(value) ? { type: 'constant', text: value, kind, isArray } : UNKNOWN;
 }

@@ -295,7 +295,7 @@ describe('what becomes of a statement', () => {
   });
 
   it('is decided for every row of the table by one of these examples', () => {
-    const seen = new Set(
+    const seen = new Set<string | undefined>(
       [...REPLAYED, ...REFUSED, ...LOCAL, ...JOBS, ...UNANNOUNCED, ...WRITES, ...INSTEAD.map(([sql]) => sql)].map(
         (sql) => parse(sql)?.[0]?.name,
       ),

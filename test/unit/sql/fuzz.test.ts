@@ -5,8 +5,9 @@ import { classifyLong } from '../../../src/sql/classify-long.ts';
 import { GrammarFailure } from '../../../src/sql/grammar.ts';
 import { examine } from '../../../src/sql/lexer.ts';
 import { hashNames } from '../../../src/sql/names.ts';
-import { descendants, loadParser, parseBytes, text, list, type RawStatement } from '../../../src/sql/parser.ts';
+import { loadParser, parseBytes, type RawStatement } from '../../../src/sql/parser.ts';
 import { split } from '../../../src/sql/split.ts';
+import { contains, descendants, isOneOf } from '../../../src/sql/tree.ts';
 import { damaged, holds, refusedProperly } from '../../support/fuzz.ts';
 
 beforeAll(loadParser);
@@ -79,17 +80,16 @@ function parsed(bytes: Buffer): RawStatement[] | undefined {
   }
 }
 
-const CHANGES = ['InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt', 'intoClause', 'lockingClause'];
-
 function mayWrite({ name, node }: RawStatement): boolean {
-  if (!['SelectStmt', 'VariableShowStmt', 'ExplainStmt'].includes(name)) return true;
-  if (CHANGES.some((change) => !descendants(node, change).next().done)) return true;
-  const called = [...descendants(node, 'FuncCall')].flatMap((call) => list(call, 'funcname'));
+  if (!isOneOf(name, ['SelectStmt', 'VariableShowStmt', 'ExplainStmt'])) return true;
+  if (contains(node, 'InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt')) return true;
+  if (JSON.stringify(node).includes('"intoClause":')) return true;
+  const called = [...descendants(node, 'FuncCall')].flatMap((call) => call.funcname ?? []);
   return [...called].some((one) => JSON.stringify(one).includes('"risky"')) || namesTainted(node);
 }
 
 const namesTainted = (node: RawStatement['node']): boolean =>
-  [...descendants(node, 'RangeVar')].some((relation) => text(relation, 'relname') === 'tainted');
+  [...descendants(node, 'RangeVar')].some((relation) => relation.relname === 'tainted');
 
 describe('the text of a Query', () => {
   it('is taken for a read only if it is one', async () => {

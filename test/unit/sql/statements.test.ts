@@ -45,7 +45,7 @@ describe('docs/reference/statements.md', () => {
     const nodes = read('node_modules/@pgsql/types/types.d.ts').matchAll(/^export interface (\w+Stmt) /gm);
     const grammar = new Set([...nodes].map(([, name]) => name));
     expect(grammar.size).toBeGreaterThan(100);
-    const shown = new Set(ROWS.map(([sql]) => parse(sql)?.at(0)?.name));
+    const shown = new Set<string | undefined>(ROWS.map(([sql]) => parse(sql)?.at(0)?.name));
     expect([...grammar].filter((name) => !NO_STATEMENT.has(name) && !shown.has(name))).toEqual([]);
   });
 });
