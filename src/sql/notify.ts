@@ -1,14 +1,11 @@
 import type { NotifyStmt, RuleStmt } from '@pgsql/types';
 import { plainLiteral } from '../runtime/sql-text.ts';
-import { LexicalError } from './grammar.ts';
 import type { Instead, StatementKind } from './kinds.ts';
 import { parse, scan } from './parser.ts';
 import type { RawStatement, Token } from './parser.ts';
 import { perform } from './perform.ts';
+import { partsOfBody } from './plpgsql.ts';
 import { bodyIn } from './tree.ts';
-
-/** A statement of PL/pgSQL begins behind one of these. */
-export const BEFORE_STATEMENT: ReadonlySet<string> = new Set([';', 'begin', 'then', 'else', 'loop']);
 
 const MAY_NOTIFY = /\bnotify\b/i;
 const MAY_HOLD_NOTIFY = ['notify', 'execute', 'do', 'create'];
@@ -103,17 +100,10 @@ function replaced(source: string, places: Iterable<Place>, change: (part: string
 /** A body that does the same on any PostgreSQL, with pg_notify() for each NOTIFY. */
 export function withNotifyCalls(body: string, language: string): string {
   if (!['plpgsql', 'sql'].includes(language) || !MAY_NOTIFY.test(body)) return body;
-  return replaced(body, candidates(tokensOfBody(body), language), (statement) => asCall(statement, language));
-}
-
-/** None of a body that cannot run: PostgreSQL tells the client why. A failure of the scanner itself is thrown. */
-export function tokensOfBody(body: string): Token[] {
-  try {
-    return scan(body);
-  } catch (error) {
-    if (error instanceof LexicalError) return [];
-    throw error;
-  }
+  const candidates = partsOfBody(body).filter(
+    ({ type, firstWord }) => type === 'statement' && MAY_HOLD_NOTIFY.includes(firstWord),
+  );
+  return replaced(body, candidates, (statement) => asCall(statement, language));
 }
 
 function asCall(statement: string, language: string): string | undefined {
@@ -129,24 +119,6 @@ function asCall(statement: string, language: string): string | undefined {
   if (parsed.name !== 'NotifyStmt') return withoutNotify(parsed, () => statement)?.sql;
   // Unlike PERFORM, IF leaves FOUND as it is.
   return language === 'sql' ? `SELECT ${callOf(parsed.node)}` : `IF ${callOf(parsed.node)} IS NULL THEN END IF`;
-}
-
-/**
- * The statements that may be or hold a NOTIFY. `notify boolean;` among declarations is none, nor is a rule's action.
- */
-function* candidates(words: readonly Token[], language: string): Iterable<Place> {
-  let [depth, declares] = [0, false];
-  let start: number | undefined;
-  for (const [at, token] of words.entries()) {
-    const [before, word] = [wordAt(words, at - 1), wordAt(words, at)];
-    depth += Number(word === '(') - Number(word === ')');
-    if (word === 'declare' && before !== '.') declares = language === 'plpgsql';
-    if (word === 'begin' && [';', 'declare'].includes(before)) declares = false;
-    if (depth === 0 && !declares && BEFORE_STATEMENT.has(before) && MAY_HOLD_NOTIFY.includes(word)) start = token.start;
-    if (start === undefined || depth > 0 || wordAt(words, at + 1) !== ';') continue;
-    yield { start, end: token.end };
-    start = undefined;
-  }
 }
 
 /** Before the first word and behind the last, a statement ends. */

@@ -1,9 +1,10 @@
 import { plainLiteral } from '../runtime/sql-text.ts';
 import { wordsOf } from './advisory.ts';
 import { GrammarFailure } from './grammar.ts';
-import { BEFORE_STATEMENT, withNotifyCalls } from './notify.ts';
+import { withNotifyCalls } from './notify.ts';
 import { parse, scan } from './parser.ts';
 import type { Token } from './parser.ts';
+import { splitTokens, type LocatedPart } from './plpgsql.ts';
 import { bodyIn } from './tree.ts';
 
 /**
@@ -39,8 +40,9 @@ export class ProcedureText {
   constructor(source: string) {
     this.#text = source.length > MAX_LENGTH ? source : withNotifyCalls(source, 'plpgsql');
     if (!mayEndTransactions(source)) return;
-    for (const at of this.#tokens.keys()) {
-      const step = at === 0 || BEFORE_STATEMENT.has(this.#word(at - 1)) ? this.#stepAt(at) : undefined;
+    const parts = splitTokens(this.#tokens);
+    for (const [index, { type }] of parts.entries()) {
+      const step = type === 'statement' ? this.#stepAt(parts, index) : undefined;
       if (step !== undefined) this.#steps.push(step);
     }
   }
@@ -86,10 +88,9 @@ export class ProcedureText {
   /** Of a body. All lines keep their numbers. */
   gatedBody(gating: Gating): string {
     // Options of the compiler, such as #variable_conflict use_column, must stay first.
-    let first = 0;
-    while (this.#word(first) === '#') first += 3;
+    const first = splitTokens(this.#tokens).find(({ type }) => type !== 'option');
     const last = this.#tokens.findLast((token) => token.text !== ';');
-    let at = this.#tokens.at(first)?.start ?? 0;
+    let at = first?.start ?? 0;
     let body = `${this.#text.slice(0, at)}BEGIN ${setGate(gating, false)}; `;
     for (const step of this.#steps) {
       body +=
@@ -115,41 +116,31 @@ export class ProcedureText {
     }
   }
 
-  /** None of these words is reserved in PL/pgSQL: what follows tells a statement from a variable or a column. */
-  #stepAt(at: number): Step | undefined {
-    const [word, next] = [this.#word(at), this.#word(at + 1)];
+  /** Returns the step for the statement `parts[index]`, or undefined if gating leaves that statement unchanged. */
+  #stepAt(parts: readonly LocatedPart[], index: number): Step | undefined {
+    const { from: at, firstWord: word } = parts[index];
+    const next = this.#word(at + 1);
+    const place = this.#place(parts[index]);
     if (word === 'commit' || word === 'rollback') {
-      if (next !== ';' && (next !== 'and' || !['chain', 'no'].includes(this.#word(at + 2)))) return undefined;
+      if (next !== ';' && next !== 'and') return undefined;
       // SET TRANSACTION must come before any query, the gate's too.
-      let last = at;
-      while (this.#word(this.#semicolon(last) + 1) === 'set') last = this.#semicolon(last) + 1;
-      return { type: 'end', ...this.#place(at, last) };
+      let last = index;
+      while (parts.at(last + 1)?.firstWord === 'set') last++;
+      return { type: 'end', start: place.start, end: this.#place(parts[last]).end };
     }
     if (word === 'perform' && this.#word(at + (next === 'pg_catalog' ? 3 : 1)).startsWith('pg_advisory_unlock'))
-      return { type: 'unlock', ...this.#place(at) };
-    if (word === 'do' && next !== 'nothing') {
-      const place = this.#place(at);
-      return { type: 'do', ...place, body: bodyOf(this.#text.slice(place.start, place.end)) };
-    }
-    if (word !== 'call' || /^(?:[!#-@[]|and$|or$|else$|when$|in$)/.test(next)) return undefined;
+      return { type: 'unlock', ...place };
+    if (word === 'do') return { type: 'do', ...place, body: bodyOf(this.#text.slice(place.start, place.end)) };
+    if (word !== 'call') return undefined;
     let end = at + 2;
     while (['.', 'uescape'].includes(this.#word(end))) end += 2;
     if (this.#word(end) !== '(') return undefined;
     const name = this.#tokens.slice(at + 1, end).map((token) => this.#text.slice(token.start, token.end));
-    return { type: 'call', ...this.#place(at), name: name.join(''), nameEnd: this.#tokens[end].start };
+    return { type: 'call', ...place, name: name.join(''), nameEnd: this.#tokens[end].start };
   }
 
-  #place(first: number, last = first): { readonly start: number; readonly end: number } {
-    return {
-      start: this.#tokens[first].start,
-      end: this.#tokens.at(this.#semicolon(last))?.start ?? this.#text.length,
-    };
-  }
-
-  #semicolon(from: number): number {
-    let at = from;
-    while (at < this.#tokens.length && this.#word(at) !== ';') at++;
-    return at;
+  #place({ start, to }: LocatedPart): { readonly start: number; readonly end: number } {
+    return { start, end: this.#tokens.at(to)?.start ?? this.#text.length };
   }
 
   #word(at: number): string {

@@ -11,9 +11,9 @@ import type {
 } from '@pgsql/types';
 import { STRONG_MODES } from './lock-modes.ts';
 import type { ForeseenLocks, NamedLock, Routine, StrongMode } from './lock-modes.ts';
-import { BEFORE_STATEMENT, tokensOfBody } from './notify.ts';
 import { parse } from './parser.ts';
 import type { RawStatement } from './parser.ts';
+import { partsOfBody } from './plpgsql.ts';
 import {
   applyRule,
   bodyIn,
@@ -205,7 +205,9 @@ function locksOfCalls({ name, node }: RawStatement, sql: () => string, routines:
 
 /** `call` is the client's statement. */
 function locksOfBody(body: string, call: string): Found {
-  const statements = [...statementsOf(`${body}\n;`)];
+  const statements = partsOfBody(body)
+    .filter(({ type }) => type !== 'declaration')
+    .map(({ start, end }) => body.slice(start, end));
   const found = statements.flatMap((sql) => (MAY_LOCK.exec(sql)?.index === 0 ? (parse(sql) ?? []).map(locksOf) : []));
   if (statements.some((sql) => /^execute\b/i.test(sql) && BUILDS_EXCLUSIVE.test(sql)))
     found.push(anyTableIn(`${call} ${body}`));
@@ -214,19 +216,6 @@ function locksOfBody(body: string, call: string): Found {
     !statements.some((sql) => DIVERTS.test(sql)) &&
     !/\b(?:nowait|set_config)\b/i.test(body);
   return { locks: found.flatMap(({ locks }) => locks), when: isCertain ? 'later' : 'perhaps' };
-}
-
-/** Each statement of a PL/pgSQL body, up to the next semicolon. */
-function* statementsOf(body: string): Iterable<string> {
-  let starts: number[] = [];
-  let previous = ';';
-  for (const token of tokensOfBody(body)) {
-    if (BEFORE_STATEMENT.has(previous)) starts.push(token.start);
-    previous = token.text.toLowerCase();
-    if (previous !== ';') continue;
-    for (const start of starts) yield body.slice(start, token.start);
-    starts = [];
-  }
 }
 
 /** A statement that EXECUTE builds may name any table that the call or the body mentions. */

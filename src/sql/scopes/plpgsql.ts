@@ -1,3 +1,4 @@
+import { findWord, splitBody } from '../plpgsql.ts';
 import { Words } from '../words.ts';
 
 /** What a body in PL/pgSQL may run, whichever branches it takes. */
@@ -12,31 +13,19 @@ const QUERIES = ['select', 'with', 'values', 'table', 'insert', 'update', 'delet
 /** PostgreSQL refuses a longer one. */
 const LONGEST_OPERATOR = 63;
 const LEVELS = ['debug', 'log', 'info', 'notice', 'warning', 'exception'];
-/** The word that ends the head of a control structure. Other statements end with a semicolon. */
-const HEAD_ENDS = new Map([
-  ...['if', 'elsif', 'elseif', 'when'].map((word) => [word, 'then'] as const),
-  ...['while', 'for', 'foreach'].map((word) => [word, 'loop'] as const),
-  ['case', 'when'],
-]);
 
 /** What this function does not recognize it passes on as SQL, which the parser then refuses. */
 export function extractSql(body: string): Extract {
   const words = wordsIn(body);
   const extractor = new Extractor();
-  let isDeclaring = false;
-  for (let at = 0; at < words.length;) {
-    const word = words[at];
-    // With use_variable, a name in a condition need not be the column.
-    if (word === '<<' || (word === '#' && words[at + 2] !== 'use_variable')) at += 3;
-    else if (['declare', 'begin', 'else', 'loop', 'exception'].includes(word) && !isAssignment(words, at)) {
-      isDeclaring = word === 'declare';
-      at++;
-    } else {
-      const end = find(words, [HEAD_ENDS.get(word) ?? ';'], at);
-      if (isDeclaring) extractor.declaration(words.slice(at, end));
-      else extractor.statement(words.slice(at, end));
-      at = word === 'case' ? end : end + 1;
-    }
+  for (const { type, from, to } of splitBody(words)) {
+    const part = words.slice(from, to);
+    if (type === 'declaration') extractor.declaration(part);
+    else if (type === 'assignment') extractor.assignment(part);
+    else if (type === 'control') extractor.control(part);
+    else if (type === 'statement') extractor.statement(part);
+    // With use_variable, a name in a condition need not be the column. Passing the option on makes the analysis fail.
+    else if (type === 'option' && part[2] === 'use_variable') extractor.statement(part);
   }
   return extractor;
 }
@@ -60,18 +49,7 @@ function wordsIn(body: string): string[] {
   return found;
 }
 
-/** The position of the first wanted word outside parentheses, or the end. */
-function find(words: readonly string[], wanted: readonly string[], from = 0): number {
-  for (let at = from, depth = 0; at < words.length; at++) {
-    if (depth === 0 && wanted.includes(words[at])) return at;
-    if (words[at] === '(' || words[at] === '[') depth++;
-    else if (words[at] === ')' || words[at] === ']') depth--;
-  }
-  return words.length;
-}
-
-const after = (words: readonly string[], ...wanted: string[]): string[] => words.slice(find(words, wanted) + 1);
-const isAssignment = (words: readonly string[], at: number): boolean => [':=', '=', '.', '['].includes(words[at + 1]);
+const after = (words: readonly string[], ...wanted: string[]): string[] => words.slice(findWord(words, wanted) + 1);
 const unquoted = (word: string): string => (word.startsWith('"') ? word.slice(1, -1).replaceAll('""', '"') : word);
 
 class Extractor implements Extract {
@@ -84,14 +62,21 @@ class Extractor implements Extract {
     else this.#expression(after(words, ':=', '=', 'default'));
   }
 
+  assignment(words: readonly string[]): void {
+    const target = words.slice(0, findWord(words, [':=', '=']));
+    this.#assign(target);
+    if (target.includes('(')) this.#expression(target);
+    this.#expression(words.slice(target.length + 1));
+  }
+
+  control([first, ...rest]: readonly string[]): void {
+    if (first !== 'for' && first !== 'foreach') return this.#expression(rest);
+    this.#assign(rest.slice(0, findWord(rest, ['in'])));
+    this.#loop(after(rest, first === 'for' ? 'in' : 'array'));
+  }
+
   statement(words: readonly string[]): void {
     const [first, ...rest] = words;
-    if (isAssignment(words, 0)) {
-      const target = words.slice(0, find(words, [':=', '=']));
-      this.#assign(target);
-      if (target.includes('(')) this.#expression(target);
-      return this.#expression(words.slice(target.length + 1));
-    }
     switch (first) {
       case 'end':
       case 'null':
@@ -104,12 +89,10 @@ class Extractor implements Extract {
       case 'exit':
       case 'continue':
         return this.#expression(after(rest, 'when'));
-      case 'for':
-      case 'foreach':
-        this.#assign(rest.slice(0, find(rest, ['in'])));
-        return this.#loop(after(rest, first === 'for' ? 'in' : 'array'));
       case 'open':
-        return find(rest, ['for']) < rest.length ? this.#cursor(after(rest, 'for')) : this.#expression(rest.slice(1));
+        return findWord(rest, ['for']) < rest.length
+          ? this.#cursor(after(rest, 'for'))
+          : this.#expression(rest.slice(1));
       case 'raise':
         return this.#raise(LEVELS.includes(rest[0]) ? rest.slice(1) : rest);
       case 'return':
@@ -122,22 +105,22 @@ class Extractor implements Extract {
         return this.#expression(rest);
       default:
         if (first === 'call') this.#assign(rest);
-        return HEAD_ENDS.has(first) ? this.#expression(rest) : this.#sql(words);
+        return this.#sql(words);
     }
   }
 
   #loop(source: readonly string[]): void {
     if (QUERIES.includes(source[0])) return this.#sql(source);
-    const separators = [find(source, ['..']), find(source, ['by'])];
+    const separators = [findWord(source, ['..']), findWord(source, ['by'])];
     this.#expression(
       source.map((word, at) => (separators.includes(at) ? ',' : word)).slice(source[0] === 'reverse' ? 1 : 0),
     );
   }
 
   #raise(words: readonly string[]): void {
-    this.#expression(words.slice(0, find(words, ['using'])));
-    for (let at = find(words, ['using']) + 1; at < words.length; at = find(words, [','], at) + 1)
-      this.#expression(words.slice(at + 2, find(words, [','], at)));
+    this.#expression(words.slice(0, findWord(words, ['using'])));
+    for (let at = findWord(words, ['using']) + 1; at < words.length; at = findWord(words, [','], at) + 1)
+      this.#expression(words.slice(at + 2, findWord(words, [','], at)));
   }
 
   #cursor(query: readonly string[]): void {
