@@ -82,7 +82,7 @@ function parsed(bytes: Buffer): RawStatement[] | undefined {
 
 function mayWrite({ name, node }: RawStatement): boolean {
   if (!isOneOf(name, ['SelectStmt', 'VariableShowStmt', 'ExplainStmt'])) return true;
-  if (contains(node, 'InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt')) return true;
+  if (contains(node, 'InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt', 'LockingClause')) return true;
   if (JSON.stringify(node).includes('"intoClause":')) return true;
   const called = [...descendants(node, 'FuncCall')].flatMap((call) => call.funcname ?? []);
   return [...called].some((one) => JSON.stringify(one).includes('"risky"')) || namesTainted(node);
