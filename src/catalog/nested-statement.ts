@@ -4,7 +4,7 @@ import { parse } from '../sql/parser.ts';
 import type { RawStatement } from '../sql/parser.ts';
 import { hasComputedBound, withBound } from '../sql/partition-bounds.ts';
 import { sessionValues } from '../sql/session-values.ts';
-import { descendants, fieldsOf, isOneOf, objectTypeOf, rolesIn, type StatementType } from '../sql/tree.ts';
+import { descendants, fieldsOf, intoClause, isOneOf, objectTypeOf, rolesIn, type StatementType } from '../sql/tree.ts';
 import type { DdlStatement } from './ddl-message.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from './statement-settings.ts';
 
@@ -179,7 +179,7 @@ const GLOBAL: readonly ObjectType[] = [
 ];
 
 function firesEventTriggers(statement: RawStatement): boolean {
-  if (statement.name === 'SelectStmt') return statement.node.intoClause !== undefined;
+  if (statement.name === 'SelectStmt') return intoClause(statement.node) !== undefined;
   return !SILENT.has(statement.name) && !isOneOf(objectTypeOf(statement), GLOBAL);
 }
 

@@ -38,6 +38,11 @@ describe('a schema statement inside a function', () => {
     ]);
   });
 
+  it('can be a set operation with INTO', () => {
+    const first = 'SELECT 1 INTO a UNION SELECT 2';
+    expect(read(within(`${first}; DROP TABLE b`))).toBe(first);
+  });
+
   it('is a numbered one of an SQL function', () => {
     const source = 'SELECT 1; CREATE TABLE a (b int)';
     expect(read({ stack: `SQL function "f" statement 2\n${BLOCK}`, source }).trim()).toBe('CREATE TABLE a (b int)');
