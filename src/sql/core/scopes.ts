@@ -2,14 +2,14 @@
 const ROW_MODES = ['key share', 'share', 'no key update', 'update'] as const;
 
 /**
- * `key`: new entries of a unique or exclusion index. `any`: everything in the database. `use`: only the table locks of
- * ordinary queries, which every other scope includes.
+ * The row lock modes and three more. `key` covers new entries of a unique or exclusion index. `any` covers the whole
+ * database. `use` covers only the table locks of ordinary queries, and every other scope includes it.
  */
 export const SCOPE_MODES = [...ROW_MODES, 'key', 'any', 'use'] as const;
 
 export type ScopeMode = (typeof SCOPE_MODES)[number];
 
-/** A column has one of these values. Two values are equal exactly if their strings are. */
+/** The condition that a column has one of these values. Values are canonical, so they can be compared as strings. */
 export type Equality = readonly [column: string, values: readonly string[]];
 
 /** Rows or keys that a statement may lock (docs/internals/lease.md). */
@@ -17,19 +17,19 @@ export interface Scope {
   /** The name, without the schema, of the root of the table's inheritance tree. Empty for `any` and `use`. */
   readonly table: string;
   readonly mode: ScopeMode;
-  /** Tells the indexes of a table apart, in the same way on all nodes. Without it, a `key` may be in any of them. */
+  /** Identifies an index of the table, equally on all nodes. If absent, a `key` scope applies to every index. */
   readonly index?: string;
   /** Without equalities, the scope is the whole table or index. */
   readonly equalities: readonly Equality[];
   /** True if the equalities name whole unique keys, or are the statement's only conditions. */
   readonly isExact: boolean;
-  /** What the one row that the equalities name had in its other unique keys, if its session has looked that up. */
+  /** The values of the row's other unique keys, if the equalities select one row and the session has read them. */
   readonly otherKeys?: readonly Equality[];
   /** What the statement does about a locked row, instead of waiting. */
   readonly policy?: 'nowait' | 'skip locked';
-  /** A `key` that the statement neither inserts nor locks if it exists, as with ON CONFLICT DO NOTHING. */
+  /** True for a `key` that the statement skips if it already exists, as with ON CONFLICT DO NOTHING. */
   readonly isOptional?: boolean;
-  /** True if the session user may lack the privilege for these locks. Nobody waits long for such a scope. */
+  /** True if the session user may lack the privilege for these locks. Waits for such a scope are kept short. */
   readonly isWeak?: boolean;
   /** True if the lock may be taken after the statement: by FETCH, or by a deferred trigger or constraint. */
   readonly isDeferred?: boolean;
@@ -38,10 +38,10 @@ export interface Scope {
 export const WHOLE_DATABASE: Scope = { table: '', mode: 'any', equalities: [], isExact: false };
 export const TABLE_USE: Scope = { table: '', mode: 'use', equalities: [], isExact: false };
 
-/** A transaction's scopes become wider beyond so many. */
+/** The number of scopes per transaction beyond which new scopes are widened to whole tables. */
 const MOST_SCOPES = 64;
 
-/** How two scopes meet, in rising order. `weak`: one of them is weak, or is the whole database. */
+/** The degrees of overlap between two scopes, ascending. `weak` means that a scope is weak or is the whole database. */
 export const Overlap = { none: 0, weak: 1, possible: 2, certain: 3 } as const;
 export type Overlap = (typeof Overlap)[keyof typeof Overlap];
 
@@ -64,29 +64,33 @@ export function overlap(wanted: Scope, held: Scope): Overlap {
   if (wanted.table !== held.table || !modesConflict(wanted, held)) return Overlap.none;
   if (contradicts(wanted.equalities, held)) return Overlap.none;
   const isNested = bindsAllOf(wanted.equalities, held) || bindsAllOf(held.equalities, wanted);
-  // Other keys may have changed since they were read, so they count only where the equalities leave it open.
+  // `otherKeys` may be stale, so they are used only if the equalities do not decide the overlap.
   if (!isNested && (contradicts(wanted.otherKeys, held) || contradicts(held.otherKeys, wanted))) return Overlap.none;
   if (wanted.isExact && held.isExact && (isNested || bindsAllOf(wanted.otherKeys, held))) return Overlap.certain;
-  // Otherwise every DELETE would delay every INSERT. Such an INSERT finds the old row, as if it had come first.
+  // A new key does not wait for a row lock that only possibly overlaps, or every DELETE would delay every INSERT. At
+  // worst the INSERT finds the old row, as if it had run first.
   if (wanted.mode === 'key' && held.mode !== 'key') return Overlap.none;
   return wanted.isWeak === true || held.isWeak === true ? Overlap.weak : Overlap.possible;
 }
 
 function modesConflict(wanted: Scope, held: Scope): boolean {
-  // The table "Conflicting Row-Level Locks" of PostgreSQL's manual.
+  // The sum of ranks reproduces the table "Conflicting Row-Level Locks" in PostgreSQL's manual.
   if (wanted.mode !== 'key') return rank(wanted) + rank(held) >= ROW_MODES.length - 1;
   if (held.mode !== 'key') return held.mode === 'update' && held.equalities.length > 0;
   return wanted.index === undefined || held.index === undefined || wanted.index === held.index;
 }
 
-/** The highest overlap of any two. */
+/** Returns the highest overlap between any wanted scope and any held scope. */
 export function overlapOfAll(wanted: readonly Scope[], held: readonly Scope[]): Overlap {
   let highest: Overlap = Overlap.none;
   for (const one of wanted) for (const other of held) highest = Math.max(highest, overlap(one, other)) as Overlap;
   return highest;
 }
 
-/** True if a transaction with `held` need not ask for `wanted`. Keys outlast the scope of the whole database. */
+/**
+ * Whether a transaction with `held` need not request `wanted`. The whole-database scope does not cover keys, because
+ * key scopes are kept longer.
+ */
 export function covers(held: Scope, wanted: Scope): boolean {
   if (wanted.mode === 'use') return true;
   if (held.mode === 'any') return wanted.mode !== 'key';
@@ -107,7 +111,7 @@ export function missingScopes(held: readonly Scope[], wanted: readonly Scope[]):
 
 const wholeTable = (scope: Scope): Scope => ({ ...scope, equalities: [], isExact: false });
 
-/** The union of both, without the scopes that another one covers. */
+/** Returns the union of two lists, without scopes that a wider scope makes redundant. */
 export function withScopes(held: readonly Scope[], added: readonly Scope[]): readonly Scope[] {
   let all = held;
   for (const scope of added)
@@ -115,5 +119,7 @@ export function withScopes(held: readonly Scope[], added: readonly Scope[]): rea
   return all;
 }
 
-/** An exact scope is waited for longer, so it stays beside a wider one. */
+/**
+ * Whether `wider` makes `scope` redundant. An inexact scope never replaces an exact one, which others wait longer for.
+ */
 const replaces = (wider: Scope, scope: Scope): boolean => covers(wider, scope) && (wider.isExact || !scope.isExact);

@@ -20,26 +20,26 @@ import { parametersOf, Values } from './values.ts';
 
 export interface StatementSource {
   readonly text: Buffer;
-  /** The tail of the Parse message: the number of types, and their object ids. */
+  /** The tail of the Parse message: the number of parameter types, and their OIDs. */
   readonly parameterTypes?: Buffer | undefined;
   /** The whole Bind message with its header. Without it, parameters are unknown values. */
   readonly bind?: Buffer | undefined;
 }
 
 const MOST_SHAPES = 1000;
-/** Fewer plans are kept if they have more characters than this, together with their shape. */
+/** The size in characters, including the shape, above which a plan goes into a separate cache with fewer entries. */
 const LARGE_PLAN = 16 * 1024;
 const MOST_LARGE_PLANS = 64;
 const LONG_TEXT = 16 * 1024;
 
-/** Tells what statements may lock in one state of a database's schema (docs/internals/scopes.md). */
+/** Computes the scopes that statements may lock, for one version of a database's schema (docs/internals/scopes.md). */
 export class ScopeAnalyzer {
   readonly privileges: Privileges;
   readonly #database: Database;
   readonly #kinds: ReadonlyMap<number, ValueKind>;
   readonly #plans = lruCache<Plan>(MOST_SHAPES);
   readonly #largePlans = lruCache<Plan>(MOST_LARGE_PLANS);
-  /** By the memory that holds the text, so that an entry lasts no longer than its message. */
+  /** The shapes of long texts, keyed weakly by their buffer so that an entry is freed with its message. */
   readonly #longShapes = new WeakMap<ArrayBufferLike, { text: Buffer; reading: string; shape: Shape | undefined }>();
 
   constructor(schema: LockSchema) {
@@ -56,7 +56,7 @@ export class ScopeAnalyzer {
     this.privileges = new Privileges(this.#database.tables, schema.roles);
   }
 
-  /** Empty if the text neither writes nor locks. The parser must be loaded. */
+  /** Returns the scopes of a text, which are empty if it neither writes nor locks. The parser must be loaded. */
   scopesOf({ text, parameterTypes, bind }: StatementSource, reading: Reading): readonly StatementScope[] {
     try {
       const shape = text.length > LONG_TEXT ? this.#longShape(text, reading) : shapeOf(text, reading);
@@ -75,12 +75,12 @@ export class ScopeAnalyzer {
     return lookupOf(this.#database.tables, scope);
   }
 
-  /** A session asks about one statement several times: at Parse, Bind and Execute, and after a wait. */
+  /** Returns the shape of a long text. It is cached because Parse, Bind, Execute and each retry need the same shape. */
   #longShape(text: Buffer, reading: Reading): Shape | undefined {
     if (text.length > MAX_SCANNED) return undefined;
     const known = this.#longShapes.get(text.buffer);
     const settings = `${reading.encoding} ${reading.standardStrings}`;
-    // Sockets read into the same memory again.
+    // Compare the contents too, because sockets reuse their buffers.
     if (known?.reading === settings && known.text.equals(text)) return known.shape;
     const shape = shapeOf(text, reading);
     this.#longShapes.set(text.buffer, { text: Buffer.from(text), reading: settings, shape });

@@ -9,7 +9,7 @@ import { MOST_VALUES } from './values.ts';
 
 export const targetsIn = (list: readonly Node[] | undefined): ResTarget[] => unwrapAll(list, 'ResTarget');
 
-/** The values of a SET list. */
+/** Returns the values that a SET list assigns, by column. `excluded` resolves EXCLUDED.column in ON CONFLICT. */
 export function changesOf(
   targetList: readonly Node[] | undefined,
   source: TermSource,
@@ -36,7 +36,7 @@ function isStar(value: Node | undefined): boolean {
   return unwrapAll(fields, 'A_Star').length > 0;
 }
 
-/** The row that an INSERT, or such a clause of MERGE, makes of `values`. Without them all its values are unknown. */
+/** Returns the row that INSERT, or an INSERT clause of MERGE, builds from `values`. Undefined `values` are unknown. */
 export function newRowOf(
   insert: InsertStmt & MergeWhenClause,
   values: readonly (Node | undefined)[] | undefined,
@@ -55,7 +55,7 @@ export function newRowOf(
   return new Map(names.map((name, at) => [name, termAt(at)]));
 }
 
-/** The rows of an INSERT. They are certain if the statement inserts exactly these. */
+/** Returns the rows of an INSERT. `isCertain` means that the statement inserts exactly these rows. */
 export function newRowsOf(insert: InsertStmt, table: Table, source: TermSource): { rows: Row[]; isCertain: boolean } {
   const select = unwrap(insert.selectStmt, 'SelectStmt');
   if (select?.valuesLists === undefined) {
@@ -77,7 +77,7 @@ export function conflictOf(insert: InsertStmt, table: Table, source: TermSource)
   const clause = insert.onConflictClause;
   if (clause === undefined) return undefined;
   const named = unwrapAll(clause.infer?.indexElems, 'IndexElem').map(({ name = '' }) => name);
-  // An expression has an empty name.
+  // In `named`, an index expression appears as an empty name.
   const arbiters = table.keys.filter(({ name, columns, inputs, isReferable }) =>
     named.length === 0
       ? name === clause.infer?.conname

@@ -1,11 +1,11 @@
 /** A unit is about the work for one node of a parse tree. */
 const MOST_UNITS = 300_000;
-/** So many characters take a unit to copy or scan. */
+/** The number of characters that cost one unit to copy or scan. */
 const CHARACTERS = 16;
 
 /**
- * Bounds the time for which one statement occupies the thread. A limit on its length does not, because its parts
- * multiply with each other and with the schema.
+ * Limits the time spent analyzing one statement. A limit on the statement's length is not enough, because the work
+ * grows with the product of its clauses and of the schema objects involved.
  */
 export class Budget {
   #left = MOST_UNITS;

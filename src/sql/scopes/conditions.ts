@@ -9,8 +9,8 @@ import { LONGEST_LIST } from './values.ts';
 export interface Selection {
   readonly values: Row;
   /**
-   * `complete`: the values are the only conditions. `partial`: there are others. `loose`: not even a whole key among
-   * the values is certainly selected.
+   * How well `values` describes the rows. With `complete`, the values are the only conditions. With `partial`, there
+   * are further conditions. With `loose`, even a whole key among the values may not be selected.
    */
   readonly fit: 'complete' | 'partial' | 'loose';
 }
@@ -35,7 +35,7 @@ export function aliasOf(item: Node | undefined): string {
   }
 }
 
-/** The equalities that a condition implies for the table that `range` names. An empty node is no condition. */
+/** Returns the equalities that a condition implies for the table that `range` names. */
 export function selectionOf(condition: Node | undefined, range: RangeVar, table: Table, source: TermSource): Selection {
   const rangeName = aliasOf({ RangeVar: range });
   const columnOf = (expression: Node | undefined): string | undefined => {
@@ -72,7 +72,7 @@ export function selectionOf(condition: Node | undefined, range: RangeVar, table:
   return range.alias?.colnames ? ANY_ROWS : select(condition);
 }
 
-/** The selection under further conditions, such as a join. */
+/** Marks a selection as subject to further conditions, such as a join. */
 export const narrowed = (selection: Selection): Selection => allOf([selection, SOME_ROWS]);
 
 const worstFit = (parts: readonly Selection[]): Selection['fit'] =>
@@ -90,12 +90,12 @@ function anyOf(parts: readonly Selection[]): Selection {
   if (shared.length === 0) return SOME_ROWS;
   return {
     values: new Map(shared.map((column) => [column, oneOf(parts.map(({ values }) => values.get(column)!))])),
-    // The lists of several columns admit combinations that no branch has.
+    // Separate value lists for several columns allow combinations that no branch of the OR has.
     fit: parts.some(({ values }) => values.size > 1) ? 'loose' : worstFit(parts),
   };
 }
 
-/** The subqueries and other expressions with which a condition requires columns to be equal. */
+/** Returns the operands of the equalities, and the IN subqueries, that a condition combines with AND. */
 export function equatedIn(condition: Node | undefined): Node[] {
   if (condition === undefined) return [];
   const { name, node } = tagged(condition);

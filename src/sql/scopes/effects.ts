@@ -19,16 +19,16 @@ export interface Database {
   readonly typeUses: Uses | undefined;
 }
 
-/** The circumstances of an operation, which pass on to all that it causes. */
+/** The properties of an operation on a table, which the operations that it causes inherit. */
 export interface Manner {
   /** The operation may not happen, so its scopes are inexact. */
   readonly isUncertain?: boolean;
   /** The table is one of several that a name may mean. */
   readonly isAmbiguous?: boolean;
   readonly isDeferred?: boolean;
-  /** If the client's own text has such a name: the object id of the table that it is taken for. */
+  /** The OID of the candidate table, if the ambiguous name appears in the client's own text. */
   readonly target?: number;
-  /** Applies to the row scopes on one table. */
+  /** The NOWAIT or SKIP LOCKED policy, and the table to whose row scopes it applies. */
   readonly waiting?: { readonly table: string; readonly policy: Scope['policy'] };
 }
 
@@ -38,7 +38,7 @@ export interface Conflict {
   readonly changes: ((excluded: Row) => Row) | undefined;
 }
 
-/** Tells apart the tables of one name. No real column has an empty name. */
+/** A pseudo-column whose value is the schema, to distinguish tables of the same name. No real column name is empty. */
 export const SCHEMA_COLUMN = '';
 
 export const uncertain = (manner: Manner): Manner => ({ ...manner, isUncertain: true });
@@ -48,7 +48,7 @@ const part = (row: Row, columns: readonly string[]): Row =>
   new Map(columns.map((name) => [name, row.get(name) ?? UNKNOWN]));
 const isFresh = (key: Key, row: Row): boolean => key.columns.some((name) => row.get(name)?.type === 'fresh');
 
-/** The values of a row of `table` at the other end of a foreign key. */
+/** Maps the values of a row of `table` to the columns at the other end of a foreign key. */
 const across = (table: Table, row: Row, from: readonly string[], to: readonly string[]): Row =>
   new Map(to.map((name, at) => [name, cast(row.get(from[at]) ?? UNKNOWN, table.columns.get(from[at])?.kind)]));
 
@@ -120,7 +120,7 @@ export class Effects {
     );
   }
 
-  /** A column that `given` lacks gets its default. */
+  /** Adds the scopes for inserting a row. A column that is not in `given` gets its default. */
   insert(table: Table, given: Row, manner: Manner, conflict?: Conflict): void {
     for (const [name, term] of given)
       if (term === PERHAPS_DEFAULT) this.evaluate(table.columns.get(name)?.defaultUses, manner);
@@ -169,7 +169,10 @@ export class Effects {
     this.insert(table, unknownRow(table), manner);
   }
 
-  /** An assignment may leave the value as it is, so what only a real change locks is uncertain. */
+  /**
+   * Adds the scopes for assigning columns. Locks that need a changed value are uncertain: the new value may equal the
+   * old.
+   */
   #change(table: Table, rows: Selection, assigned: Row, manner: Manner): void {
     const changes = this.#write(table, TriggerType.update, assigned, manner);
     const touches = (columns: readonly string[]): boolean => columns.some((name) => changes.has(name));
@@ -230,7 +233,7 @@ export class Effects {
     this.lock(parent, 'key share', { values, fit: 'partial' }, deferredIf(key.isDeferrable, manner));
   }
 
-  /** Without `newRow` the parent rows are deleted. */
+  /** Adds the scopes of a foreign key's action on the child rows. `newRow` is undefined if the parents are deleted. */
   #followChildren(
     table: Table,
     key: Table['referencedBy'][number],
@@ -255,7 +258,7 @@ export class Effects {
 
   #addKey(table: Table, key: Key, row: Row, manner: Manner, isOptional: boolean): void {
     if (isFresh(key, row)) return;
-    // Unlike the name, the columns are the same in all partitions and tenants.
+    // Identify the index by its columns. Unlike its name, they are the same in all partitions and tenant schemas.
     const scope = { mode: 'key', index: key.inputs.join(), ...(isOptional && { isOptional }) } as const;
     const matching = { exactWith: key.isExact ? [key.columns] : [], nullsAreEqual: key.nullsAreEqual };
     this.#add(table, scope, part(row, key.columns), matching, deferredIf(key.isDeferrable, manner));
@@ -294,7 +297,9 @@ export class Effects {
     return bases;
   }
 
-  /** Ends the cycles of cascades, views and routines. */
+  /**
+   * Records an operation, and returns false if it was seen before. This ends cycles of cascades, views and routines.
+   */
   #isNew(subject: object, manner: Manner, ...operation: unknown[]): boolean {
     const seen = this.#seen.get(subject) ?? new Set();
     const name = JSON.stringify([manner, operation]);

@@ -3,7 +3,7 @@ import type { Equality, Scope } from '../core/scopes.ts';
 import type { Tables } from './tables.ts';
 import { Values } from './values.ts';
 
-/** A query for the other unique keys of the row that a scope names. It is for a session whose encoding is UTF8. */
+/** A query for the other unique keys of the row that a scope selects. The session's encoding must be UTF8. */
 export interface Lookup {
   readonly sql: string;
   readonly read: (row: readonly (string | null)[]) => Equality[];
@@ -11,7 +11,10 @@ export interface Lookup {
 
 const constants = (): Values => new Values([], [], { encoding: 'UTF8', standardStrings: true }, new Map());
 
-/** Undefined unless the scope names one row of a table that has other keys, and no policy for the query to run. */
+/**
+ * Returns the lookup for a scope that selects one row of a table with other unique keys. Returns undefined otherwise,
+ * and for a table with row security, whose policies the query would run.
+ */
 export function lookupOf(tables: Tables, scope: Scope): Lookup | undefined {
   const named = tables.named('', scope.table);
   if (scope.mode === 'key' || named.length !== 1 || named[0].relation.hasRowSecurity) return undefined;

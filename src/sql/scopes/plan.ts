@@ -6,7 +6,7 @@ import { MOST_VALUES } from './values.ts';
 import type { Values } from './values.ts';
 
 export interface StatementScope extends Scope {
-  /** True if the client's own text has the ambiguous name of the table, so that its role needs the privileges. */
+  /** Whether the ambiguous table name is in the client's own text, so that the client's role needs the privileges. */
   readonly isDirect?: boolean;
 }
 
@@ -22,20 +22,20 @@ export interface Template {
 /** The values of each column of a template, where they are known. */
 type Tuple = readonly (readonly string[] | undefined)[];
 
-/** More rows of a composite key share one inexact scope. */
+/** The maximum number of rows that get separate scopes for a composite key. More rows share one inexact scope. */
 const MOST_SEPARATE_ROWS = 16;
 const LARGEST_PLAN = 512 * 1024;
-/** Stands for NULL under NULLS NOT DISTINCT. No value of a text ends with a space. */
+/** Represents NULL under NULLS NOT DISTINCT. It cannot collide, because no canonical value ends with a space. */
 const NULL_VALUE = 'NULL ';
 
-/** The scopes of all statements with one shape. */
+/** The scope templates for one statement shape. `scopesWith` fills in the values of an execution. */
 export class Plan {
   writes = false;
   isUnbounded = false;
   isDeferred = false;
   readonly #entries = new Map<string, { template: Template; rows: Map<string, readonly Term[]> }>();
   readonly #budget: Budget;
-  /** A measure of its memory, in characters. */
+  /** The approximate memory use of the plan, in characters. */
   size = 0;
 
   constructor(budget: Budget) {

@@ -1,7 +1,7 @@
 import { findWord, splitBody } from '../plpgsql.ts';
 import { Words } from '../words.ts';
 
-/** What a body in PL/pgSQL may run, whichever branches it takes. */
+/** The SQL that a PL/pgSQL body may run, collected from all of its branches. */
 export interface Extract {
   /** An expression appears as a SELECT, and a cursor as a DECLARE. Dynamic SQL remains an EXECUTE. */
   readonly statements: readonly string[];
@@ -10,11 +10,11 @@ export interface Extract {
 }
 
 const QUERIES = ['select', 'with', 'values', 'table', 'insert', 'update', 'delete', 'merge', 'execute'];
-/** PostgreSQL refuses a longer one. */
+/** The maximum length of an operator name in PostgreSQL. */
 const LONGEST_OPERATOR = 63;
 const LEVELS = ['debug', 'log', 'info', 'notice', 'warning', 'exception'];
 
-/** What this function does not recognize it passes on as SQL, which the parser then refuses. */
+/** Extracts the SQL from a PL/pgSQL body. Unrecognized syntax is passed on as SQL, so that the parser rejects it. */
 export function extractSql(body: string): Extract {
   const words = wordsIn(body);
   const extractor = new Extractor();
@@ -30,7 +30,7 @@ export function extractSql(body: string): Extract {
   return extractor;
 }
 
-/** Unquoted names are folded, and an operator is one word. */
+/** Tokenizes a body. Unquoted names are folded to lower case, and the characters of an operator are joined. */
 function wordsIn(body: string): string[] {
   const bytes = Buffer.from(body);
   const words = new Words(bytes, 0, bytes.length);

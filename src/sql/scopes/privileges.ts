@@ -5,14 +5,15 @@ import type { Relation, Role } from './schema.ts';
 import type { Tables } from './tables.ts';
 import { MOST_VALUES } from './values.ts';
 
-/** Object IDs that are the same on every server. */
+/** The OIDs of PUBLIC and pg_write_all_data, which are the same on every server. */
 const [PUBLIC, WRITE_ALL_DATA] = [0, 6182];
 
 const withoutValues = (scope: Scope): Scope => ({ ...scope, equalities: [], isExact: false });
 
 /**
- * Any role can send a statement about any table, and PostgreSQL refuses it only when it runs. Its scopes must not give
- * that role a way to block the table, or to find out which keys others are writing.
+ * Limits scopes to the privileges of the session user. Any role can send a statement about any table, and PostgreSQL
+ * checks privileges only when the statement runs. Scopes must not let such a role block the table, or discover which
+ * keys other sessions are writing.
  */
 export class Privileges {
   readonly #tables: Tables;
@@ -36,13 +37,17 @@ export class Privileges {
       if (allowed.length === named.length) return this.#forAll(scope, allowed);
       if (!isDirect || allowed.length === 0 || allowed.length > MOST_VALUES)
         return { ...withoutValues(scope), isWeak: true };
-      // PostgreSQL refuses the statement if the name means another table.
+      // Restrict the scope to the permitted tables. If the name resolves to any other, PostgreSQL refuses the
+      // statement.
       const { equalities } = this.#forAll(scope, allowed);
       return { ...scope, equalities: [[SCHEMA_COLUMN, allowed.map((one) => one.schema)], ...equalities] };
     });
   }
 
-  /** Whoever may write one of the tables can test the scope's values, which may be those of another one. */
+  /**
+   * Removes the values from a scope for several tables, unless all have the same writers. Otherwise a writer of one
+   * table could probe for the values that are being written to another.
+   */
   #forAll(scope: Scope, tables: readonly Relation[]): Scope {
     return tables.every((one) => this.#writersOf(one) === this.#writersOf(tables[0])) ? scope : withoutValues(scope);
   }
@@ -56,7 +61,7 @@ export class Privileges {
     return writers;
   }
 
-  /** Includes those that need SET ROLE. */
+  /** Returns the roles that a user belongs to, even if only through SET ROLE, or 'all' if it may write every table. */
   #rolesOf(user: string): ReadonlySet<number> | 'all' {
     const own = [...this.#roles.values()].find(({ name }) => name === user);
     const oids = new Set([PUBLIC, own?.oid ?? PUBLIC]);

@@ -14,7 +14,7 @@ export interface Body {
   readonly assigns: Extract['assigns'];
 }
 
-/** Undefined if the body can't be analyzed. Throws GrammarFailure or RangeError. */
+/** Parses a routine's body. Returns undefined if it cannot be analyzed. Throws GrammarFailure or RangeError. */
 export function parseBody(language: string, text: string, budget: Budget): Body | undefined {
   if (language !== 'sql' && language !== 'plpgsql') return undefined;
   budget.spend(text.length);
@@ -56,7 +56,9 @@ export class Routines {
     return this.#operators.get(name)?.map(([, oid]) => oid) ?? [];
   }
 
-  /** Routines with the same text, as tenants have them, share one body. */
+  /**
+   * Returns the parsed body of a routine. Routines with identical source, as in per-tenant schemas, share the result.
+   */
   bodyOf(oid: number, budget: Budget): Body | undefined {
     budget.spend(1);
     if (this.#bodiesByOid.has(oid)) return this.#bodiesByOid.get(oid);

@@ -7,9 +7,9 @@ export const FRESH_FUNCTIONS = /^(?:nextval|gen_random_uuid|uuidv[47]|uuid_gener
 /** The longest text, in bytes, that the analysis parses. Nothing else runs on the thread meanwhile. */
 export const MAX_PARSED = 16 * 1024;
 
-/** What a stored expression or query refers to, by object id. */
+/** The functions and relations that a stored expression or query refers to, by OID. */
 export interface Uses {
-  /** Without the harmless ones. A function that is not among the routines may do anything. */
+  /** The called functions, except harmless ones. A function that is not in `LockSchema.routines` may do anything. */
   readonly functions: readonly number[];
   readonly relations: readonly number[];
   readonly locksRows: boolean;
@@ -30,7 +30,7 @@ export interface Key {
   readonly name: string;
   /** The columns in which two conflicting rows are certainly equal. */
   readonly columns: readonly string[];
-  /** The columns whose change can make a new entry. */
+  /** The columns whose change can create a new index entry. */
   readonly inputs: readonly string[];
   /** True if all rows that are equal in `columns` conflict. */
   readonly isExact: boolean;
@@ -56,7 +56,7 @@ export const TriggerType = { beforeRow: 3, insert: 4, delete: 8, update: 16 } as
 export interface Trigger {
   readonly function: number;
   readonly type: number;
-  /** The list of UPDATE OF. */
+  /** The columns listed in UPDATE OF. */
   readonly columns: readonly string[];
   /** Present if the function is known to do nothing but assign these columns. */
   readonly onlyAssigns?: readonly string[];
@@ -64,7 +64,7 @@ export interface Trigger {
   readonly isDeferrable: boolean;
 }
 
-/** A partition does not repeat the keys, foreign keys and triggers of its parent. */
+/** A table or view. A partition does not repeat the keys, foreign keys and triggers of its parent. */
 export interface Relation {
   readonly oid: number;
   readonly schema: string;
@@ -78,12 +78,14 @@ export interface Relation {
   readonly foreignKeys: readonly ForeignKey[];
   readonly triggers: readonly Trigger[];
   readonly hasRowSecurity: boolean;
-  /** The roles that own it or have a privilege by which they can lock its rows, and those that may insert. */
+  /**
+   * The roles that can lock the relation's rows, as owner or by privilege. `inserters` are the roles that may insert.
+   */
   readonly lockers: readonly number[];
   readonly inserters: readonly number[];
-  /** The query of a view, or the policies of a table. */
+  /** The objects used by the query of a view, or by the policies of a table. */
   readonly readUses?: Uses;
-  /** Checks, index expressions, partition keys and trigger conditions. */
+  /** The objects used by check constraints, index expressions, partition keys and trigger conditions. */
   readonly writeUses?: Uses;
 }
 
@@ -91,12 +93,12 @@ export interface Routine {
   readonly oid: number;
   readonly schema: string;
   readonly name: string;
-  /** The body can be analyzed in `sql` and `plpgsql`. */
+  /** The routine's language. Only bodies in `sql` and `plpgsql` can be analyzed. */
   readonly language: string;
   readonly body: string;
-  /** True if `alias.name` can call it. */
+  /** Whether the routine takes a row, so that `alias.name` can call it. */
   readonly takesRow: boolean;
-  /** A body in standard SQL, the defaults of arguments, or the parts of an aggregate. */
+  /** The objects used by an SQL-standard body, by argument defaults, or by an aggregate's definition. */
   readonly uses?: Uses;
 }
 
@@ -107,7 +109,9 @@ export interface Role {
   readonly memberOf: readonly number[];
 }
 
-/** What decides the locks of statements in one database. It is plain data, because worker threads receive it. */
+/**
+ * The parts of a database's schema that decide what statements lock. It is plain data, so that workers can receive it.
+ */
 export interface LockSchema {
   readonly relations: readonly Relation[];
   readonly roles: readonly Role[];
@@ -117,6 +121,6 @@ export interface LockSchema {
   readonly operators: readonly (readonly [name: string, routine: number])[];
   /** The types to which a cast preserves a value of their kind. */
   readonly types: readonly (readonly [oid: number, name: string, kind: ValueKind])[];
-  /** What casts and domains run. */
+  /** The objects used by casts and domain constraints. */
   readonly typeUses?: Uses;
 }

@@ -3,11 +3,11 @@ import type { Reading } from '../reading.ts';
 import { Words } from '../words.ts';
 import { MAX_PARSED } from './schema.ts';
 
-/** A text without its comments and constants. Both fields have one character for each byte. */
+/** A statement with its comments removed and its constants extracted. Both fields have one character for each byte. */
 export interface Shape {
   /**
-   * The nth constant is replaced by `n` or `'n'`, which the grammar takes in places where it takes no parameter. The
-   * number 0 stands for an unknown value. A DO statement keeps its body.
+   * The text with the nth constant replaced by `n` or `'n'`, because the grammar does not allow a parameter everywhere.
+   * The number 0 means an unknown value. A DO statement keeps its body.
    */
   readonly text: string;
   /** The constants as they were written. */
@@ -20,7 +20,7 @@ const MOST_WORDS = 200_000;
 const MAX_DEPTH = 100;
 const SEMICOLON = 0x3b;
 
-/** Undefined if the text can't be brought into a form that may be parsed. */
+/** Returns the shape of a text, or undefined if the text is too large or cannot be normalized for the parser. */
 export function shapeOf(original: Buffer, reading: Reading): Shape | undefined {
   if (original.length > MAX_SCANNED) return undefined;
   const bytes = readable(original, reading);

@@ -43,7 +43,10 @@ import type { Table } from './tables.ts';
 import { hasAlternatives, UNKNOWN } from './terms.ts';
 import type { TermSource } from './terms.ts';
 
-/** FETCH, SET CONSTRAINTS and COMMIT lock only what an earlier statement has announced as deferred. */
+/**
+ * The statements that need no scope. FETCH, SET CONSTRAINTS and COMMIT can lock rows, but an earlier statement has
+ * already requested those scopes as deferred.
+ */
 const LOCKS_NOTHING = new Set<StatementType>([
   'VariableSetStmt',
   'VariableShowStmt',
@@ -76,7 +79,10 @@ interface Context {
   readonly statement: StatementNode['node'];
 }
 
-/** Throws GrammarFailure. Statements that are too complex, or nested too deeply, may do anything. */
+/**
+ * Builds the scope plan for parsed statements. Statements that are too complex or too deeply nested get the scope of
+ * the whole database. Throws GrammarFailure.
+ */
 export function planOf(statements: readonly RawStatement[], database: Database): Plan {
   const walker = new Walker(database);
   try {
@@ -91,11 +97,11 @@ export function planOf(statements: readonly RawStatement[], database: Database):
 const queryOf = ({ schemaname, relname }: RangeVar, { queries }: Context): CommonTableExpr | undefined =>
   schemaname === undefined ? queries.get(relname) : undefined;
 
-/** EXPLAIN EXECUTE evaluates its parameters even without ANALYZE. */
+/** Whether EXPLAIN executes anything. EXPLAIN EXECUTE evaluates its parameters even without ANALYZE. */
 const explainRuns = (explain: ExplainStmt): boolean =>
   unwrap(explain.query, 'ExecuteStmt')?.params !== undefined || hasAnalyze(explain);
 
-/** Finds the operations on tables and the calls in parse trees. */
+/** Walks parse trees, and reports their table operations and function calls to `Effects`. */
 class Walker {
   readonly effects: Effects;
   readonly #database: Database;
@@ -224,7 +230,10 @@ class Walker {
     }
   }
 
-  /** The tables that a name may mean. One of them must have the assigned columns, or the schema is out of date. */
+  /**
+   * Returns the tables that a name may refer to. If none has the assigned columns, the known schema is out of date, and
+   * the statement gets the scope of the whole database.
+   */
   #tables(range: RangeVar, { manner, source }: Context, targets: readonly ResTarget[] = []): [Table, Manner][] {
     const tables = this.#database.tables.named(range.schemaname ?? '', range.relname ?? '');
     source.budget.spend(tables.length);
@@ -295,7 +304,8 @@ class Walker {
     for (const [table, outer] of this.#tables(range, context, targetsIn(targetList))) {
       const selected = selectionOf(condition, range, table, context.source);
       const rows = joined.length > 0 ? narrowed(selected) : selected;
-      // A queue statement changes only rows that its subquery has locked without waiting.
+      // Inherit NOWAIT or SKIP LOCKED from a subquery that selects the rows, as in a job queue: it has locked them
+      // already.
       const policy = feeders.map((select) => this.#policies.get(select)?.get(table)).find((one) => one !== undefined);
       const manner = { ...outer, waiting: { table: table.root.name, policy } };
       if (targetList !== undefined) this.effects.update(table, rows, changesOf(targetList, context.source), manner);

@@ -32,7 +32,7 @@ function reachable(start: Relation, next: (relation: Relation) => readonly Relat
   return [...found];
 }
 
-/** Finds the tables of a database by name or object id. */
+/** Finds the tables of a database by name or OID. */
 export class Tables {
   readonly #byOid: ReadonlyMap<number, Relation>;
   readonly #byName: ReadonlyMap<string, Relation[]>;
@@ -53,13 +53,13 @@ export class Tables {
     this.#references = grouped(references, ({ parent }) => parent);
   }
 
-  /** All that a name may mean. The schema is empty if the statement names none. */
+  /** Returns all tables that a name may refer to. `schema` is empty for an unqualified name. */
   named(schema: string, name: string): Table[] {
     const relations = this.#byName.get(name) ?? [];
     return relations.filter((one) => schema === '' || one.schema === schema).map((one) => this.#table(one));
   }
 
-  /** Undefined for the relations of PostgreSQL and of the proxy. */
+  /** Returns the table with this OID, or undefined for system relations and the proxy's own relations. */
   get(oid: number): Table | undefined {
     const relation = this.#byOid.get(oid);
     return relation && this.#table(relation);
@@ -74,7 +74,7 @@ export class Tables {
     if (known !== undefined) return known;
     const up = ({ parents }: Relation): Relation[] => parents.flatMap((oid) => this.#byOid.get(oid) ?? []);
     const down = ({ oid }: Relation): Relation[] => this.#children.get(oid)?.map(({ child }) => child) ?? [];
-    // Multiple inheritance gives several roots. Names are the same on all nodes, and object ids are not.
+    // Multiple inheritance can give several roots. Choose by name, because OIDs differ between nodes.
     const root = reachable(relation, (one) => [...up(one), ...down(one)])
       .filter((one) => up(one).length === 0)
       .reduce((one, other) => (`${one.name}.${one.schema}` < `${other.name}.${other.schema}` ? one : other));

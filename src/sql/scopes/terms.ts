@@ -7,11 +7,11 @@ import type { ValueKind } from './schema.ts';
 /** A value that the statement supplies. `kind` is present if the statement gives it a type. */
 export type Supplied = { readonly kind?: ValueKind; readonly isArray?: boolean } & (
   | { readonly type: 'constant'; readonly text: string }
-  /** A negative number stands for the negated literal. */
+  /** The nth literal or parameter, counted from 1. A negative number means that the literal is negated. */
   | { readonly type: 'literal' | 'parameter'; readonly number: number }
 );
 
-/** What the shape of a statement tells about a value. A `fresh` value equals no other. */
+/** A value, as far as the statement's shape determines it. A `fresh` value, such as nextval(), equals no other. */
 export type Term =
   | Supplied
   | { readonly type: 'unknown' | 'fresh' | 'default' | 'null' }
@@ -34,14 +34,16 @@ export const hasAlternatives = (term: Term): boolean =>
   term.type === 'one of' || ('isArray' in term && term.isArray === true);
 
 export interface TermSource {
-  /** True in the shape of a client's text. In the body of a routine, constants are real and parameters unknown. */
+  /**
+   * True for the shape of a client's text. False for a routine's body, which has real constants and unknown parameters.
+   */
   readonly isShape: boolean;
   readonly budget: Budget;
   readonly kindOf: (typeName: string) => ValueKind | undefined;
   readonly isRoutine: (name: string) => boolean;
 }
 
-/** With `isArray`, the term stands for the elements of the expression. */
+/** Returns the term for an expression or, with `isArray`, for the elements of an array expression. */
 export function termOf(expression: Node | undefined, source: TermSource, isArray = false): Term {
   source.budget.spend(1);
   const { name: type, node } = tagged(expression);
@@ -81,7 +83,7 @@ function constantOf({ isnull, boolval, ival, sval }: A_Const, isShape: boolean, 
   return /^[ -~]*$/.test(value) ? { type: 'constant', text: value, kind, isArray } : UNKNOWN;
 }
 
-/** A conversion between kinds may change the canonical string, so it makes the value unknown. */
+/** Casts a term to a kind. A value of another kind becomes unknown, because its canonical string may change. */
 export function cast(term: Term, kind: ValueKind | undefined): Term {
   if (term.type === 'null') return term;
   if (kind === undefined) return UNKNOWN;

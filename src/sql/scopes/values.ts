@@ -14,11 +14,13 @@ interface Parameter {
 }
 
 export const MOST_VALUES = 100;
-/** A longer list or array hardly has so few distinct values, and would use up the budget. */
+/**
+ * The longest list or array that is analyzed. A longer list would use up the budget, and probably exceed MAX_VALUES.
+ */
 export const LONGEST_LIST = 2 * MOST_VALUES;
 const LONGEST_VALUE = 64;
 const LONGEST_INPUT = 16 * 1024;
-/** No type, and the type `unknown`. */
+/** The type OIDs of a parameter whose type the server infers: unspecified, and `unknown`. */
 const UNTYPED = [0, 705];
 const ELEMENT_TYPES: Partial<Record<number, number>> = {
   1000: 16,
@@ -30,7 +32,7 @@ const ELEMENT_TYPES: Partial<Record<number, number>> = {
   2951: 2950,
 };
 
-/** Reads values that each follow their length. Throws RangeError if they are cut off. */
+/** Reads `count` length-prefixed values. Throws RangeError if the buffer is truncated. */
 function fieldsAt(bytes: Buffer, start: number, count: number): (Buffer | null)[] {
   const fields: (Buffer | null)[] = [];
   for (let at = start; fields.length < count;) {
@@ -42,7 +44,7 @@ function fieldsAt(bytes: Buffer, start: number, count: number): (Buffer | null)[
   return fields;
 }
 
-/** Throws RangeError if a message is malformed. */
+/** Reads the parameters of a Bind message, with their types from Parse. Throws RangeError if either is malformed. */
 export function parametersOf(bind: Buffer, types: Buffer | undefined): Parameter[] {
   const formatsAt = bind.indexOf(0, bind.indexOf(0, 5) + 1) + 1;
   if (formatsAt < 7) throw new RangeError('a name exceeds its message');
@@ -55,7 +57,9 @@ export function parametersOf(bind: Buffer, types: Buffer | undefined): Parameter
   }));
 }
 
-/** The values of one execution of a statement. Texts have one character for each byte until they are canonical. */
+/**
+ * Resolves terms to canonical values for one execution of a statement. Input texts have one character for each byte.
+ */
 export class Values {
   readonly #literals: readonly string[];
   readonly #parameters: readonly Parameter[];
@@ -105,7 +109,7 @@ export class Values {
     if (!/^e?'/i.test(written)) return undefined;
     if (written.includes('\\') && !(this.#reading.standardStrings && written.startsWith("'"))) return undefined;
     const parts = written.slice(written.indexOf("'") + 1, -1).split("''");
-    // A single quote inside belongs to a string that continues on another line.
+    // An undoubled quote means that the constant continues on another line, so treat its value as unknown.
     return parts.some((part) => part.includes("'")) ? undefined : parts.join("'");
   }
 
@@ -169,7 +173,7 @@ export class Values {
         // An assignment to varchar(n) may cut off trailing spaces.
         if (text.endsWith(' ') || text.includes('\0') || !(isAscii || this.#reading.encoding === 'UTF8'))
           return undefined;
-        // The hash is longer than every value that stands for itself.
+        // The hash is longer than LONGEST_VALUE, so it cannot equal an unhashed value.
         if (text.length > LONGEST_VALUE) return `#${createHash('sha256').update(text, 'latin1').digest('hex')}`;
         return Buffer.from(text, 'latin1').toString();
       }
