@@ -27,7 +27,10 @@ const PREPARED = refused(
   'Call the function in a separate SELECT, such as SELECT pg_advisory_lock(1).',
 );
 
-/** What is gone when the statement ends, nobody can claim for it any more. */
+/**
+ * The error for a statement that takes a session-level advisory lock and releases it. The proxy acquires such locks in
+ * the cluster after the statement, and cannot do so for a lock that is already released.
+ */
 export const RELEASED = refused(
   'a statement cannot take an advisory lock for the session and release it in a coordinated database',
   'Use pg_advisory_xact_lock(), or take and release the lock in separate statements.',
@@ -40,7 +43,7 @@ const BY_OID = refused(
 
 const FUNCTION = /^pg_(try_)?advisory_(xact_)?(?:(unlock)(_all)?|lock)(_shared)?$/;
 
-/** Every function that is looked for, by name. */
+/** The names of all advisory lock functions. */
 export const LOCK_FUNCTIONS: readonly string[] = [
   ...['', 'try_'].flatMap((how) =>
     ['', 'xact_'].flatMap((until) => ['', '_shared'].map((mode) => `pg_${how}advisory_${until}lock${mode}`)),
@@ -48,13 +51,13 @@ export const LOCK_FUNCTIONS: readonly string[] = [
   ...['pg_advisory_unlock', 'pg_advisory_unlock_shared', 'pg_advisory_unlock_all'],
 ];
 
-/** The same functions by oid, for the FunctionCall message (pg_proc.dat; built-in oids never change). */
+/** The OIDs of the advisory lock functions, for the FunctionCall message. They are fixed in pg_proc.dat. */
 export const LOCK_OIDS: ReadonlySet<number> = new Set([
   ...Array.from({ length: 13 }, (_, i) => 2880 + i),
   ...Array.from({ length: 8 }, (_, i) => 3089 + i),
 ]);
 
-/** Functions that a key may be computed with: the same for the same arguments, whoever asks. */
+/** The functions that may compute a lock key in advance, because a second call returns the same result. */
 const SAFE_FUNCTIONS: ReadonlySet<string> = new Set([
   ...['hashtext', 'hashtextextended', 'hashint4', 'hashint8', 'abs', 'mod', 'md5', 'length', 'ascii', 'lower', 'upper'],
   ...['concat', 'left', 'right', 'substring', 'substr', 'current_database', 'current_schema', 'bit_length'],
@@ -76,7 +79,7 @@ const SAFE_FUNCTIONS: ReadonlySet<string> = new Set([
   ],
 ]);
 
-/** What of a SELECT may stand beside its list. */
+/** The only fields that a SELECT may have if its advisory locks are to be determined before it runs. */
 const PLAIN_FIELDS: ReadonlySet<string> = new Set<keyof SelectStmt>([
   'targetList',
   'fromClause',
@@ -87,17 +90,17 @@ const PLAIN_FIELDS: ReadonlySet<string> = new Set<keyof SelectStmt>([
 
 const nameOf = (call: FuncCall | undefined): string => stringOf(call?.funcname?.at(-1));
 
-/** What the catalog knows of functions and views that take advisory locks in their bodies. */
+/** The functions and views of a database that take advisory locks, which the calling statement does not show. */
 export interface HiddenLocks {
   readonly functions: ReadonlySet<string>;
   readonly relations: ReadonlySet<string>;
   /**
-   * Of the functions, those that take one for the session and release it, and those whose keys may be made of object
-   * ids.
+   * The functions that take a session-level lock and release it. `byOid` lists the functions whose keys may be derived
+   * from OIDs.
    */
   readonly releasing: ReadonlySet<string>;
   readonly byOid: ReadonlySet<string>;
-  /** Triggers, defaults, rules or the like call one of them, so that any statement may. */
+  /** Whether a trigger, default, rule or similar object calls a locking function, so that any statement may lock. */
   readonly fires: boolean;
 }
 
@@ -111,9 +114,9 @@ export const NOTHING_HIDDEN: HiddenLocks = {
 };
 
 /**
- * What a statement has to do with advisory locks; undefined for nothing. `sql` is the whole text that the statement
- * stands in: locations in the tree count its bytes. What it takes is foreseen where that can be (`lock`), else found
- * afterwards (`locking`).
+ * Classifies a statement by its use of advisory locks, or returns undefined if it uses none. The kind is `lock` if the
+ * keys can be computed in advance, and `locking` if the locks must be found after the statement has run. `sql` is the
+ * whole query string, because locations in the tree are byte offsets into that string.
  */
 export function classifyLocks(
   statement: RawStatement,
@@ -152,23 +155,23 @@ export function classifyLocks(
 
 const textOfBlock = (node: DoStmt): string => scalarsIn(node).join(' ');
 
-/** Whether a text, such as that of a function, names one of the functions. */
+/** Whether source code mentions an advisory lock function. */
 export const mentionsLocks = (source: string): boolean => /pg_(?:try_)?advisory_/i.test(source);
 
-/** Whether a definition names one of those, or one of the `functions` that call them. */
+/** Whether source code mentions an advisory lock function, or any of the `functions` that lock indirectly. */
 export const reachesLocks = (source: string, functions: ReadonlySet<string>): boolean =>
   mentionsLocks(source) || (functions.size > 0 && [...wordsOf(source)].some((word) => functions.has(word)));
 
 export const SESSION_LOCK = /pg_(?:try_)?advisory_lock/i;
 export const UNLOCK = /pg_advisory_unlock/i;
 
-/** Whether a text may take a lock for the session and let go of it again. */
+/** Whether source code may both take and release a session-level advisory lock. */
 export const releasesWhatItTakes = (source: string): boolean => SESSION_LOCK.test(source) && UNLOCK.test(source);
 
-/** Whether a text may compute a key from an object id. */
+/** Whether source code may compute a lock key from an OID. */
 export const mayNameByOid = (source: string): boolean => /\b(?:\w*oid|(?:to_)?reg[a-z]+|\w*relid)\b/i.test(source);
 
-/** Everything in a text that could be an identifier, as written in quotes or folded. */
+/** Yields every possible identifier in a text, both as written and in lower case. */
 export function* wordsOf(body: string): Iterable<string> {
   for (const [word] of body.matchAll(/[\p{L}_][\p{L}\p{N}_$]*/gu)) {
     yield word;
@@ -182,7 +185,7 @@ function* calledFunctions({ name, node }: StatementNode, { functions }: HiddenLo
   for (const call of descendants(node, 'FuncCall')) yield nameOf(call);
 }
 
-/** One row, made of nothing but its list, or of functions for locks in FROM. */
+/** Whether a SELECT evaluates its select list at most once: its FROM has nothing but advisory lock functions. */
 function isPlain(select: SelectStmt): boolean {
   if (Object.keys(select).some((key) => !PLAIN_FIELDS.has(key))) return false;
   if (select.op !== 'SETOP_NONE' || contains(select, 'SubLink')) return false;
@@ -192,10 +195,10 @@ function isPlain(select: SelectStmt): boolean {
   });
 }
 
-/** Cuts the calls out of a statement's text. */
+/** Extracts the advisory lock calls and their key expressions from the text of a SELECT. */
 class LockReader {
   readonly #statement: RawStatement;
-  /** The statement alone, to which the places of its words refer. */
+  /** The text of this statement alone. Token offsets are relative to this buffer. */
   readonly #bytes: Buffer;
   readonly #charset: Charset;
   readonly #tokens: readonly RawToken[];
@@ -208,7 +211,7 @@ class LockReader {
     this.#tokens = tokensOf(this.#bytes, charset);
   }
 
-  /** Undefined where a key is not to be known before the statement runs. */
+  /** Returns the `lock` kind for these calls, or undefined if a key cannot be computed before the statement runs. */
   read(select: SelectStmt, nodes: readonly FuncCall[]): StatementKind | undefined {
     const inFrom = new Set(
       [...descendants(select, 'RangeFunction')].flatMap((from) => [...descendants(from, 'FuncCall')]),
@@ -216,7 +219,7 @@ class LockReader {
     const calls: LockCall[] = [];
     for (const node of nodes) {
       const call = this.#call(node);
-      // The answer of a `try` can't be put in its place in FROM.
+      // A denied pg_try_ call is replaced by a scalar subquery, which is not possible in FROM.
       if (call === undefined || (call.effect === 'try' && inFrom.has(node))) return undefined;
       calls.push(call);
     }
@@ -248,7 +251,7 @@ class LockReader {
     };
   }
 
-  /** From the function's name to the closing parenthesis, in bytes. */
+  /** Returns the argument texts of the call at `location`, and its byte range up to the closing parenthesis. */
   #arguments(location: number): { start: number; end: number; args: string[] } | undefined {
     const args: string[] = [];
     let depth = 0;
@@ -284,17 +287,18 @@ class LockReader {
 }
 
 /**
- * Types whose values are OIDs: the same object has another one on each node, so two nodes would take two locks for it.
+ * The types whose values are OIDs. An object has a different OID on each node, so two nodes would take different locks
+ * for the same object.
  */
 const OID_TYPE = /^(?:oid|reg[a-z]+)$/;
 
-/** Functions that give one. */
+/** The functions that return an OID. */
 const OID_FUNCTION =
   /^(?:(?:to_)?reg(?:class|proc|procedure|oper|operator|type|role|namespace|collation)|oid|pg_typeof|pg_relation_filenode)$/;
 
 function namesByOid(call: FuncCall): boolean {
   const casts = [...descendants(call, 'TypeCast')];
-  // As text it is a name.
+  // A value such as a regclass that is cast to text is a name, which is the same on all nodes.
   const named = new Set(casts.filter((cast) => TEXT_TYPE.test(typeOf(cast))).map(({ arg }) => tagged(arg).node));
   if ([...descendants(call, 'FuncCall')].some((one) => OID_FUNCTION.test(nameOf(one)) && !named.has(one))) return true;
   if (casts.some((cast) => OID_TYPE.test(typeOf(cast)) && !named.has(cast))) return true;
@@ -305,7 +309,7 @@ const TEXT_TYPE = /^(?:text|varchar|bpchar)$/;
 
 const typeOf = ({ typeName }: TypeCast): string => stringOf(typeName?.names?.at(-1));
 
-/** An expression that is the same wherever and whenever it is computed, and reads no row. */
+/** Whether an expression can be evaluated in advance: it reads no row, and gives the same result again. */
 function isKnown(expression: Node | undefined): boolean {
   const { name, node } = tagged(expression);
   switch (name) {
@@ -326,12 +330,12 @@ function isKnown(expression: Node | undefined): boolean {
   }
 }
 
-/** Where the session leaves the numbers of calls that the cluster denies, as `,1,3,`. */
+/** The setting in which the session lists the numbers of the calls that the cluster denied, as `,1,3,`. */
 export const DENIED_SETTING = 'multimaster.denied_locks';
 
 /**
- * The statement with each try_ function behind a question of the session's: a lock that another node holds is free in
- * this PostgreSQL. A sub-select, since that keeps the name of the column.
+ * Rewrites each pg_try_ call to return false if `DENIED_SETTING` lists it. The call alone would succeed, because the
+ * local server does not know the locks of other nodes. The replacement is a subquery, which preserves the column name.
  */
 export function withDenials(sql: string, { calls }: LockStatement): string {
   return replaceCalls(sql, calls, (call, number) =>
@@ -341,7 +345,7 @@ export function withDenials(sql: string, { calls }: LockStatement): string {
   );
 }
 
-/** The statement with `false` in the place of the calls of these numbers. */
+/** Rewrites the statement with `false` in place of the calls whose numbers are in `denied`. */
 export function withoutCalls(sql: string, { calls }: LockStatement, denied: ReadonlySet<number>): string {
   return replaceCalls(sql, calls, (_call, number) => (denied.has(number) ? 'false' : undefined));
 }
@@ -363,8 +367,9 @@ function replaceCalls(
 }
 
 /**
- * Asks PostgreSQL for the keys: per call one value or two, then idle_in_transaction_session_timeout as it is set, three
- * other timeouts in milliseconds, and the process id. The types of the keys are those that the functions take.
+ * Returns a query that evaluates the lock keys. Its columns are one bigint or two integers for each call,
+ * idle_in_transaction_session_timeout as text, the lock, statement and deadlock timeouts in milliseconds, and the
+ * backend's process ID.
  */
 export function keysSql({ calls }: LockStatement): string {
   const keys = calls.flatMap(({ key }) =>

@@ -4,7 +4,7 @@ import type { Statement } from './classify.ts';
 import type { SafetyNames } from './names.ts';
 import type { Reading } from './reading.ts';
 
-/** What the names of a classifier's database are from now on. */
+/** Gives the thread the current catalog names of one classifier's database. */
 export interface NamesMessage {
   readonly type: 'names';
   readonly classifier: number;
@@ -31,10 +31,10 @@ export type Answer =
   | { readonly id: number; readonly type: 'syntax-error' }
   | { readonly id: number; readonly type: 'failed'; readonly reason: string };
 
-/** Undefined for a syntax error. */
+/** The classified statements of a text, or undefined for a syntax error. */
 export type Judged = readonly Statement[] | undefined;
 
-/** What a text is can't be told. */
+/** The background thread could not classify a text. */
 class NotJudged extends Error {}
 
 interface Waiting {
@@ -44,18 +44,18 @@ interface Waiting {
 }
 
 /**
- * Megabytes. PostgreSQL gives up at expressions that are some thousand levels deep (max_stack_depth); the parser takes
- * about 300 bytes for each.
+ * The thread's stack size in megabytes. PostgreSQL accepts expressions some thousand levels deep (max_stack_depth), and
+ * the parser needs about 300 bytes for each level.
  */
 const STACK = 64;
 
-/** Milliseconds after which the thread ends that has nothing to do, and gives its memory back. */
+/** The idle time in milliseconds after which the thread is terminated to free its memory. */
 const IDLE = 30_000;
 
 function begin(): Worker {
   const options = { resourceLimits: { stackSizeMb: STACK } };
   if (!import.meta.url.endsWith('.ts')) return new Worker(new URL('./classifier-thread.js', import.meta.url), options);
-  // From the sources, in development: a thread does not know the loader of its parent.
+  // When run from TypeScript sources, the thread must register tsx itself: it does not inherit the loader.
   const tsx = createRequire(import.meta.url)
     .resolve('tsx/esm/api')
     .replace(/\.cjs$/, '.mjs');
@@ -65,8 +65,8 @@ function begin(): Worker {
 }
 
 /**
- * The thread that judges texts which are too long for the one that serves all sessions, or nested too deeply for its
- * stack. Begun when there is the first such text. Whatever becomes of it, whoever waits is answered.
+ * Classifies texts in a worker thread if they are too long for the sessions' thread, or nested too deeply for its
+ * stack. The worker starts with the first such text. If it fails or exits, all pending requests are rejected.
  */
 export class BackgroundThread {
   #worker: Worker | undefined;
@@ -99,7 +99,7 @@ export class BackgroundThread {
 
   #begin(): Worker {
     const worker = begin();
-    // The process may end while it waits for work.
+    // An idle thread must not keep the process alive.
     worker.unref();
     worker.on('message', (answer: Answer) => this.#take(answer));
     worker.on('error', (error) => this.#lose(worker, error instanceof Error ? error.message : String(error)));
@@ -141,7 +141,7 @@ export class BackgroundThread {
   }
 }
 
-/** What both threads see: a long text has arrived in such memory already (ClientStream). */
+/** Returns the text in shared memory. A long text needs no copy, because ClientStream receives it into such memory. */
 function shared(text: Uint8Array): Uint8Array {
   if (text.buffer instanceof SharedArrayBuffer) return new Uint8Array(text.buffer, text.byteOffset, text.length);
   const copy = new Uint8Array(new SharedArrayBuffer(text.length));

@@ -2,7 +2,7 @@ import type { DeleteStmt, DoStmt, InsertStmt, MergeStmt, UpdateStmt } from '@pgs
 import { DDL, MAYBE, unsupported, WRITE, type StatementKind } from './kinds.ts';
 import { contains, scalarsIn, unwrapAll } from './tree.ts';
 
-/** The catalogs of one database that hold its schema. Changes of the shared ones are noticed at COMMIT. */
+/** The per-database catalogs that store the schema. Changes to shared catalogs are detected at COMMIT. */
 export const CATALOGS: readonly string[] = `aggregate am amop amproc attrdef attribute cast class collation constraint
   conversion default_acl depend description enum extension foreign_data_wrapper foreign_server foreign_table index
   inherits init_privs language namespace opclass operator opfamily partitioned_table policy proc publication
@@ -20,9 +20,9 @@ const POSSIBLE_OID = /^\d{5,}\b/;
 
 type WriteStmt = InsertStmt & UpdateStmt & DeleteStmt & MergeStmt;
 
-/** The columns of pg_class that ANALYZE sets, on each node by itself. */
+/** The columns of pg_class that ANALYZE sets separately on each node. */
 export const STATISTICS: readonly string[] = ['reltuples', 'relpages', 'relallvisible', 'relallfrozen'];
-/** It may set them in pg_class, also through a view, and then does so on its own node only. */
+/** A write that may set statistics in pg_class, possibly through a view. That change stays on the local node. */
 const SETS_STATISTICS: StatementKind = {
   type: 'write',
   certain: true,
@@ -37,15 +37,15 @@ const REFUSED = unsupported(
 );
 
 /**
- * INSERT, UPDATE, DELETE or MERGE. No change of a catalog is decoded, so what migrations do there, such as
- * `DELETE FROM pg_enum`, is replayed like a schema statement. Any other write to a catalog is refused at
- * COMMIT (catalog/sql/commit/catalog-writes.sql).
+ * Classifies INSERT, UPDATE, DELETE or MERGE. Logical decoding omits catalog changes, so a direct write such as a
+ * migration's `DELETE FROM pg_enum` is replayed like a schema statement. Catalog writes that are not recognized here
+ * are refused at COMMIT (catalog/sql/catalog-writes.ts).
  */
 export function classifyWrite(node: WriteStmt): StatementKind {
   const { schemaname = 'pg_catalog', relname = '' } = node.relation ?? {};
   const setsStatistics = setsOnlyStatistics(node);
   if (!CATALOGS.includes(relname) || schemaname !== 'pg_catalog') return setsStatistics ? SETS_STATISTICS : WRITE;
-  // A large number of rows or pages is not the number of an object.
+  // Skip the values assigned to statistics columns: a large row or page count is not an OID.
   const checked: WriteStmt = setsStatistics ? { ...node, targetList: [] } : node;
   const isReplayable =
     !contains(node, 'ParamRef') &&

@@ -7,9 +7,9 @@ import type { Statement } from './classify.ts';
 import { hashNames } from './names.ts';
 import { loadParser } from './parser.ts';
 
-/** The thread that judges texts which would keep the sessions waiting; see background.ts. */
+/** The entry point of the thread that classifies long or deeply nested texts; see background.ts. */
 
-/** Of one message: the receiver takes them in between the sessions' business. */
+/** The maximum number of statements in one reply, so that the receiver can serve its sessions between replies. */
 const STATEMENTS = 500;
 
 const names = new Map<number, KnownNames>();

@@ -20,17 +20,20 @@ import { charsetOf, lenient } from './reading.ts';
 import type { Reading } from './reading.ts';
 import { MOST_REPEATED_WORDS, repeatedWords } from './repeated-words.ts';
 
-/** Longer texts are rare and each different: they would only push the others out. */
+/** Longer texts are not cached. They seldom repeat, and would only evict useful entries. */
 const MAX_CACHED_LENGTH = 8192;
 const MAX_CACHED = 1000;
-/** Bytes. Nothing else runs while a text is judged here: the lexer takes some 8 ns a byte, the parser 150. */
+/**
+ * The longest texts, in bytes, that the lexer and the parser handle on this thread. Both block all of its sessions: the
+ * lexer for about 8 ns per byte, the parser for about 150 ns.
+ */
 const MAX_EXAMINED = 256 * 1024;
 const MAX_PARSED = 16 * 1024;
 
 export type Classified =
   | { readonly type: 'statements'; readonly statements: readonly Statement[] }
   | { readonly type: 'syntax-error' }
-  /** It would take too long here, or is nested too deeply for this thread: `classifyLater` can tell. */
+  /** The text is too long or too deeply nested for this thread. The caller must use `classifyLater`. */
   | { readonly type: 'later' };
 
 const STANDARD: Reading = { encoding: 'UTF8', standardStrings: true };
@@ -38,7 +41,10 @@ const STANDARD: Reading = { encoding: 'UTF8', standardStrings: true };
 const THREAD = new BackgroundThread();
 let count = 0;
 
-/** Judges query texts of one database: the lexer first, the parser behind a cache where the lexer can't tell. */
+/**
+ * Classifies the query texts of one database. `examine` tries the fast lexer; if that is inconclusive, `classify`
+ * parses the text and caches the result. The header of classify.ts explains how to add a kind of statement.
+ */
 export class Classifier {
   readonly #number = ++count;
   readonly #safety: () => SafetyNames;
@@ -52,8 +58,8 @@ export class Classifier {
   #reach: HashedReach | undefined;
 
   /**
-   * `safety` may answer another object at any time; the same object means the same names. `followLocks`: advisory locks
-   * are the cluster's.
+   * `safety` returns the current catalog names, and must return a new object whenever they change. `followLocks` is
+   * true if advisory locks are cluster-wide.
    */
   constructor(safety: () => SafetyNames, followLocks = false, cacheSize = MAX_CACHED) {
     this.#parsed = cacheSize > 0 ? lruCache(cacheSize) : undefined;
@@ -61,14 +67,14 @@ export class Classifier {
     this.#followLocks = followLocks;
   }
 
-  /** A transaction may have taken advisory locks that no text shows. */
+  /** Whether a transaction may have taken advisory locks that the text of its statements does not show. */
   get hidesAdvisoryLocks(): boolean {
     if (!this.#followLocks) return false;
     const { hiddenAdvisory, changingSince } = this.#safety();
     return changingSince !== undefined || (hiddenAdvisory?.functions.size ?? 0) > 0;
   }
 
-  /** Any statement may take some, by a trigger for one. */
+  /** Whether any statement may take advisory locks, for example through a trigger. */
   get firesAdvisoryLocks(): boolean {
     if (!this.#followLocks) return false;
     const { hiddenAdvisory, changingSince } = this.#safety();
@@ -85,42 +91,42 @@ export class Classifier {
     return (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN).releasing;
   }
 
-  /** Those may have keys that are made of object ids. */
+  /** Whether a function of the database may derive advisory lock keys from OIDs. */
   get hidesLocksByOid(): boolean {
     return (this.#safety().hiddenAdvisory?.byOid.size ?? 0) > 0;
   }
 
   examine(bytes: Buffer, start: number, end: number): Verdict {
-    // Whatever it is, it is nothing for this thread.
+    // The text is too long even for the lexer. `classify` will defer it to the background thread.
     if (end - start > MAX_EXAMINED) return 'parse';
     const names = this.#names();
     const verdict = examine(bytes, start, end, names);
     if (verdict !== 'read') return verdict;
     if (names.operators.some((operator) => bytes.subarray(start, end).includes(operator))) return 'parse';
     if (this.#writing.size === 0) return verdict;
-    // What it does is not to be seen in it.
+    // A text that looked like a read but wrote has unknown effects, so assume that it also locks rows.
     return this.#writing.get(bytes.toString('latin1', start, end)) === undefined ? 'read' : 'locking';
   }
 
-  /** Another object whenever the schema may have changed. */
+  /** An object whose identity changes whenever the schema may have changed. */
   get edition(): object {
     return this.#safety();
   }
 
-  /** Up to date with the names by which texts are judged now. */
+  /** The record of when names became unsafe, updated to the current catalog names. */
   get unsafeSince(): Pick<UnsafeSince, 'edition' | 'affects'> {
     this.#names();
     return this.#unsafeSince;
   }
 
-  /** Of a short text that the lexer understands; else undefined. */
+  /** Returns the hashed words of a text, or undefined if the text is too long or needs the parser. */
   words(bytes: Buffer, start: number, end: number, { encoding, standardStrings }: Reading): Words | undefined {
     if (end - start > MAX_EXAMINED || !standardStrings || !isSafe(encoding)) return undefined;
     const words: number[] = [];
     return examine(bytes, start, end, this.#names(), words) === 'parse' ? undefined : words;
   }
 
-  /** The same object until the schema changes; undefined while it does. */
+  /** The side-effect analysis of the schema. The object is stable between schema changes, and undefined during one. */
   get reach(): HashedReach | undefined {
     const { reach, changingSince } = this.#safety();
     if (reach === undefined || changingSince !== undefined) return undefined;
@@ -128,15 +134,15 @@ export class Classifier {
     return this.#reach;
   }
 
-  /** To be called when the server refused a statement that was passed on as a read, because it tried to write. */
+  /** Records that the server refused a presumed read because it tried to write, so that it next runs as a write. */
   learnWriting(bytes: Buffer, start: number, end: number): void {
     if (end - start <= MAX_CACHED_LENGTH) this.#writing.set(bytes.toString('latin1', start, end), true);
   }
 
-  /** `text` is a readable one (reading.ts). */
+  /** Parses and classifies a text, which must already have passed through `readable` (reading.ts). */
   classify(text: Uint8Array, reading: Reading = STANDARD): Classified {
     if (text.length > MAX_PARSED) return { type: 'later' };
-    // What was parsed was judged by the names there were.
+    // Refresh the catalog names first, which clears cached results that depend on the old names.
     this.#names();
     const charset = charsetOf(reading);
     const key = charset + Buffer.from(text.buffer, text.byteOffset, text.length).toString('latin1');
@@ -152,7 +158,10 @@ export class Classifier {
     THREAD.release(this.#number);
   }
 
-  /** Any text, in a thread of its own. Undefined for a syntax error; rejects with NotJudged. */
+  /**
+   * Classifies a text of any size in the background thread. Resolves to undefined for a syntax error, and rejects with
+   * ClassificationFailure if the thread fails.
+   */
   classifyLater(text: Uint8Array, reading: Reading): Promise<Judged> {
     const names = { safety: this.#safety(), followsLocks: this.#followLocks };
     return THREAD.judge(this.#number, names, text, reading);
@@ -167,35 +176,33 @@ export class Classifier {
         classify(text, hidden, charset, migrating) ?? classify(lenient(text), hidden, charset, migrating);
       return statements === undefined ? { type: 'syntax-error' } : { type: 'statements', statements };
     } catch (error) {
-      // RangeError: the stack has overflown on the way through the tree.
+      // A RangeError is a stack overflow during a traversal of the tree.
       if (error instanceof GrammarFailure || error instanceof RangeError) return { type: 'later' };
       throw error;
     }
   }
 
-  /**
-   * Functions, triggers or views of the database lock rows or tables, so that no text tells whether a statement does.
-   */
+  /** Whether functions, triggers or views lock rows or tables, so that any statement may lock without showing it. */
   get hidesLocks(): boolean {
     return this.#safety().hidesLocks;
   }
 
   /**
-   * What the other nodes must know of the session that writes: undefined for nothing, `unknown` where nobody has looked
-   * since the schema changed.
+   * The session state that other nodes need to replay a write. Undefined if they need none, and `unknown` if the
+   * catalogs have not been read since the last schema change.
    */
   get dependsOnSession(): SessionDependence | 'unknown' | undefined {
     const { dependsOnSession, changingSince } = this.#safety();
     return changingSince === undefined ? dependsOnSession : 'unknown';
   }
 
-  /** Whether triggers of users may run within COMMIT; `unknown` as above. */
+  /** Whether users' triggers may run during COMMIT; `unknown` until the catalogs are read after a schema change. */
   get defersTriggers(): DefersTriggers | 'unknown' {
     const { defersTriggers = false, changingSince } = this.#safety();
     return changingSince === undefined ? defersTriggers : 'unknown';
   }
 
-  /** Since this position in the WAL they may, and nobody has looked yet. */
+  /** The LSN since which the schema may differ from the known catalog names. Undefined if the names are current. */
   get changingSince(): Lsn | undefined {
     return this.#safety().changingSince;
   }

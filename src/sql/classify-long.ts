@@ -15,15 +15,14 @@ import type { Piece } from './split.ts';
 
 export interface KnownNames {
   readonly hashes: NameHashes;
-  /** See `classify`. */
+  /** The objects that take advisory locks indirectly. Undefined if advisory locks are local to each node. */
   readonly hidden: HiddenLocks | undefined;
 }
 
 /**
- * What a text is, whatever its length, in a time that grows with nothing else: statement by statement, and the parser
- * is asked only for those that the quick look can't tell. Neighbours that need no attention of their own are one
- * statement here, as they go to the server in one piece. Undefined for a syntax error. Throws GrammarFailure where
- * nobody can tell.
+ * Classifies a text of any length in linear time. The text is split into statements, and a statement is parsed only if
+ * the lexer cannot classify it. Adjacent statements that need no special handling are merged, because they are sent to
+ * the server together. Returns undefined for a syntax error, and throws GrammarFailure if the parser fails.
  */
 export function classifyLong(text: Uint8Array, reading: Reading, names: KnownNames): Statement[] | undefined {
   const statements = new LongText(readable(text, reading), charsetOf(reading), names).read();
@@ -44,7 +43,7 @@ class LongText {
   readonly #charset: Charset;
   readonly #names: KnownNames;
   readonly #found: Statement[] = [];
-  /** What only the quick look has seen. */
+  /** The statements that only the lexer has classified, so their syntax is unchecked. */
   readonly #unread: Piece[] = [];
 
   constructor(text: Uint8Array, charset: Charset, names: KnownNames) {
@@ -65,21 +64,21 @@ class LongText {
       }
       const parsed = this.#parse(piece.start, piece.end);
       if (parsed !== undefined) parsed.forEach((statement) => this.#add(statement));
-      // The text may have been cut where the grammar would not.
+      // `split` may have cut inside a statement, so parse the rest of the text as a whole.
       else return this.#readRest(piece.start) ? this.#sound() : undefined;
     }
-    // Behind the last semicolon there may be a comment that does not end.
+    // An unterminated comment after the last semicolon is a syntax error too.
     const hasEnd = !this.#text.includes('/*', end) || this.#mayBeAccepted(end, this.#text.length);
     return hasEnd ? this.#sound() : undefined;
   }
 
-  /** Undefined where only the parser can tell. */
+  /** Classifies a statement with the lexer. Returns undefined if the parser is needed. */
   #quickLook({ start, end }: Piece): Statement | undefined {
     const verdict = examine(this.#text, start, end, this.#names.hashes);
     if (verdict === 'parse') return undefined;
     const writes = FIRST_WORD.test(this.#text.toString('latin1', start, start + 8));
     return {
-      // A read that turned out to write could not be repeated, being so long.
+      // Never classify as a read: a text this long is not kept, so it could not be retried as a write.
       kind: writes ? WRITE : MAYBE,
       locks: verdict === 'locking',
       query: true,
@@ -119,8 +118,8 @@ class LongText {
   }
 
   /**
-   * PostgreSQL runs nothing of a text with a syntax error in it. What goes to it in several parts must be known to have
-   * none.
+   * Returns the statements, or undefined if one has a syntax error. PostgreSQL runs no part of a text with a syntax
+   * error, so a text that is sent in several parts must be checked in full first.
    */
   #sound(): Statement[] | undefined {
     const isOne = this.#found.length < 2;

@@ -64,15 +64,15 @@ import {
 
 export interface Statement {
   readonly kind: StatementKind;
-  /** May lock rows or tables, other than by changing them, as far as its text tells. */
+  /** Whether the text shows that the statement may lock rows or tables other than by changing them. */
   readonly locks: boolean;
-  /** INSERT, UPDATE, DELETE, MERGE, SELECT: what it does in the database is undone with its transaction. */
+  /** True for SELECT, INSERT, UPDATE, DELETE and MERGE, whose effects in the database a rollback undoes. */
   readonly query: boolean;
-  /** The name of the prepared statement that EXECUTE runs, as a message of the protocol is read that names it. */
+  /** The prepared statement that EXECUTE runs. The name is decoded as Latin-1, like names in protocol messages. */
   readonly executes?: string;
-  /** It names one of the settings of reads, so it may call set_config() for it. */
+  /** Whether the text mentions a setting in `READ_SETTINGS`, which it may change through set_config(). */
   readonly setsReads: boolean;
-  /** Characters of the text before it; only of long texts, where it takes time to count them. */
+  /** The number of characters before the statement. Set only for long texts, in which counting is slow. */
   readonly before?: number;
   /** Offsets into the text, in bytes. */
   readonly start: number;
@@ -81,7 +81,7 @@ export interface Statement {
 
 const QUERIES = new Set<StatementType>(['SelectStmt', 'InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt']);
 
-/** What becomes of a statement that is no DDL, by the name of its node in PostgreSQL's grammar. */
+/** The rule for each statement type of PostgreSQL's grammar. */
 const RULES: StatementRules<StatementKind> = {
   ...DDL_RULES,
   SelectStmt: (node) => {
@@ -129,8 +129,8 @@ const RULES: StatementRules<StatementKind> = {
 const READ_SETTINGS = /\bmultimaster\.(?:read_level|read_after|write_lease)\b/i;
 
 /**
- * The statements of a query string; undefined when PostgreSQL's grammar refuses it. `hidden` tells where advisory locks
- * are taken that the text does not show; undefined where such locks are each node's own.
+ * Parses and classifies the statements of a query string. Returns undefined for a syntax error. `hidden` lists the
+ * objects that take advisory locks indirectly, and is undefined if advisory locks are local to each node.
  */
 export function classify(
   sql: string | Uint8Array,
@@ -153,7 +153,7 @@ export function classify(
   }));
 }
 
-/** Names in messages are read byte by byte, whatever client_encoding is. */
+/** Converts a name to the form that names from protocol messages have: Latin-1, whatever client_encoding is. */
 const asProtocolReads = (name: string, charset: Charset): string => Buffer.from(name, charset).toString('latin1');
 
 function inProtocol(kind: StatementKind, charset: Charset): StatementKind {
@@ -199,7 +199,10 @@ function classifyStatement(
   return { ...calling, ...(mayCommit && { mayCommit }), ...(instead !== undefined && { instead }) };
 }
 
-/** What set_config() does to that setting the session learns from the server's report, which must not be masked. */
+/**
+ * Whether a query reads default_transaction_read_only. A query with set_config() is excluded: the session learns the
+ * new value from the server's report, which must not be masked.
+ */
 const asksReadOnly = (sql: string): boolean => /'default_transaction_read_only'/i.test(sql) && !/set_config/i.test(sql);
 
 function byRule(statement: StatementNode): StatementKind {
@@ -209,13 +212,13 @@ function byRule(statement: StatementNode): StatementKind {
   );
 }
 
-/** The text of a DO block that may lock something; of a dynamic statement in it one sees at least the words. */
+/** Matches a DO block that may take locks. The pattern also finds the words inside strings for dynamic SQL. */
 const LOCKING_BODY = /\bfor\s+(?:update|share|no\s+key|key\s+share)\b|\block\b|\bexecute\b/i;
 
 function takesLocks({ name, node }: RawStatement): boolean {
   switch (name) {
     case 'LockStmt':
-    // What was prepared is not known here.
+    // The text of the prepared statement is unknown here, so assume that it locks.
     case 'ExecuteStmt':
       return true;
     case 'DoStmt':
@@ -225,7 +228,7 @@ function takesLocks({ name, node }: RawStatement): boolean {
   }
 }
 
-/** FOR UPDATE and the like. */
+/** Whether a tree has a locking clause, such as FOR UPDATE. */
 const namesLocks = (node: object): boolean => contains(node, 'LockingClause');
 
 /** CURSOR_OPT_HOLD in parsenodes.h. */
@@ -246,7 +249,9 @@ function classifyCopy(node: CopyStmt): StatementKind {
   return select !== undefined && select.withClause === undefined && !namesLocks(select) ? COPY_OUT : MAYBE;
 }
 
-/** Without ANALYZE nothing is run. With it even CREATE TABLE AS is. */
+/**
+ * EXPLAIN alone is a read. EXPLAIN ANALYZE runs its statement, even CREATE TABLE AS, and gets that statement's kind.
+ */
 function classifyExplain(node: ExplainStmt): StatementKind {
   return hasAnalyze(node) ? byRule(statementIn(node.query)) : READ;
 }

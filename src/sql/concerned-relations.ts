@@ -16,7 +16,7 @@ import {
   type StatementNode,
 } from './tree.ts';
 
-/** Their names stand behind that of their table. */
+/** The object types that belong to a table. Their qualified name is the table's name followed by their own. */
 const PARTS: readonly ObjectType[] = [
   'OBJECT_RULE',
   'OBJECT_TRIGGER',
@@ -25,19 +25,19 @@ const PARTS: readonly ObjectType[] = [
   'OBJECT_TABCONSTRAINT',
 ];
 const ROUTINES: readonly ObjectType[] = ['OBJECT_FUNCTION', 'OBJECT_PROCEDURE', 'OBJECT_ROUTINE'];
-/** The grammar does not call the tables of these by the name of their type. */
+/** The statements whose target table has no RangeVar wrapper, so that a search for RangeVar nodes misses it. */
 const WRITES = ['InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt'] as const;
 
 /**
- * The relations that a schema statement changes, or makes something from: as SQL expressions for their object ids, null
- * where there is none of the name. Not what it makes.
+ * Returns SQL expressions for the OIDs of the existing relations that a schema statement changes or reads. An
+ * expression gives NULL if no relation has the name. A relation that the statement creates is not included.
  */
 export function concernedRelations(statement: string): string[] {
   const only = parse(statement)?.at(0);
   return only === undefined ? [] : (readRelations(only) ?? changedRelations(only)).filter((oid) => oid !== '');
 }
 
-/** Undefined for a statement that reads none. */
+/** Returns the relations from which a statement creates an object, or undefined for other types of statement. */
 function readRelations({ name, node }: RawStatement): string[] | undefined {
   switch (name) {
     case 'CreateStmt':
@@ -58,7 +58,7 @@ function readRelations({ name, node }: RawStatement): string[] | undefined {
   }
 }
 
-/** A WITH query hides a relation of its name. */
+/** Returns the relations that a query reads, without names that refer to its WITH queries. */
 function queried(query: Node | SelectStmt | undefined): string[] {
   const withQueries = [...descendants(query, 'CommonTableExpr')];
   const hidden = withQueries.map(({ ctename }) => ctename);
@@ -91,7 +91,7 @@ function ofRelation(relation: RangeVar | undefined): string {
   return relation?.relname ? `pg_catalog.to_regclass(${plainLiteral(quotedName(relation))})` : '';
 }
 
-/** One relation stands for all of the session's temporary schema. */
+/** Returns an expression for one relation of a temporary schema, which represents all relations in that schema. */
 function ofSchema(name: string): string {
   if (!/^pg_temp_\d+$/.test(name)) return '';
   const schema = `pg_catalog.to_regnamespace('${name}')`;
@@ -104,14 +104,20 @@ function ofRowType(type: TypeName | undefined): string {
   return isTemporary ? ofRelation({ schemaname: names.at(-2), relname: names.at(-1) }) : '';
 }
 
-/** The temporary table that all functions of a name go with. */
+/**
+ * Returns an expression for the temporary table that a function is dropped with. It gives NULL unless every function of
+ * this name has such a table.
+ */
 function ofFunction(name: string | undefined): string {
   if (name === undefined) return '';
   return `(SELECT pg_catalog.min(t.relation) FROM pg_catalog.pg_proc p LEFT JOIN multimaster.passing_functions() t ON t.function OPERATOR(pg_catalog.=) p.oid
     WHERE p.proname OPERATOR(pg_catalog.=) ${plainLiteral(name)} HAVING pg_catalog.bool_and(t.relation IS NOT NULL))`;
 }
 
-/** Extended statistics of a temporary table may have any schema. */
+/**
+ * Returns an expression for the table of a statistics object, which can be in any schema even if the table is
+ * temporary.
+ */
 function ofStatistics(names: readonly string[]): string {
   const [name, schema] = [names.at(-1), names.at(-2)];
   if (name === undefined) return '';

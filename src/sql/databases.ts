@@ -11,14 +11,14 @@ import type {
 import type { JobStatement } from './jobs.ts';
 import { stringOf, unwrapAll } from './tree.ts';
 
-/** Whether a statement concerns the whole server, so that its job is the cluster's and no single database's. */
+/** Whether a job concerns a database or tablespace as a whole, and so belongs to no single database. */
 export const isOfServer = ({ shared }: JobStatement): boolean => shared !== undefined;
 
 const optionIn = (options: readonly Node[] | undefined, name: string): DefElem | undefined =>
   unwrapAll(options, 'DefElem').findLast(({ defname }) => defname === name);
 
 export function createDatabaseJob({ dbname = '', options }: CreatedbStmt): JobStatement {
-  // DEFAULT has no value.
+  // TEMPLATE DEFAULT has no argument, and means the same as no TEMPLATE option.
   const named = stringOf(optionIn(options, 'template')?.arg);
   return {
     action: 'create-database',
@@ -41,7 +41,10 @@ export function dropDatabaseJob({ dbname = '', missing_ok: ifExists = false, opt
   };
 }
 
-/** In a block it meets the proxy's own sessions, and PostgreSQL refuses it. */
+/**
+ * Returns the job for ALTER DATABASE … RENAME. In a transaction block the statement goes to PostgreSQL, which refuses
+ * it because the proxy is connected to that database.
+ */
 export function renameDatabaseJob({ subname = '', newname = '' }: RenameStmt): JobStatement {
   return {
     action: 'change-database',
@@ -51,7 +54,7 @@ export function renameDatabaseJob({ subname = '', newname = '' }: RenameStmt): J
   };
 }
 
-/** Undefined for all but SET TABLESPACE: those run in a transaction like other schema statements. */
+/** Returns the job for ALTER DATABASE … SET TABLESPACE. Other options need no job: they can run in a transaction. */
 export function moveDatabaseJob({ dbname = '', options }: AlterDatabaseStmt): JobStatement | undefined {
   if (optionIn(options, 'tablespace') === undefined) return undefined;
   return {

@@ -37,7 +37,10 @@ import {
   type StatementRules,
 } from './tree.ts';
 
-/** Marks what temporary-tables.ts makes. As a refusal it is left under EXPLAIN, of which no event trigger hears. */
+/**
+ * Marks a statement that creates a temporary relation, for temporary-tables.ts to rewrite. The marker is an error
+ * because it remains in place under EXPLAIN ANALYZE, which is not rewritten and fires no event trigger.
+ */
 export const TEMPORARY = unsupported(
   'EXPLAIN ANALYZE cannot create a temporary table in a coordinated database',
   'Explain its query, and create the table in a separate statement.',
@@ -57,7 +60,10 @@ const LABEL = unsupported(
  */
 const byObject = (type: ObjectType | undefined): StatementKind => (type === 'OBJECT_LARGEOBJECT' ? WRITE : DDL);
 
-/** A schema statement that the event triggers describe. The client may have set what says that it was announced. */
+/**
+ * A schema statement that the event triggers describe to the other nodes, instead of the session announcing its text.
+ * The prelude clears the setting that marks a statement as announced, because the client may have set it.
+ */
 const UNANNOUNCED: StatementKind = {
   type: 'write',
   certain: true,
@@ -65,10 +71,7 @@ const UNANNOUNCED: StatementKind = {
   prelude: `SET LOCAL multimaster.ddl = ''`,
 };
 
-/**
- * What becomes of a schema statement, by the name of its node in PostgreSQL's grammar. One that is not here and nowhere
- * else in this folder either is refused: a new kind of statement must be thought about first.
- */
+/** The rules for schema statements, by node type. The header of classify.ts explains how to add a statement. */
 export const DDL_RULES = {
   CreateStmt: createTable,
   AlterTableStmt: alterTable,
@@ -140,9 +143,9 @@ export const DDL_RULES = {
     return job === undefined ? DDL : asJob(job);
   },
   AlterDatabaseSetStmt: DDL,
-  /** To what each machine has. */
+  /** Each node records the collation version of its own machine. */
   AlterDatabaseRefreshCollStmt: DDL,
-  /** Each server has a configuration of its own, as it has a machine of its own. */
+  /** ALTER SYSTEM is not replicated, because each server has its own configuration. */
   AlterSystemStmt: LOCAL_COMMIT,
   CreateEventTrigStmt: (node) => (node.eventname === 'login' ? LOGIN_TRIGGER : DDL),
   AlterEventTrigStmt: alterEventTrigger,
@@ -160,14 +163,16 @@ export const DDL_RULES = {
   CreateUserMappingStmt: DDL,
   AlterUserMappingStmt: DDL,
   DropUserMappingStmt: DDL,
-  /** Not announced: see catalog/sql/ddl/imported-tables.sql. */
+  /** The other nodes receive the imported tables, not the statement; see catalog/sql/imported-tables.ts. */
   ImportForeignSchemaStmt: UNANNOUNCED,
 } satisfies Partial<StatementRules<StatementKind>>;
 
-/** See catalog/sql/refresh.ts. */
+/**
+ * Classifies REFRESH MATERIALIZED VIEW. With CONCURRENTLY it becomes a call of a function in catalog/sql/refresh.ts.
+ */
 function refresh(node: RefreshMatViewStmt): StatementKind {
   if (!node.concurrent || node.skipData) return DDL;
-  // By way of text, so that a prepared statement looks the name up whenever it runs.
+  // The cast through text makes a prepared statement resolve the name at every execution.
   const relation = `${plainLiteral(quotedName(node.relation))}::pg_catalog.text::pg_catalog.regclass`;
   const sql = perform(`multimaster.refresh_concurrently(${relation}, pg_catalog.current_setting('search_path'))`);
   return { ...TRUNCATE, instead: { sql, tag: 'REFRESH MATERIALIZED VIEW' } };
@@ -180,8 +185,8 @@ const MOVED: Readonly<Partial<Record<ObjectType, string>>> = {
 };
 
 /**
- * See catalog/sql/ddl/move-all.sql. Where NOWAIT is given, it waits no longer than for any other lock that is about to
- * be free.
+ * Rewrites ALTER … ALL IN TABLESPACE as a call of a function in catalog/sql/move-all.ts. With NOWAIT, that function
+ * still waits briefly for each lock.
  */
 function moveAll(node: AlterTableMoveAllStmt): StatementKind {
   const command = (node.objtype && MOVED[node.objtype]) ?? 'ALTER TABLE';
@@ -207,7 +212,7 @@ function createTable({ relation }: CreateStmt = {}): StatementKind {
 function createSchema({ schemaElts = [] }: CreateSchemaStmt): StatementKind {
   for (const element of schemaElts) {
     const kind = applyRule<StatementKind>(DDL_RULES, statementIn(element)) ?? DDL;
-    // PostgreSQL's own error is the answer.
+    // CREATE SCHEMA cannot contain a temporary relation. Pass the statement on for PostgreSQL to report the error.
     if (kind === TEMPORARY) return WRITE;
     if (kind.type !== 'ddl') return kind;
   }
@@ -215,9 +220,9 @@ function createSchema({ schemaElts = [] }: CreateSchemaStmt): StatementKind {
 }
 
 /**
- * CREATE TABLE … AS and SELECT … INTO: the rows travel as rows; see without-rows.ts. The other nodes lack the
- * client's parameters, prepared statements and temporary functions: what is made with those is not announced, so the
- * event triggers describe it to them.
+ * Classifies CREATE TABLE AS and SELECT INTO. Other nodes create the table empty and receive its rows
+ * (without-rows.ts). They cannot run a statement that uses the client's parameters, prepared statements or temporary
+ * functions, so in those cases the event triggers describe the table instead.
  */
 export function fillTable(into: IntoClause | undefined, query: Node | undefined): StatementKind {
   if (isTemporary(into?.rel)) return TEMPORARY;

@@ -9,8 +9,8 @@ export const SUBENABLED = 'subenabled';
 const REFERENCE = /^(?:(?:"[^"]*"|\w+)\s*\.\s*)*(?:"subenabled"|subenabled)/i;
 
 /**
- * PostgreSQL takes every subscription for disabled (catalog/sql/streams/subscriptions.sql). A query of pg_subscription
- * alone, as psql's \dRs is, gets the cluster's answer for that column. Undefined for any other statement.
+ * Rewrites a query of pg_subscription alone, such as psql's \dRs, so that `subenabled` shows the state in the cluster.
+ * In the catalog every subscription is disabled (catalog/sql/subscriptions.ts). Returns undefined for other statements.
  */
 export function withEnabledSubscriptions(
   { name, node }: RawStatement,
@@ -37,7 +37,7 @@ export function withEnabledSubscriptions(
   return { type: 'write', certain: false, copyIn: false, instead: { sql: sql.toString() } };
 }
 
-/** What the query calls pg_subscription, if that is all it has behind FROM, and it gives rows and locks none. */
+/** Returns the quoted name or alias of pg_subscription, if it is the only FROM item of a plain, non-locking SELECT. */
 function onlySubscriptions(select: SelectStmt): string | undefined {
   const table = select.fromClause?.length === 1 ? unwrap(select.fromClause[0], 'RangeVar') : undefined;
   if (table?.relname !== 'pg_subscription') return undefined;

@@ -1,11 +1,11 @@
-/** How many bytes a character has that begins with a byte of 0x80 or more. */
+/** Returns the length in bytes of a character whose first byte is 0x80 or higher. */
 type LengthOf = (first: number, second: number) => number;
 
 const eucLength: LengthOf = (first) => (first === 0x8f ? 3 : 2);
 /** Half-width katakana are single bytes. */
 const sjisLength: LengthOf = (first) => (first >= 0xa1 && first <= 0xdf ? 1 : 2);
 
-/** Encodings of several bytes a character other than UTF8, as PostgreSQL counts them (pg_encoding_mblen). */
+/** The character lengths in multibyte encodings other than UTF8, as in PostgreSQL's pg_encoding_mblen. */
 const LENGTHS: Readonly<Partial<Record<string, LengthOf>>> = {
   EUC_JP: eucLength,
   EUC_JIS_2004: eucLength,
@@ -21,16 +21,13 @@ const LENGTHS: Readonly<Partial<Record<string, LengthOf>>> = {
   JOHAB: eucLength,
 };
 
-/**
- * Those in which a later byte of a character may look like one of ASCII, such as a backslash. No database can have
- * them, only clients.
- */
+/** The client-only encodings, in which a trailing byte of a character can look like ASCII, such as a backslash. */
 const UNSAFE = new Set(['SJIS', 'SHIFT_JIS_2004', 'BIG5', 'GBK', 'GB18030', 'UHC', 'JOHAB']);
 
-/** Whether every byte below 0x80 is a character of ASCII. */
+/** Whether every byte below 0x80 is an ASCII character in this encoding. */
 export const isSafe = (encoding: string): boolean => !UNSAFE.has(encoding);
 
-/** Makes every character beyond ASCII of bytes beyond ASCII, as the server will have it. No byte moves. */
+/** Sets the high bit of each trailing byte of a multibyte character, in place, so that no lexer takes it for ASCII. */
 export function hideTails(text: Uint8Array, encoding: string): void {
   const lengthOf = LENGTHS[encoding];
   if (lengthOf === undefined) return;
@@ -40,7 +37,7 @@ export function hideTails(text: Uint8Array, encoding: string): void {
   }
 }
 
-/** How many characters stand between two offsets, as the server counts them in the positions of its errors. */
+/** Counts the characters between two byte offsets, as the server does for error positions. */
 export function countCharacters(text: Uint8Array, start: number, end: number, encoding: string): number {
   const lengthOf = LENGTHS[encoding];
   if (encoding !== 'UTF8' && lengthOf === undefined) return end - start;

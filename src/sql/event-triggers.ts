@@ -4,7 +4,7 @@ import { DDL, unsupported } from './kinds.ts';
 import type { StatementKind } from './kinds.ts';
 
 const TAG = 'ALTER EVENT TRIGGER';
-/** The names in catalog/sql/triggers/event-triggers.ts. */
+/** Matches the names of the proxy's own event triggers (catalog/sql/triggers.ts). */
 const OWN_NAME = /^_?multimaster_\d\d_/;
 const OF_PROXY: StatementKind = {
   ...unsupported(`cannot execute ${TAG} on an object of pgmm`, 'Do not change its event triggers.'),
@@ -13,14 +13,17 @@ const OF_PROXY: StatementKind = {
 
 const KEPT_AS: Readonly<Partial<Record<string, string>>> = { A: 'ENABLE', R: 'DISABLE' };
 
-/** PL/pgSQL that tells the client so, of two expressions. */
+/**
+ * Returns a RAISE NOTICE that reports which clause was applied to an event trigger. Both arguments are SQL expressions.
+ */
 export const keptAsNotice = (name: string, clause: string): string =>
   `RAISE NOTICE 'event trigger "%" is kept as by %', ${name}, ${clause}
     USING DETAIL = 'Event triggers fire where the client is; what they do there reaches the other nodes.'`;
 
 /**
- * No event trigger may fire on replay: its work is in the replayed transaction already. A client's schema statements
- * fire the enabled ones whatever its session_replication_role, so ENABLE does all that ENABLE ALWAYS asks for.
+ * Rewrites ENABLE ALWAYS as ENABLE, and ENABLE REPLICA as DISABLE. An event trigger must not fire on replay, because
+ * the replayed transaction already contains its effects. ENABLE suffices for ALWAYS: a client's schema statements fire
+ * enabled triggers whatever its session_replication_role.
  */
 export function alterEventTrigger({ trigname: name = '', tgenabled = '' }: AlterEventTrigStmt): StatementKind {
   if (OWN_NAME.test(name)) return OF_PROXY;

@@ -4,16 +4,16 @@ import type { ParseResult } from '@pgsql/types';
 import make from 'libpg-query/wasm/libpg-query.js';
 import type { PgQueryModule } from 'libpg-query/wasm/libpg-query.js';
 
-/** How the bytes of a text are read: as UTF-8, or each by itself where client_encoding is another one. */
+/** How a text is decoded: as UTF-8, or as one character per byte for every other client_encoding. */
 export type Charset = 'utf8' | 'latin1';
 
-/** The parser could not tell what a text is: neither that it is right, nor that PostgreSQL's grammar refuses it. */
+/** The parser itself failed, so the text is not known to be either valid or invalid. */
 export class GrammarFailure extends Error {}
 
-/** A fault of the text, such as a quote that does not end, which PostgreSQL's own lexer will find as well. */
+/** An error in the text, such as an unterminated string, that the server's lexer will also report. */
 export class LexicalError extends GrammarFailure {}
 
-/** A word, a constant, a sign or a comment. Offsets count bytes. */
+/** A word, constant, operator, punctuation mark or comment. Offsets are in bytes. */
 export interface RawToken {
   readonly text: string;
   readonly start: number;
@@ -21,24 +21,22 @@ export interface RawToken {
   readonly tokenName: string;
 }
 
-/**
- * Sources of PostgreSQL that find a fault in the text itself; what others complain about is the parser's own trouble.
- */
+/** The PostgreSQL source files that report errors in the text. An error from any other file is a parser failure. */
 const OF_THE_TEXT = /gram\.y|scan\.l|parser_parser\.c|mb_mbutils\.c/;
 
-/** Memory of an instance only grows: one that needed more than this for a text is given up. */
+/** WASM memory never shrinks, so an instance that has grown beyond this many bytes is replaced. */
 const MEMORY_KEPT = 160 << 20;
 
-/** What a sound instance makes of this text. */
+/** A test statement, and the value that a healthy instance puts in its parse tree. */
 const KNOWN = Buffer.from('ROLLBACK');
 const KNOWN_KIND = 'TRANS_STMT_ROLLBACK';
 
 /**
- * PostgreSQL's grammar, as libpg-query has it in WebAssembly. A stack overflow, a trap or a lack of memory leave an
- * instance in a state in which it may take every later text for a syntax error. So one that has failed is never asked
- * again: a spare one takes its place.
+ * PostgreSQL's parser, compiled to WebAssembly by libpg-query. After a stack overflow, a trap or a failed allocation,
+ * an instance may report every later text as a syntax error. A failed instance is therefore replaced by a spare.
  *
- * That takes the module's own functions, which change between its minor versions: package.json names one exactly.
+ * Replacing instances needs internal functions of libpg-query that change between minor versions, so package.json pins
+ * the exact version.
  */
 export class Grammar {
   #current: PgQueryModule | undefined;
@@ -46,28 +44,28 @@ export class Grammar {
   #loading: Promise<void> | undefined;
   #compiled: Promise<WebAssembly.Module> | undefined;
 
-  /** Before the first text. */
+  /** Loads the parser. Must complete before any other method is called. */
   async load(): Promise<void> {
     this.#loading ??= this.#prepare();
     await this.#loading;
   }
 
-  /** The tree of a text; undefined where the grammar refuses it. Throws GrammarFailure. */
+  /** Returns the parse tree, or undefined for a syntax error. Throws GrammarFailure. */
   parse(text: Uint8Array, charset: Charset): ParseResult | undefined {
     const tree = this.#guarded((module) => readTree(module, text, charset));
-    // It may have lost its mind without a word.
+    // A corrupted WASM instance reports false syntax errors.
     if (tree === undefined) this.#check();
     return tree;
   }
 
-  /** Whether it is one; the same without making anything of the tree. */
+  /** Whether a text is syntactically valid. Cheaper than `parse`, because the tree is not decoded. */
   accepts(text: Uint8Array): boolean {
     const accepted = this.#guarded((module) => withResult(module, text, () => true) ?? false);
     if (!accepted) this.#check();
     return accepted;
   }
 
-  /** The words of a text that the grammar takes. */
+  /** Returns the tokens of a text, including comments. Throws LexicalError if the text cannot be tokenized. */
   scan(text: Uint8Array, charset: Charset): RawToken[] {
     const answer = this.#guarded((module) => {
       const result = withText(module, text, (pointer) => module._wasm_scan(pointer));
@@ -80,7 +78,7 @@ export class Grammar {
       const escaped = answer.replaceAll(/\p{Cc}/gu, (character) => JSON.stringify(character).slice(1, -1));
       return (JSON.parse(escaped) as { tokens: RawToken[] }).tokens;
     } catch {
-      // The answer is the lexer's complaint, such as a quote that does not end: no fault of the instance's.
+      // A result that is not JSON is the lexer's error message. The instance is still healthy.
       throw new LexicalError(`could not tokenize the text: ${answer.slice(0, 100)}`);
     }
   }
@@ -109,7 +107,7 @@ export class Grammar {
     this.#current = this.#spare;
     this.#spare = undefined;
     this.#loading = this.#prepare();
-    // Told to whoever needs the parser before there is one again.
+    // A loading error is not lost: `load` rejects with it, and parsing throws while there is no instance.
     this.#loading.catch(() => undefined);
   }
 
@@ -129,7 +127,7 @@ async function compile(): Promise<WebAssembly.Module> {
 function instance(compiled: WebAssembly.Module): Promise<PgQueryModule> {
   return make({
     instantiateWasm: (imports, receive) => receive(new WebAssembly.Instance(compiled, imports)),
-    // Whatever it says there it throws as well.
+    // The module also throws every error that it prints.
     printErr: () => undefined,
   });
 }
@@ -144,7 +142,7 @@ function withText<Result>(module: PgQueryModule, text: Uint8Array, use: (pointer
   return result;
 }
 
-/** Undefined where the grammar refuses the text; else what `use` makes of the tree, which is JSON. */
+/** Parses a text and calls `use` with a pointer to the tree as JSON. Returns undefined for a syntax error. */
 function withResult<Result>(
   module: PgQueryModule,
   text: Uint8Array,
@@ -152,7 +150,8 @@ function withResult<Result>(
 ): Result | undefined {
   const result = withText(module, text, (pointer) => module._wasm_parse_query_raw(pointer));
   if (result === 0) throw new Error('out of memory');
-  // PgQueryParseResult: the tree, what was written to stderr, and a PgQueryError: message, function, file …
+  // PgQueryParseResult has three 4-byte pointers: tree, stderr and error. The error begins with message, function,
+  // file.
   const error = module.getValue(result + 8, 'i32');
   if (error !== 0) {
     const file = readString(module, module.getValue(error + 8, 'i32'), 'latin1');

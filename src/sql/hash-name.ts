@@ -1,4 +1,4 @@
-/** FNV-1a over bytes; a collision only makes a statement look less harmless than it is. */
+/** Returns the FNV-1a hash of a name. A collision only makes the classification of a statement more cautious. */
 export function hashName(name: string): number {
   const bytes = Buffer.from(name, 'utf8');
   let hash = 0x811c9dc5 | 0;

@@ -4,14 +4,14 @@ import { GrammarFailure } from './grammar.ts';
 import { parse, type RawStatement } from './parser.ts';
 import { descendants, stringsOf, unwrap, unwrapAll } from './tree.ts';
 
-/** What decides whether the parse analysis of a CREATE INDEX can run a user's function. */
+/** The properties of a CREATE INDEX that decide whether its parse analysis can run a user's function. */
 export interface IndexStatement {
   readonly schema: string;
   readonly table: string;
   readonly ifNotExists: boolean;
-  /** It has an expression or a predicate. */
+  /** Whether the index has an expression or a predicate. */
   readonly hasExpressions: boolean;
-  /** It has a string constant in one of them. */
+  /** Whether an expression or the predicate contains a string constant. */
   readonly hasStrings: boolean;
   /**
    * The types that the string constants are cast to, or their element types. A name without a schema is taken to be in

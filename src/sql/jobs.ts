@@ -13,9 +13,9 @@ import { quote } from '../runtime/sql-text.ts';
 import { objectName, quotedName, stringOf, stringsOf, unwrap, unwrapAll } from './tree.ts';
 
 /**
- * What PostgreSQL runs in no transaction block, or commits on its way, and what rewrites tables: no such statement can
- * be prepared, so each node runs it for itself (src/jobs). The names stand in tables of schema multimaster: they may be
- * added to, not changed.
+ * The kinds of job. A job is a statement that cannot be replicated in a prepared transaction, because it cannot run in
+ * a block, commits internally or rewrites tables. Each node runs the statement separately (src/jobs). These names are
+ * stored in tables of schema multimaster, so existing names must not change.
  */
 export type JobAction =
   /** CREATE INDEX CONCURRENTLY. */
@@ -26,55 +26,54 @@ export type JobAction =
   | 'detach-partition'
   /** REINDEX … CONCURRENTLY. */
   | 'reindex'
-  /** VACUUM FULL, CLUSTER, REINDEX: under locks that nobody else can write beside. */
+  /** VACUUM FULL, CLUSTER and plain REINDEX, whose locks block all writers. */
   | 'rewrite'
   | 'create-database'
   | 'drop-database'
-  /** ALTER DATABASE … RENAME TO, SET TABLESPACE: nobody may be connected to it meanwhile. */
+  /** ALTER DATABASE … RENAME TO or SET TABLESPACE, during which no session may be connected to the database. */
   | 'change-database'
   | 'create-tablespace'
   | 'drop-tablespace';
 
-/** Whole tables, one after the other, of the database or of one schema. */
+/** The tables that a job processes one by one when its statement applies to a whole database or schema. */
 export interface Sweep {
   readonly over: 'tables' | 'clustered' | 'catalogs';
   readonly schema?: string;
-  /** Where the statement names it, which must be the session's. */
+  /** The database that the statement names, if any. It must be the session's database. */
   readonly database?: string;
 }
 
 /**
- * What a statement does to a database or a tablespace as a whole. It stands in tables of schema multimaster, as a part
- * of JobStatement: it may be added to, not changed.
+ * The database or tablespace that a job acts on, with the statement's options. This object is stored in tables of
+ * schema multimaster, so existing fields must not change.
  */
 export interface SharedObject {
-  /** As the catalogs have it, not quoted. */
+  /** The unquoted name, as the catalogs store it. */
   readonly name: string;
-  /** Of RENAME. */
+  /** The name after RENAME TO. */
   readonly newName?: string;
-  /** That CREATE DATABASE copies; template1 where the statement does not say. */
+  /** The database that CREATE DATABASE copies; template1 by default. */
   readonly template?: string;
-  /** IF EXISTS. */
   readonly ifExists?: boolean;
-  /** WITH (FORCE). */
+  /** Whether DROP DATABASE has the option FORCE. */
   readonly force?: boolean;
   /**
-   * What the cluster calls the new database for as long as it exists, whatever its name is by then; see
-   * replication/databases/known-databases.ts.
+   * The cluster's permanent identifier for a new database, which survives renaming
+   * (replication/databases/known-databases.ts).
    */
   readonly key?: string;
-  /** Of CREATE TABLESPACE. */
+  /** The directory in CREATE TABLESPACE. */
   readonly location?: string;
 }
 
 /**
- * A statement that starts a subscription, or needs its publisher: the client's proxy does that part
- * (src/subscriptions).
+ * A statement that starts a subscription or contacts its publisher. The client's proxy does that work instead of
+ * PostgreSQL (src/subscriptions).
  */
 export interface SubscriptionStatement {
   readonly verb: 'create' | 'enable' | 'refresh' | 'drop';
   readonly name: string;
-  /** The rest, which PostgreSQL does without the publisher. */
+  /** The statement that is left for PostgreSQL, which runs it without contacting the publisher. */
   readonly sql: string;
   readonly copiesData?: boolean;
   readonly createsSlot?: boolean;
@@ -83,29 +82,24 @@ export interface SubscriptionStatement {
 }
 
 export interface JobStatement {
-  /**
-   * Two reach no queue: a statement about a subscription, which its client's node does for all, and VACUUM (PARALLEL).
-   */
+  /** The kind of job. `subscription` and `parallel-vacuum` are never queued: only the client's node runs them. */
   readonly action: JobAction | 'subscription' | 'parallel-vacuum';
-  /** Of CommandComplete. */
+  /** The command tag for CommandComplete. */
   readonly tag: string;
-  /**
-   * What it names, quoted and with its schema where it has one: the table, or the index of DROP INDEX; of DETACH the
-   * parent.
-   */
+  /** The quoted, possibly qualified name of the table. For DROP INDEX it names the index, and for DETACH the parent. */
   readonly target?: string;
-  /** The index that is made, where the text gives it a name; of DETACH the partition. */
+  /** The name of the new index, if the statement gives one. For DETACH, the name of the partition. */
   readonly name?: string;
-  /** A rewrite of several tables: what to run for each, followed by its name. */
+  /** The command to run for each table of a rewrite. The table's name is appended. */
   readonly each?: string;
   readonly targets?: readonly string[];
   readonly sweep?: Sweep;
-  /** Where it concerns a database or a tablespace as a whole. */
+  /** Set if the job concerns a database or a tablespace as a whole. */
   readonly shared?: SharedObject;
   readonly subscription?: SubscriptionStatement;
-  /** In a transaction block PostgreSQL runs it like any other schema statement. */
+  /** Whether the statement may appear in a transaction block, where it runs as an ordinary schema statement. */
   readonly inBlocks: boolean;
-  /** What the session runs before it there. */
+  /** SQL that the session runs before the statement in a transaction block. */
   readonly prelude?: string;
 }
 
@@ -130,7 +124,7 @@ export function detachJob(table: AlterTableStmt, command: PartitionCmd): JobStat
   return { action: 'detach-partition', tag: 'ALTER TABLE', target, name, inBlocks: false };
 }
 
-/** Whether an option of VACUUM and the like is on: there without a value, or with one that says so. */
+/** Whether a Boolean option of VACUUM or REINDEX is on. An option without a value is on. */
 function isOn(options: readonly DefElem[], name: string): boolean {
   const option = options.findLast(({ defname }) => defname === name);
   if (option === undefined) return false;
@@ -139,7 +133,7 @@ function isOn(options: readonly DefElem[], name: string): boolean {
   return !['off', 'false', 'no', '0'].includes(stringOf(option.arg).toLowerCase());
 }
 
-/** Options as they are written, but those that are left out. */
+/** Formats options as a parenthesized SQL list, omitting the options named in `without`. */
 function written(options: readonly DefElem[], without: readonly string[] = []): string {
   const parts = options.flatMap(({ defname = '', arg }) => {
     if (without.includes(defname)) return [];
@@ -150,7 +144,10 @@ function written(options: readonly DefElem[], without: readonly string[] = []): 
   return parts.length === 0 ? '' : ` (${parts.join(', ')})`;
 }
 
-/** Undefined for ANALYZE, and for VACUUM without FULL: both concern one server only. But see `parallel-vacuum.ts`. */
+/**
+ * Returns the job for VACUUM FULL, or for VACUUM (PARALLEL) of named tables (session/features/parallel-vacuum.ts).
+ * Returns undefined for ANALYZE and other forms of VACUUM, which concern only the local server.
+ */
 export function vacuumJob(node: VacuumStmt): JobStatement | undefined {
   const options = unwrapAll(node.options, 'DefElem');
   const isFull = isOn(options, 'full');
@@ -190,30 +187,35 @@ export function reindexJob(node: ReindexStmt): JobStatement {
   return { ...base, sweep: { over, ...place }, inBlocks: false };
 }
 
-/** CREATE INDEX, DROP INDEX or REINDEX. Where it is no option in parentheses, the rest keeps its place. */
+/**
+ * Turns off CONCURRENTLY in a statement. The key word is replaced by spaces, so positions in the text are unchanged
+ * unless the statement has an option list.
+ */
 export function withoutConcurrently(sql: string): string {
   const tokens = scan(sql);
   const close = tokens.at(1)?.text === '(' ? tokens.find((token) => token.text === ')') : undefined;
   const word = tokens.find(({ text, start }) => text.toLowerCase() === 'concurrently' && start > (close?.start ?? 0));
   const plain =
     word === undefined ? sql : `${sql.slice(0, word.start)}${' '.repeat(word.end - word.start)}${sql.slice(word.end)}`;
-  // Of two options of one name the last counts.
+  // If an option appears twice, PostgreSQL uses the last value.
   return close === undefined ? plain : `${plain.slice(0, close.start)}, CONCURRENTLY false${plain.slice(close.start)}`;
 }
 
-/** CREATE INDEX CONCURRENTLY ON …, with a name for the index. */
+/** Inserts an index name into `CREATE INDEX CONCURRENTLY ON …`. */
 export function withIndexName(sql: string, name: string): string {
   const { end } = concurrentlyIn(sql);
   return `${sql.slice(0, end)} ${quote(name)}${sql.slice(end)}`;
 }
 
-/** The same index on another table, and not CONCURRENTLY: what PostgreSQL calls it there, it would call it here. */
+/**
+ * Rewrites CREATE INDEX CONCURRENTLY as a plain CREATE INDEX on another table, to see which name PostgreSQL chooses.
+ */
 export function onOtherTable(sql: string, table: string): string {
   const { start, end } = concurrentlyIn(sql);
   return withTable(`${sql.slice(0, start)}${sql.slice(end)}`, table);
 }
 
-/** CREATE INDEX, with another name for its table. */
+/** Replaces the table name in a CREATE INDEX. */
 export function withTable(sql: string, table: string): string {
   const tokens = scan(sql);
   const word = (index: number) => tokens.at(index)?.text.toLowerCase();

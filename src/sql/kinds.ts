@@ -1,41 +1,44 @@
 import type { JobStatement } from './jobs.ts';
 import type { ForeseenLocks } from './lock-modes.ts';
 
-/** One call of PostgreSQL's functions for advisory locks. */
+/** One call of an advisory lock function. */
 export interface LockCall {
   readonly effect: 'lock' | 'try' | 'unlock' | 'unlock all';
   readonly shared: boolean;
-  /** Until the end of the transaction. */
+  /** Whether the lock is transaction-level rather than session-level. */
   readonly transaction: boolean;
   /** The arguments as SQL: one of type bigint or two of type integer; parameters are numbered as in `parameters`. */
   readonly key: readonly string[];
-  /** Where the call stands in the statement's text, in UTF-16 units. */
+  /** The position of the call in the statement's text, in UTF-16 code units. */
   readonly start: number;
   readonly end: number;
   readonly name: string;
 }
 
-/** A SELECT that locks or unlocks, once. */
+/** A SELECT whose advisory lock calls run at most once each, with keys that can be computed in advance. */
 export interface LockStatement {
   readonly calls: readonly LockCall[];
-  /** Which of the client's parameters the keys are made of, from 1. */
+  /** The numbers of the client's parameters that the keys use, counted from 1. */
   readonly parameters: readonly number[];
-  /** Nothing but calls that lock, each of which PostgreSQL carries out. */
+  /** Whether every call takes a lock and is certain to be evaluated. */
   readonly onlyTakes: boolean;
 }
 
-/** SQLSTATE of a notice by which what runs in the place of a statement says another tag. The client does not get it. */
+/** The SQLSTATE of an internal notice by which a rewritten statement sets its command tag. Clients never receive it. */
 export const TAG_NOTICE = '00M01';
 
-/** What the server is given in the place of a statement, and the tag that the client expects, if it is another. */
+/** The SQL that is sent in place of a client's statement, and the command tag that the client expects if it differs. */
 export interface Instead {
   readonly sql: string;
   readonly tag?: string;
-  /** A text of the client's that stands at the end of what that runs, in characters: errors are about this. */
+  /**
+   * Maps error positions back to the client's text. The query that finally runs ends with `length` characters of the
+   * client's statement, which begin after the first `before` characters of that statement.
+   */
   readonly own?: { readonly before: number; readonly length: number };
 }
 
-/** What a SET makes SERIALIZABLE: the open transaction, or the session's later ones. */
+/** The target that a SET makes SERIALIZABLE: the current transaction, or the session's later transactions. */
 export type Serializes = 'transaction' | 'session';
 
 export interface FinishPrepared {
@@ -44,22 +47,24 @@ export interface FinishPrepared {
   readonly tag: 'COMMIT PREPARED' | 'ROLLBACK PREPARED';
 }
 
-/**
- * What a statement is to the session. The names say what the session does, not what the grammar calls it.
- */
+/** How the session must handle a statement. The variants are named after the handling, not after the SQL command. */
 export type StatementKind = Handling & {
   /** Set if the statement has to wait for the users of tables on all nodes. */
   readonly tables?: ForeseenLocks;
 };
 
 type Handling =
-  /** Certainly changes nothing: goes straight to the local server. */
-  /** `runsQuery`: it is a read only if the names in its text are harmless. */
+  /**
+   * Changes nothing, and is sent directly. With `runsQuery`, that holds only if its functions and views do not write.
+   */
   | { readonly type: 'read'; readonly runsQuery?: true }
   /**
-   * Runs in a transaction and may change data; the server is asked at the end. `certain`: an INSERT and the like, which
-   * may be refused before it runs. `copyIn`: the client will send data. `locksTable`: under a lock of the whole table,
-   * as TRUNCATE. `instead`: what the server is given in its place, and the tag that the client expects.
+   * A statement that runs in a transaction and may change data. The probe at COMMIT shows whether it did.
+   *
+   * - `certain`: the statement is a write, such as INSERT, and so may be refused before it runs.
+   * - `copyIn`: the client will send COPY data.
+   * - `locksTable`: the statement locks a whole table, as TRUNCATE does.
+   * - `instead`: the SQL to send in place of the statement.
    */
   | {
       readonly type: 'write';
@@ -67,24 +72,24 @@ type Handling =
       readonly copyIn: boolean;
       readonly locksTable?: true;
       readonly instead?: Instead;
-      /** It makes something temporary. `actsAtCommit`: a table that is dropped or emptied then. */
+      /** Set for a statement about a temporary object. `actsAtCommit` means ON COMMIT DROP or DELETE ROWS. */
       readonly temporary?: { readonly actsAtCommit: boolean; readonly isView?: boolean };
       /** LISTEN or UNLISTEN; see listening.ts. */
       readonly listens?: true;
-      /** It asks for default_transaction_read_only, of which the server has another value than the client. */
+      /** The query reads default_transaction_read_only, whose value on the server differs from the client's. */
       readonly asksReadOnly?: true;
-      /** What the session runs before it, in the same transaction. */
+      /** SQL that the session runs before the statement, in the same transaction. */
       readonly prelude?: string;
       readonly serializes?: Serializes;
       /** A CALL or DO that may end transactions itself. */
       readonly mayCommit?: true;
     }
-  /** `readWrite`: the client's own BEGIN, made READ WRITE unless it says otherwise. `unchanged`: without that. */
+  /** BEGIN. `unchanged` is the client's statement; `readWrite` adds READ WRITE unless an access mode is given. */
   | {
       readonly type: 'begin';
       readonly readWrite: string;
       readonly unchanged: string;
-      /** Whether it is SERIALIZABLE and may write; undefined where it says nothing of the level. */
+      /** Whether the transaction is SERIALIZABLE and may write. Undefined if the default isolation level decides. */
       readonly serializable: boolean | undefined;
     }
   | { readonly type: 'commit'; readonly chain: boolean }
@@ -93,11 +98,11 @@ type Handling =
   | FinishPrepared
   /** SAVEPOINT, RELEASE, ROLLBACK TO. */
   | { readonly type: 'savepoint'; readonly command: string }
-  /** Takes advisory locks of the whole cluster, or lets go of them. */
+  /** Takes or releases cluster-wide advisory locks whose keys can be computed in advance. */
   | { readonly type: 'lock'; readonly locks: LockStatement }
   /**
-   * May take such locks of its own accord, which shows when it has run. `byOid`: their keys may be made of the object
-   * ids of tables. `releases`: a CALL that may also release them, which only a procedure that commits may do.
+   * May take advisory locks that are known only after the statement has run. `byOid` means that the keys may be derived
+   * from OIDs. `releases` marks a CALL that may also release locks, which is allowed only in a procedure that commits.
    */
   | {
       readonly type: 'locking';
@@ -108,24 +113,25 @@ type Handling =
     }
   /** Replayed on the other nodes as a statement. */
   | { readonly type: 'ddl'; readonly instead?: Instead }
-  /** Takes no transaction: every node runs it for itself, and the client waits for all. */
+  /** Runs outside a transaction, separately on every node. The client waits for all nodes. */
   | { readonly type: 'job'; readonly job: JobStatement }
   /**
-   * Concerns this session or this server only: runs straight, never wrapped. `sets`: it is a SET or RESET, which is
-   * undone when the transaction it stands in is rolled back, so it must stand in the right one; 'reads': of
-   * multimaster.read_level or multimaster.read_after; 'checks': of session_replication_role, without which foreign keys
-   * are not checked.
+   * Affects only this session or server, and is sent without a transaction of the proxy around it.
+   *
+   * `sets` marks SET and RESET, which must run in the right transaction because a rollback undoes them. It is 'reads'
+   * for multimaster.read_level, read_after and write_lease, and 'checks' for session_replication_role, which can
+   * disable foreign key checks.
    */
   | {
       readonly type: 'local';
-      /** PostgreSQL commits after it, even in a pipeline. */
+      /** PostgreSQL commits after this statement, even in a pipeline. */
       readonly commits?: true;
       readonly forgets: Forgets;
       readonly sets?: 'other' | 'reads' | 'checks';
       readonly holdsCursor?: true;
       readonly serializes?: Serializes;
     }
-  /** Changes default_transaction_read_only, which the session keeps itself; `sql` is what is left for the server. */
+  /** Changes default_transaction_read_only, which the proxy tracks. `sql` is any remainder for the server to run. */
   | {
       readonly type: 'set-read-only';
       readonly value: boolean | 'reset';
@@ -138,22 +144,22 @@ type Handling =
       readonly type: 'unsupported';
       readonly reason: string;
       readonly hint: string;
-      /** 0A000 unless it says otherwise. */
+      /** The SQLSTATE of the error; 0A000 by default. */
       readonly sqlstate?: string;
     };
 
-/** Which prepared statements are gone after DEALLOCATE and DISCARD. */
+/** The prepared statements that DEALLOCATE or DISCARD removes. */
 export type Forgets =
   | { readonly what: 'nothing' }
   | { readonly what: 'statement'; readonly name: string }
   | { readonly what: 'statements' }
-  /** DISCARD ALL: also every setting goes back to its first value. */
+  /** DISCARD ALL, which also resets every setting. */
   | { readonly what: 'everything' };
 
 export const READ: StatementKind = { type: 'read' };
-/** May change data. */
+/** A statement that may change data, such as a SELECT that calls a function. */
 export const MAYBE: StatementKind = { type: 'write', certain: false, copyIn: false };
-/** Changes data if it runs. */
+/** A statement whose purpose is to change data, such as INSERT. */
 export const WRITE: StatementKind = { type: 'write', certain: true, copyIn: false };
 export const TRUNCATE = {
   type: 'write',
@@ -171,7 +177,7 @@ export function unsupported(reason: string, hint: string): Extract<StatementKind
   return { type: 'unsupported', reason, hint };
 }
 
-/** A schema statement about what only the session has. */
+/** A schema statement about the session's temporary objects. */
 export const OF_SESSION: StatementKind = {
   type: 'write',
   certain: false,
@@ -183,23 +189,23 @@ export const SETTING: StatementKind = { type: 'local', forgets: { what: 'nothing
 export const CHECK_SETTING: StatementKind = { type: 'local', forgets: { what: 'nothing' }, sets: 'checks' };
 export const READ_SETTING: StatementKind = { type: 'local', forgets: { what: 'nothing' }, sets: 'reads' };
 
-/** SET and RESET: they write nothing, and PostgreSQL takes no snapshot for them. */
+/** Whether a statement is SET or RESET, which writes nothing and takes no snapshot. */
 export const isSetting = (kind: StatementKind): boolean => kind.type === 'local' && kind.sets !== undefined;
 
-/** Whether a statement may change how new the session's reads must be. */
+/** Whether a statement may change the settings that decide how fresh the session's reads must be. */
 export function changesReads(kind: StatementKind): boolean {
   if (kind.type === 'set-read-only') return kind.sql === 'RESET ALL';
   return kind.type === 'local' && (kind.sets === 'reads' || kind.forgets.what === 'everything');
 }
 
-/** Whether a statement locks whole tables against all who write to them. */
+/** Whether a statement takes table locks that block all writers. */
 export function locksTables(kind: StatementKind): boolean {
   return kind.type === 'ddl' || (kind.type === 'write' && kind.locksTable === true);
 }
 
 type Write = Extract<StatementKind, { type: 'write' }>;
 
-/** It may change rows, and the server is given the client's own text. */
+/** Whether a statement may change rows, and needs no rewriting or other special handling. */
 export const isPlainWrite = (kind: StatementKind): kind is Write =>
   kind.type === 'write' &&
   !locksTables(kind) &&
@@ -226,20 +232,23 @@ export const isHarmlessLocal = (kind: StatementKind): boolean =>
     kind.serializes === undefined &&
     kind.tables === undefined);
 
-/** Before it the other nodes must be told of the rows so far. */
+/**
+ * Whether a statement sets session_replication_role. The session must first report to the other nodes how the rows so
+ * far were checked.
+ */
 export const switchesChecks = (kind: StatementKind): boolean => kind.type === 'local' && kind.sets === 'checks';
 
-/** It can go to the server together with its neighbours in a Query. */
+/** Whether a statement can be sent to the server in one Query message with adjacent statements. */
 export const isPlain = (kind: StatementKind): boolean =>
   isPlainWrite(kind) || (isHarmlessLocal(kind) && !switchesChecks(kind));
 
-/** Whether a statement may call functions that the session has to know of. */
+/** Whether a statement may call functions that the session must track, such as advisory lock functions. */
 export function mayCall(kind: StatementKind): boolean {
   if (kind.type === 'local') return kind.sets === undefined && kind.forgets.what === 'nothing';
   return kind.type === 'write' || kind.type === 'read';
 }
 
-/** Whether a statement shows data, so that it matters how new that is. */
+/** Whether a statement may read data, so that the session's read level applies. */
 export function takesSnapshot(kind: StatementKind): boolean {
   switch (kind.type) {
     case 'read':
@@ -255,7 +264,7 @@ export function takesSnapshot(kind: StatementKind): boolean {
   }
 }
 
-/** Whether a statement of a pipeline must run in the transaction that the others of it run in. */
+/** Whether a statement in a pipeline must run in the same transaction as the pipeline's other statements. */
 export function needsTransaction(kind: StatementKind): boolean {
   return (
     kind.type === 'read' ||
@@ -264,7 +273,7 @@ export function needsTransaction(kind: StatementKind): boolean {
     kind.type === 'locking' ||
     kind.type === 'ddl' ||
     kind.type === 'set-read-only' ||
-    // Outside a transaction it would tell that those of reads are read-only.
+    // Outside a transaction, SHOW would report the read-only mode in which the proxy runs reads.
     (kind.type === 'show-read-only' && kind.name === 'transaction_read_only') ||
     (kind.type === 'local' && (kind.sets !== undefined || kind.holdsCursor === true))
   );

@@ -4,9 +4,12 @@ import { hashName } from './hash-name.ts';
 import type { NameHashes } from './names.ts';
 
 /**
- * `read`: certainly changes nothing, as far as names tell. `plain`: one SELECT, INSERT, UPDATE, DELETE, MERGE or the
- * like that needs no closer look but may change data. `locking`: the same, and it may name rows to be locked. `parse`:
- * only the real parser can tell.
+ * The lexer's classification of a text.
+ *
+ * - `read`: changes nothing, as far as the names in the text show.
+ * - `plain`: a single query that may change data, but needs no special handling.
+ * - `locking`: like `plain`, but may have a locking clause.
+ * - `parse`: only the parser can classify the text.
  */
 export type Verdict = 'read' | 'plain' | 'locking' | 'parse';
 
@@ -30,19 +33,19 @@ const FNV_START = 0x811c9dc5 | 0;
 
 const hashes = (...words: string[]): ReadonlySet<number> => new Set(words.map(hashName));
 
-/** First words of statements that change nothing, unless a word below or a function call says otherwise. */
+/** The first words of statements that are reads, unless a later key word or function call shows a write. */
 const READ_FIRST = hashes('select', 'values', 'table', 'with', 'show', 'explain');
 const WRITE_FIRST = hashes('insert', 'update', 'delete', 'merge');
 /**
- * Data-changing WITH, and FOR UPDATE, FOR NO KEY UPDATE, FOR SHARE, FOR KEY SHARE. As names of columns they cost a
- * little time.
+ * The words that indicate a data-modifying WITH query or a locking clause. A column with such a name only makes a read
+ * take the slower path of a write.
  */
 const CHANGING = hashes('insert', 'update', 'delete', 'merge', 'share');
 const ANALYZE = hashes('analyze', 'analyse', 'execute');
 const HIDDEN_SETTINGS = hashes('default_transaction_read_only', 'transaction_read_only');
-/** As current_setting() and pg_settings are asked for it. */
+/** The setting's name as a string constant, as used with current_setting() or pg_settings. */
 const READ_ONLY_CONSTANT = Buffer.from(`'default_transaction_read_only'`);
-/** A catalog or its column behind one of the other words may be what the statement writes to. */
+/** The names that, after a word in `BEFORE_TABLE`, indicate a possible write to a system catalog. */
 const CATALOG = hashes('pg_catalog', ...CATALOGS, ...STATISTICS);
 const BEFORE_TABLE = hashes('update', 'into', 'from', 'only', 'set');
 const ENABLED = hashName(SUBENABLED);
@@ -57,9 +60,9 @@ const EXPLAIN = hashName('explain');
 const SHOW = hashName('show');
 
 /**
- * One pass over a query string by the rules of "Lexical Structure", in less than a microsecond for ordinary statements.
- * It must never call something a read that is not: whatever it is not sure of, the parser gets. `words` is given the
- * hash of every name and key word; of all of them unless the verdict is `parse`.
+ * Classifies a query string in one pass, following "Lexical Structure" in PostgreSQL's manual. An ordinary statement
+ * takes less than a microsecond. A write must never be classified as a read, so every doubtful text gets `parse`. The
+ * hash of each name and key word is appended to `words`; the list is incomplete if the verdict is `parse`.
  */
 export function examine(bytes: Uint8Array, start: number, end: number, names: NameHashes, words?: number[]): Verdict {
   let at = start;
@@ -67,7 +70,7 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
   let statements = 0;
   let reading = true;
   let locking = false;
-  /** The hash of the name just passed; 0 after anything else. A name before a parenthesis is called. */
+  /** The hash of the previous token if it was a name, otherwise 0. A name before a parenthesis counts as a call. */
   let name = 0;
   let afterDot = false;
   while (at < end) {
@@ -120,12 +123,12 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
       continue;
     }
     if (c === DOUBLE_QUOTE) {
-      // What is quoted may be an option of EXPLAIN, or a setting.
+      // A quoted name could be an option of EXPLAIN, or a setting whose SHOW needs special handling.
       if (first === 0 || first === EXPLAIN || first === SHOW) return 'parse';
       const from = at + 1;
       let hash = FNV_START;
       for (at = from; at < end && bytes[at] !== DOUBLE_QUOTE; at++) hash = Math.imul(hash ^ bytes[at], FNV);
-      // A doubled quote inside a name is rare enough for the parser.
+      // A doubled quote inside a name is rare, so leave it to the parser.
       if (at >= end || bytes[at + 1] === DOUBLE_QUOTE) return 'parse';
       at++;
       if (!reading && CATALOG.has(hash | 0) && BEFORE_TABLE.has(name)) return 'parse';
@@ -183,7 +186,7 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
 const isReadOnlyConstant = (bytes: Uint8Array, from: number): boolean =>
   READ_ONLY_CONSTANT.every((byte, i) => LOWER[bytes[from + i]] === byte);
 
-/** From the opening quote to after the closing one; -1 when there is none. A doubled quote stands for one. */
+/** Returns the offset after the string constant that opens at `from`, or -1 if it is unterminated. */
 export function skipString(bytes: Uint8Array, from: number, end: number): number {
   let at = from + 1;
   while (at < end) {
@@ -194,7 +197,7 @@ export function skipString(bytes: Uint8Array, from: number, end: number): number
   return -1;
 }
 
-/** E'…': a backslash takes the next byte with it. A continuation on the next line is left to the parser (-1). */
+/** Returns the offset after an E'…' string, or -1 if it is unterminated or may continue on the next line. */
 export function skipEscapeString(bytes: Uint8Array, from: number, end: number): number {
   let at = from + 1;
   for (;;) {
@@ -211,7 +214,7 @@ export function skipEscapeString(bytes: Uint8Array, from: number, end: number): 
   return next < end && (bytes[next] === QUOTE || bytes[next] === 0x2d) ? -1 : at;
 }
 
-/** Comments nest. */
+/** Returns the offset after a block comment, which may be nested, or -1 if it is unterminated. */
 export function skipComment(bytes: Uint8Array, from: number, end: number): number {
   let depth = 1;
   let at = from + 2;
@@ -228,7 +231,7 @@ export function skipComment(bytes: Uint8Array, from: number, end: number): numbe
   return -1;
 }
 
-/** $1, $$…$$ or $tag$…$tag$; -1 when a quote does not end. */
+/** Returns the offset after a parameter such as $1 or a dollar-quoted string, or -1 if the string is unterminated. */
 export function skipDollar(bytes: Uint8Array, from: number, end: number): number {
   let at = from + 1;
   if (at < end && bytes[at] !== 0x24 && START[bytes[at]] === 0) {

@@ -1,5 +1,5 @@
 /**
- * The part of libpg-query that makes instances of its module: its own entry makes one, and has no way to replace it.
+ * The internal factory of libpg-query for WASM instances. The public API has one instance, which cannot be replaced.
  */
 declare module 'libpg-query/wasm/libpg-query.js' {
   export interface PgQueryModule {
@@ -22,7 +22,7 @@ declare module 'libpg-query/wasm/libpg-query.js' {
   export default make;
 }
 
-/** The types of Node have no WebAssembly. */
+/** The type definitions of Node.js do not declare WebAssembly. */
 declare namespace WebAssembly {
   type Imports = Readonly<Record<string, Readonly<Record<string, unknown>>>>;
   type Module = Readonly<Record<string, never>>;

@@ -4,17 +4,18 @@ import type { StatementKind } from './kinds.ts';
 import { perform } from './perform.ts';
 
 /**
- * A change is `+` and a channel for LISTEN, `-` and a channel for UNLISTEN, or `-` alone for all. Channels are the
- * bytes of their UTF-8 in hexadecimal. A client can put anything else into the setting that holds the changes.
+ * Whether a recorded LISTEN or UNLISTEN is well formed: `+channel`, `-channel`, or `-` for UNLISTEN *. The channel is
+ * hex-encoded UTF-8. The check is needed because a client can write anything into the setting that stores these
+ * records.
  */
 export const isListening = (change: string): boolean => /^(?:[+-](?:[\da-f]{2})+|-)$/.test(change);
 
 export const channelIn = (change: string): string => Buffer.from(change.slice(1), 'hex').toString();
 
 /**
- * PREPARE TRANSACTION refuses a transaction that has listened. So it only notes it down, in a setting that ends with it
- * and is undone by savepoints, and the session listens when it is committed (session/features/listening.ts), which is
- * when PostgreSQL would begin to.
+ * Returns a rule that defers LISTEN or UNLISTEN, because PostgreSQL cannot prepare a transaction that ran either. The
+ * rewritten statement records the change in a transaction-local setting, which savepoints also restore. The session
+ * applies the change after the commit, when it would take effect anyway (session/features/listening.ts).
  */
 const later =
   (sign: '+' | '-', tag: string) =>

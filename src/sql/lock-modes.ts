@@ -13,17 +13,18 @@ export interface NamedLock {
   /** True if the statement also locks the partitions and child tables. */
   readonly recurses: boolean;
   /**
-   * The other tables that it locks: that of an index, those that DROP TABLE or DROP CONSTRAINT takes a partition or a
-   * foreign key from, or those that TRUNCATE CASCADE empties.
+   * Which related tables the statement also locks: the table of an index (`indexed`), tables that lose a partition or
+   * foreign key through DROP TABLE (`dropped`) or DROP CONSTRAINT (`constraint`), or tables that TRUNCATE CASCADE
+   * empties (`referencing`).
    */
   readonly related?: 'indexed' | 'dropped' | 'constraint' | 'referencing';
   readonly constraint?: string;
 }
 
-/** What the text of a statement shows of its table locks (docs/internals/migrations.md). */
+/** The table locks that can be predicted from the text of a statement (docs/internals/migrations.md). */
 export interface ForeseenLocks {
   readonly locks: readonly NamedLock[];
-  /** Whether the statement takes them before it does anything else, in its course, or only under a condition. */
+  /** Whether the statement takes the locks before any other work, while it runs, or only conditionally. */
   readonly when: 'first' | 'later' | 'perhaps';
   readonly noWait: boolean;
   /** The beginning of the text, without any character that could end a comment. */
@@ -41,8 +42,8 @@ const ALTERS = /\balter\s+table\b/i;
 const LOCKS = /\b(?:truncate|drop\s+(?:table|index)|create\s+(?:unique\s+)?index|refresh\s+materialized)\b/i;
 
 /**
- * True if the calls of a routine are migrations. Applications call some routines all the time that seldom lock a
- * permanent table, such as those that add a missing partition. Their calls must not wait in advance.
+ * Whether a call of this routine counts as a migration, which waits in advance for the users of its tables. Routines
+ * that are called often but seldom lock a permanent table, such as those that add a missing partition, are excluded.
  */
 export function migrates({ body }: Routine): boolean {
   if (body.length > MOST_CHARACTERS || !(ALTERS.test(body) || LOCKS.test(body))) return false;

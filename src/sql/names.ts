@@ -5,57 +5,57 @@ import { hashName } from './hash-name.ts';
 import type { Routine } from './lock-modes.ts';
 import type { Reach } from './reach.ts';
 
-/** What is computed with rows and depends on the session that writes them. */
+/** The session state that constraints, generated columns, indexes and domains read when a row is written. */
 export interface SessionDependence {
-  /** Settings that are asked for by name. */
+  /** The names of the settings that these expressions read. */
   readonly names: readonly string[];
-  /** So is who the user is. */
+  /** Whether the expressions also depend on the user's identity. */
   readonly ofUser: boolean;
 }
 
-/** Whether some trigger of a user's can be put off until COMMIT, and whether such a one may create temporary tables. */
+/** Whether a user's trigger can be deferred until COMMIT; 'makes temporary' if it may also create temporary tables. */
 export type DefersTriggers = boolean | 'makes temporary';
 
-/** What the catalog knows of this database that a statement's text does not show. Names as the catalog stores them. */
+/** The facts from a database's catalogs that classification needs. Names are unquoted, as the catalogs store them. */
 export interface SafetyNames {
   /** Functions that may change something, or whose effects are not known. */
   readonly volatileNames: ReadonlySet<string>;
-  /** Relations whose mere reading runs such a function (views, tables with policies). */
+  /** Relations that run a volatile function when they are read, such as views and tables with policies. */
   readonly taintedRelations: ReadonlySet<string>;
-  /** Types whose casts or domain checks run such a function. */
+  /** Types whose casts or domain checks run a volatile function. */
   readonly volatileTypes?: ReadonlySet<string>;
-  /** Operators that are such a function. */
+  /** Operators that are implemented by a volatile function. */
   readonly volatileOperators?: ReadonlySet<string>;
   /** Functions, and views, that take advisory locks. */
   readonly hiddenAdvisory?: HiddenLocks;
   /** The routines whose calls are migrations. */
   readonly migrating?: readonly Routine[];
-  /** Some function, rule or view locks rows or tables. */
+  /** Whether any function, rule or view locks rows or tables. */
   readonly hidesLocks: boolean;
   /** Undefined where CHECK constraints, generated columns, indexes and domains are the same for every session. */
   readonly dependsOnSession?: SessionDependence | undefined;
   readonly defersTriggers?: DefersTriggers;
-  /** Undefined until the schema has been still for a moment, and where no statement is confined. */
+  /** The side-effect analysis. Undefined shortly after a schema change, and if no statement can take the fast path. */
   readonly reach?: Reach | undefined;
   /**
-   * A schema change is being committed, or has been and was not looked at yet: since this position in the WAL there may
-   * be more than is said here.
+   * The LSN since which the other fields may be out of date. Set from the commit of a schema change until the catalogs
+   * have been read again.
    */
   readonly changingSince?: Lsn;
 }
 
-/** While PostgreSQL is not connected nothing can be written, so no read has to be told from a write. */
+/** The names to use while PostgreSQL is disconnected. Nothing can be written then, so misclassification is harmless. */
 export const NOTHING_KNOWN: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set(), hidesLocks: false };
 
-/** They change large objects. PostgreSQL 15 lets them do so in read-only mode. */
+/** The functions that change large objects. PostgreSQL 15 allows them even in a read-only transaction. */
 const LARGE_OBJECT_FUNCTIONS: readonly string[] = [
   ...['lo_create', 'lo_creat', 'lo_unlink', 'lo_put', 'lo_from_bytea', 'lo_import', 'lowrite', 'lo_truncate'],
   'lo_truncate64',
 ];
 
 /**
- * Built-in functions that a read must not be passed on with: they change something that read-only mode does not stop,
- * or tell that the session runs read-only.
+ * The functions that prevent a query from running as a read. They have effects that read-only mode does not block, or
+ * would reveal that the backend is in read-only mode.
  */
 const EFFECTFUL_FUNCTIONS: readonly string[] = [
   ...['nextval', 'setval', 'setval_here', 'set_config', 'current_setting'],
@@ -69,30 +69,30 @@ const EFFECTFUL_FUNCTIONS: readonly string[] = [
   ...['brin_summarize_range', 'brin_desummarize_range', 'pg_replication_origin_create', 'pg_replication_origin_drop'],
 ];
 
-/** The same by oid, for the FunctionCall message (pg_proc.dat; built-in oids never change). */
+/** The OIDs of `LARGE_OBJECT_FUNCTIONS`, for the FunctionCall message. They are fixed in pg_proc.dat. */
 export const LARGE_OBJECT_OIDS: ReadonlySet<number> = new Set([715, 957, 964, 3460, 3457, 764, 767, 955, 1004, 3172]);
 
-/** Names as hashes, the form in which the lexer meets them. */
+/** The catalog names as hashes, which the lexer can compare without creating strings. */
 export interface NameHashes {
   readonly volatile: ReadonlySet<number>;
   readonly tainted: ReadonlySet<number>;
-  /** Not hashed, because the lexer skips operators. */
+  /** The volatile operators. They are not hashed, because the lexer skips operators. */
   readonly operators: readonly string[];
-  /** Functions that need the parser's look. */
+  /** The functions whose calls need the parser: they take advisory locks or are migrations. */
   readonly unsupported: ReadonlySet<number>;
-  /** Relations, all of them tainted, that do. */
+  /** The tainted relations that need the parser, because reading them takes advisory locks. */
   readonly locking: ReadonlySet<number>;
 }
 
 const NONE: ReadonlySet<number> = new Set();
 
-/** `followLocks`: advisory locks are the cluster's. */
+/** Hashes the catalog names for the lexer. `followLocks` is true if advisory locks are cluster-wide. */
 export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
   const hidden = names.hiddenAdvisory;
   const advisory = followLocks ? [...LOCK_FUNCTIONS, ...(hidden?.functions ?? [])] : [];
   return {
     volatile: new Set([...names.volatileNames, ...EFFECTFUL_FUNCTIONS].map(hashName)),
-    // The catalog's names do not include temporary functions, but each call of one names their schema.
+    // Temporary functions are not among the catalog names, but every call must qualify them with pg_temp.
     tainted: new Set([...names.taintedRelations, ...(names.volatileTypes ?? []), 'pg_temp'].map(hashName)),
     operators: [...(names.volatileOperators ?? [])],
     unsupported: new Set([...advisory, ...(names.migrating ?? []).map(({ name }) => name)].map(hashName)),

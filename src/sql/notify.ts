@@ -9,9 +9,12 @@ import { bodyIn } from './tree.ts';
 
 const MAY_NOTIFY = /\bnotify\b/i;
 const MAY_HOLD_NOTIFY = ['notify', 'execute', 'do', 'create'];
-/** How the text begins that EXECUTE makes a NOTIFY of. */
+/** Matches the start of a PL/pgSQL EXECUTE whose dynamic SQL is a NOTIFY. */
 const BUILDS_NOTIFY = /^execute\s*(?:(?:format|concat)?\s*\(\s*)?(?:e?'|\$\w*\$)\s*notify\s/i;
-/** Arguments of regexp_replace() for such a text. The channel stays an identifier, and the payload a literal. */
+/**
+ * The arguments of regexp_replace() that turn a dynamic NOTIFY into a call of pg_notify() at run time. The channel
+ * stays an identifier, and the payload a literal.
+ */
 const BUILT_AS_CALL = [
   String.raw`^\s*notify\s+("(?:[^"]|"")+"|\w+)\s*(,\s*e?'(?:[^']|'')*')?[\s;]*$`,
   String.raw`SELECT pg_notify(json_object_keys(to_json(c.*)), concat(''\2)) FROM (SELECT 1 AS \1) c`,
@@ -23,7 +26,10 @@ const BUILT_AS_CALL = [
 const callOf = ({ conditionname = '', payload = '' }: NotifyStmt): string =>
   `pg_catalog.pg_notify(${plainLiteral(conditionname)}, ${plainLiteral(payload)})`;
 
-/** Only pg_notify() reaches the other nodes, and lets its transaction be prepared: catalog/sql/notifications.ts. */
+/**
+ * Rewrites NOTIFY as pg_notify(). Only that function reaches the other nodes and allows the transaction to be prepared
+ * (catalog/sql/notifications.ts).
+ */
 export const notify = (node: NotifyStmt): StatementKind => ({
   type: 'write',
   certain: true,
@@ -31,7 +37,7 @@ export const notify = (node: NotifyStmt): StatementKind => ({
   instead: { sql: perform(callOf(node)), tag: 'NOTIFY' },
 });
 
-/** What runs in place of a DO block, a CREATE FUNCTION or a CREATE RULE with NOTIFY in it; undefined for any other. */
+/** Rewrites each NOTIFY inside DO, CREATE FUNCTION or CREATE RULE. Returns undefined if nothing is rewritten. */
 export function withoutNotify({ name, node }: RawStatement, written: () => string): Instead | undefined {
   if (name === 'RuleStmt') return ruleWithoutNotify(node, written());
   if (name !== 'DoStmt' && name !== 'CreateFunctionStmt') return undefined;
@@ -51,17 +57,21 @@ export function withoutNotify({ name, node }: RawStatement, written: () => strin
 }
 
 /**
- * The column of the query that a rule has for its NOTIFY, by which the session keeps that empty result from clients.
+ * The column name of the query that replaces NOTIFY in a rule. The session recognizes the query's empty result by this
+ * name, and hides it from the client.
  */
 export const RULE_COLUMN = 'pgmm: in the place of NOTIFY';
 
-/** The subquery runs once for a statement, however many rows that has, as a rule's NOTIFY does. It is never null. */
+/**
+ * Returns the rule action that replaces NOTIFY. Like NOTIFY in a rule, its subquery runs once per statement, not per
+ * row. The subquery is never NULL, so the action returns no rows.
+ */
 const asAction = (node: NotifyStmt): string => `SELECT 1 AS "${RULE_COLUMN}" WHERE (SELECT ${callOf(node)}) IS NULL`;
 
 function ruleWithoutNotify(node: RuleStmt, statement: string): Instead | undefined {
-  // PostgreSQL refuses NOTIFY in these, and would take a query.
+  // PostgreSQL refuses NOTIFY in conditional and ON SELECT rules. A rewrite would hide that error.
   if (!MAY_NOTIFY.test(statement) || node.whereClause !== undefined || node.event === 'CMD_SELECT') return undefined;
-  // WITH and COPY would take such a query for the statement itself, where they refuse a NOTIFY.
+  // WITH and COPY refuse a lone INSTEAD NOTIFY, but would run a lone query in place of the statement.
   if (node.instead && node.actions?.length === 1) return undefined;
   const sql = replaced(statement, notifyActions(scan(statement)), (action) => {
     const parsed = parse(action)?.at(0);
@@ -97,7 +107,7 @@ function replaced(source: string, places: Iterable<Place>, change: (part: string
   return result + source.slice(copied);
 }
 
-/** A body that does the same on any PostgreSQL, with pg_notify() for each NOTIFY. */
+/** Replaces each NOTIFY in a routine's body with pg_notify(). The result also works on a server without the proxy. */
 export function withNotifyCalls(body: string, language: string): string {
   if (!['plpgsql', 'sql'].includes(language) || !MAY_NOTIFY.test(body)) return body;
   const candidates = partsOfBody(body).filter(
@@ -121,6 +131,6 @@ function asCall(statement: string, language: string): string | undefined {
   return language === 'sql' ? `SELECT ${callOf(parsed.node)}` : `IF ${callOf(parsed.node)} IS NULL THEN END IF`;
 }
 
-/** Before the first word and behind the last, a statement ends. */
+/** Returns a token in lower case. Positions outside the text count as a semicolon. */
 const wordAt = (words: readonly Token[], at: number): string =>
   at < 0 || at >= words.length ? ';' : words[at].text.toLowerCase();

@@ -10,8 +10,8 @@ const TAGS: Readonly<Partial<Record<ObjectType, string>>> = {
 const NOTICE = `DO $$ BEGIN RAISE NOTICE 'schema "multimaster" belongs to pgmm, skipping'; END $$`;
 
 /**
- * DROP … IF EXISTS of nothing but the proxy's own objects, which changes nothing. Tools that bring a whole database to
- * what its models say write such statements for every schema that no model names, among those that the application
+ * Turns a DROP … IF EXISTS that names only the proxy's objects into a notice. Schema synchronization tools generate
+ * such statements for every schema that their models lack, in the same script as the changes that the application
  * needs.
  */
 export function dropOfOwn(node: DropStmt): StatementKind | undefined {
@@ -20,7 +20,7 @@ export function dropOfOwn(node: DropStmt): StatementKind | undefined {
   return { type: 'write', certain: true, copyIn: false, instead: { sql: NOTICE, tag } };
 }
 
-/** The name of the schema, or one of something in it. */
+/** Whether a name is schema multimaster or an object in that schema. */
 function isOwn(object: Node): boolean {
   const parts = objectName(object);
   return (parts.length > 1 ? parts[0] : stringOf(object)) === 'multimaster';

@@ -8,7 +8,8 @@ export type { RawToken as Token } from './grammar.ts';
 /** A parsed statement and its position in the query string. */
 export type RawStatement = StatementNode & {
   /**
-   * Offsets into the text, without the white space and comments before it: UTF-16 units of a string, bytes of bytes.
+   * The offsets of the statement, without leading white space and comments. `parse` counts UTF-16 code units, and
+   * `parseBytes` counts bytes.
    */
   readonly start: number;
   readonly end: number;
@@ -16,15 +17,14 @@ export type RawStatement = StatementNode & {
 
 const grammar = new Grammar();
 
-/** The parser is WebAssembly: call once before the first `parse`. */
+/** Loads the WebAssembly parser. Must complete before the first call of `parse` or `scan`. */
 export function loadParser(): Promise<void> {
   return grammar.load();
 }
 
 /**
- * The statements of a query string; undefined when PostgreSQL's grammar refuses it, that of older versions included.
- * Throws GrammarFailure where the parser can't tell, as with an expression that is nested too deeply for the stack of
- * this thread.
+ * Parses a query string. Returns undefined for a syntax error, after allowing for the key words of older PostgreSQL
+ * versions. Throws GrammarFailure if the parser fails, as with an expression that is too deep for this thread's stack.
  */
 export function parse(text: string): RawStatement[] | undefined {
   const bytes = Buffer.from(text, 'utf8');
@@ -34,17 +34,17 @@ export function parse(text: string): RawStatement[] | undefined {
   return statements.map((statement) => ({ ...statement, start: offset(statement.start), end: offset(statement.end) }));
 }
 
-/** The same of a text in any encoding whose characters beyond ASCII have no byte of ASCII's. Offsets count bytes. */
+/** Parses a text in any encoding whose multibyte characters contain no ASCII byte. Offsets are in bytes. */
 export function parseBytes(text: Uint8Array, charset: Charset): RawStatement[] | undefined {
-  // Nothing but white space is a text to PostgreSQL, and none to the parser.
+  // PostgreSQL accepts a blank query, but libpg-query does not.
   if (text.every((byte) => byte <= 0x20)) return [];
   return grammar.parse(text, charset)?.stmts?.map(({ stmt, stmt_location: start = 0, stmt_len: length = 0 }) => {
-    // No length: up to the end of the text.
+    // A length of zero means that the statement extends to the end of the text.
     return { start, end: length === 0 ? text.length : start + length, ...statementIn(stmt) };
   });
 }
 
-/** Whether the grammar takes a text, or can't tell. */
+/** Returns false only if a text certainly has a syntax error. A failure of the parser gives true. */
 export function mayBeAccepted(text: Uint8Array): boolean {
   try {
     return grammar.accepts(text);
@@ -54,15 +54,15 @@ export function mayBeAccepted(text: Uint8Array): boolean {
   }
 }
 
-/** The words and signs of a text that the grammar takes, without comments. Offsets count bytes. */
+/** Returns the tokens of a text, without comments. Offsets are in bytes. */
 export function tokensOf(text: Uint8Array, charset: Charset): Token[] {
   return grammar.scan(text, charset).filter(({ tokenName }) => !tokenName.endsWith('COMMENT'));
 }
 
-/** The same of a string. */
+/** Returns the tokens of a string, without comments. Offsets are in bytes of its UTF-8 form. */
 export const tokens = (text: string): Token[] => tokensOf(Buffer.from(text), 'utf8');
 
-/** With offsets in UTF-16 units. */
+/** Returns the tokens of a string, without comments. Offsets are in UTF-16 code units. */
 export function scan(text: string): Token[] {
   const bytes = Buffer.from(text);
   let [counted, units] = [0, 0];

@@ -5,11 +5,6 @@ import { executeNested, perform } from './perform.ts';
 import { charactersOf } from './source.ts';
 import { contains, descendants, fieldsOf, scalarsIn, type StatementNode, type StatementType } from './tree.ts';
 
-/**
- * PostgreSQL computes the bounds of a partition once, when it is made. Bounds such as `current_date + 1` would be
- * others on each node, so the other nodes are given the values that the origin has come to.
- */
-
 const RELATIVE_TIME = /\b(now|today|tomorrow|yesterday)\b/i;
 
 const TAGS: Readonly<Partial<Record<StatementType, string>>> = {
@@ -31,13 +26,16 @@ export function hasComputedBound(statement: StatementNode): boolean {
   );
 }
 
-/** Run inside a function, a statement is told to the other nodes when it is done, and its bounds are known. */
+/**
+ * Rewrites a statement to run inside a function. The event triggers then report it to the other nodes after it has run,
+ * when its partition bounds are known.
+ */
 export function toldAfterwards({ name }: RawStatement, text: string): StatementKind {
   const sql = perform(executeNested(plainLiteral(`/* pgmm */${text}`)));
   return { ...TRUNCATE, instead: { sql, tag: TAGS[name] ?? '', own: { before: 0, length: charactersOf(text) } } };
 }
 
-/** The statement with another clause FOR VALUES. */
+/** Replaces the FOR VALUES clause of a statement. */
 export function withBound(statement: string, bound: string): string {
   const tokens = scan(statement);
   const word = (at: number): string | undefined => tokens.at(at)?.text.toLowerCase();

@@ -2,5 +2,5 @@
 export const perform = (expression: string, procedure: 'perform' | 'perform_counted' = 'perform'): string =>
   `CALL multimaster.${procedure}(${expression} IS NULL)`;
 
-/** An expression that runs, as a function would, the statement that is the value of another. */
+/** Returns an expression that runs a statement inside a function. `expression` evaluates to the statement's text. */
 export const executeNested = (expression: string): string => `multimaster.execute_nested(${expression})`;

@@ -8,30 +8,34 @@ import { splitTokens, type LocatedPart } from './plpgsql.ts';
 import { bodyIn } from './tree.ts';
 
 /**
- * How a text is to be changed, so that each of its transactions comes to a gate (catalog/sql/transactions/gate.sql).
+ * The parameters for rewriting a procedure so that each of its commits stops at a gate, where it waits for the proxy
+ * (catalog/sql/gate.ts).
  */
 export interface Gating {
   readonly mailbox: number;
-  /** The name of the gated copy of a procedure, by its name as it is written; undefined where there is none. */
+  /** Returns the name of a procedure's gated copy, or undefined if it has none. `written` is the name in the CALL. */
   readonly copyOf: (written: string) => string | undefined;
 }
 
 const MAX_LENGTH = 256 * 1024;
 
-/** By a quick look at its words. */
+/** Whether source code may end a transaction. This cheap test has false positives. */
 export const mayEndTransactions = (source: string): boolean => /commit|rollback|call/i.test(source);
 
-/** A statement that must come to a gate, or may lead to one, by its place in the text, without its semicolon. */
+/** A statement that needs a gate, or runs code that may need one. The offsets exclude its semicolon. */
 type Step = { readonly start: number; readonly end: number } & (
   | { readonly type: 'end' }
-  /** PERFORM pg_advisory_unlock(…): the proxy must claim the lock before it is gone. */
+  /** PERFORM pg_advisory_unlock(…). The proxy must acquire the lock in the cluster before it is released. */
   | { readonly type: 'unlock' }
   | { readonly type: 'call'; readonly name: string; readonly nameEnd: number }
-  /** Without a body where it is in another language. */
+  /** A DO block. `body` is undefined unless the language is PL/pgSQL. */
   | { readonly type: 'do'; readonly body: ProcedureText | undefined }
 );
 
-/** A body in PL/pgSQL, or a client's CALL or DO, as far as it ends transactions or runs what may. */
+/**
+ * Finds the statements that may end a transaction in a PL/pgSQL body or in a client's CALL or DO, and rewrites them
+ * with gates (docs/internals/unprepared.md).
+ */
 export class ProcedureText {
   readonly #text: string;
   #scanned: readonly Token[] | undefined;
@@ -53,14 +57,14 @@ export class ProcedureText {
     return (this.#scanned ??= scan(this.#text));
   }
 
-  /** It has COMMIT or ROLLBACK itself. */
+  /** Whether the text, including its DO blocks, contains COMMIT or ROLLBACK. Called procedures are not considered. */
   get endsTransactions(): boolean {
     return this.#steps.some(
       (step) => step.type === 'end' || (step.type === 'do' && step.body?.endsTransactions === true),
     );
   }
 
-  /** Not where it closes all cursors, of which the gate is one. */
+  /** Whether gates can be added. A gate is a cursor, so a text with CLOSE ALL cannot have gates. */
   get canBeGated(): boolean {
     return this.#tokens.length > 0 && !/\bclose\s+all\b/i.test(this.#text);
   }
@@ -72,20 +76,20 @@ export class ProcedureText {
     return others.flatMap((token) => [...wordsOf(token.text)]);
   }
 
-  /** The procedures that it calls, by their names as they are written. */
+  /** The names of the procedures that the text calls, as written. */
   get calls(): string[] {
     return this.#steps.flatMap((step) =>
       step.type === 'call' ? [step.name] : step.type === 'do' ? (step.body?.calls ?? []) : [],
     );
   }
 
-  /** Of a client's CALL or DO: what runs in its place. */
+  /** Returns the gated replacement for a client's CALL or DO. */
   gatedStatement(gating: Gating): string | undefined {
     const step = this.#steps.at(0);
     return step === undefined ? undefined : this.#gated(step, gating);
   }
 
-  /** Of a body. All lines keep their numbers. */
+  /** Returns the gated version of a PL/pgSQL body, with line numbers preserved. */
   gatedBody(gating: Gating): string {
     // Options of the compiler, such as #variable_conflict use_column, must stay first.
     const first = splitTokens(this.#tokens).find(({ type }) => type !== 'option');
@@ -123,7 +127,7 @@ export class ProcedureText {
     const place = this.#place(parts[index]);
     if (word === 'commit' || word === 'rollback') {
       if (next !== ';' && next !== 'and') return undefined;
-      // SET TRANSACTION must come before any query, the gate's too.
+      // Set the gate after any SET statements that follow, because SET TRANSACTION must precede every query.
       let last = index;
       while (parts.at(last + 1)?.firstWord === 'set') last++;
       return { type: 'end', start: place.start, end: this.#place(parts[last]).end };
@@ -148,11 +152,11 @@ export class ProcedureText {
   }
 }
 
-/** Unlike PERFORM, IF leaves FOUND and ROW_COUNT as they are. */
+/** Returns the statement that sets a gate. It uses IF because PERFORM would change FOUND and ROW_COUNT. */
 const setGate = ({ mailbox }: Gating, isNew: boolean): string =>
   `IF multimaster.set_gate(${mailbox}, ${isNew}) THEN END IF`;
 
-/** Nothing can end the transaction within a block that has an exception handler. */
+/** Wraps a statement in a block with an exception handler, inside which PostgreSQL refuses to end the transaction. */
 const atomic = (statement: string): string => `BEGIN ${statement}; EXCEPTION WHEN SQLSTATE 'PGMM0' THEN RAISE; END`;
 
 function bodyOf(statement: string): ProcedureText | undefined {

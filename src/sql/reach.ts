@@ -1,23 +1,25 @@
 import { hashName } from './hash-name.ts';
 
 /**
- * How far a statement can reach by the names in its text, in one database. One that is *confined* runs nothing but
- * PostgreSQL's own code on the rows of its tables: it changes no catalog and no large object, and takes values of known
- * sequences only. Names are bare, since which schema a name resolves to is the session's secret.
+ * The side-effect analysis of one database: the effects that a statement can have through the names in its text. A
+ * fast-path statement runs only built-in code on the rows of its tables. It changes no catalog or large object, and
+ * uses only known sequences. Names are unqualified, because their schema depends on the session's search_path.
  */
 export interface Reach {
-  /** Functions that may do anything, and relations behind which one may run: by a trigger, a default, a cascade. */
+  /**
+   * Functions with unknown effects, and relations that may run such functions through a trigger, default or cascade.
+   */
   readonly unbounded: readonly string[];
-  /** Object ids of the sequences that a table's defaults take their values from. */
+  /** The OIDs of the sequences that each table's defaults use. */
   readonly sequences: readonly (readonly [table: string, sequences: readonly number[]])[];
 }
 
-/** All names and key words of a statement's text, by `hashName`. */
+/** The names and key words of a statement, hashed with `hashName`. */
 export type Words = readonly number[];
 
 const USES_DEFAULTS: ReadonlySet<number> = new Set(['insert', 'default'].map(hashName));
 
-/** A `Reach` for words. Where two names have one hash, it is taken for both. */
+/** The side-effect analysis, indexed by hashed name. If two names collide, the hash has the effects of both. */
 export class HashedReach {
   readonly source: Reach;
   readonly #unbounded: ReadonlySet<number>;
@@ -36,7 +38,7 @@ export class HashedReach {
     return !words.some((word) => this.#unbounded.has(word));
   }
 
-  /** Those that a confined statement may take values of. */
+  /** Returns the OIDs of the sequences that a fast-path statement may use. */
   sequencesOf(words: Words): readonly number[] {
     if (!words.some((word) => USES_DEFAULTS.has(word))) return [];
     return words.flatMap((word) => this.#sequences.get(word) ?? []);

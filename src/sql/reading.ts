@@ -2,10 +2,10 @@ import type { Charset } from './grammar.ts';
 import { hideTails, isSafe } from './encodings.ts';
 import { Words } from './words.ts';
 
-/** The settings by which the server reads a client's texts. */
+/** The session settings that affect how the server tokenizes a client's SQL. */
 export interface Reading {
   readonly encoding: string;
-  /** standard_conforming_strings: a backslash in '…' is nothing but that. */
+  /** The value of standard_conforming_strings. If true, a backslash in '…' is an ordinary character. */
   readonly standardStrings: boolean;
 }
 
@@ -15,9 +15,8 @@ const BACKSLASH = 0x5c;
 const BLANK = 0x5f;
 
 /**
- * A text as the lexer and the parser here can read it: they know standard strings only, and encodings in which a byte
- * below 0x80 is a character. Byte for byte as long, so that what they find stands at the same place in the original.
- * The same array where nothing is to be done.
+ * Normalizes a text for the proxy's lexer and parser, which assume standard strings and that every byte below 0x80 is
+ * ASCII. The length is unchanged, so offsets also apply to the original. Returns the same array if no change is needed.
  */
 export function readable(text: Uint8Array, reading: Reading): Uint8Array {
   const isPlain = isSafe(reading.encoding) && (reading.standardStrings || !text.includes(BACKSLASH));
@@ -29,8 +28,8 @@ export function readable(text: Uint8Array, reading: Reading): Uint8Array {
 }
 
 /**
- * Words that the grammar here knows, which is that of PostgreSQL 18, and that are ordinary names to an older server.
- * Most new keywords may be names anywhere; these may not.
+ * Key words of the parser's grammar (PostgreSQL 18) that are ordinary names on older servers. Unlike most new key
+ * words, they are not allowed everywhere as names.
  */
 const NEW_KEYWORDS = [
   ...[
@@ -47,8 +46,8 @@ const NEW_KEYWORDS = [
 ];
 
 /**
- * What a readable text may be to a server whose version or encoding is another than the parser's: for a second look
- * where the parser refuses the text. Whether that server takes it is for the server to say.
+ * Masks new key words and escape sequences, for a second attempt to parse a rejected text. A server with an older
+ * version or another encoding may accept what this parser rejects, and makes the final decision.
  */
 export function lenient(text: Uint8Array): Uint8Array {
   const result = Uint8Array.from(text);
@@ -58,7 +57,7 @@ export function lenient(text: Uint8Array): Uint8Array {
   return result;
 }
 
-/** A backslash, and what it takes with it, stands for some character, whichever. */
+/** Overwrites each backslash escape with underscores, in tokens of the given kinds. */
 function hideEscapes(text: Uint8Array, standardStrings: boolean, kinds: readonly string[]): void {
   if (!text.includes(BACKSLASH)) return;
   const words = new Words(text, 0, text.length, standardStrings);
@@ -67,7 +66,7 @@ function hideEscapes(text: Uint8Array, standardStrings: boolean, kinds: readonly
     for (let at = words.start; at < words.end - 1; at++) {
       if (text[at] !== BACKSLASH) continue;
       text[at] = BLANK;
-      // In U&'…' nothing but digits can follow.
+      // In U&'…' and U&"…", a backslash cannot escape the closing quote, so the next byte is kept.
       if (words.kind !== 'other' && words.kind !== 'name') text[++at] = BLANK;
     }
   }

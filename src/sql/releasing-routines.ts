@@ -1,5 +1,5 @@
-// Routines that take an advisory lock for the session and release it, and that side-effect analysis cannot see
-// because they are temporary or not committed yet.
+// Detects releasing routines: routines that take a session-level advisory lock and also release it. This file handles
+// the temporary and uncommitted routines, which the analysis of the catalogs cannot see.
 
 import { classifyLocks, NOTHING_HIDDEN, RELEASED, releasesWhatItTakes, wordsOf } from './advisory.ts';
 import type { Charset } from './grammar.ts';
@@ -13,14 +13,20 @@ const namesAny = (source: string, names: ReadonlySet<string>): boolean =>
 const releases = (source: string, known: ReadonlySet<string>): boolean =>
   releasesWhatItTakes(source) || namesAny(source, known);
 
-/** The name of such a routine, if the statement defines one. `known`: the others, which it may call. */
+/**
+ * Returns the name of the routine that a statement defines, if that routine takes and releases an advisory lock, itself
+ * or through a routine in `known`.
+ */
 export function releasingRoutine(sql: string, known: ReadonlySet<string>): string | undefined {
   const only = releases(sql, known) ? parse(sql)?.at(0) : undefined;
   if (only?.name !== 'CreateFunctionStmt' || !releases(bodyIn(only.node).body ?? sql, known)) return undefined;
   return stringsOf(only.node.funcname).at(-1);
 }
 
-/** True if the statement defines a temporary one that no call could use. A procedure that commits may release locks. */
+/**
+ * Whether a statement defines a temporary routine that takes and releases an advisory lock, so that no call would be
+ * allowed. A procedure that commits is exempt.
+ */
 export function isTemporaryReleasing(statement: StatementNode, sql: string, known: ReadonlySet<string>): boolean {
   if (stringOf(fieldsOf(statement).funcname?.at(0)) !== 'pg_temp') return false;
   if (statement.name !== 'CreateFunctionStmt') return releases(sql, known);
@@ -28,7 +34,7 @@ export function isTemporaryReleasing(statement: StatementNode, sql: string, know
   return !(statement.node.is_procedure && /\bcommit\b/i.test(body)) && releases(body, known);
 }
 
-/** True if a statement of the text calls one of these routines. */
+/** Whether any statement of the text calls a routine in `names`. */
 export function callsReleasing(sql: Buffer, charset: Charset, names: ReadonlySet<string>): boolean {
   if (!namesAny(sql.toString(charset), names)) return false;
   const hidden = { ...NOTHING_HIDDEN, functions: names, releasing: names };

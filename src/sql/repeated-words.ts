@@ -1,11 +1,11 @@
 import { Words } from './words.ts';
 
-/** The parser takes some tens of milliseconds for so many. */
+/** The limit on `repeatedWords` for the sessions' thread. Parsing this many words takes tens of milliseconds. */
 export const MOST_REPEATED_WORDS = 20_000;
 
 /** The text within one pair of brackets. */
 interface Level {
-  /** How often the tree has the whole of it, and how often its current item. */
+  /** The number of copies of this level in the parse tree. `itemCopies` is the number for its current list item. */
   readonly copies: number;
   itemCopies: number;
   items: number;
@@ -13,8 +13,8 @@ interface Level {
 }
 
 /**
- * Returns an upper bound of the words that the parse tree has beyond those of the text. For `SET (a, b) = value` it
- * has the value once for each column, so a few hundred bytes of nested assignments can make gigabytes.
+ * Returns an upper bound on the number of words that the parse tree duplicates. For `SET (a, b) = value`, the tree
+ * repeats the value for each column, so a few hundred bytes of nested assignments can produce gigabytes.
  */
 export function repeatedWords(text: Uint8Array): number {
   const words = new Words(text, 0, text.length);

@@ -3,17 +3,17 @@ import { plainLiteral } from '../runtime/sql-text.ts';
 import { parse } from './parser.ts';
 import { isOneOf, quotedName, unwrapAll } from './tree.ts';
 
-/** What an ALTER SEQUENCE may say without any new bounds. */
+/** The options of ALTER SEQUENCE that leave the bounds unchanged. */
 const WITHIN_BOUNDS = new Set(['restart', 'owned_by', 'cache', 'cycle']);
-/** An identity column's sequence goes with its type. */
+/** The subcommands that can change the bounds of an identity sequence, whose type follows the column's type. */
 const OF_IDENTITY: readonly AlterTableType[] = ['AT_SetIdentity', 'AT_AlterColumnType'];
 
 /**
- * The calls that make a node's sequences ready for a schema statement that may give them other bounds
- * (catalog/sql/sequences/bounds.sql). To be run as the client, with its search_path.
+ * Returns the calls that prepare a node's sequences for a statement that may change their bounds
+ * (catalog/sql/sequence-bounds.ts). The calls must run with the client's role and search_path.
  */
 export function readyForBounds(statement: string): string[] {
-  // Most statements are none of these, and a parse costs more than a look.
+  // A cheap test avoids parsing most statements.
   if (!/\balter\b/i.test(statement)) return [];
   const only = parse(statement)?.at(0);
   if (only?.name === 'AlterSeqStmt') {

@@ -1,14 +1,14 @@
 const NAME = '(?:[a-z_][a-z_0-9]*|(?:"[^"]*")+)';
-/** How pg_dump reads the position of one sequence, and from PostgreSQL 18 on those of all. */
+/** The queries by which pg_dump reads the position of one sequence or, since PostgreSQL 18, of all sequences. */
 const ONE = new RegExp(`^SELECT last_value, is_called FROM (${NAME}\\.${NAME})$`);
 const ALL =
   /^(SELECT seqrelid, .* FROM pg_catalog\.pg_sequence, pg_get_sequence_data\(seqrelid\))( ORDER BY seqrelid;)$/;
-/** Bytes. Both queries are shorter. */
+/** An upper bound on the length of pg_dump's sequence queries, in bytes. */
 const LONGEST = 400;
 
 /**
- * The query to run in place of one by which pg_dump reads sequences, or undefined for any other text. This node's own
- * position can lie below values of other nodes, which a restored database would return again.
+ * Rewrites a query by which pg_dump reads sequences, and returns undefined for any other text. The local position can
+ * be below values that other nodes have used, and a restored database would generate those values again.
  */
 export function sequenceDumpQuery(text: Buffer): Buffer | undefined {
   if (text.length > LONGEST || !text.includes('is_called FROM ')) return undefined;

@@ -1,6 +1,6 @@
 import type { StatementKind } from './kinds.ts';
 
-/** Bytes. The name follows the first keywords, at most behind a WITH clause. */
+/** The number of bytes to search. The table name is near the start, after a WITH clause at most. */
 const SEARCHED = 4096;
 const MOST_TARGETS = 8;
 
@@ -15,8 +15,8 @@ const TARGET = new RegExp(String.raw`(?:${BEFORE.join('|')})(${PART}(?:\.${PART}
 export const NO_TARGETS: readonly string[] = [];
 
 /**
- * The tables that a text inserts into, and the sequences that it calls nextval() for, as it writes their names. A
- * missing or a false name affects only the order of values, so a pattern suffices.
+ * Returns the names, as written, of the tables that a text inserts into and the sequences that it passes to nextval().
+ * A regular expression suffices, because a missed or wrong name affects only the order of sequence values.
  */
 export function sequenceTargets(kind: StatementKind, bytes: Buffer, start: number, end: number): readonly string[] {
   if (kind.type !== 'write' && kind.type !== 'locking') return NO_TARGETS;

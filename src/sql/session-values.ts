@@ -1,18 +1,21 @@
 import { plainLiteral } from '../runtime/sql-text.ts';
 import { scan } from './parser.ts';
 
-/** A part of a schema statement that stands for something which only its own session knows. */
+/** A part of a schema statement whose value depends on the session that runs it. */
 export interface SessionValue {
   readonly start: number;
   readonly end: number;
-  /** Gives the words that the other nodes get in its place. */
+  /** An SQL expression that returns the text which the other nodes receive in place of this part. */
   readonly expression: string;
 }
 
 const MAY_HAVE = /\bfrom\s+current\b|\bvalid\s+until\b/i;
 const MOMENT = /\b(now|today|tomorrow|yesterday)\b/i;
 
-/** `SET … FROM CURRENT` of a setting that is not among those `sent` along, and `VALID UNTIL 'tomorrow'`. */
+/**
+ * Finds relative times such as `VALID UNTIL 'tomorrow'`, and `SET … FROM CURRENT`. Settings in `sent` are skipped,
+ * because the other nodes receive them with the statement.
+ */
 export function sessionValues(statement: string, sent: readonly string[]): SessionValue[] {
   if (!MAY_HAVE.test(statement)) return [];
   const tokens = scan(statement);

@@ -1,6 +1,6 @@
 import type { Token } from './parser.ts';
 
-/** A statement and its words, without comments. */
+/** The text of a statement with its tokens, for cutting out parts by token index. Comments are not tokens. */
 export class Source {
   readonly #text: Buffer;
   readonly tokens: readonly Token[];
@@ -14,13 +14,13 @@ export class Source {
     return words.includes(this.tokens.at(at)?.text.toLowerCase() ?? '');
   }
 
-  /** The text of these words with what stands between them; up to the last one without an end. */
+  /** Returns the original text from token `from` up to, but excluding, token `to`. */
   between(from: number, to = this.tokens.length): string {
     if (from >= to) return '';
     return this.#text.toString('utf8', this.tokens[from].start, this.tokens[to - 1].end);
   }
 
-  /** The whole text with white space in the place of some words, so that all others keep their places. */
+  /** Returns the text with a range of tokens replaced by spaces, so that the other tokens keep their positions. */
   without(from: number, to: number): string {
     if (from >= to) return this.between(0);
     const [{ start }, gone, end] = [this.tokens[0], this.tokens[from].start, this.tokens[to - 1].end];
@@ -28,7 +28,7 @@ export class Source {
     return this.#text.toString('utf8', start, gone) + gap + this.#text.toString('utf8', end, this.tokens.at(-1)?.end);
   }
 
-  /** Characters before a word. */
+  /** Returns the number of characters before a token. */
   before(at: number): number {
     return charactersOf(this.#text.toString('utf8', 0, this.tokens.at(at)?.start));
   }
@@ -38,10 +38,10 @@ export class Source {
   }
 }
 
-/** As PostgreSQL counts positions: a character beyond 16 bits is one. */
+/** Counts characters as PostgreSQL does for error positions: a surrogate pair is one character. */
 export const charactersOf = (text: string): number => text.replace(/[\ud800-\udbff]/g, '').length;
 
-/** Behind a name that may be qualified. */
+/** Returns the index of the token after a possibly qualified name. */
 export function nameEnd(source: Source, start: number): number {
   let end = start + 1;
   while (source.is(end, '.')) end += 2;

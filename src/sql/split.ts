@@ -1,6 +1,6 @@
 import { Words } from './words.ts';
 
-/** From the first word of a statement to the semicolon behind it, or the end of the text. */
+/** The byte range of a statement, from its first word to its semicolon or the end of the text. */
 export interface Piece {
   readonly start: number;
   readonly end: number;
@@ -12,18 +12,18 @@ const CLOSE = 0x29;
 const DOT = 0x2e;
 
 /**
- * Cuts a query string at the semicolons between its statements, as psql does: those in parentheses (CREATE RULE) and in
- * BEGIN ATOMIC … END of a function separate nothing. Where the grammar sees it otherwise, a piece by itself makes no
- * sense to the parser, or is two statements to it: whoever uses this must ask it.
+ * Splits a query string at semicolons as psql does, except inside parentheses (CREATE RULE) and BEGIN ATOMIC … END. The
+ * split is a heuristic. A wrong piece fails to parse or parses as several statements, so the caller must check with the
+ * parser.
  */
 export function* split(bytes: Uint8Array, start: number, end: number): Generator<Piece> {
   const words = new Words(bytes, start, end);
   let from = -1;
   let depth = 0;
-  /** Of BEGIN ATOMIC and CASE in a CREATE. */
+  /** The nesting depth of BEGIN ATOMIC and CASE in a CREATE statement. */
   let blocks = 0;
   let creates = false;
-  /** The last word began a block, or says that a name follows. */
+  /** Whether the previous token was BEGIN, or was AS or a dot, after which a key word is only a name. */
   let before: 'begin' | 'name' | undefined;
   while (words.next()) {
     if (words.isSign(SEMICOLON) && depth === 0 && blocks === 0) {

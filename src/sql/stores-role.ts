@@ -4,14 +4,15 @@ import { contains, unwrapAll, type StatementType } from './tree.ts';
 const WITHOUT_EXPRESSIONS = new Set<StatementType>(['AlterRoleSetStmt', 'AlterDatabaseSetStmt', 'AlterFunctionStmt']);
 
 /**
- * True for a statement that may store a value of `role` or `session_authorization`, and contains no expression.
- * PostgreSQL refuses to validate those settings in a security-restricted operation, and such a statement needs none.
+ * Whether a statement may store a value of `role` or `session_authorization`, and contains no expression. PostgreSQL
+ * refuses to validate those settings in a security-restricted operation. Without expressions, the statement can safely
+ * run outside such an operation.
  */
 export function storesRole(statement: string): boolean {
   const only = /\bset\b[^]*(role|authorization)/i.test(statement) ? parse(statement)?.at(0) : undefined;
   if (only === undefined) return false;
   if (WITHOUT_EXPRESSIONS.has(only.name)) return true;
-  // Where a string ends can depend on standard_conforming_strings.
+  // With a backslash before a quote, the server may parse the text differently (standard_conforming_strings).
   if (only.name !== 'CreateFunctionStmt' || only.node.sql_body !== undefined || statement.includes("\\'")) return false;
   const hasDefault = unwrapAll(only.node.parameters, 'FunctionParameter').some(({ defexpr }) => defexpr !== undefined);
   return !hasDefault && contains(only.node, 'VariableSetStmt');

@@ -24,7 +24,7 @@ export function createSubscription(node: CreateSubscriptionStmt): StatementKind 
   if (!isOn(options, 'connect')) return DDL;
   const name = node.subname ?? '';
   const [enables, createsSlot, copiesData] = ['enabled', 'create_slot', 'copy_data'].map((one) => isOn(options, one));
-  // PostgreSQL refuses that by itself.
+  // PostgreSQL refuses these options with slot_name = NONE, so let it report the error.
   if ((enables || createsSlot) && new Map(options).get('slot_name') === 'none') return DDL;
   const sql = `CREATE SUBSCRIPTION ${quote(name)} CONNECTION ${plainLiteral(node.conninfo ?? '')}
     ${publications(node)} ${switchedOff(options, ['connect', 'enabled', 'create_slot', 'copy_data'])}`;
@@ -60,8 +60,8 @@ export function dropSubscription(node: DropSubscriptionStmt): StatementKind {
 }
 
 /**
- * In a block PostgreSQL refuses what needs the publisher, and catalog/sql/streams/subscriptions.sql what would start a
- * worker.
+ * Returns the job for a subscription statement. In a transaction block the statement runs directly: PostgreSQL refuses
+ * it if it needs the publisher, and catalog/sql/subscriptions.ts refuses it if it would start a worker.
  */
 const job = (command: string, subscription: SubscriptionStatement, prelude?: string): StatementKind =>
   asJob({
@@ -79,7 +79,7 @@ function optionsOf({ options }: CreateSubscriptionStmt | AlterSubscriptionStmt):
   return unwrapAll(options, 'DefElem').map(({ defname = '', arg }) => [defname, valueOf(arg)]);
 }
 
-/** The grammar takes a bare word, such as `off`, for the name of a type. */
+/** Returns an option's value as text. The grammar parses a bare word, such as `off`, as a type name. */
 function valueOf(argument: Node | undefined): string {
   const { name, node } = tagged(argument);
   if (name === undefined) return 'true';
@@ -92,7 +92,7 @@ function valueOf(argument: Node | undefined): string {
 const isOn = (options: readonly Option[], name: string): boolean =>
   !/^(false|off|0)$/i.test(new Map(options).get(name) ?? '');
 
-/** The clause WITH. A value that is no Boolean stays, for PostgreSQL to refuse. */
+/** Returns a WITH clause with the named options set to false. Invalid values are kept, for PostgreSQL to refuse. */
 function switchedOff(options: readonly Option[], names: readonly string[]): string {
   const kept = options.filter(([name, value]) => !names.includes(name) || !BOOLEAN.test(value));
   const given = kept.map(([name, value]) => `${quote(name)} = ${/^\d+$/.test(value) ? value : plainLiteral(value)}`);

@@ -30,12 +30,15 @@ import {
 } from './tree.ts';
 
 const SUMMARY_LENGTH = 200;
-/** The connection that resolves the names also finds the conflicts of replays, so it must not be kept busy. */
+/**
+ * The maximum number of locks listed for a statement. The connection that resolves their names also detects the
+ * conflicts of replays, so it must not be kept busy.
+ */
 const MOST_LOCKS = 500;
 
 /**
- * Returns the table locks that block writers, as far as the text of a statement shows them. A lock that is missing here
- * is waited for at COMMIT. One that is listed in error is taken needlessly, so a doubtful case is left out.
+ * Predicts from a statement's text the table locks that will block writers. Doubtful locks are omitted: a missing lock
+ * is still waited for at COMMIT, while a wrongly listed lock would be taken needlessly.
  */
 export function foreseeLocks(
   statement: RawStatement,
@@ -61,13 +64,13 @@ function locksOf(statement: StatementNode): Found {
 }
 
 const RELATIONS: readonly ObjectType[] = ['OBJECT_TABLE', 'OBJECT_VIEW', 'OBJECT_MATVIEW', 'OBJECT_FOREIGN_TABLE'];
-/** Their names follow that of their table. */
+/** The object types that belong to a table. Their qualified name is the table's name followed by their own. */
 const PARTS: readonly ObjectType[] = ['OBJECT_TRIGGER', 'OBJECT_POLICY', 'OBJECT_RULE'];
 
 /** ShareLock in lockdefs.h; the stronger modes follow it. */
 const SHARE_LOCK = 5;
 
-/** The modes are those of "Table-Level Locks" in PostgreSQL's manual. */
+/** The locks of each statement type, following "Table-Level Locks" in PostgreSQL's manual. */
 const RULES: Partial<StatementRules<NamedLock[]>> = {
   AlterTableStmt: (node) => (isOneOf(node.objtype, RELATIONS) ? alterTable(node) : []),
   AlterObjectSchemaStmt: (node) => only(node.relation),
@@ -104,7 +107,7 @@ function only(relation: RangeVar | undefined, mode: StrongMode = 'ACCESS EXCLUSI
 const withChildren = (relation: RangeVar | undefined, mode?: StrongMode): NamedLock[] =>
   only(relation, mode).map((lock) => ({ ...lock, recurses: relation?.inh ?? false }));
 
-/** The tables to which a statement adds foreign keys. */
+/** Returns the locks on the tables that a statement's new foreign keys reference. */
 const referenced = (node: CreateStmt | AlterTableStmt): NamedLock[] =>
   [...descendants(node, 'Constraint')].flatMap(({ pktable }) => withChildren(pktable, 'SHARE ROW EXCLUSIVE'));
 
@@ -119,7 +122,7 @@ function dropped(statement: DropStmt, object: Node): NamedLock[] {
   return [{ ...lock, schema: stringOf(object), recurses: false }];
 }
 
-/** The subcommands that can do with SHARE UPDATE EXCLUSIVE on the altered table. */
+/** The subcommands that need only SHARE UPDATE EXCLUSIVE on the altered table. */
 const LETS_WRITE: readonly AlterTableType[] = [
   'AT_SetStatistics',
   'AT_SetOptions',
@@ -182,7 +185,7 @@ const letsRead = ({ subtype, def }: AlterTableCmd): boolean =>
 
 const CALLING = new Set<StatementType>(['DoStmt', 'CallStmt', 'SelectStmt']);
 const MAY_LOCK = /\b(?:alter|create|drop|lock|refresh|truncate)\b/i;
-/** The first words of a statement after which the next one may not run, or may have another timeout. */
+/** Matches a PL/pgSQL statement after which later statements may be skipped, or may have a different timeout. */
 const DIVERTS = /^(?:if|case|for|foreach|while|loop|exit|return|exception|set|<<)/i;
 const BUILDS_EXCLUSIVE = /\b(?:(?:alter|drop)\s+table|truncate)\s/i;
 
@@ -203,7 +206,7 @@ function locksOfCalls({ name, node }: RawStatement, sql: () => string, routines:
   return { locks: found.flatMap(({ locks }) => locks), when: isCertain ? 'later' : 'perhaps' };
 }
 
-/** `call` is the client's statement. */
+/** Returns the locks that the body of a routine or DO block takes. `call` is the text of the client's statement. */
 function locksOfBody(body: string, call: string): Found {
   const statements = partsOfBody(body)
     .filter(({ type }) => type !== 'declaration')
@@ -218,7 +221,7 @@ function locksOfBody(body: string, call: string): Found {
   return { locks: found.flatMap(({ locks }) => locks), when: isCertain ? 'later' : 'perhaps' };
 }
 
-/** A statement that EXECUTE builds may name any table that the call or the body mentions. */
+/** Returns a possible lock for every word of a text, because dynamic SQL may use any of them as a table name. */
 function anyTableIn(body: string): Found {
   const words = new Set([body.toLowerCase(), body].flatMap((one) => one.match(/\w+(?:\.\w+)?/g) ?? []));
   const names = [...words].map((word) => word.split('.').reverse());

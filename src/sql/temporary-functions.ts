@@ -7,8 +7,8 @@ import { nameEnd, Source } from './source.ts';
 import { stringsOf, unwrapAll } from './tree.ts';
 
 /**
- * A statement that makes or drops one function in schema pg_temp, as catalog/sql/temporary/functions.sql does it, so
- * that its transaction can be prepared. Undefined for any other.
+ * Rewrites CREATE or DROP of one routine in pg_temp as a call into catalog/sql/temporary-functions.ts, so that the
+ * transaction can be prepared. Returns undefined for other statements.
  */
 export function temporaryFunction(statement: string): StatementKind | undefined {
   const only = parse(statement)?.at(0);

@@ -22,12 +22,12 @@ const AT_COMMIT: Readonly<Partial<Record<OnCommitAction, string>>> = {
   ONCOMMIT_DELETE_ROWS: 'empty',
 };
 
-/** The tag of a table that is filled by a query. The number of rows follows it, which only the server knows. */
+/** The command tag for a table that is filled by a query. The server supplies the row count that follows the tag. */
 const COUNTED = 'SELECT';
 
 /**
- * A statement that makes a temporary table, view or sequence, as catalog/sql/temporary/tables.sql makes it. Undefined
- * for any other.
+ * Rewrites the creation of a temporary table, view or sequence as a call into catalog/sql/temporary-tables.ts, so that
+ * the transaction can be prepared. Returns undefined for other statements.
  */
 export function temporaryRelation(statement: string): StatementKind | undefined {
   const only = parse(statement)?.at(0);
@@ -38,7 +38,7 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
   const source = new Source(statement, tokens(statement));
   switch (name) {
     case 'CreateStmt': {
-      // From 18 on those can't be unlogged.
+      // The rewrite creates an unlogged table, and since PostgreSQL 18 a partitioned table cannot be unlogged.
       if (node.partspec || node.partbound) return OF_SESSION;
       const rest = afterName(relation, source);
       const clause = node.oncommit;
@@ -55,7 +55,7 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
     case 'CreateTableAsStmt': {
       const rest = afterName(relation, source);
       const clause = node.into?.onCommit;
-      // The clause stands before the query.
+      // Take the first match, because ON COMMIT precedes the query.
       const at = rest.tokens.findIndex((_, i) => rest.is(i, 'on') && rest.is(i + 1, 'commit'));
       const tag = node.into?.skipData ? 'CREATE TABLE AS' : COUNTED;
       return table(relation, node.if_not_exists ?? false, withoutClause(rest, clause, at), clause, tag);
@@ -84,12 +84,18 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
   }
 }
 
-/** EXECUTE would lack the parameters. UNLOGGED in pg_temp is an error, which is left to PostgreSQL. */
+/**
+ * Whether a statement must reach PostgreSQL unchanged. The rewrite uses EXECUTE, which cannot see the client's
+ * parameters. UNLOGGED in pg_temp is an error that PostgreSQL should report.
+ */
 function needsOwnKind({ name, node }: StatementNode, created: RangeVar): boolean {
   return (name !== 'ViewStmt' && created.relpersistence === 'u') || contains(node, 'ParamRef');
 }
 
-/** Only PostgreSQL's own kind of temporary table keeps its rows from other sessions that read a permanent parent. */
+/**
+ * Makes the rewrite of a table with INHERITS depend on its parents. The child of a permanent table must be a native
+ * temporary table, or other sessions would see its rows through the parent.
+ */
 function asHeir(made: StatementKind, node: CreateStmt, rest: Source): StatementKind {
   if (made.type !== 'write' || made.instead === undefined) return made;
   const parents = unwrapAll(node.inhRelations, 'RangeVar').map(
@@ -102,10 +108,10 @@ function asHeir(made: StatementKind, node: CreateStmt, rest: Source): StatementK
   return { ...made, instead: { ...made.instead, sql: perform(executeNested(chosen)) } };
 }
 
-/** Words of the client's, and the characters before them. */
+/** A fragment of the client's statement, and the number of characters before that fragment. */
 interface Own {
   readonly words: string;
-  /** The same with ON COMMIT. */
+  /** The fragment including its ON COMMIT clause. */
   readonly asWritten?: string;
   readonly before: number;
 }
@@ -116,7 +122,7 @@ const startOf = (relation: RangeVar, source: Source): number =>
 const afterName = (relation: RangeVar, source: Source): Source =>
   source.from(nameEnd(source, startOf(relation, source)));
 
-/** What stands behind the name but ON COMMIT, which only PostgreSQL's own temporary tables can have. */
+/** Returns the text after the relation's name without ON COMMIT, which only native temporary tables accept. */
 function withoutClause(rest: Source, clause: OnCommitAction = 'ONCOMMIT_NOOP', at = 0): Own {
   const words = clause === 'ONCOMMIT_NOOP' ? 0 : clause === 'ONCOMMIT_DROP' ? 3 : 4;
   return { words: rest.without(at, at + words), asWritten: rest.between(0), before: rest.before(0) };
@@ -149,7 +155,7 @@ function make(
   tag: string,
   actsAtCommit = false,
 ): StatementKind {
-  // PostgreSQL's own error is the answer.
+  // A temporary relation cannot be in another schema. Pass the statement on for PostgreSQL to report the error.
   if ((relation.schemaname ?? 'pg_temp') !== 'pg_temp') return WRITE;
   const values = [relation.relname ?? '', ...how, words].map(plainLiteral).join(', ');
   const sql = perform(
@@ -165,7 +171,7 @@ function make(
   };
 }
 
-/** Whether a schema statement makes or changes something in schema pg_temp, by that name. */
+/** Whether a schema statement creates or changes an object whose name is qualified with pg_temp. */
 export function namesTemporarySchema(statement: StatementNode): boolean {
   const { funcname, domainname, typeName, defnames, func, typevar, objects = [], object } = fieldsOf(statement);
   if (typevar?.schemaname === 'pg_temp') return true;

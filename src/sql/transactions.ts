@@ -3,7 +3,7 @@ import type { Serializes, StatementKind } from './kinds.ts';
 import { CHECK_SETTING, MAYBE, READ_SETTING, SETTING } from './kinds.ts';
 import { unwrap } from './tree.ts';
 
-/** BEGIN, COMMIT and their relatives ("TransactionStmt"). */
+/** Classifies BEGIN, COMMIT and the other transaction control statements. */
 export function classifyTransaction({ kind, options = [], chain = false, gid = '' }: TransactionStmt): StatementKind {
   switch (kind) {
     case 'TRANS_STMT_BEGIN':
@@ -42,7 +42,7 @@ function begin(verb: string, options: readonly Node[]): StatementKind {
 
 const modeName = (option: Node): string => unwrap(option, 'DefElem')?.defname ?? '';
 
-/** The constant of a DefElem or a SET: A_Const in its several forms. An integer of zero is written as `{}`. */
+/** Returns the constant value of an option or a SET as text. The parse tree omits an integer value of zero. */
 function constant(node: Node | undefined): string {
   const { sval, boolval, ival } = unwrap(node, 'A_Const') ?? {};
   if (boolval !== undefined) return boolval.boolval ? 'on' : 'off';
@@ -65,7 +65,7 @@ function transactionModes(options: readonly Node[]): string[] {
   });
 }
 
-/** As PostgreSQL's parse_bool: any unique beginning, in any case. */
+/** Parses a Boolean like PostgreSQL's parse_bool, which accepts any unique prefix in either case. */
 export function readBoolean(word: string): boolean | undefined {
   const value = word.toLowerCase();
   if (value === '') return undefined;
@@ -75,9 +75,8 @@ export function readBoolean(word: string): boolean | undefined {
 }
 
 /**
- * SET and RESET ("VariableSetStmt"). Server sessions run with default_transaction_read_only on, so the client's own
- * value is kept by the session. Making the current transaction READ WRITE must never happen in a statement that is
- * passed on as a read.
+ * Classifies SET and RESET. Backends run with default_transaction_read_only on, so the proxy tracks the client's value
+ * of that setting itself. A statement that makes the current transaction READ WRITE must never be sent as a read.
  */
 export function classifySet(node: VariableSetStmt): StatementKind {
   const [kind, serializes] = [classifySetting(node), madeSerializable(node)];
@@ -114,7 +113,7 @@ function classifySetting(node: VariableSetStmt): StatementKind {
   if (kind === 'VAR_RESET') return { type: 'set-read-only', value: 'reset', tag: 'RESET', sql: undefined };
   if (kind === 'VAR_SET_DEFAULT') return { type: 'set-read-only', value: 'reset', tag: 'SET', sql: undefined };
   const value = readBoolean(args.map(constant).join());
-  // What is no boolean gets PostgreSQL's own error.
+  // An invalid Boolean is passed on, so that PostgreSQL reports the error.
   return value === undefined ? SETTING : { type: 'set-read-only', value, tag: 'SET', sql: undefined };
 }
 
@@ -130,7 +129,7 @@ function classifyModes(name: string, modes: readonly Node[]): StatementKind {
 
 const READ_LEVELS = ['local', 'session', 'strict'];
 
-/** PostgreSQL takes any value for a setting that it does not know. */
+/** Validates a read level in the proxy, because PostgreSQL accepts any value for a custom setting. */
 function classifyReadLevel(kind: VariableSetKind | undefined, value: string): StatementKind {
   const isValid = kind !== 'VAR_SET_VALUE' || value === '' || READ_LEVELS.includes(value.toLowerCase());
   return isValid ? READ_SETTING : invalidValue('multimaster.read_level', value, READ_LEVELS);

@@ -1,7 +1,10 @@
 import type { NameHashes } from './names.ts';
 import type { Words } from './reach.ts';
 
-/** Records when names became unsafe, so that a prepared read can be judged again without its text. */
+/**
+ * Records when each name became unsafe for reads, as when a function is made volatile. A prepared read can then be
+ * checked again without its text.
+ */
 export class UnsafeSince {
   /** Increases whenever a name becomes unsafe. */
   edition = 0;
@@ -18,7 +21,7 @@ export class UnsafeSince {
       this.#operators = this.edition = edition;
   }
 
-  /** True if a read of that edition may write now. */
+  /** Whether a statement that was classified as a read at `edition` may write under the current schema. */
   affects(edition: number, words: Words | undefined): boolean {
     if (edition === this.edition) return false;
     return this.#operators > edition || (words?.some((word) => (this.#words.get(word) ?? 0) > edition) ?? true);

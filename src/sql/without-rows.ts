@@ -4,11 +4,11 @@ import { nameEnd, Source } from './source.ts';
 import { intoClause, statementIn, type StatementNode } from './tree.ts';
 
 /**
- * A statement that fills a relation from a query, as the other nodes run it: the relation is made there, or emptied,
- * and its rows come as rows. Every other statement stays as it is.
+ * Rewrites a statement that fills a relation from a query to use WITH NO DATA. Other nodes run this form, and receive
+ * the rows through replication. Other statements are returned unchanged.
  */
 export function withoutRows(statement: string): string {
-  // Most statements are none of these, and a parse costs more than a look.
+  // A cheap test avoids parsing most statements.
   if (!/\b(?:as|into|refresh)\b/i.test(statement)) return statement;
   const only = parse(statement)?.at(0);
   if (only === undefined) return statement;
@@ -34,7 +34,7 @@ function rewrite({ name, node }: StatementNode, source: Source): string | undefi
   }
 }
 
-/** Where the statement behind EXPLAIN begins. */
+/** Returns the index of the first token after EXPLAIN and its options. */
 function explained(source: Source): number {
   let at = 1;
   if (source.is(1, '(') && !source.is(2, 'select', 'with', 'values', 'table', '(')) {
@@ -52,7 +52,7 @@ function withNoData(source: Source): string {
   return `${source.between(0, end)} WITH NO DATA`;
 }
 
-/** SELECT … INTO has no form without data. */
+/** Rewrites SELECT INTO as CREATE TABLE AS, because only the latter accepts WITH NO DATA. */
 function createInstead(into: IntoClause, source: Source): string {
   const { location, relpersistence } = into.rel ?? {};
   const name = source.tokens.findIndex(({ start }) => start === location);

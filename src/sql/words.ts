@@ -1,6 +1,12 @@
 /**
- * `string`: '…', N'…'. `escaped`: E'…'. `other`: B'…', X'…', U&'…'. `name`: "…", U&"…". `dollar`: $$…$$, $1. `sign`:
- * one byte of anything else.
+ * The kinds of token, besides unquoted words and numbers:
+ *
+ * - `name`: "…" or U&"…"
+ * - `string`: '…' or N'…'
+ * - `escaped`: E'…'
+ * - `other`: B'…', X'…' or U&'…'
+ * - `dollar`: a dollar-quoted string, or a parameter such as $1
+ * - `sign`: one byte of an operator or punctuation
  */
 export type WordKind = 'word' | 'name' | 'string' | 'escaped' | 'other' | 'dollar' | 'number' | 'sign';
 
@@ -18,9 +24,9 @@ const isSpace = (c: number): boolean => c === 0x20 || (c >= 0x09 && c <= 0x0d);
 const lower = (c: number): number => c | 0x20;
 
 /**
- * Goes over a query string word by word, by the rules of "Lexical Structure". For texts that the quick look of lexer.ts
- * can't do, or that are too long for the parser. What does not end, such as a string, is one word up to the end of the
- * text: PostgreSQL refuses such a text.
+ * Iterates over the tokens of a query string, following "Lexical Structure" in PostgreSQL's manual. It serves texts
+ * that lexer.ts cannot handle or that are too long for the parser. An unterminated token, which PostgreSQL will reject,
+ * extends to the end of the text.
  */
 export class Words {
   kind: WordKind = 'sign';
@@ -30,7 +36,7 @@ export class Words {
   readonly #limit: number;
   readonly #standardStrings: boolean;
 
-  /** `standardStrings`: a backslash in '…' is one, as standard_conforming_strings has it. */
+  /** `standardStrings` is the value of standard_conforming_strings. */
   constructor(bytes: Uint8Array, start: number, limit: number, standardStrings = true) {
     this.#bytes = bytes;
     this.end = start;
@@ -38,7 +44,7 @@ export class Words {
     this.#standardStrings = standardStrings;
   }
 
-  /** False at the end of the text. */
+  /** Advances to the next token. Returns false at the end of the text. */
   next(): boolean {
     const bytes = this.#bytes;
     const at = this.#skipBlank(this.end, false);
@@ -59,7 +65,7 @@ export class Words {
     return true;
   }
 
-  /** Whether the word is this one, given in lower case. */
+  /** Whether the current token is the unquoted word `word`, which must be given in lower case. */
   is(word: string): boolean {
     if (this.kind !== 'word' || this.end - this.start !== word.length) return false;
     for (let i = 0; i < word.length; i++) {
@@ -99,7 +105,7 @@ export class Words {
     this.#take('word', end);
   }
 
-  /** With what continues it on a later line. */
+  /** Reads a string constant, including its continuations on later lines. */
   #string(kind: WordKind, quote: number, escapes: boolean): void {
     let end = this.#behind(quote + 1, QUOTE, escapes);
     for (;;) {
@@ -110,7 +116,7 @@ export class Words {
     this.#take(kind, end);
   }
 
-  /** Behind the quote that ends what has begun before `from`. A doubled one stands for itself. */
+  /** Returns the offset after the closing quote, searching from inside the token. A doubled quote does not close it. */
   #behind(from: number, quote: number, escapes: boolean): number {
     const bytes = this.#bytes;
     let at = from;
@@ -130,7 +136,7 @@ export class Words {
     let at = from + 1;
     if (at < this.#limit && isDigit(bytes[at])) return this.#while(at, isWord);
     while (at < this.#limit && bytes[at] !== DOLLAR && isWord(bytes[at])) at++;
-    // A dollar by itself.
+    // A lone dollar sign does not open a string.
     if (at >= this.#limit || bytes[at] !== DOLLAR) return from + 1;
     const tag = bytes.subarray(from, at + 1);
     const close = Buffer.from(bytes.buffer, bytes.byteOffset, this.#limit).indexOf(tag, at + 1);
@@ -138,8 +144,8 @@ export class Words {
   }
 
   /**
-   * Behind white space and comments. `continuing`: only what may stand between two parts of one string, which is white
-   * space with the end of a line in it, and comments of one line.
+   * Returns the offset after white space and comments. With `continuing`, skips only what may separate two parts of a
+   * string constant: white space that includes a newline, and single-line comments.
    */
   #skipBlank(from: number, continuing: boolean): number {
     const bytes = this.#bytes;
@@ -156,7 +162,7 @@ export class Words {
     return continuing && !lineEnds ? from : at;
   }
 
-  /** Comments nest. */
+  /** Returns the offset after a block comment, which may be nested. */
   #comment(from: number): number {
     const bytes = this.#bytes;
     let depth = 0;
