@@ -16,7 +16,7 @@ const names = new Map<number, KnownNames>();
 
 function judge({ classifier, text, reading }: Request): Statement[] | undefined | string {
   const known = names.get(classifier);
-  if (known === undefined) return 'the names of the database are not known';
+  if (known === undefined) return 'could not find the catalog names of the database';
   try {
     return classifyLong(text, reading, known);
   } catch (error) {

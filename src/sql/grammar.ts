@@ -166,7 +166,7 @@ const readTree = (module: PgQueryModule, text: Uint8Array, charset: Charset): Pa
   withResult(module, text, (tree) => JSON.parse(readString(module, tree, charset)) as ParseResult);
 
 function readString(module: PgQueryModule, pointer: number, charset: Charset): string {
-  if (pointer === 0) throw new Error('no answer');
+  if (pointer === 0) throw new Error('could not read the result: null pointer');
   const { buffer } = module.HEAPU8;
   const end = module.HEAPU8.indexOf(0, pointer);
   return Buffer.from(buffer, pointer, end - pointer).toString(charset);

@@ -38,7 +38,7 @@ function fieldsAt(bytes: Buffer, start: number, count: number): (Buffer | null)[
   for (let at = start; fields.length < count;) {
     const length = bytes.readInt32BE(at);
     at += 4 + Math.max(length, 0);
-    if (length < -1 || at > bytes.length) throw new RangeError('a value exceeds its message');
+    if (length < -1 || at > bytes.length) throw new RangeError('invalid parameter length in Bind message');
     fields.push(length < 0 ? null : bytes.subarray(at - length, at));
   }
   return fields;
@@ -47,7 +47,7 @@ function fieldsAt(bytes: Buffer, start: number, count: number): (Buffer | null)[
 /** Reads the parameters of a Bind message, with their types from Parse. Throws RangeError if either is malformed. */
 export function parametersOf(bind: Buffer, types: Buffer | undefined): Parameter[] {
   const formatsAt = bind.indexOf(0, bind.indexOf(0, 5) + 1) + 1;
-  if (formatsAt < 7) throw new RangeError('a name exceeds its message');
+  if (formatsAt < 7) throw new RangeError('unterminated name in Bind message');
   const formats = bind.readUInt16BE(formatsAt);
   const countAt = formatsAt + 2 + 2 * formats;
   return fieldsAt(bind, countAt + 2, bind.readUInt16BE(countAt)).map((bytes, at) => ({
