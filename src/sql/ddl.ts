@@ -186,7 +186,7 @@ const MOVED: Readonly<Partial<Record<ObjectType, string>>> = {
 
 /**
  * Rewrites ALTER … ALL IN TABLESPACE as a call of a function in catalog/sql/move-all.ts. With NOWAIT, that function
- * still waits briefly for each lock.
+ * still waits up to 1 ms for each lock.
  */
 function moveAll(node: AlterTableMoveAllStmt): StatementKind {
   const command = (node.objtype && MOVED[node.objtype]) ?? 'ALTER TABLE';

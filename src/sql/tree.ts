@@ -169,7 +169,7 @@ export function intoClause(select: SelectStmt): IntoClause | undefined {
   return leftmost.intoClause;
 }
 
-/** Returns the source code and language of DO or CREATE FUNCTION. `body` is undefined unless it is given as a string. */
+/** Returns the source code and language of DO or CREATE FUNCTION. `body` is undefined unless it is a string. */
 export function bodyIn(node: DoStmt & CreateFunctionStmt): {
   readonly body: string | undefined;
   readonly language: string;
