@@ -113,8 +113,12 @@ export function childrenOf(parent: Subtree): Subtree[] {
   const children: Subtree[] = [];
   // A join also has `larg` and `rarg`, which are not SELECTs.
   const fieldTypes = isStatement(parent) ? FIELD_TYPES : undefined;
-  for (const [key, node] of Object.entries(parent.node))
-    if (isObject(node)) children.push({ name: /^[A-Z]/.test(key) ? key : fieldTypes?.get(key), node } as Subtree);
+  for (const key of Object.keys(parent.node)) {
+    const node = (parent.node as Record<string, unknown>)[key];
+    if (!isObject(node)) continue;
+    const isTypeName = key[0] >= 'A' && key[0] <= 'Z';
+    children.push({ name: isTypeName ? key : fieldTypes?.get(key), node } as Subtree);
+  }
   return children;
 }
 
