@@ -1,28 +1,28 @@
 import type { Beat } from './messages.ts';
 
-/** What a beat says apart from the time. */
+/** The contents of a heartbeat, without the clock reading. */
 export type BeatState = Omit<Beat, 'clock'>;
 
-/** Of the time after which a silent node is given up, how often one that has nothing to say is heard at least. */
+/** The number of heartbeats that an idle node sends within `heartbeat.timeout`. */
 const BEATS_PER_TIMEOUT = 8;
 
-/** Of the longest time between two beats. */
+/** A heartbeat is nearly due after this fraction of the longest interval between heartbeats. */
 const NEARLY = 0.7;
 
-/** Intervals without an event after which a node sleeps for longer. */
+/** The number of ticks without activity after which a node counts as idle, and ticks less often. */
 const QUIET_AFTER = 20;
 
 /**
- * When this node tells its peers how it is: at each `heartbeat.interval` at which something is new, and otherwise only
- * as often as it takes to be known as alive. Waking three processes ten times a second is most of what an idle node
- * would cost.
+ * Decides when this node sends a heartbeat: at every `heartbeat.interval` in which its state has changed, and otherwise
+ * just often enough to be considered alive. Waking three processes ten times a second would otherwise be the main cost
+ * of an idle node.
  */
 export class BeatPace {
   readonly #longest: number;
   readonly #interval: number;
   #said: BeatState | undefined;
   #at = -Infinity;
-  /** Intervals since something happened. */
+  /** The number of ticks since the last activity. */
   #quiet = 0;
 
   /** `heartbeat.interval` and `heartbeat.timeout`, in milliseconds. */
@@ -31,7 +31,7 @@ export class BeatPace {
     this.#longest = Math.max(interval, timeout / BEATS_PER_TIMEOUT);
   }
 
-  /** Milliseconds to the next look at what is due. */
+  /** Counts a tick, and returns the milliseconds until the next tick. */
   next(): number {
     this.#quiet += 1;
     return this.isAsleep ? this.#longest : this.#interval;
@@ -41,22 +41,22 @@ export class BeatPace {
     return this.#quiet > QUIET_AFTER;
   }
 
-  /** Whether the next look of a node that sleeps is better taken now that it is awake for something else. */
+  /** Whether an idle node that another event has woken should send its heartbeat early, to save a wakeup. */
   isNearlyDue(now: number): boolean {
     return this.isAsleep && now - this.#at >= this.#longest * NEARLY;
   }
 
-  /** True if the timer should have sent a beat by now. A long turn of the event loop delays every timer. */
+  /** True if the timer should have sent a heartbeat by now. A long event-loop iteration delays every timer. */
   isOverdue(now: number): boolean {
     return now - this.#at >= this.#longest + this.#interval;
   }
 
-  /** Something has happened, which may have to be followed up soon. */
+  /** Records activity. The node returns to the short interval, because the activity may need a prompt follow-up. */
   wake(): void {
     this.#quiet = 0;
   }
 
-  /** To be asked at each interval; what it says yes to counts as said. */
+  /** Returns whether to send a heartbeat at this tick. If so, `state` is recorded as sent. */
   isDue(state: BeatState, now: number): boolean {
     const isLate = now - this.#at >= this.#longest || this.isNearlyDue(now);
     if (!isLate && this.#said !== undefined && isSame(this.#said, state)) return false;
@@ -65,7 +65,7 @@ export class BeatPace {
     return true;
   }
 
-  /** The next beat is due whatever it says. */
+  /** Makes the next heartbeat due even if the state is unchanged. */
   forget(): void {
     this.#said = undefined;
   }

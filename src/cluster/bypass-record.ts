@@ -12,10 +12,10 @@ export interface Bypass {
   readonly at: string;
 }
 
-/** WAL of a database that was gone before it was looked at for such writes. */
+/** WAL of a database that was removed before the proxy could scan it for bypassing writes. */
 export interface Unseen {
   readonly database: string;
-  /** Where it begins in the WAL; null where that is not known, either. */
+  /** The LSN at which the unscanned WAL begins, or null if unknown. */
   readonly from: string | null;
   readonly at: string;
 }
@@ -23,21 +23,23 @@ export interface Unseen {
 export interface Bypasses {
   readonly count: number;
   readonly last: Bypass | null;
-  /** Of each database the first. */
+  /** The first range of unscanned WAL of each database. */
   readonly unseen: readonly Unseen[];
 }
 
 const NONE: Bypasses = { count: 0, last: null, unseen: [] };
 
 const FILE = 'bypasses.json';
-/** Milliseconds for which a count that has risen is only in memory. */
+/** Milliseconds before an increased count is written to disk. */
 const SAVE_AFTER = 1000;
 
 /**
- * Writes that this node's data have and no other node's, or may have, since the data were last replaced by a copy: kept
- * in `data_dir`, as a restart does not undo them. That there are any is durable before the slot is moved past the first
- * of them, unless it can't be written: that is tried again every second. The count may lag by a second, and rises once
- * more for what is read again after a crash.
+ * Records the writes that bypassed the proxy, or may have, since this node's data was last replaced by a copy. The
+ * record is stored in `data_dir`, because a restart does not undo such writes.
+ *
+ * The first bypass is made durable before the slot advances past it. If the file cannot be written, the write is
+ * retried every second. The stored count may lag by a second, and a bypass that is decoded again after a crash counts
+ * twice.
  */
 export class BypassRecord {
   readonly #path: string;
@@ -55,7 +57,7 @@ export class BypassRecord {
     return this.#current;
   }
 
-  /** It is certain that this node's data have nothing that no other node's have. */
+  /** Whether it is certain that no write has bypassed the proxy. */
   get isEmpty(): boolean {
     return this.#current.count === 0 && this.#current.unseen.length === 0;
   }
@@ -67,7 +69,7 @@ export class BypassRecord {
     else this.#saveLater();
   }
 
-  /** Durable when it returns; throws if it can't be made so. */
+  /** Durably records unscanned WAL. Throws if the file cannot be written. */
   addUnseen(unseen: Unseen): void {
     if (this.#current.unseen.some(({ database }) => database === unseen.database)) return;
     const current = { ...this.#current, unseen: [...this.#current.unseen, unseen] };
@@ -99,7 +101,7 @@ export class BypassRecord {
 
 export const readBypasses = (directory: string): Bypasses => readNoted(join(directory, FILE), NOTED) ?? NONE;
 
-/** The data are another node's now. */
+/** Deletes the record, after this node's data has been replaced by a copy of another node's. */
 export function forgetBypasses(directory: string): void {
   rmSync(join(directory, FILE), { force: true });
 }
@@ -124,6 +126,6 @@ function replaceFile(path: string, text: string): void {
 const NOTED = z.looseObject({
   count,
   last: z.looseObject({ database: z.string(), xid: count, tables: z.array(z.string()), at: z.string() }).nullable(),
-  // Not in files of the first version.
+  // Files written by the first version lack this field.
   unseen: z.array(z.looseObject({ database: z.string(), from: z.string().nullable(), at: z.string() })).default([]),
 });

@@ -7,20 +7,23 @@ import type { LogIndex, NodeId } from '../runtime/ids.ts';
 type Bounds = NonNullable<LogSnapshot['commitClocks']>;
 
 const CHECKPOINTS_PER_STEP = 16;
-/** About a year. A gid with the write lease is dated ten years back, so each period has a bound of its own. */
+/**
+ * About a year, in units of the hybrid clock. Each period has its own bound, because the gids of transactions with the
+ * write lease are dated ten years back.
+ */
 const PERIOD = 2 ** 45;
 
 const covers = (bound: number, clock: number): boolean =>
   clock <= bound && Math.floor(clock / PERIOD) === Math.floor(bound / PERIOD);
 
 /**
- * Proves that the compacted part of the log did not commit a transaction. For each node's last epoch it keeps the
- * highest clock value in the gid of any commit. A gid with a higher value is not among them, however wrong the clock
- * was. If a snapshot has no such bound, nothing is known of a node until its next admission.
+ * Proves that the compacted part of the log did not commit a transaction. For each node's last epoch it keeps a bound:
+ * the highest clock value in any committed gid. A gid with a higher value was not committed, however wrong the clock
+ * was. If a snapshot has no bound for a node, nothing can be proven for that node until its next admission.
  */
 export class CompactedCommits {
   readonly #bounds: Map<NodeId, Bounds[number]>;
-  /** The log retains entries before its snapshot, so the bounds are also needed for earlier indexes. */
+  /** The bounds as of earlier log indexes. They are needed because the log retains some entries before its snapshot. */
   readonly #checkpoints: { readonly index: number; readonly bounds: Bounds }[];
   readonly #interval: number;
 

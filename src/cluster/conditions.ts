@@ -4,11 +4,11 @@ interface Waiting {
   readonly timer: NodeJS.Timeout;
 }
 
-/** What somebody waits for to become true. `look` has to be called whenever something may have changed. */
+/** Lets callers wait for conditions. The owner must call `check` whenever a condition may have changed. */
 export class Conditions {
   readonly #waiting = new Set<Waiting>();
 
-  /** False when it did not come true within `limit` milliseconds. */
+  /** Waits until the condition is true. Resolves to false after `limit` milliseconds. */
   async until(isSo: () => boolean, limit: number): Promise<boolean> {
     if (isSo()) return true;
     return await new Promise<boolean>((resolve) => {

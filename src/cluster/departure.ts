@@ -9,20 +9,25 @@ export interface DepartureOptions {
   readonly isUp: (node: NodeId) => boolean;
   /** The other nodes with data. */
   readonly others: readonly NodeId[];
-  /** Milliseconds after which the others exclude a node that is silent: to try for longer would spare them nothing. */
+  /**
+   * Milliseconds after which the other nodes exclude a silent node anyway. Waiting longer for the exclusion gains
+   * nothing.
+   */
   readonly heartbeatTimeout: number;
-  /** Milliseconds after which they elect another leader. */
+  /** Milliseconds after which the other nodes replace a silent leader. */
   readonly electionTimeout: number;
   readonly log: Logger;
 }
 
-/** Milliseconds for all of it, whatever the timeouts are: a proxy that is stopped has to be gone within seconds. */
+/**
+ * The time limit for the whole departure, in milliseconds. A proxy must stop within seconds, whatever its timeouts are.
+ */
 const LIMIT = 3000;
 
 /**
- * How a node goes that is stopped on purpose. The others would find out that it is gone, and their writes would wait
- * until then: so it has itself excluded and hands over the lead of the decision log. Where that does not succeed, they
- * find out as after a crash.
+ * Takes a node out of the cluster at a planned shutdown. The node requests its own exclusion and transfers the Raft
+ * leadership, so that writes on other nodes need not wait until its absence is detected. If that fails, the other nodes
+ * handle the shutdown like a crash.
  */
 export class Departure {
   readonly #options: DepartureOptions;
@@ -31,7 +36,10 @@ export class Departure {
     this.#options = options;
   }
 
-  /** To be called when no client's transaction is under way any more: what still is, is aborted. */
+  /**
+   * Ends this node's membership. Call it after the clients' transactions have ended, because any that remain are
+   * aborted.
+   */
   async leave(): Promise<void> {
     const { node, heartbeatTimeout, log } = this.#options;
     const begun = performance.now();
@@ -44,7 +52,7 @@ export class Departure {
     await this.handOver(begun + LIMIT);
   }
 
-  /** The lead goes to a node that can take it, members first: they are where the transactions are. */
+  /** Transfers the Raft leadership to a reachable node. Members are preferred, because transactions originate there. */
   async handOver(end = performance.now() + LIMIT): Promise<void> {
     const { node, raft, electionTimeout, log } = this.#options;
     for (const next of this.#successors()) {

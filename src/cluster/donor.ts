@@ -13,8 +13,7 @@ export interface DonorOptions {
 }
 
 /**
- * What other nodes read from this one: the changes of its large transactions, what it has committed, a copy of its
- * data.
+ * Serves the peers' requests for bulk data: the changes of large transactions, history, and copies of this node's data.
  */
 export class Donor {
   readonly #options: DonorOptions;
@@ -34,7 +33,7 @@ export class Donor {
     }
   }
 
-  /** A peer pulls a piece of an own transaction. */
+  /** Sends a piece of the changes of a transaction that originates on this node. */
   async #changes(to: NodeId, { gid, offset, limit }: Extract<Request, { t: 'fetch' }>): Promise<void> {
     const { self, replica, sendBulk } = this.#options;
     try {
@@ -47,13 +46,14 @@ export class Donor {
     }
   }
 
-  /** A node that was away reads what was committed without it. */
+  /** Sends a returning node the transactions that it has missed. */
   async #history(to: NodeId, request: Extract<Request, { t: 'history' }>): Promise<void> {
     const { replica, sendBulk } = this.#options;
     const { id } = request;
     try {
       const isSent = await sendBulk(to, { id, ...(await replica.readHistory(to, request)) });
-      // It asks for the same again, and an earlier version does not say that it lacks this answer.
+      // The peer will repeat its request. An older proxy does not set `fresh` when it does, so reset the read position
+      // here.
       if (!isSent) replica.forgetHistory(to, request.database);
     } catch (error) {
       const { name, message, committed: dropped } = error as Error & { committed?: LogIndex };

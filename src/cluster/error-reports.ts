@@ -26,7 +26,7 @@ export function withoutHiddenData(report: ErrorReport): ErrorReport {
 function keepsDetail({ sqlstate, detail = '', fields = {} }: ErrorReport): boolean {
   if (sqlstate.startsWith('23'))
     return 's' in fields && 't' in fields && !detail.includes(' is still referenced from ');
-  // PostgreSQL names a routine in each of its errors, and the proxy in none.
+  // Field R names a routine of PostgreSQL. An error without it comes from the proxy.
   if (!('R' in fields)) return true;
   const isOfOwnFunction = 'W' in fields && fields['W'].startsWith('PL/pgSQL function multimaster.');
   return (isOfOwnFunction && fields['R'] === 'exec_stmt_raise') || /^It happened on node \d+\.$/.test(detail);

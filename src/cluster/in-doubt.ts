@@ -2,14 +2,14 @@ import { parseGid } from '../commit/gid.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { NodeCore } from './core/node-core.ts';
 
-/** A transaction that is under way on this node, for operators. */
+/** A transaction whose commit is in progress on this node, as shown to operators. */
 export interface InDoubt {
   readonly gid: Gid;
   readonly origin: NodeId;
   readonly database: string;
   readonly state: 'preparing' | 'prepared' | 'voting' | 'proposed' | 'decided';
   readonly ageMs: number;
-  /** What it needs to go on: `the votes of nodes 3`. */
+  /** Descriptions of what the transaction waits for, such as `the votes of nodes 3`. */
   readonly waitsFor: readonly string[];
 }
 
@@ -33,8 +33,9 @@ const FOREIGN_STATES = {
 } as const;
 
 /**
- * What is neither committed nor rolled back here, this node's own transactions and the others'. Those of others are as
- * old as this node has known them, by its monotonic clock: the clock reading in their names may be anybody's.
+ * Lists the transactions of any origin that are in doubt on this node. The age of a peer's transaction is measured on
+ * the local monotonic clock from when this node first saw it, because the clock reading in a gid may come from any
+ * node.
  */
 export class InDoubtList {
   readonly #core: () => Pick<NodeCore, 'coordinator' | 'participant'>;
@@ -46,14 +47,16 @@ export class InDoubtList {
     this.#self = self;
   }
 
-  /** To be called often: notes down since when others' transactions are there. Monotonic milliseconds. */
+  /** Records when each transaction of a peer was first seen. Called at each tick, with monotonic milliseconds. */
   look(now: number): void {
     const { participant } = this.#core();
     for (const gid of this.#since.keys()) if (participant.state(gid) === undefined) this.#since.delete(gid);
     for (const gid of participant.gids()) if (!this.#since.has(gid)) this.#since.set(gid, now);
   }
 
-  /** For gauges: how many there are, and the age in milliseconds of the oldest without a decision. */
+  /**
+   * Returns, for metrics, the number of transactions in doubt and the age in milliseconds of the oldest undecided one.
+   */
   summary(now: number): { readonly count: number; readonly oldest: number } {
     const { coordinator, participant } = this.#core();
     const own = coordinator.list();

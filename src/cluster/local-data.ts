@@ -36,7 +36,7 @@ export interface LocalDataOptions {
   readonly commits: () => Pick<ClientCommits, 'mark'>;
   /** Makes the job runner of a database check for work. */
   readonly checkJobs: (database: string) => void;
-  /** The blocks of a database's sequences may have changed. */
+  /** Called when the sequence blocks of a database may have changed. */
   readonly checkSequences: (database: string) => void;
   readonly catchUp: CatchUp;
   readonly history: HistoryClient;
@@ -45,13 +45,15 @@ export interface LocalDataOptions {
   /** How long one piece of a large transaction may take, in milliseconds. */
   readonly fetchTimeout: number;
   readonly bypasses: Pick<BypassRecord, 'isEmpty' | 'add' | 'addUnseen'>;
-  /** Behind which log entry this node may yet ask for history, where that is below what it has committed. */
+  /**
+   * Returns the log index after which peers must retain history for this node, if that is below its committed index.
+   */
   readonly needed: () => LogIndex | undefined;
   readonly log: Logger;
   readonly observer: DataObserver;
 }
 
-/** What the core wants of this node's PostgreSQL. */
+/** The effects of the core that act on the local PostgreSQL. */
 export type DataEffect = Extract<
   NodeEffect,
   {
@@ -68,7 +70,7 @@ export type DataEffect = Extract<
   }
 >;
 
-/** Milliseconds between two signs of life of one replay. */
+/** The minimum interval between two progress reports of one replay or decoder, in milliseconds. */
 const PROGRESS_INTERVAL = 1000;
 
 /**
@@ -155,17 +157,20 @@ export class LocalData implements ReplicaEvents {
     this.#decodingReported.delete(database);
   }
 
-  // ---- what peers send
+  // ---- messages from peers
 
-  /** To be called before the core gets the announcement: it may ask for the replay at once. */
+  /**
+   * Stores the source of an announced transaction's changes. Call it before the core gets the announcement, because the
+   * core may request the replay immediately.
+   */
   keepSource(from: NodeId, { gid, members, data }: Extract<PeerMessage, { t: 'announce' }>): void {
     if (this.#sources.has(gid)) return;
     this.#sources.set(gid, data === undefined ? this.#remote.source(gid, from) : { type: 'inline', members, data });
   }
 
   /**
-   * Drops the changes of a transaction that will not be replayed here, because no release follows. A node that is no
-   * member ignores announcements, and gets them again at its admission.
+   * Drops the changes of a transaction that will not be replayed here, since the core will emit no `release` for it. A
+   * node that is not a member ignores announcements, and receives them again at its admission.
    */
   dropUnused(gid: Gid): void {
     const state = this.#options.node().core.participant.state(gid);
@@ -183,7 +188,7 @@ export class LocalData implements ReplicaEvents {
     else this.#remote.onChunk(from, message);
   }
 
-  // ---- what PostgreSQL reports; see ReplicaEvents
+  // ---- events from PostgreSQL; see ReplicaEvents
 
   up(committed: LogIndex, progress: CommitProgress, prepared: ReadonlyMap<Gid, string>): void {
     this.#options.node().onPostgres({ type: 'postgres-up', committed, progress, prepared });
@@ -288,7 +293,7 @@ export class LocalData implements ReplicaEvents {
   }
 }
 
-/** What this node is to a transaction, as the fault points name it. */
+/** Returns this node's role in a transaction, as used in the names of fault points. */
 export function roleIn(gid: Gid, self: NodeId): 'coordinator' | 'participant' {
   return parseGid(gid)?.node === self ? 'coordinator' : 'participant';
 }

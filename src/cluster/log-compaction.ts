@@ -10,20 +10,21 @@ interface CompactibleLog {
 }
 
 /**
- * Up to where a witness needs its copy of the log no longer. What every node has committed, nobody asks for; and where
- * one stays away, the log must not grow until it is back: it is told the changes themselves by another node in any
- * case, and which those were as well.
+ * Returns the index up to which a witness may compact its log. Entries that every node has committed are not needed. At
+ * most `retainEntries` are kept for an absent node, so that the log stays bounded. That node fetches the changes from a
+ * donor in any case, and the donor can also list the missed transactions.
  */
 export function dispensable(committed: readonly LogIndex[], delivered: LogIndex, retainEntries: number): LogIndex {
   const everywhere = Math.min(...committed);
-  // Nothing above what was delivered here, however far the others are.
+  // Never compact beyond the entries that Raft has delivered to this witness, even if the other nodes are further
+  // ahead.
   return Math.min(Math.max(everywhere, delivered - retainEntries), delivered) as LogIndex;
 }
 
 /**
- * Shortens this node's copy of the decision log. An entry may go once this node's PostgreSQL has committed it: after a
- * restart the log then still reaches back to where PostgreSQL stands. A log state of its own follows at that distance,
- * as the snapshot must say what the log says up to exactly that entry.
+ * Compacts this node's copy of the decision log. An entry is removed only after the local PostgreSQL has committed it,
+ * so that after a restart the log still reaches back to the server's position. A snapshot must describe the log at
+ * exactly the compacted index, so this class keeps its own LogState, which trails the core's.
  */
 export class LogCompaction {
   #logState: LogState;
@@ -31,7 +32,7 @@ export class LogCompaction {
   readonly #log: CompactibleLog;
   readonly #step: number;
 
-  /** `step`: entries that gather before they are compacted. */
+  /** `step` is the number of entries that accumulate between two compactions. */
   constructor(snapshot: LogSnapshot | undefined, log: CompactibleLog, step: number) {
     this.#logState = snapshot === undefined ? new LogState() : LogState.restore(snapshot);
     this.#log = log;
@@ -43,14 +44,14 @@ export class LogCompaction {
     return this.#commits;
   }
 
-  /** The leader's snapshot has replaced the log up to its index. */
+  /** Called when a snapshot from the leader has replaced the log up to the snapshot's index. */
   installed(snapshot: Snapshot): void {
     const state = decodeSnapshot(snapshot.state);
     this.#logState = LogState.restore(state);
     this.#commits = new CompactedCommits(state, this.#step);
   }
 
-  /** `committed`: how far PostgreSQL has committed. */
+  /** Compacts the log up to `committed`, PostgreSQL's committed index, if enough entries have accumulated. */
   run(committed: LogIndex): void {
     if (committed - this.#logState.index < this.#step) return;
     for (const { index, payload } of this.#log.entries((this.#logState.index + 1) as LogIndex, committed)) {

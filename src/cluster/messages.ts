@@ -6,20 +6,20 @@ import type { StandingMessage } from '../consensus/core/standing.ts';
 import type { ClaimsMessage, RulingsMessage } from './core/lease/claim.ts';
 
 /**
- * Everything that one proxy says to another. Links keep the order of what one node sends to one other; a message is
- * lost only together with its connection, and every exchange below is repeated or asked for again when a link comes
- * back.
+ * The messages between proxies. A link preserves their order, and loses a message only when its connection breaks.
+ * Every exchange below is repeated or requested again when the link is restored.
  */
 export type PeerMessage =
   | { readonly t: 'raft'; readonly m: unknown }
-  /** Sent to every peer when something in it has changed, and often enough to be known as alive; see beat-pace.ts. */
+  /** A heartbeat. Sent to every peer when its contents change, and often enough to prove liveness; see beat-pace.ts. */
   | ({ readonly t: 'beat' } & Beat)
-  /** The changes of a prepared transaction: here in `data`, or to be fetched piece by piece. */
+  /** Announces a prepared transaction. Its changes are in `data`, or must be fetched piece by piece. */
   | {
       readonly t: 'announce';
       readonly gid: Gid;
       /**
-       * Of a group: the names under which its origin has its transactions prepared. Not to nodes that know no groups.
+       * For a group, the gids under which the origin has prepared its transactions. Not sent to versions without
+       * groups.
        */
       readonly members?: readonly Gid[] | undefined;
       readonly database: string;
@@ -28,27 +28,29 @@ export type PeerMessage =
     }
   | { readonly t: 'fetch'; readonly gid: Gid; readonly offset: number; readonly limit: number }
   | { readonly t: 'vote'; readonly gid: Gid; readonly epoch: Epoch; readonly error?: ErrorReport | undefined }
-  /** The replay of a large transaction gets on with its work. With `isBlocked`, it waits for a table lock instead. */
+  /** Reports that the replay of a large transaction is progressing or, with `isBlocked`, waits for a table lock. */
   | { readonly t: 'progress'; readonly gid: Gid; readonly isBlocked?: boolean }
-  /** The sender does not have this transaction under way any more, as of its log index `asOf`. */
+  /** Reports that the transaction is no longer in progress on the sender, as of log index `asOf`. */
   | { readonly t: 'not-active'; readonly gid: Gid; readonly asOf: LogIndex }
-  /** Which of these, all begun at the receiver, are not under way any more? */
+  /** Asks the origin of these transactions which of them are no longer in progress. */
   | { readonly t: 'ask'; readonly gids: readonly Gid[] }
   | { readonly t: 'contend'; readonly loser: Gid; readonly winner: Gid; readonly table?: string | undefined }
-  /** To the leader of `term`: append this, if the log allows it. */
+  /** Asks the leader of `term` to validate the command and append it to the log. */
   | {
       readonly t: 'propose';
       readonly term: number;
       readonly command: LogCommand;
       readonly votes: readonly (readonly [NodeId, Epoch])[];
-      /** The sender has read the log up to here, and the command is not in it. */
+      /** The index up to which the sender has read the log without finding the command. */
       readonly asOf: LogIndex;
-      /** With an ADMIT, as in a beat: the leader may not have had one of this node's yet. */
+      /**
+       * The sender's protocol version. Sent with an ADMIT, because the leader may not have received a heartbeat yet.
+       */
       readonly version?: number;
     }
-  /** The leader of `term` did not append, finally. */
+  /** Reports that the leader of `term` has refused a proposal. The refusal is final. */
   | { readonly t: 'rejected'; readonly term: number; readonly command: LogCommand; readonly reason: Rejection }
-  /** To the leader: this member should be excluded. */
+  /** Asks the leader to exclude a member. */
   | {
       readonly t: 'suspect';
       readonly node: NodeId;
@@ -63,27 +65,30 @@ export type PeerMessage =
   | ComparisonMessage
   | NodeReport
   | StandingMessage
-  /** To the leader: this voter has a new memory, and asks that its voice may count. */
+  /** Asks the leader for a voting right for the sender's new log. `memory` is the name of that log. */
   | { readonly t: 'let-in'; readonly memory: string }
   | OutcomeMessage
-  /** A node that was away asks a donor for what was committed after `after`. Answered on the bulk link, under `id`. */
+  /**
+   * Asks a donor for the transactions committed after index `after`. The reply has the same `id`, and uses the bulk
+   * link.
+   */
   | {
       readonly t: 'history';
       readonly id: number;
       readonly database: string;
       readonly after: LogIndex;
-      /** Bytes, roughly. */
+      /** The approximate size of the reply, in bytes. */
       readonly limit: number;
-      /** Only which transactions there are. */
+      /** Whether to list the transactions without their changes. */
       readonly headersOnly: boolean;
       /**
-       * What the donor has given out so far may be lost: it is read anew from `after` on. Not said by earlier versions.
+       * Whether the donor must restart at `after`, because its earlier replies may be lost. Not sent by older versions.
        */
       readonly fresh?: boolean;
     }
   /**
-   * A node that can't be brought up to date asks a donor for a copy of its data, from a byte on. Answered on the bulk
-   * link, under `id`.
+   * Asks a donor for a copy of its data, starting at byte `from`. Sent by a node that cannot catch up. The reply has
+   * the same `id`, and uses the bulk link.
    */
   | ({
       readonly t: 'clone';
@@ -92,14 +97,17 @@ export type PeerMessage =
       readonly limit: number;
     } & Partial<CopyRequest>);
 
-/** See core/lease/lease-agent.ts. Sent from protocol version 7 on. */
+/** The messages of the write lease; see core/lease/lease-agent.ts. Sent from protocol version 7 on. */
 export type LeaseMessage =
-  /** These two are sent from protocol version 11 on, as are the optional fields below. */
+  /** Claims and rulings are sent from protocol version 11 on, as are the optional fields below. */
   | ClaimsMessage
   | RulingsMessage
-  /** To all members, repeatedly: transactions of the sender wait for the lease, which it knows to be in this term. */
+  /**
+   * Sent repeatedly to all members while the sender's transactions wait for the lease. `term` is the latest lease term
+   * that the sender knows.
+   */
   | { readonly t: 'want-lease'; readonly term: LogIndex; readonly isUrgent: boolean }
-  /** Take these locks for an open transaction, once everything up to `dependsOn` is committed. */
+  /** Asks the receiver to take an open transaction's locks, once it has committed the log up to `dependsOn`. */
   | {
       readonly t: 'stand-in';
       readonly gid: Gid;
@@ -112,7 +120,7 @@ export type LeaseMessage =
   | { readonly t: 'stand-in-ready'; readonly gid: Gid; readonly isHeld?: boolean }
   /** The databases in which the sender has pending migrations. Sent from protocol version 10 on. */
   | { readonly t: 'migrations'; readonly databases: readonly string[] }
-  /** The sender's transactions that still need their stand-ins, and for whom its transactions wait. */
+  /** The sender's transactions that still need their stand-ins, and the sender's edges of the wait-for graph. */
   | {
       readonly t: 'long-transactions';
       readonly gids: readonly Gid[];
@@ -131,7 +139,7 @@ export type TableUsersMessage =
 
 /** See sequences/handovers.ts. Sent from protocol version 8 on. */
 export type HandoverMessage =
-  /** Give the sender the rest of your block of this sequence. */
+  /** Asks the receiver to hand over the rest of its block of this sequence. */
   | { readonly t: 'want-block'; readonly id: number; readonly database: string; readonly sequence: string }
   | { readonly t: 'block-answer'; readonly id: number; readonly isDone: boolean };
 
@@ -142,7 +150,7 @@ export interface NodeReport {
   readonly startedAt: string;
   readonly maintenance: string | null;
   readonly clients: readonly (readonly [address: string, sessions: number])[];
-  /** Bytes. */
+  /** The size of the retained WAL, in bytes. */
   readonly retainedWal: number;
   readonly profile: readonly (readonly [name: string, value: string])[];
 }
@@ -164,70 +172,70 @@ export type ComparisonMessage =
       readonly error?: string;
     };
 
-/** Which kind of copy a node wants, and for what. Earlier versions say nothing of it and want a physical one. */
+/** The kind of copy that a node requests. Older versions omit these fields, and expect a physical copy. */
 export interface CopyRequest {
   readonly method: 'physical' | 'logical';
-  /** Of the server that is copied to. */
+  /** The major version of the receiving PostgreSQL server. */
   readonly major: number;
   readonly architecture: string;
-  /** Those that the copying node must have. */
+  /** The databases that the copy must include. */
   readonly databases: readonly string[];
-  /** And whatever else the donor has of the cluster's. Not said by earlier versions. */
+  /** Whether to include the donor's other coordinated databases as well. Not sent by older versions. */
   readonly all?: boolean;
 }
 
-/** `unknown`: older than the decision log reaches back. */
+/** `unknown` means that the transaction is older than the retained part of the decision log. */
 export type TransactionOutcome = 'committed' | 'aborted' | 'in progress' | 'unknown';
 
-/** Questions about the fate of a transaction (outcomes.ts); an answer bears the number of its question. */
+/** The messages that determine a transaction's outcome (outcomes.ts). A reply has the `id` of its request. */
 export type OutcomeMessage =
-  /** To the leader: up to where must the log be read to know everything that is committed now? */
+  /** Asks the leader for a log index that covers every entry decided so far. */
   | { readonly t: 'read-index'; readonly id: number }
-  /** Without an index: the sender does not lead, or can't be sure that it does. */
+  /** The index is absent if the sender is not the leader, or could not confirm its leadership. */
   | { readonly t: 'read-index-is'; readonly id: number; readonly index?: LogIndex | undefined }
-  /** To the origin of a transaction whose epoch is open. */
+  /** Asks for a transaction's outcome. While the transaction's epoch is open, only its origin may be asked. */
   | { readonly t: 'outcome'; readonly id: number; readonly gid: Gid }
   | { readonly t: 'outcome-is'; readonly id: number; readonly outcome?: TransactionOutcome | undefined };
 
-/** What travels on bulk connections. */
+/** The messages that are sent on bulk connections. */
 export type BulkMessage = Chunk | HistoryMessage | CloneMessage;
 
-/** The answer to `clone`: the next bytes of the copy, or why there are none. */
+/** The reply to `clone`: the next bytes of the copy, or an error. */
 export interface CloneMessage {
   readonly id: number;
   readonly clone: Uint8Array;
   readonly end: boolean;
   readonly total: number;
   readonly error?: string;
-  /** The donor's server is too different for a copy of this kind. */
+  /** Whether the donor's server is incompatible with the receiver's for this kind of copy. */
   readonly unlike?: boolean;
 }
 
-/** The answer to `history`: pieces in the order of the donor's commits, or the reason why this donor can't help. */
+/** The reply to `history`: pieces of transactions in the donor's commit order, or an error. */
 export interface HistoryMessage {
   readonly id: number;
   readonly pieces: readonly HistoryPiece[];
-  /** Nothing more is committed at the donor now. */
+  /** Whether the reply reaches the donor's latest commit. */
   readonly end: boolean;
-  /** Everything up to here has been told. */
+  /** The log index up to which the donor has sent all transactions. */
   readonly after?: LogIndex;
   readonly error?: string;
-  /** What was asked for is not in this donor's history any more. */
+  /** Whether the donor has already discarded the requested history. */
   readonly gone?: boolean;
-  /** The database was dropped, and nobody needs what was committed in it up to this entry. */
+  /** Set if the database was dropped. Its transactions up to this log index are not needed. */
   readonly dropped?: LogIndex;
-  /** All that the donor has, by key; only where headers are asked for. Not said by earlier versions. */
+  /** The keys of all the donor's databases, if the request had `headersOnly`. Not sent by older versions. */
   readonly databases?: readonly string[];
 }
 
-/** On a bulk connection: the answer to `fetch`, or an error text when the transaction's changes are gone. */
+/** The reply to `fetch`: a piece of a transaction's changes, or an error if they are no longer available. */
 export interface Chunk {
   readonly gid: Gid;
   readonly offset: number;
   readonly bytes: Uint8Array;
   readonly last: boolean;
   readonly error?: string;
-  /** Of the error, for the client. Older proxies leave it out. */
+  /** The SQLSTATE of the error, for the client. Not sent by older versions. */
   readonly sqlstate?: string | undefined;
 }
 
@@ -235,28 +243,28 @@ export interface Beat {
   /** Hybrid clock reading. */
   readonly clock: number;
   readonly committed: LogIndex;
-  /** The epoch under which the sender takes part, 0 when it does not. */
+  /** The sender's epoch, or 0 if the sender is not a member. */
   readonly epoch: Epoch;
   /** Whether the sender's PostgreSQL answers. */
   readonly postgres: boolean;
-  /** Whether the sender's data have writes that went past its proxy, and that no other node has. */
+  /** Whether the sender's data has writes that bypassed its proxy, and that no other node has. */
   readonly bypassed: boolean;
-  /** Whether the sender's voice in elections counts. Not said by versions for which it always does. */
+  /** Whether the sender has its voting right. Not sent by older versions, which can always vote. */
   readonly votes?: boolean;
   /**
-   * Behind which log entry the sender may ask for history, where that is below `committed`. Not said by earlier
+   * The log index after which the sender may still request history, if that is below `committed`. Not sent by older
    * versions.
    */
   readonly needed?: LogIndex | undefined;
-  /** The last log entry that the sender knows to be decided, on its disk. Not said by earlier versions. */
+  /** The last log index that the sender has on disk and knows to be decided. Not sent by older versions. */
   readonly decided?: LogIndex;
-  /** Of the protocol that the sender can read (protocol-version.ts). Not said by the first one. */
+  /** The highest protocol version that the sender can read (protocol-version.ts). Not sent by the first version. */
   readonly version?: number;
   /**
-   * The numbers of all nodes in the sender's configuration, as `nodeNames` writes them. Not said by earlier versions.
+   * The IDs of all nodes in the sender's configuration, in the format of `formatNodeIds`. Not sent by older versions.
    */
   readonly nodes?: string;
-  /** Those of `nodes` whose votes the sender counts. Not said by versions that can't remove a node. */
+  /** The subset of `nodes` that the sender counts as voters. Not sent by versions that cannot remove a node. */
   readonly voters?: string;
   /** The sender's SECURITY_LEVEL. Not sent by versions before the first level. */
   readonly security?: number;
@@ -268,5 +276,5 @@ export interface Beat {
  */
 export const SECURITY_LEVEL = 2;
 
-/** The same text for the same nodes, in whatever order. */
+/** Formats node IDs in sorted order, so that two sets can be compared as strings. */
 export const nodeNames = (nodes: readonly NodeId[]): string => [...nodes].sort((a, b) => a - b).join(' ');

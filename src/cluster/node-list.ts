@@ -4,15 +4,15 @@ import { nodeNames, type Beat } from './messages.ts';
 
 export interface NodeListOptions {
   readonly self: NodeId;
-  /** All nodes of the configuration as it is now, witnesses too. */
+  /** Returns all nodes of the current configuration, including witnesses. */
   readonly configured: () => readonly NodeId[];
-  /** The voters that the decision log begins with. */
+  /** The voters at startup. */
   readonly voters: readonly NodeId[];
   readonly heardOf: (node: NodeId) => Beat | undefined;
   readonly isUp: (node: NodeId) => boolean;
-  /** Whether it has its data, if it holds any: until then it is stopped now and then. */
+  /** Whether a new node has received its data, or is a witness. Until then, the node is stopped at times. */
   readonly hasArrived: (node: NodeId) => boolean;
-  /** Whether it holds data and is no member, so that it may lack commits. */
+  /** Whether a node stores data but is not a member, and may therefore lack commits. */
   readonly isExcluded: (node: NodeId) => boolean;
   /** The last entry of the log that this node has on disk and knows to be decided. */
   readonly decided: () => number;
@@ -23,27 +23,30 @@ export interface NodeListOptions {
 }
 
 /**
- * How a node comes to a cluster that runs. It is put into the configuration of each node, one after the other, and all
- * of them have to go by lists of which any two majorities have a node in common. So there is one new node at a time:
+ * Adds nodes to a running cluster and removes them. The nodes' configurations are changed one after another, and any
+ * two majorities of their voter lists must intersect throughout. Only one node is therefore added at a time:
  *
- * 1. Told of it, a node lets it connect and sends it the decision log. It is no voter here yet, so its absence costs
- *    nothing.
- * 2. When all voters know it, whoever leads lets it in: its own voice counts from then on.
- * 3. When it says so, has got its data and become a member, and all voters still name the same nodes, it becomes a
- *    voter here.
+ * 1. A node whose configuration lists the new node accepts its connections and sends it the decision log. The new node
+ *    is not a voter yet, so its absence does no harm.
+ * 2. When all voters list the new node, the leader grants it the voting right.
+ * 3. Each node makes the new node a voter when it reports that right and has become a member with its data, provided
+ *    that all voters still list the same nodes.
  *
- * A node that is started anew takes all of its configuration for voters at once, which is one step ahead of the others
- * at the most.
+ * A restarted node counts all configured nodes as voters at once, which puts it at most one step ahead of the others.
  *
- * A node leaves in the same way, one at a time and with its proxy stopped. All that stay must be there and have what
- * was decided under earlier lists: two steps later, a majority need not include anybody who helped to decide it.
+ * Nodes are also removed one at a time, with their proxy stopped. All remaining nodes must be reachable and have every
+ * entry decided under earlier lists. After two changes, a majority might otherwise contain no node that has such an
+ * entry.
  */
 export class NodeList {
   readonly #options: NodeListOptions;
   #voters: readonly NodeId[];
-  /** The voters that each node was last seen to count, and how far the log was decided when that was first seen. */
+  /**
+   * The latest voter lists of all nodes, and the highest decided log index at the time when those lists were first
+   * seen.
+   */
   #seen = { lists: '', decided: 0 };
-  /** The nodes of the configuration that Raft knows of. */
+  /** The list of configured nodes that was last passed to Raft. */
   #applied: string;
 
   constructor(options: NodeListOptions) {
@@ -56,12 +59,12 @@ export class NodeList {
     return this.#voters;
   }
 
-  /** The node that is known and no voter here yet. */
+  /** The configured node that this node does not count as a voter yet, if any. */
   get newcomer(): NodeId | undefined {
     return this.#options.configured().find((node) => !this.#voters.includes(node));
   }
 
-  /** Why this node can't be added now, or leave; undefined if it can. */
+  /** Returns the reason why `node` cannot be added or, with `leaves`, removed. Undefined if the change is allowed. */
   objection(node: NodeId, leaves = false): string | undefined {
     if (leaves) return this.#objectionToLeaving(node);
     const { configured } = this.#options;
@@ -111,28 +114,30 @@ export class NodeList {
     return node === self ? decided() : (heardOf(node)?.decided ?? 0);
   }
 
-  /** The configuration was read anew, and may have one node more or less. */
+  /** Called after a reload of the configuration, which may have added or removed one node. */
   reloaded(): void {
     const { configured, connect, raft } = this.#options;
     this.#voters = this.#voters.filter((node) => configured().includes(node));
     const { newcomer } = this;
     if (newcomer !== undefined) connect(newcomer);
-    // Raft is told of changes only: it gives up an election for each, and a referee is among its voters but not these.
+    // Call Raft only if the list has changed. Each call abandons an election in progress, and would drop a referee,
+    // which is a Raft voter but is not in this list.
     if (this.#applied === nodeNames(configured())) return;
     this.#applied = nodeNames(configured());
     raft.changeVoters(this.#voters, newcomer === undefined ? [] : [newcomer]);
   }
 
   /**
-   * Whether a voter with a new memory may be let in. One that some node does not know would hold up that node's writes
-   * as a member; of one that was a voter before, nodes that are away need not say that they know it.
+   * Whether a node with a new log may get the voting right. All other voters must list the node, because a member that
+   * is unknown to a peer would block that peer's writes. If the node was already a voter, unreachable peers need not
+   * confirm it.
    */
   mayLetIn(node: NodeId): boolean {
     const isNew = !this.#voters.includes(node);
     return this.#others().every((one) => this.#namedBy(one)?.split(' ').includes(String(node)) ?? !isNew);
   }
 
-  /** To be called often. */
+  /** Makes the new node a voter as soon as it qualifies. Called periodically. */
   look(): void {
     this.#noteLists();
     const { configured, heardOf, hasArrived, raft, log } = this.#options;
@@ -149,7 +154,7 @@ export class NodeList {
     return this.#voters.filter((node) => node !== this.#options.self);
   }
 
-  /** What a node that can be reached has in its configuration. */
+  /** Returns the nodes in a peer's configuration, or undefined if the peer is unreachable or has not reported them. */
   #namedBy(node: NodeId): string | undefined {
     return this.#options.isUp(node) ? this.#options.heardOf(node)?.nodes : undefined;
   }

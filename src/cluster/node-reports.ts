@@ -6,9 +6,9 @@ import type { NodeReport } from './messages.ts';
 
 export interface NodeReportsOptions {
   readonly describe: () => Omit<NodeReport, 't' | 'profile'>;
-  /** Undefined while PostgreSQL is down. */
+  /** Reads the settings of the local PostgreSQL. Returns undefined while the server is down. */
   readonly readProfile: () => Promise<NamedValues> | undefined;
-  /** The reachable nodes that can read a report. */
+  /** Returns the reachable peers whose version supports reports. */
   readonly peers: () => readonly NodeId[];
   readonly send: (to: NodeId, report: NodeReport) => void;
   readonly log: Logger;
@@ -17,7 +17,9 @@ export interface NodeReportsOptions {
 /** Milliseconds after which the profile is read again, and a report is repeated. */
 const REFRESH = 10_000;
 
-/** Exchanges what the status shows of other nodes. The protocol does not depend on it. */
+/**
+ * Exchanges the details that the status shows about other nodes. The commit protocol does not depend on these reports.
+ */
 export class NodeReports {
   readonly #options: NodeReportsOptions;
   readonly #received = new Map<NodeId, NodeReport>();
@@ -42,7 +44,7 @@ export class NodeReports {
     this.#received.set(from, report);
   }
 
-  /** Sends what has changed. To be called often. */
+  /** Sends this node's report to each peer that lacks its current contents. Called periodically. */
   publish(): void {
     const now = performance.now();
     if (now - this.#refreshedAt >= REFRESH) this.#refresh(now);

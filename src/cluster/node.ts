@@ -34,25 +34,25 @@ import type { LocalNode, PeerSender } from './ports.ts';
 
 /** The Raft driver, as the cluster node uses it. */
 export interface DecisionLog {
-  /** Appends if this node leads that term; answers the entry's index. */
+  /** Appends an entry and returns its index. Returns undefined unless this node is the leader of `term`. */
   propose(payload: Uint8Array, term: number): LogIndex | undefined;
   receive(from: NodeId, message: Message): void;
-  /** The last entry that is known to be decided, on this node's disk. */
+  /** The last log index that this node has on disk and knows to be decided. */
   readonly decided: LogIndex;
-  /** This node's voice in elections counts from now on. */
+  /** Lets this node vote in elections from now on. */
   counts(): void;
 }
 
 export interface ClusterNodeOptions {
   readonly settings: NodeSettings;
-  /** The last entry of the log on this node's own disk when the run began. */
+  /** The last log index on this node's disk at startup. */
   readonly lastIndex: LogIndex;
   readonly heartbeatInterval: number;
-  /** Keeps, durably, that this node's voice in elections counts. */
+  /** Durably records that this node has its voting right. */
   readonly keepVoice: (founders: Founders | null) => Promise<void>;
-  /** Whether a voter may be let in that asks for it; it asks again. Without: always. */
+  /** Whether to accept a node's request for the voting right; a refused node asks again. The default is to accept. */
   readonly mayLetIn?: (node: NodeId) => boolean;
-  /** Whose votes the decision log counts here. Without: those of all nodes. */
+  /** Returns the voters that this node's Raft counts. The default is all configured nodes. */
   readonly countedVoters?: () => readonly NodeId[];
   readonly log: Logger;
   readonly observer: ClusterObserver;
@@ -60,7 +60,7 @@ export interface ClusterNodeOptions {
   readonly links: PeerSender;
   readonly outcomes: Outcomes;
   readonly donor: Donor;
-  /** A witness has neither data nor clients: it is no member, so its core asks nothing of them. */
+  /** A witness omits `data` and `commits`. It is never a member, so its core emits no effects for them. */
   readonly data?: LocalData;
   readonly commits?: ClientCommits;
   readonly onHandover?: ((from: NodeId, message: HandoverMessage) => void) | undefined;
@@ -76,13 +76,13 @@ interface ClusterObserver {
 }
 
 /**
- * Drives the node core in production: turns what sockets, PostgreSQL and the Raft driver report into its events, and
- * carries out its effects. All decisions are the core's.
+ * Drives the node core in production. It turns input from sockets, PostgreSQL and the Raft driver into events of the
+ * core, and performs the core's effects. The core makes all decisions.
  */
 export class ClusterNode implements LocalNode {
   readonly core: NodeCore;
   readonly clock: HybridClock;
-  /** May come true with every step of the core. */
+  /** Conditions that are checked after every step of the core. */
   readonly conditions = new Conditions();
   readonly #options: ClusterNodeOptions;
   readonly #heard = new Map<NodeId, Beat>();
@@ -91,7 +91,7 @@ export class ClusterNode implements LocalNode {
   #stepping = false;
   #postgresUp = false;
   #ticker: NodeJS.Timeout | undefined;
-  /** For the effect `wake`. */
+  /** The timer for the core's `wake` effect. */
   #alarm: NodeJS.Timeout | undefined;
 
   constructor(options: ClusterNodeOptions) {
@@ -115,7 +115,10 @@ export class ClusterNode implements LocalNode {
     this.#ticker = undefined;
   }
 
-  /** Something else than time and beats: what follows from it is not left to a node that sleeps. */
+  /**
+   * Returns an idle node to the short tick interval. Any event other than a tick or heartbeat may need a prompt
+   * follow-up.
+   */
   #wake(): void {
     const wasAsleep = this.#beats.isAsleep;
     this.#beats.wake();
@@ -124,7 +127,9 @@ export class ClusterNode implements LocalNode {
     this.#ticker = setTimeout(() => this.start(), this.#options.heartbeatInterval);
   }
 
-  /** With the log's heartbeats, so that an idle node wakes up once for both, and sends both in one frame. */
+  /**
+   * Sends a nearly due heartbeat together with Raft's, so that an idle node needs one wakeup and one frame for both.
+   */
   #beatAlong(): void {
     if (this.#ticker === undefined || !this.#beats.isNearlyDue(performance.now())) return;
     clearTimeout(this.#ticker);
@@ -157,13 +162,19 @@ export class ClusterNode implements LocalNode {
     if (this.#beats.isDue(state, now)) links.broadcast({ t: 'beat', clock: this.clock.next(), ...state });
   }
 
-  /** This node's messages reach the peer from now on, which knows nothing of it yet. */
+  /**
+   * Called when the link to a peer is established. The peer lacks this node's state, so the next tick sends a
+   * heartbeat.
+   */
   onLinkUp(peer: NodeId): void {
     this.#beats.forget();
     this.step({ type: 'link-up', peer });
   }
 
-  /** Events that effects bring about at once are taken after the event under way. */
+  /**
+   * Passes an event to the core and performs its effects. Events that those effects raise synchronously are queued, and
+   * run after the current event.
+   */
   step(event: NodeEvent): void {
     if (event.type !== 'tick' && !(event.type === 'message' && event.message.t === 'beat')) this.#wake();
     this.#events.push(event);
@@ -187,7 +198,10 @@ export class ClusterNode implements LocalNode {
     this.conditions.look();
   }
 
-  /** False if Raft refuses: what the same step would append after it must not be tried then. */
+  /**
+   * Appends an entry to the log. Returns false if Raft refuses it; the later appends of the same step must then be
+   * skipped.
+   */
   #append({ command, term, index }: Extract<NodeEffect, { type: 'append' }>): boolean {
     this.#onProposed(command);
     const at = this.#options.raft.propose(encodeCommand(command), term);
@@ -245,7 +259,10 @@ export class ClusterNode implements LocalNode {
 
   // ---- elections
 
-  /** This node's log is known to be its own: it takes part in elections, once its memory counts. */
+  /**
+   * Called when the log is confirmed to be this node's own. The node takes part in elections once it has its voting
+   * right.
+   */
   vote(memory: Memory): void {
     this.step({ type: 'voting', memory });
     const { voiceless } = this.core;
@@ -265,12 +282,12 @@ export class ClusterNode implements LocalNode {
     this.#options.raft.counts();
   }
 
-  /** Other voters whose voice does not count, as they say. */
+  /** The peers whose heartbeats report that they have no voting right. */
   get voiceless(): readonly NodeId[] {
     return [...this.#heard].filter(([, { votes }]) => votes === false).map(([node]) => node);
   }
 
-  /** Why there may be no leader, though enough nodes are there. */
+  /** Explains the lack of a leader if it may be caused by a missing voting right. */
   get voiceProblem(): string | undefined {
     if (this.core.hasLeader) return undefined;
     const own = this.core.voiceless;
@@ -280,7 +297,7 @@ export class ClusterNode implements LocalNode {
     return `node ${others.join(', ')} has a new decision log and cannot vote until a majority of the others admits it`;
   }
 
-  // ---- what the other parts report
+  // ---- events from links, Raft and PostgreSQL
 
   onMessage(from: NodeId, message: PeerMessage): void {
     const { raft, donor, outcomes, data } = this.#options;
@@ -362,7 +379,7 @@ export class ClusterNode implements LocalNode {
     return this.#heard.get(node);
   }
 
-  /** The node has left the cluster for good. */
+  /** Called when a node has been removed from the cluster permanently. */
   forget(node: NodeId): void {
     this.#heard.delete(node);
   }
@@ -383,7 +400,7 @@ export class ClusterNode implements LocalNode {
       if (command?.type === 'unlock' && command.node !== this.#options.settings.self)
         this.#options.commits?.advisoryLocks?.onReleasedElsewhere();
       if (command?.type === 'admit' || command?.type === 'exclude') this.#options.observer.membership(command);
-      // A restart reads the log again.
+      // A restart reads old entries again, so warn only about new exclusions.
       if (command?.type === 'exclude' && entry.index > this.#options.lastIndex)
         this.#options.log.warn({ index: entry.index }, `node ${command.node} was excluded: ${command.reason}`);
     }
@@ -412,8 +429,8 @@ export class ClusterNode implements LocalNode {
   }
 
   /**
-   * Handed to the link: it leaves when this turn of the event loop ends, so a process that dies here has to let that
-   * happen.
+   * Triggers the fault points for sent messages. The link writes at the end of the event-loop iteration, so the fault
+   * point is deferred until the message has left.
    */
   #onSent(message: PeerMessage): void {
     if (message.t === 'announce') setImmediate(faultPoint, 'coordinator.announce.sent');
@@ -430,7 +447,10 @@ export class ClusterNode implements LocalNode {
   }
 }
 
-/** The log keeps entries for long, and these are views into what was received: each would keep all of that alive. */
+/**
+ * Copies the payloads of received log entries. They are views into the receive buffer, and would keep that whole buffer
+ * in memory for as long as the log retains them.
+ */
 function ownEntries(message: Message): Message {
   if (message.type !== 'append' || message.entries.length === 0) return message;
   return {

@@ -16,55 +16,61 @@ import type { BulkMessage, Chunk, CloneMessage, CopyRequest, HistoryMessage, Pee
 
 /** The locks of a transaction that is still running. */
 export interface OpenLocks {
-  /** Without `isComplete`, the records may lack the locks of the last list. */
+  /** Lists the locks. Unless `isComplete` is set, the result may omit locks that an earlier call has returned. */
   list(isComplete: boolean): Promise<LockList>;
 }
 
 /** This node's PostgreSQL, as the cluster node uses it. Results come back as events of the node core. */
 export interface Replica {
-  /** Why PostgreSQL can't be used now, for operators; undefined while it can. */
+  /** The reason why PostgreSQL is unusable, for operators. Undefined while it is usable. */
   readonly problem: string | undefined;
   /** The keys of the coordinated databases. */
   readonly databases: readonly string[];
-  /** COMMIT PREPARED, strictly in the order of the calls. */
+  /** Runs COMMIT PREPARED, strictly in the order of the calls. */
   commit(entry: DueCommit): void;
   apply(gid: Gid, database: string, source: RecordSource): void;
   cancelApply(gid: Gid): void;
   rollbackPrepared(gid: Gid, database: string): void;
-  /** Wait until nothing of this proxy runs there any more, then report what PostgreSQL has. */
+  /**
+   * Waits until none of this proxy's statements runs on the server, then reports its committed index and prepared
+   * transactions.
+   */
   recover(): void;
   /** Aborts the transaction in progress of this backend. Resolves to true if there was one. */
   overruleBackend(pid: number, error: ErrorReport): Promise<boolean>;
   /** Backends that wait for a lock, with their blockers (0: a prepared transaction). Empty while PostgreSQL is down. */
   lockWaits(): Promise<ReadonlyMap<number, readonly number[]>>;
   readonly standIns: Pick<StandIns, 'hold' | 'drop' | 'gidOf'>;
-  /** To be called before the backend's transaction writes. */
+  /** Starts tracking the locks of a backend's transaction. Must be called before the transaction writes. */
   openLocks(database: string, backend: number): OpenLocks;
   lockSchema(database: string): Promise<LockSchema>;
   resolveLocks(migration: Migration): Promise<ResolvedLocks>;
-  /** This proxy's clients whose locks conflict with these. */
+  /** Returns this proxy's clients whose locks conflict with `locks`. */
   tableUsers(database: string, locks: readonly RelationLock[]): Promise<TableUser[]>;
-  /** An own transaction is about to be prepared in this database, whose changes have to be read then. */
+  /** Announces that a local transaction is about to be prepared in this database, and will have to be decoded. */
   expectWrite(database: string): void;
   notificationsOf(database: string): Pick<Notifications, 'holdBack' | 'release' | 'delivery'>;
-  /** A session holds an own transaction, instead of preparing it. */
+  /** Registers an unprepared transaction, which its session keeps open until the outcome is known. */
   hold(gid: Gid, database: string, held: HeldTransaction): void;
-  /** All that a session holds is written: it has to be read while the transaction is in progress. */
+  /**
+   * Flushes the WAL after an unprepared transaction's last write, so that the decoder can read it while it is still
+   * open.
+   */
   showHeld(gid: Gid): void;
-  /** See HeldTransaction.confirm. */
+  /** Calls `isOpen` when PostgreSQL has confirmed that the unprepared transaction is still open. */
   confirmHeld(gid: Gid, isOpen: () => void): void;
-  /** It holds it no more. */
+  /** Unregisters an unprepared transaction that its session no longer keeps open. */
   letGo(gid: Gid): void;
-  /** An own transaction's changes are not needed any more. */
+  /** Discards the spooled changes of a local transaction. */
   release(gid: Gid): void;
-  /** A piece of an own transaction's changes. */
+  /** Reads a piece of a local transaction's changes. */
   readChanges(gid: Gid, offset: number, limit: number): Promise<Pick<Chunk, 'bytes' | 'last'>>;
   /** Reads what was committed after an index, for a node that was away. Rejects if this node cannot supply it. */
   readHistory(
     reader: NodeId,
     request: Extract<PeerMessage, { t: 'history' }>,
   ): Promise<Pick<HistoryMessage, 'pieces' | 'end' | 'after' | 'databases'>>;
-  /** That node did not get an answer: what it was not told is read again. */
+  /** Discards a peer's read position after a reply was lost, so that the next request reads that history again. */
   forgetHistory(reader: NodeId, database: string): void;
 }
 
@@ -72,7 +78,7 @@ export interface Replica {
 export interface LocalNode {
   readonly core: NodeCore;
   readonly clock: HybridClock;
-  /** Why there may be no leader although enough nodes are reachable. */
+  /** Explains the lack of a leader if it may be caused by a missing voting right. */
   readonly voiceProblem: string | undefined;
   step(event: NodeEvent): void;
   onPostgres(event: Extract<NodeEvent, { type: 'postgres-up' | 'postgres-down' }>): void;
@@ -80,7 +86,7 @@ export interface LocalNode {
 
 export interface PeerSender {
   send(to: NodeId, message: PeerMessage): boolean;
-  /** Writes at once, whereas `send` waits for the end of the event loop's turn. */
+  /** Writes to all peers at once, whereas `send` waits for the end of the event-loop iteration. */
   broadcast(message: PeerMessage): void;
   sendBulk(to: NodeId, message: BulkMessage): Promise<boolean>;
 }

@@ -12,15 +12,15 @@ interface Waiting {
 }
 
 /**
- * Large transactions are pulled by the node that replays them, a piece at a time, so neither side holds more than a
- * piece in memory and a slow replay slows down nothing else on the link.
+ * Fetches the changes of large transactions from their origin. The replaying node pulls one piece at a time, so neither
+ * side keeps more than a piece in memory, and a slow replay delays nothing else on the link.
  */
 export class RemoteChanges {
   readonly #waiting = new Map<Gid, Waiting>();
   readonly #send: (to: NodeId, message: PeerMessage) => boolean;
   readonly #timeout: number;
 
-  /** `timeout` in milliseconds: how long one piece may take. */
+  /** `timeout` limits the wait for one piece, in milliseconds. */
   constructor(send: (to: NodeId, message: PeerMessage) => boolean, timeout: number) {
     this.#send = send;
     this.#timeout = timeout;
@@ -55,7 +55,7 @@ export class RemoteChanges {
     waiting.reject(sqlstate === undefined ? new Error(reason) : new PgError(sqlstate, reason));
   }
 
-  /** Nobody reads this transaction any more. */
+  /** Rejects the pending read of a transaction that has ended. */
   drop(gid: Gid): void {
     this.#fail(gid, 'the transaction has ended');
   }

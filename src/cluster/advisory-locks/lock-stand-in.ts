@@ -10,35 +10,36 @@ export interface LockConnection {
   once(event: 'end', listener: () => void): unknown;
 }
 
-/** A backend that waits for what is held here. */
+/** A backend that waits for one of the stand-in's locks. */
 interface LockWaiter extends HeldLock {
   readonly backend: number;
 }
 
 export interface StandInOptions {
   readonly connect: () => Promise<LockConnection>;
-  /** What other nodes' sessions hold in this database, by the log as far as it is read. */
+  /** Returns the locks that other nodes' sessions hold in this database, according to the log entries read so far. */
   readonly elsewhere: () => ReadonlyMap<string, { readonly exclusive: boolean }>;
-  /** The newest entry of the log that concerns advisory locks, and how far its commits are carried out here. */
+  /** Returns the index of the newest log entry that changed advisory locks. */
   readonly changed: () => LogIndex;
+  /** Returns the log index up to which the local PostgreSQL has committed. */
   readonly committed: () => LogIndex;
-  /** Lets the session of this backend wait in the log, too; false where it can't. */
+  /** Queues the waiter's session for the same lock in the decision log. Returns false if that is not possible. */
   readonly enqueue: (waiter: LockWaiter) => boolean;
   readonly log: Logger;
 }
 
 interface Held {
   readonly exclusive: boolean;
-  /** It has been free elsewhere since this entry at the latest. */
+  /** The log index by which the other node had released the lock. Undefined while that node still holds it. */
   freeSince?: LogIndex;
 }
 
-/** Milliseconds for which the connection is kept when there is nothing to hold. */
+/** Milliseconds for which the connection stays open after its last lock is released. */
 const KEPT = 10_000;
 
 const NOBODY: ReadonlySet<string> = new Set();
 
-/** PostgreSQL's limit on the columns of an answer is 1,664. */
+/** Each function call is one column of a SELECT, and PostgreSQL allows at most 1,664 columns. */
 const AT_ONCE = 1000;
 
 /** Backends that wait for one of this connection's locks, in the order in which they will get it. */
@@ -47,21 +48,21 @@ WHERE l.locktype = 'advisory' AND NOT l.granted AND pg_catalog.pg_backend_pid() 
 ORDER BY l.waitstart, l.pid`;
 
 /**
- * Holds in one database of this node's PostgreSQL the advisory locks that sessions of other nodes have in the cluster.
- * Statements that take locks which nobody can foresee, in functions, triggers or for each row, find them taken there,
- * and wait or are told false as on one server.
+ * Holds, in one database of the local PostgreSQL, the advisory locks that belong to sessions of other nodes. The proxy
+ * cannot foresee the locks that a statement takes in a function, in a trigger or for each row. With the stand-in, such
+ * a statement finds those locks taken, and waits or gets false as it would on a single server.
  *
- * It begins with the first such statement. What it lacks for a moment does no harm: whatever such a statement was given
- * is claimed in the decision log before its client is answered.
+ * The stand-in starts to take locks when the first such statement runs. It may safely lag behind the log, because every
+ * lock that such a statement obtains is also requested in the decision log before the client gets a reply.
  */
 export class LockStandIn {
   readonly #options: StandInOptions;
   readonly #held = new Map<string, Held>();
   #connection: Promise<LockConnection> | undefined;
   #last: Promise<void> = Promise.resolve();
-  /** As of this entry all is held that was to be. */
+  /** The log index as of which the stand-in's locks are up to date. */
   #seen = -1;
-  /** Somebody is about to look what has changed. */
+  /** Whether a `sync` is queued and has not started yet. */
   #isDue = false;
   #ending: NodeJS.Timeout | undefined;
 
@@ -73,20 +74,20 @@ export class LockStandIn {
     return this.#held.size === 0;
   }
 
-  /** Whether all that other nodes are known to hold is held here. */
+  /** Whether the stand-in is up to date with the locks that other nodes are known to hold. */
   get isReady(): boolean {
     return this.#seen === this.#options.changed() || (this.isIdle && this.#options.elsewhere().size === 0);
   }
 
   /**
-   * Until all that other nodes hold by now is held here, as far as no session of this node has it at the moment, and
-   * `free` is not.
+   * Brings the stand-in's locks up to date with the log, skipping any lock that a local session holds at the moment.
+   * `grantedKey` names a lock that the log has just granted to a local session; the stand-in releases it without delay.
    */
   settle(free?: string): Promise<void> {
     this.#isDue = true;
     const settled = this.#last.then(() => this.#settle(free));
     this.#last = settled.catch((error: unknown) => {
-      // Claims in the log do without. With the connection the locks are gone, too.
+      // The decision log enforces the locks even without the stand-in. Closing the connection releases its locks.
       this.#options.log.warn({ err: error }, 'could not take the advisory locks of other nodes in PostgreSQL');
       this.#forget();
     });
@@ -109,7 +110,8 @@ export class LockStandIn {
       const isWanted = wanted.get(key)?.exclusive === held.exclusive;
       if (isWanted) delete held.freeSince;
       else held.freeSince ??= index;
-      // Not before all that its holder had committed is to be seen here; and who waits for it gets it in his turn.
+      // Keep a released lock until its last holder's commits are visible on this node. If a backend waits for the lock,
+      // keep it until the log grants it, so that the backend cannot jump the queue.
       if (held.freeSince === undefined || (key !== free && (awaited.has(key) || held.freeSince > committed())))
         continue;
       add(callOf('pg_advisory_unlock', key, held.exclusive), () => this.#held.delete(key));
@@ -136,8 +138,9 @@ export class LockStandIn {
   }
 
   /**
-   * Who waits for another node in PostgreSQL is to wait in the log as well. For each lock the first of them is enough:
-   * those behind him wait for him. Answers for which locks somebody does.
+   * Finds the backends that wait for the stand-in in PostgreSQL, and queues their sessions in the decision log as well.
+   * The first waiter of each lock is enough, because the others wait behind it. Returns the keys that have a queued
+   * waiter.
    */
   async enqueueWaiters(): Promise<ReadonlySet<string>> {
     if (this.isIdle || this.#connection === undefined) return NOBODY;
@@ -149,7 +152,7 @@ export class LockStandIn {
     return found;
   }
 
-  /** The log may be read further, or more of it committed here. */
+  /** Called when this node may have read or committed more log entries. */
   progressed(): void {
     if (this.isIdle || this.#isDue) return;
     const committed = this.#options.committed();
@@ -174,7 +177,7 @@ export class LockStandIn {
     this.#connection = undefined;
     this.#held.clear();
     this.#seen = -1;
-    // It may never have come to be, or have ended.
+    // Errors are harmless here: the connection may have failed to open, or be closed already.
     void connection?.then((one) => one.end()).catch(() => undefined);
   }
 }

@@ -17,40 +17,40 @@ import type { NodeEvent } from '../core/types.ts';
 import { LockStandIn } from './lock-stand-in.ts';
 import type { LockConnection } from './lock-stand-in.ts';
 
-/** By process id; 0 stands for a prepared transaction. */
+/** Maps the process ID of each waiting backend to those of its blockers. Blocker 0 is a prepared transaction. */
 type LockWaits = ReadonlyMap<number, readonly number[]>;
 
 export interface NodeLocksOptions {
-  /** Takes an event of the node core's. */
+  /** Passes an event to the node core. */
   readonly step: (event: NodeEvent) => void;
-  /** Milliseconds on the monotonic clock up to which sessions may go on with what they hold. */
+  /** Returns the time, in monotonic milliseconds, until which this node's sessions may rely on their advisory locks. */
   readonly leaseEnd: () => number;
-  /** Everything that was decided before the call stands at or before the answer. */
+  /** Returns a log index that covers every entry decided before the call. */
   readonly readIndex: () => Promise<LogIndex>;
-  /** Backends that wait for a lock in this node's PostgreSQL, and for whom. */
+  /** Returns the backends that wait for a lock in the local PostgreSQL, with their blockers. */
   readonly lockWaits: () => Promise<LockWaits>;
-  /** To a database of this node's PostgreSQL. */
+  /** Connects to a database of the local PostgreSQL. */
   readonly connect: (database: string) => Promise<LockConnection>;
-  /** What sessions of other nodes hold, by name. */
+  /** Returns the locks that sessions of other nodes hold, keyed by `database:key`. */
   readonly elsewhere: () => ReadonlyMap<string, { readonly exclusive: boolean }>;
-  /** See StandInOptions. */
+  /** Returns the index of the newest log entry that changed advisory locks. */
   readonly changed: () => LogIndex;
   readonly committed: () => LogIndex;
   readonly log: Logger;
 }
 
-/** Milliseconds after which it is asked again whether a statement waits for a lock of another node. */
+/** Milliseconds between the checks for statements that wait for another node's lock. The last value repeats. */
 const WAIT_CHECKS = [20, 50, 100, 250];
 
 /**
- * Joins the sessions of this node with the core's part for advisory locks (lock-agent.ts): numbers them, times their
- * waits, asks for the read index that their lease rests on, and looks whether a wait stands in a circle that goes
- * through PostgreSQL.
+ * Connects this node's sessions to the core's agent for advisory locks (lock-agent.ts). It numbers the sessions,
+ * enforces their timeouts, and fetches the read index that renews the lease on their locks. It also reports waits
+ * inside PostgreSQL, which can be part of a deadlock with advisory locks.
  */
 export class NodeLocks implements ClusterLocks {
   readonly #options: NodeLocksOptions;
   readonly #sessions = new Map<number, Session>();
-  /** By database. */
+  /** The stand-in of each database. */
   readonly #standIns = new Map<string, LockStandIn>();
   #number = 0;
   #releasedElsewhere = 0;
@@ -99,7 +99,7 @@ export class NodeLocks implements ClusterLocks {
   }
 
   #tell(number: number, answer: LockAnswer): void {
-    // The core may have been told the time long ago, where the process was paused.
+    // Check the grant's expiry against the current time: if the process was paused, the core's time is stale.
     if (answer.type === 'granted' && performance.now() >= answer.until)
       this.#options.step({ type: 'lock-late', session: number });
     else this.#sessions.get(number)?.answer(answer);
@@ -110,7 +110,10 @@ export class NodeLocks implements ClusterLocks {
     return [...this.#sessions.values()].some((session) => session.waits && session.backend === backend);
   }
 
-  /** A backend waits for the lock that it has asked for, and a lock waits for the backends that hold it. */
+  /**
+   * Yields the edges of the wait-for graph: from a backend to the lock that it has requested, and from a requested lock
+   * to the backends that hold it in a conflicting mode.
+   */
   *waits(): Iterable<readonly [waiter: number | string, holder: number | string]> {
     for (const { backend, awaited, held } of this.#sessions.values()) {
       if (awaited !== undefined) yield [backend, awaited];
@@ -118,12 +121,12 @@ export class NodeLocks implements ClusterLocks {
     }
   }
 
-  /** The log says that a session of another node has let go of locks. */
+  /** Called for each log entry in which a session of another node releases locks. */
   onReleasedElsewhere(): void {
     this.#releasedElsewhere += 1;
   }
 
-  /** The log may be read further, or more of it committed here. */
+  /** Called when this node may have read or committed more log entries. */
   progressed(): void {
     for (const standIn of this.#standIns.values()) standIn.progressed();
   }
@@ -157,8 +160,8 @@ export class NodeLocks implements ClusterLocks {
   }
 
   /**
-   * Of statements that take locks of their own accord, who waits in PostgreSQL for another node is to wait in the log,
-   * too.
+   * Polls for backends that wait for a stand-in in PostgreSQL, and queues their sessions in the decision log as well.
+   * Polling continues while any statement runs that may take unforeseen locks.
    */
   #checkWaits(count: number): void {
     if (this.#checks !== undefined) return;
@@ -167,7 +170,7 @@ export class NodeLocks implements ClusterLocks {
         const checks = [...this.#standIns.values()].map((standIn) => this.#enqueueWaiters(standIn));
         void Promise.all(checks).then(() => {
           this.#checks = undefined;
-          // Also for one that has begun meanwhile, and found this under way.
+          // This also covers a statement that began during the check, and so could not start a timer of its own.
           if ([...this.#sessions.values()].some(({ runsUnforeseen }) => runsUnforeseen)) this.#checkWaits(count + 1);
         });
       },
@@ -184,14 +187,14 @@ export class NodeLocks implements ClusterLocks {
   }
 
   async #confirm(sentAt: number): Promise<void> {
-    // It is asked again and again; without an answer the lease runs out.
+    // A failure needs no handling: the core asks periodically, and the lease expires if no request succeeds.
     const index = await this.#options.readIndex().catch(() => undefined);
     if (index !== undefined) this.#options.step({ type: 'locks-confirmed', sentAt, index });
   }
 
   /**
-   * Who waits in PostgreSQL for sessions that wait for an advisory lock: whether that closes a circle is seen in the
-   * log.
+   * For each session that waits for an advisory lock, reports which other sessions it blocks in PostgreSQL. The
+   * decision log uses these edges to detect deadlocks.
    */
   async #look(): Promise<void> {
     if (this.#looking) return;
@@ -219,38 +222,41 @@ export class NodeLocks implements ClusterLocks {
 interface SessionParts {
   readonly request: (request: LockRequest) => void;
   readonly isSure: () => boolean;
-  /** Its wait has lasted for deadlock_timeout, or that again. */
+  /** Called each time the session has waited for another deadlock_timeout. */
   readonly overdue: () => void;
   readonly closed: () => void;
   readonly committed: () => LogIndex;
   readonly standIn: () => LockStandIn;
-  /** Gives UnforeseenLocks.isContested, counting from now. */
+  /** Returns a function that reports whether another node has held any advisory lock since this call. */
   readonly watchOthers: () => () => boolean;
-  /** It runs a statement that may wait in PostgreSQL for another node. */
+  /** Called when the session starts a statement that may wait for a stand-in in PostgreSQL. */
   readonly checkWaits: () => void;
 }
 
-/** Of a statement that PostgreSQL itself watches over. */
+/**
+ * The timeouts for a statement that takes its locks inside PostgreSQL, which enforces the session's timeouts itself.
+ */
 const NO_LIMITS = { lockTimeout: 0, statementTimeout: 0 };
-/** As PostgreSQL's default. */
+/** PostgreSQL's default deadlock_timeout, in milliseconds. */
 const DEADLOCK_TIMEOUT = 1000;
 /**
- * The same for a claim. Another session of this node may have been given the lock by the log, while PostgreSQL had
- * given it to the one that claims it: each waits for the other.
+ * The deadlock timeout, in milliseconds, when a session asks the log for a lock that PostgreSQL has already granted it.
+ * The log may have granted that lock to another local session, and the two sessions then wait for each other.
  */
 const CLAIM_PATIENCE = 100;
 
+/** The advisory locks of one client session, and its pending request. */
 class Session implements LockSession {
   readonly number: number;
-  /** Process id of its server connection, once it has asked for a lock. */
+  /** The process ID of the session's backend, or 0 before its first lock request. */
   backend = 0;
-  /** For each lock that it holds, the requests that conflict with it. */
+  /** For each lock that the session holds, the names of the requests that conflict with that lock. */
   readonly held = new Map<string, readonly string[]>();
   readonly #database: string;
   readonly #lost: (error: PgError) => void;
   readonly #parts: SessionParts;
   #wait: Wait | undefined;
-  /** What it waits for. */
+  /** The lock of the session's current request. */
   #asked: HeldLock | undefined;
   #unforeseen: UnforeseenOptions | undefined;
 
@@ -265,7 +271,7 @@ class Session implements LockSession {
     return this.#parts.isSure();
   }
 
-  /** For an advisory lock. */
+  /** Whether the session waits for an advisory lock. */
   get waits(): boolean {
     return this.#wait !== undefined && this.#wait.result === undefined;
   }
@@ -331,8 +337,8 @@ class Session implements LockSession {
   }
 
   /**
-   * Its statement waits in PostgreSQL for another node: from now on in the log, too, so that it gets the lock in its
-   * turn.
+   * Requests in the decision log a lock for which the running statement waits in PostgreSQL, so that the session gets a
+   * place in the cluster's queue. Returns false if no statement with unforeseen locks is running.
    */
   enqueue(lock: HeldLock): boolean {
     const { took, failed, backend } = this.#unforeseen ?? {};
@@ -346,7 +352,7 @@ class Session implements LockSession {
     return true;
   }
 
-  /** The statement does not wait any more, if it did. */
+  /** Stops tracking the statement with unforeseen locks, and withdraws its pending request, if any. */
   #stopWaiting(): void {
     if (this.#unforeseen === undefined) return;
     this.#unforeseen = undefined;
@@ -384,7 +390,8 @@ class Session implements LockSession {
   }
 
   /**
-   * Nobody stands in for another node's session in this PostgreSQL, which may have had the lock that this one is given.
+   * Whether the database's stand-in holds no locks. Otherwise it may still hold the lock that the log has just granted
+   * to this session.
    */
   get isFreeHere(): boolean {
     return this.#parts.standIn().isIdle;
@@ -411,7 +418,7 @@ class Session implements LockSession {
   }
 }
 
-/** Backends that wait for this one, or for others that do. */
+/** Returns the backends that wait for `backend`, directly or indirectly. */
 function waitersFor(backend: number, waits: LockWaits): ReadonlySet<number> {
   const found = new Set<number>();
   const next = [backend];
@@ -425,11 +432,11 @@ function waitersFor(backend: number, waits: LockWaits): ReadonlySet<number> {
   return found;
 }
 
-/** PostgreSQL's words. */
+/** These two errors use PostgreSQL's wording. */
 const LOCK_TIMEOUT = new PgError('55P03', 'canceling statement due to lock timeout');
 const STATEMENT_TIMEOUT = new PgError('57014', 'canceling statement due to statement timeout');
 
-/** The longest that a timer takes. */
+/** The longest delay that a Node.js timer supports, in milliseconds. */
 const LONGEST = 2 ** 31 - 1;
 
 class Wait implements LockWait {
@@ -454,7 +461,7 @@ class Wait implements LockWait {
     this.#timers.push(setTimeout(() => this.cancel(error), Math.min(milliseconds, LONGEST)));
   }
 
-  /** Calls back again and again until it is over. */
+  /** Calls `overdue` at the given interval until the wait ends. */
   watch(milliseconds: number, overdue: () => void): void {
     this.#watch = setInterval(overdue, Math.min(milliseconds, LONGEST));
   }
@@ -466,7 +473,7 @@ class Wait implements LockWait {
     this.#wake();
   }
 
-  /** Nobody is interested any more. */
+  /** Stops the timers, without setting a result or waking the session. */
   abandon(): void {
     for (const timer of this.#timers) clearTimeout(timer);
     clearInterval(this.#watch);

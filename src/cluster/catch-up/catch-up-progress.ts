@@ -1,15 +1,12 @@
-/** How a node gets on with catching up, as status, log and metrics show it. */
+/** The progress of a catch-up, as shown in the status, the log and the metrics. */
 export interface Progress {
-  /** Entries of the log that this node has yet to commit, and those committed since it began to catch up. */
+  /** The log entries that this node has yet to commit. `done` counts the entries committed since the catch-up began. */
   readonly remaining: number;
   readonly done: number;
-  /** Bytes of changes read from donors since then. */
+  /** Bytes of changes read from donors since the catch-up began. */
   readonly bytes: number;
   readonly entriesPerSecond: number;
-  /**
-   * Until it has caught up with what is decided by now, at the rate by which the distance shrinks; null while that is
-   * unknown.
-   */
+  /** The remaining time, estimated from the rate at which the lag shrinks. Null unless the lag is shrinking. */
   readonly secondsLeft: number | null;
 }
 
@@ -23,23 +20,25 @@ export interface Position {
   /** Monotonic milliseconds. */
   readonly now: number;
   readonly isMember: boolean;
-  /** Log indexes: the last that is decided, and the last that is committed here. */
+  /** The index of the last decided log entry. `committed` is that of the last entry committed on this node. */
   readonly decided: number;
   readonly committed: number;
   /** Bytes read from donors since the program started. */
   readonly bytes: number;
 }
 
-/** Milliseconds over which rates are taken. */
+/** Milliseconds over which rates are averaged. */
 const WINDOW = 10_000;
 
-/** Watches a node from its return until it is a member again. */
+/** Measures the progress of a returning node until it is a member again. */
 export class CatchUpProgress {
   #begun: Position | undefined;
   #samples: Sample[] = [];
   #latest: Position | undefined;
 
-  /** To be called at regular intervals. True when it has just come to its end. */
+  /**
+   * Records a sample; call it at regular intervals. Returns true if the catch-up has ended since the previous sample.
+   */
   sample(position: Position): boolean {
     this.#latest = position;
     const { now, isMember, decided, committed } = position;
@@ -55,7 +54,7 @@ export class CatchUpProgress {
     return false;
   }
 
-  /** Undefined when there is nothing to catch up with. */
+  /** Undefined when no catch-up is in progress. */
   get progress(): Progress | undefined {
     const [begun, latest] = [this.#begun, this.#latest];
     const [first, last] = [this.#samples.at(0), this.#samples.at(-1)];

@@ -1,10 +1,10 @@
 import type { NodeId } from '../../runtime/ids.ts';
 
-/** What this node needs of some database is in nobody's history any more, as far as they have said. */
+/** The state in which no donor has supplied the history that this node needs, and some report having discarded it. */
 export interface Hopeless {
-  /** Those that said that their history begins later. */
+  /** The donors that reported that their history begins after the needed index. */
   readonly gone: ReadonlySet<NodeId>;
-  /** Monotonic milliseconds. */
+  /** The time of the first such report, in monotonic milliseconds. */
   readonly since: number;
 }
 
@@ -14,15 +14,15 @@ interface Trouble {
 }
 
 /**
- * Why a node gets on no further with catching up, by what it needs: a database's history may be gone while that of
- * another is read all the time, and how long it has been gone counts.
+ * Tracks why a catch-up is stalled. Each database has its own record, so that successful reads of one database do not
+ * reset the time for which another database's history has been unavailable.
  */
 export class CatchUpTroubles {
   readonly #troubles = new Map<string, Trouble>();
   readonly #now: () => number;
   readonly #changed: (isHopeless: boolean) => void;
 
-  /** `now`: monotonic milliseconds. `changed` is called when `hopeless` comes to be or is over. */
+  /** `now` returns monotonic milliseconds. `changed` is called when `lostHistory` becomes defined or undefined. */
   constructor(now: () => number, changed: (isHopeless: boolean) => void) {
     this.#now = now;
     this.#changed = changed;
@@ -32,13 +32,16 @@ export class CatchUpTroubles {
     return this.#troubles.values().next().value?.problem;
   }
 
-  /** What has been so for longest. */
+  /** The history that has been unavailable for the longest time. */
   get hopeless(): Hopeless | undefined {
     const all = [...this.#troubles.values()].flatMap(({ hopeless }) => (hopeless === undefined ? [] : [hopeless]));
     return all.sort((a, b) => a.since - b.since).at(0);
   }
 
-  /** `gone` is empty where donors could not be asked. True if this problem is news. */
+  /**
+   * Records a failed read, and returns true if the problem differs from the previous problem. `gone` lists the donors
+   * that have discarded the history; it is empty if the donors were unreachable.
+   */
   failed(what: string, problem: string, gone: ReadonlySet<NodeId>): boolean {
     const known = this.#troubles.get(what);
     const hopeless = gone.size > 0 ? { gone, since: known?.hopeless?.since ?? this.#now() } : known?.hopeless;
@@ -46,7 +49,7 @@ export class CatchUpTroubles {
     return known?.problem !== problem;
   }
 
-  /** A donor has helped, or nothing of it is needed any more. */
+  /** Clears a problem, because a donor has supplied the history or the history is no longer needed. */
   over(what: string): void {
     if (this.#troubles.has(what)) this.#change(() => this.#troubles.delete(what));
   }

@@ -9,7 +9,7 @@ import type { Logger } from '../../runtime/log.ts';
 import { DroppedDatabase, NoDonor, type HistoryClient } from './history-client.ts';
 import { CatchUpTroubles, type Hopeless } from './catch-up-troubles.ts';
 
-/** Keeps what was read and waits to be replayed; see replication/decode/spool.ts. */
+/** Stores fetched transactions until they are replayed; see replication/decode/spool.ts. */
 interface CatchUpSpool {
   begin(key: Gid): void;
   append(key: Gid, bytes: Buffer): boolean;
@@ -20,32 +20,36 @@ interface CatchUpSpool {
 }
 
 export interface CatchUpOptions {
-  /** Those that this node has, by what the log calls them. */
+  /** Returns the keys of this node's databases. */
   readonly databases: () => readonly string[];
   /**
-   * The configuration does not name this database any more, and nobody keeps its history: what the log has of it is
-   * passed over. Resolves when it is noted down that the database has stayed behind.
+   * Resolves to true if the configuration no longer lists the database. No node keeps its history then, so its log
+   * entries are skipped. The skip is recorded before the promise resolves, because it leaves the database out of date.
    */
   readonly leaveOut: (database: string) => Promise<boolean>;
   /**
-   * The database was dropped on the other nodes, so it will be here: until then it lacks something. Resolves when that
-   * is noted down.
+   * Records that a database is incomplete on this node. The other nodes have dropped it, so its transactions are
+   * skipped until this node drops it too.
    */
   readonly isDropped: (database: string) => Promise<void>;
   readonly history: HistoryClient;
   readonly spool: CatchUpSpool;
   readonly log: Logger;
-  /** How far this node's PostgreSQL has committed. */
+  /** Returns the log index up to which the local PostgreSQL has committed. */
   readonly committed: () => LogIndex;
   readonly apply: (gid: Gid, database: string, source: RecordSource) => void;
   /**
-   * This database has a job to be done, whose end stands further on in the log. The job waits for whatever is prepared
-   * beside it; so nothing may be that can be committed only behind that end.
+   * Whether the database's transactions must be replayed strictly in log order, because it has a pending job whose end
+   * is later in the log. The job waits for all prepared transactions, so it would deadlock with a prepared transaction
+   * that can commit only after the job's end.
    */
   readonly inOrder: (database: string) => boolean;
   readonly caughtUp: (gid: Gid, index: LogIndex, database: string) => void;
   readonly gapFilled: (from: LogIndex, to: LogIndex, entries: readonly DecidedCommit[]) => void;
-  /** Whether what this node needs is gone from the others' histories has changed. */
+  /**
+   * Called with true when the donors have discarded history that this node needs, and with false when that problem
+   * ends.
+   */
   readonly hopeless: (isSo: boolean) => void;
 }
 
@@ -57,27 +61,32 @@ interface Available {
 
 interface Wanted {
   readonly gid: Gid;
-  /** Of a group. */
+  /** The transactions of the group, if `gid` names a group. */
   readonly members: readonly Gid[] | undefined;
   readonly database: string;
-  /** It has failed at a CHECK, which replay may leave out only for the next transaction to be committed. */
+  /**
+   * Set after the replay has violated a CHECK constraint. The retry waits until the transaction is the next to commit,
+   * because only then may a replay waive the constraint.
+   */
   awaitsTurn?: true;
 }
 
-/** Where the reading of a database goes on. */
+/** The read position in one database's history. */
 interface Cursor {
   after: LogIndex;
-  /** When it last did, in monotonic milliseconds. */
+  /** The time of the last successful read, in monotonic milliseconds. */
   at: number;
-  /** The donor is to begin at `after`, whatever it has given out: not all of that is here. */
+  /** Whether the donor must restart at `after`, because this node may lack some of the data already sent. */
   fresh: boolean;
-  /** The transaction whose last part is still to come, and how many bytes of it are here. */
+  /** The transaction that is only partly received, and the number of its bytes received so far. */
   partial: { readonly key: Gid; length: number } | undefined;
 }
 
-/** Bytes of one answer; transactions read ahead of their turn; pauses, in milliseconds. */
+/** The approximate size of one reply of a donor, in bytes. */
 const ANSWER_SIZE = 1024 * 1024;
+/** Reading pauses when more than this many fetched transactions wait to be replayed. */
 const READ_AHEAD = 1000;
+/** The following three durations are in milliseconds. */
 const IN_ORDER_DELAY = 3;
 const RETRY_DELAY = 500;
 const STALE_AFTER = 10_000;
@@ -86,9 +95,9 @@ const STALE_AFTER = 10_000;
 const IO_ERROR = '58030';
 
 /**
- * Brings in what the others committed without this node: reads a donor's history, and replays each transaction when
- * the core asks for it, which it does as soon as all that the transaction depends on is committed. So independent
- * transactions are replayed in parallel, and the commits still run in log order.
+ * Applies the transactions that the cluster committed without this node. It reads a donor's history, and replays each
+ * transaction when the core requests it, which is as soon as the transaction's dependencies are committed. Independent
+ * transactions are therefore replayed in parallel, while the commits still run in log order.
  */
 export class CatchUp {
   readonly #options: CatchUpOptions;
@@ -109,12 +118,12 @@ export class CatchUp {
     this.#troubles = new CatchUpTroubles(() => performance.now(), options.hopeless);
   }
 
-  /** Why no donor can help, while that is so. */
+  /** The reason why no donor can supply the history, if the catch-up is stalled. */
   get problem(): string | undefined {
     return this.#troubles.problem;
   }
 
-  /** Donors have said that what this node needs is not in their history any more; undefined while one of them helps. */
+  /** Defined while no donor supplies the history that this node needs, and some report having discarded it. */
   get hopeless(): Hopeless | undefined {
     return this.#troubles.hopeless;
   }
@@ -124,14 +133,20 @@ export class CatchUp {
     return this.#bytesRead;
   }
 
-  /** The log commits this, everything it depends on is committed here, and it is not prepared here. */
+  /**
+   * Requests the replay of a decided transaction that is not prepared on this node. Its dependencies must already be
+   * committed here.
+   */
   need({ index, gid, members, database }: Pick<DecidedCommit, 'index' | 'gid' | 'members' | 'database'>): void {
     this.#wanted.set(index, { gid, members, database });
     this.#tryApply(index);
     this.#read(database);
   }
 
-  /** What nobody needs is committed as a transaction that does nothing, so that this node gets past it. */
+  /**
+   * Replays the database's requested transactions as empty transactions, so that this node can commit past their log
+   * entries.
+   */
   #passOver(database: string, upTo: LogIndex): void {
     for (const [index, wanted] of this.#wanted) {
       if (wanted.database !== database || index > upTo || this.#available.has(index)) continue;
@@ -140,12 +155,12 @@ export class CatchUp {
     }
   }
 
-  /** Nobody asks for it any more. */
+  /** Cancels the request for a transaction. */
   drop(gid: Gid): void {
     for (const [index, wanted] of this.#wanted) if (wanted.gid === gid) this.#wanted.delete(index);
   }
 
-  /** True when the replay was one of catch-up's. */
+  /** Handles the result of a replay. Returns false if the replay was not part of the catch-up. */
   onApplied(gid: Gid, error: ErrorReport | undefined): boolean {
     const index = this.#applying.get(gid);
     if (index === undefined) return false;
@@ -164,7 +179,7 @@ export class CatchUp {
       wanted.awaitsTurn = true;
       this.#postpone();
     } else {
-      // A deadlock, or a lock that somebody has to be talked out of; anything else will be told again and again.
+      // A deadlock or a lock conflict passes, so retry. Any other error is logged again at every attempt.
       this.#options.log.warn({ gid, index, error }, 'could not replay a committed transaction; retrying');
       setTimeout(() => this.#tryApply(index), error.sqlstate === '40P01' ? 0 : RETRY_DELAY);
     }
@@ -195,7 +210,7 @@ export class CatchUp {
     this.#options.apply(wanted.gid, wanted.database, { ...source, isDecided: true, isNext });
   }
 
-  /** Until what comes before is committed. */
+  /** Schedules another attempt for the transactions that wait for their predecessors to commit. */
   #postpone(): void {
     this.#postponed ??= setTimeout(() => {
       this.#postponed = undefined;
@@ -215,14 +230,14 @@ export class CatchUp {
     return false;
   }
 
-  /** Something that is wanted of this database has not been read yet. */
+  /** Whether a requested transaction of this database has not been read yet. */
   #isMissing(database: string): boolean {
     for (const [index, wanted] of this.#wanted)
       if (wanted.database === database && !this.#available.has(index)) return true;
     return false;
   }
 
-  /** Reads the database's history for as long as something of it is wanted. */
+  /** Reads the database's history for as long as any of its transactions is requested. */
   #read(database: string): void {
     if (this.#running.has(database) || this.#stopped) return;
     this.#running.add(database);
@@ -244,8 +259,9 @@ export class CatchUp {
         await pause(RETRY_DELAY);
         continue;
       }
-      // Of all databases together. Their transactions are committed in one order: while the next one is still to be
-      // read, none of the others' gets out of the way.
+      // The read-ahead limit is shared by all databases, so a database that lacks a requested transaction must ignore
+      // it. All commits run in one order, and the transactions that fill the limit may be waiting for the missing
+      // transaction.
       if (this.#available.size > READ_AHEAD && !this.#isMissing(database)) {
         await pause(RETRY_DELAY / 10);
         continue;
@@ -267,7 +283,7 @@ export class CatchUp {
         for (const piece of pieces) await this.#take(database, piece, cursor);
         cursor.at = performance.now();
         this.#troubles.over(database);
-        // Everything that was read may be on its way to being replayed: asking again at once would only spin.
+        // The donor has nothing new. Pause, or the loop would spin while the fetched transactions are replayed.
         if (pieces.length === 0) await pause(RETRY_DELAY / 10);
       } catch (error) {
         if (error instanceof DroppedDatabase) {
@@ -284,7 +300,7 @@ export class CatchUp {
     this.#troubles.over(database);
   }
 
-  /** Tried again and again: each reason is told once. */
+  /** Records a failed read. Reads are retried indefinitely, so a reason is logged only when it changes. */
   #fail(needed: string, what: string, where: object, error: Error): void {
     const problem = `${what}: ${error.message}`;
     const gone = error instanceof NoDonor ? error.gone : new Set<NodeId>();
@@ -316,7 +332,7 @@ export class CatchUp {
     if (!piece.last) return;
     if (isNeeded) {
       const data = spool.complete(key);
-      // A disk that failed is found out before the transaction counts as read: then it is read again.
+      // Wait for the spool's writes before the transaction counts as read, so that it is read again after a disk error.
       if (data === undefined) await spool.settled(key);
       cursor.partial = undefined;
       this.#available.set(index, { key, gid: piece.gid ?? '', data });
@@ -326,8 +342,8 @@ export class CatchUp {
   }
 
   /**
-   * Throws when it does not follow what is here: whole records may be missing in between, and nothing else would show
-   * that.
+   * Appends a piece to the spool. Throws if the piece does not continue the bytes received so far: whole records could
+   * be missing, and no other check would detect that.
    */
   async #keep(key: Gid, { index, offset, bytes }: HistoryPiece, cursor: Cursor): Promise<void> {
     const { spool } = this.#options;
@@ -375,7 +391,7 @@ export class CatchUp {
     }
   }
 
-  /** Those of this node, and those that were created without it. */
+  /** Returns the keys of this node's databases, and of the databases created while it was away. */
   async #databasesSince(after: LogIndex): Promise<readonly string[]> {
     const own = this.#options.databases();
     const question = { database: own[0], after, limit: 1, headersOnly: true, fresh: true };
@@ -392,14 +408,15 @@ export class CatchUp {
     const entries = new Map<LogIndex, Omit<DecidedCommit, 'dependsOn'>>();
     let after = from;
     let fresh = true;
-    // The donor may not have committed all of it yet, or not in the order of the log.
+    // Poll until the donor reaches `to`. It may not have committed all entries yet, and may commit them out of log
+    // order.
     while (after < to && !this.#stopped) {
       const answer = await history
         .read({ database, after, limit: ANSWER_SIZE, headersOnly: true, fresh })
         .catch((error: unknown) => {
           if (!(error instanceof DroppedDatabase)) throw error;
         });
-      // What was committed in it commits nothing any more.
+      // The database was dropped, so its transactions are not needed.
       if (answer === undefined) return [];
       fresh = false;
       const { pieces } = answer;
@@ -432,20 +449,24 @@ export class CatchUp {
     this.#stopped = true;
   }
 
-  /** This node's PostgreSQL is looked at anew: what was wanted is asked for again. */
+  /**
+   * Forgets all requests, before the state of the local PostgreSQL is read again. The core then repeats its requests.
+   */
   reset(): void {
     this.#wanted.clear();
-    // What was lost with a connection gives no result. Any other comes before PostgreSQL has been looked at, while the
-    // core knows of no such replay.
+    // A replay that lost its connection never reports a result. Any other replay reports before the recovery ends,
+    // while the core does not know the transaction.
     this.#applying.clear();
     this.#troubles.clear();
   }
 }
 
-/** What is needed when the log itself was compacted, beside the databases by name: no database has an empty one. */
+/**
+ * The key under which a failure of `fillGap` is recorded. The other keys are those of databases, which are never empty.
+ */
 const GAP = '';
 
-/** As a name for a file, too. */
+/** Returns the spool key of a fetched transaction. The key must also be valid as a file name. */
 const keyOf = (database: string, index: LogIndex): Gid => `history-${encodeURIComponent(database)}-${index}` as Gid;
 
 const NOTHING = new Uint8Array(0);

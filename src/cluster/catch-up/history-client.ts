@@ -8,14 +8,14 @@ interface HistoryQuestion {
   readonly after: LogIndex;
   readonly limit: number;
   readonly headersOnly: boolean;
-  /** Nothing of earlier answers is kept beyond `after`. */
+  /** Whether the donor must restart at `after`, instead of continuing after its previous reply. */
   readonly fresh: boolean;
 }
 
-/** No donor can help now. */
+/** No donor can supply the requested history at the moment. */
 export class NoDonor extends Error {
   override readonly name = 'NoDonor';
-  /** Those that said that their history begins after what was asked for. */
+  /** The donors that reported that their history begins after the requested index. */
   readonly gone: ReadonlySet<NodeId>;
 
   constructor(message: string, gone: ReadonlySet<NodeId>) {
@@ -24,7 +24,7 @@ export class NoDonor extends Error {
   }
 }
 
-/** The database does not exist any more: what was committed in it up to an entry is of no use to anybody. */
+/** The database has been dropped, so its transactions up to log index `upTo` are not needed. */
 export class DroppedDatabase extends Error {
   override readonly name = 'DroppedDatabase';
   readonly upTo: LogIndex;
@@ -46,18 +46,18 @@ interface Pending {
   readonly timer: NodeJS.Timeout;
 }
 
-/** Asks donors for their history, one question at a time; stays with a donor for as long as it answers. */
+/** Requests history from donors, one request at a time. It keeps using a donor for as long as that donor replies. */
 export class HistoryClient {
   readonly #send: (to: NodeId, message: PeerMessage) => boolean;
-  /** Peers that can be asked, the best first. */
+  /** Returns the possible donors, in order of preference. */
   readonly #donors: () => readonly NodeId[];
   readonly #timeout: number;
   readonly #pending = new Map<number, Pending>();
-  /** Who gave the last answer, by database: a reading at a donor goes on where it stopped. */
+  /** The donor that last replied, for each database. That donor can continue reading where it stopped. */
   readonly #current = new Map<string, NodeId>();
   #id = 0;
 
-  /** `timeout` in milliseconds for one answer. */
+  /** `timeout` limits the wait for one reply, in milliseconds. */
   constructor(options: {
     send: (to: NodeId, message: PeerMessage) => boolean;
     donors: () => readonly NodeId[];
@@ -69,7 +69,8 @@ export class HistoryClient {
   }
 
   /**
-   * Rejects with NoDonor and every donor's reason when none can help, and with DroppedDatabase as soon as one says so.
+   * Tries the donors in order. Rejects with NoDonor, which lists each donor's reason, if all fail. Rejects with
+   * DroppedDatabase as soon as a donor reports that the database was dropped.
    */
   async read(request: HistoryQuestion): Promise<HistoryPart> {
     const current = this.#current.get(request.database);
@@ -85,7 +86,7 @@ export class HistoryClient {
         this.#current.set(request.database, donor);
         return answer;
       } catch (error) {
-        // It may have answered, too late or on a link that broke: that is not to be taken for read.
+        // The donor may have sent a reply that was late or lost, so the next request must be `fresh`.
         this.#current.delete(request.database);
         if (error instanceof DroppedDatabase) throw error;
         if (error instanceof Gone) gone.add(donor);
@@ -107,7 +108,7 @@ export class HistoryClient {
     this.#current.delete(database);
   }
 
-  /** Whether a donor says that the database does not exist any more. */
+  /** Whether a donor reports that the database has been dropped. */
   async isDropped(database: string, after: LogIndex): Promise<boolean> {
     try {
       await this.read({ database, after, limit: 1, headersOnly: true, fresh: true });

@@ -23,27 +23,27 @@ import { ReadBarrier } from './read-barrier.ts';
 import { LeaseTickets, type LeaseObserver } from '../lease/lease-tickets.ts';
 import { NodeLocks } from '../advisory-locks/node-locks.ts';
 
-/** What concerns reads may change at any time. */
+/** The options for reads can change at any time, so their values must not be cached. */
 export interface ClientCommitsOptions {
-  /** Asked for later: the two know each other. */
+  /** Returns the cluster node. This is a function because the node and ClientCommits refer to each other. */
   readonly node: () => LocalNode;
   readonly self: NodeId;
-  /** All that hold data. */
+  /** All nodes that store data, which excludes witnesses. */
   readonly nodes: readonly NodeId[];
   readonly cluster: string;
-  /** Whether a node that is no member refuses reads as well. */
+  /** Whether the node also refuses reads while it is not a member. */
   readonly refuseReads: boolean;
   readonly readLevel: ReadLevel;
   readonly usualLevel: CommitLevel;
-  /** See Lease.isDefault. */
+  /** Whether sessions use the write lease by default. */
   readonly usesLease: boolean;
-  /** Milliseconds that a read may wait for what it must see. */
+  /** Milliseconds that a read may wait for the commits that it must see. */
   readonly readTimeout: number;
-  /** Connects to a database of this node's PostgreSQL for advisory locks; undefined where they are each node's own. */
+  /** Opens a local connection for advisory locks. Undefined if advisory locks are not coordinated between nodes. */
   readonly lockConnection: ((database: string) => Promise<LockConnection>) | undefined;
-  /** The name that a database has now, by what the log calls it. */
+  /** Returns the current name of a database, given its key in the log. */
   readonly nameOf: (database: string) => string;
-  /** How long a client that lost a conflict may wait for its turn to try again, in milliseconds. */
+  /** Milliseconds that a client that lost a conflict may wait in the retry queue. */
   readonly retryPatience: number;
   readonly replica: Pick<
     Replica,
@@ -65,28 +65,28 @@ export interface ClientCommitsOptions {
   readonly links: Pick<PeerSender, 'send'>;
   readonly catchUp: Pick<CatchUp, 'problem'>;
   readonly outcomes: Outcomes;
-  /** See Commits. */
+  /** Implements `Commits.overview`. */
   readonly overview: () => object;
   readonly log: Logger;
   readonly observer: CommitObserver;
 }
 
-/** Who had to give way; see CONFLICTS in admin/metrics.ts. */
+/** The kinds of conflict, by which side lost; see CONFLICTS in admin/metrics.ts. */
 type Conflict = 'client_aborted' | 'prepared_aborted' | 'replay_refused' | 'replay_deadlock' | 'constraint';
 
 /** Hooks for metrics. */
 export interface CommitObserver {
   finished(outcome: 'committed' | 'aborted' | 'unknown', sqlstate: string | undefined, phases: CommitPhases): void;
-  /** For the log and for traces. */
+  /** Receives the timeline of each finished commit, for logging and tracing. */
   readonly ended: CommitEnded;
   /** `place` is where a client's transaction has lost the conflict. */
   conflict(kind: Conflict, place?: { readonly database: string; readonly table: string | undefined }): void;
-  /** One entry of the log commits so many transactions of this node. */
+  /** Reports how many of this node's transactions one log entry has committed. */
   decided(transactions: number): void;
   readonly lease: LeaseObserver;
 }
 
-/** Seconds that each step took (see PHASES in admin/metrics.ts); undefined for what was not reached. */
+/** The duration of each phase in seconds, or undefined if the phase was not reached; see PHASES in admin/metrics.ts. */
 interface CommitPhases {
   readonly prepare: number | undefined;
   readonly decode: number | undefined;
@@ -98,19 +98,21 @@ interface CommitPhases {
 
 interface OwnCommit extends CommitCourse {
   readonly resolve: (outcome: CommitOutcome) => void;
-  /** What ends a replay's wait for a table lock. */
+  /** How long a replay of the transaction may wait for a table lock, and the error to abort with afterwards. */
   timeout: Timeout | undefined;
   readonly onBlocked: CommitRequest['onBlocked'];
   blockedSince?: number;
 }
 
-/** What the core has to say to sessions. */
+/** The effects of the core that concern client sessions. */
 export type ClientEffect = Extract<
   NodeEffect,
   { type: 'answer' | 'finished' | 'confirm-held' | 'lock-answer' | 'locks-lost' | 'confirm-locks' }
 >;
 
-/** What the sessions of this node ask of the cluster, and what they are answered. */
+/**
+ * The cluster's interface for this node's sessions: passes their commits to the node core, and returns the outcomes.
+ */
 export class ClientCommits implements Commits {
   readonly lease: LeaseTickets;
   readonly turns: Turns;
@@ -121,7 +123,7 @@ export class ClientCommits implements Commits {
   onProgress: (() => void) | undefined;
   readonly #options: ClientCommitsOptions;
   readonly #own = new Map<Gid, OwnCommit>();
-  /** Names that clients have asked for before they committed. */
+  /** The gids that clients have obtained for transactions whose commit has not begun. */
   readonly #revealed = new Set<Gid>();
   readonly #inDoubt: InDoubtList;
   #sequence = 0;
@@ -231,7 +233,7 @@ export class ClientCommits implements Commits {
     return this.#node.clock.next();
   }
 
-  /** For a worker, which makes gids itself. Answers the first of so many sequence numbers that nobody else uses. */
+  /** Reserves `count` sequence numbers for a worker, which creates its own gids. Returns the first number. */
   reserveNames(count: number): number {
     const first = this.#sequence + 1;
     this.#sequence += count;
@@ -250,7 +252,7 @@ export class ClientCommits implements Commits {
     this.#revealed.delete(gid);
   }
 
-  /** Whether a transaction of this node may still commit, or is about to be named in the log. */
+  /** Whether a transaction of this node is in progress, so that the log may still commit it. */
   isUnderWay(gid: Gid): boolean {
     return this.#revealed.has(gid) || this.#own.has(gid) || this.#node.core.knows(gid);
   }
@@ -348,9 +350,9 @@ export class ClientCommits implements Commits {
     return this.#inDoubt.list(performance.now()).map((one) => ({ ...one, database: nameOf(one.database) }));
   }
 
-  // ---- what the node reports
+  // ---- events from the cluster node
 
-  /** The replay of a transaction or group waits for a table lock on another node, and says so again and again. */
+  /** Called repeatedly while the replay of a transaction or group waits for a table lock on another node. */
   blocked(gid: Gid): void {
     const now = performance.now();
     for (const name of this.#node.core.coordinator.namesOf(gid)) {
@@ -373,7 +375,7 @@ export class ClientCommits implements Commits {
     else this.advisoryLocks?.perform(effect);
   }
 
-  /** The core has taken a step. */
+  /** Called after each step of the core. */
   progressed(): void {
     this.onProgress?.();
     this.lease.progressed();
@@ -381,18 +383,18 @@ export class ClientCommits implements Commits {
     this.advisoryLocks?.progressed();
   }
 
-  /** One entry of the log commits so many transactions of this node. */
+  /** Reports how many of this node's transactions one log entry has committed. */
   decided(transactions: number): void {
     this.#options.observer.decided(transactions);
   }
 
-  /** To be called often. */
+  /** Called at each tick of the node. */
   tick(now: number): void {
     this.#inDoubt.look(now);
     this.lease.tick(now);
   }
 
-  /** A transaction, or each of a group, has come so far. Those of other nodes are not noted down. */
+  /** Records when a transaction, or each transaction of a group, reached a phase. Ignores other nodes' transactions. */
   mark(
     { gid, members }: { gid: Gid; members?: readonly Gid[] | undefined },
     phase: 'prepared' | 'decoded' | 'proposed' | 'decided',
@@ -403,7 +405,7 @@ export class ClientCommits implements Commits {
     }
   }
 
-  /** A node has voted on a transaction or a group. A no for a group says nothing of its transactions. */
+  /** Records a vote. A yes for a group counts for each of its transactions, but a no for a group counts for none. */
   voted(gid: Gid, node: NodeId, isYes: boolean): void {
     for (const name of isYes ? this.#node.core.coordinator.namesOf(gid) : [gid]) {
       const own = this.#own.get(name);
@@ -427,7 +429,7 @@ export class ClientCommits implements Commits {
     this.#options.observer.finished(outcome.type, sqlstate, phasesOf(own));
     this.#options.observer.ended(own, outcome);
     if (outcome.type !== 'committed') return own.resolve({ type: outcome.type, error: toPgError(outcome.error) });
-    // As on one server, whoever hears of the commit finds its notifications there.
+    // Deliver the transaction's notifications before reporting the commit, as a single server does.
     const delivery = this.#options.replica.notificationsOf(own.database).delivery(gid);
     if (delivery === undefined) own.resolve(outcome);
     else void delivery.then(() => own.resolve(outcome));
@@ -441,7 +443,8 @@ function phasesOf({ begun, prepared, decoded, proposed, decided }: OwnCommit): C
   return {
     prepare: seconds(begun, prepared),
     decode: seconds(begun, decoded),
-    // With a proposal all votes were in; the last of both was what it waited for before.
+    // Voting starts when the transaction is both prepared and decoded. It ends with the proposal, which follows the
+    // last vote.
     vote: seconds(Math.max(prepared ?? begun, decoded ?? begun), proposed),
     precommit: seconds(proposed, decided),
     commit: seconds(decided, now),

@@ -13,7 +13,7 @@ export interface ClientTwoPhaseOptions {
   readonly node: () => Pick<LocalNode, 'core' | 'step'>;
   readonly self: NodeId;
   readonly outcomes: Pick<Outcomes, 'readUpToNow'>;
-  /** The name that a database has now, by what the log calls it. */
+  /** Returns the current name of a database, given its key in the log. */
   readonly nameOf: (database: string) => string;
 }
 
@@ -27,7 +27,9 @@ const OTHER_DATABASE = new PgError('0A000', 'prepared transaction belongs to ano
   hint: 'Connect to the database where the transaction was prepared to finish it.',
 });
 
-/** What this node's sessions ask about parked transactions, answered with PostgreSQL's own errors. */
+/**
+ * Lists, commits and rolls back client-prepared transactions for this node's sessions, with PostgreSQL's own errors.
+ */
 export class ClientTwoPhase implements TwoPhase {
   readonly #options: ClientTwoPhaseOptions;
   readonly #finishing = new Map<Gid, (outcome: CoordinatorOutcome) => void>();
@@ -66,7 +68,8 @@ export class ClientTwoPhase implements TwoPhase {
   }
 
   async finish({ name, commit, database, role, isSuperuser, level }: Finish): Promise<LogIndex | PgError> {
-    // A transaction manager takes "does not exist" for an end: a node that is behind must not say so.
+    // Read the whole log first. A transaction manager treats "does not exist" as final, so a lagging node must not
+    // report it.
     const unavailable = await this.refresh();
     if (unavailable !== undefined) return unavailable;
     const node = this.#options.node();

@@ -1,12 +1,12 @@
 import type { CoordinatorOutcome } from '../../commit/core/coordinator.ts';
 import type { Gid, NodeId } from '../../runtime/ids.ts';
 
-/** What is noted of a commit of this node while it runs. Times are those of `performance.now()`. */
+/** The timeline of a commit that originates on this node. Times come from `performance.now()`. */
 export interface CommitCourse {
   readonly gid: Gid;
-  /** What the log calls the database. */
+  /** The database's key in the log. */
   readonly database: string;
-  /** The client waits for the commit on every member. */
+  /** Whether the client waits for the commit on every member. */
   readonly everywhere: boolean;
   /** The members when the commit began, this node included. */
   readonly members: readonly NodeId[];

@@ -8,40 +8,37 @@ import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { OutcomeMessage, TransactionOutcome } from '../messages.ts';
 
-/** Milliseconds after which a leader is asked again, or the next one. */
+/** Milliseconds before a failed request for the read index is retried. */
 const ASK_AGAIN = 50;
 
 export interface OutcomesOptions {
   readonly self: NodeId;
   readonly log: {
-    /**
-     * Everything that was committed to the log before the call stands at or before the answer. Rejects unless this node
-     * leads.
-     */
+    /** Returns an index that covers every entry decided before the call. Rejects unless this node is the leader. */
     readIndex(): Promise<LogIndex>;
     entries(from: LogIndex, to: LogIndex): readonly Entry[];
     readonly firstIndex: LogIndex;
     readonly leader: NodeId | null;
   };
   readonly logger: Pick<Logger, 'warn'>;
-  /** There is no leader now, and will soon be one. */
+  /** Whether there is no leader, but an election is expected to succeed soon. */
   readonly awaitsLeader: () => boolean;
-  /** How far this node has read the log. */
+  /** Returns the index up to which this node has read the log. */
   readonly applied: () => LogIndex;
   readonly hasEnded: (node: NodeId, epoch: Epoch) => boolean;
-  /** Not for a witness, which nobody asks. */
+  /** Whether the transaction is client-prepared. Omitted on a witness, which is never asked for outcomes. */
   readonly isParked?: (gid: Gid) => boolean;
-  /** True only if no entry before `log.firstIndex` has committed the transaction. Not for a witness. */
+  /** True only if no entry before `log.firstIndex` has committed the transaction. Omitted on a witness. */
   readonly followsCompaction?: (parts: GidParts) => boolean;
   readonly members?: () => Iterable<NodeId>;
-  /** Whether a transaction of this node is under way, or may yet be prepared. */
+  /** Whether a transaction of this node is being committed, or may still be prepared. */
   readonly isUnderWay: (gid: Gid) => boolean;
   readonly send: (to: NodeId, message: OutcomeMessage) => boolean;
-  /** Milliseconds that another node's answer may take, and then the entries that this node has yet to read. */
+  /** The timeout in milliseconds for a peer's reply, and separately for reading the log up to the read index. */
   readonly timeout: number;
 }
 
-/** Somebody who needs the log to be read up to an entry. */
+/** A caller that waits until this node has read the log up to `index`. */
 interface Reader {
   readonly index: LogIndex;
   readonly resolve: () => void;
@@ -54,15 +51,15 @@ interface Pending {
   readonly timer: NodeJS.Timeout;
 }
 
-/** The outcome can't be found out now: the reason, for the client. */
+/** The outcome cannot be determined at the moment. The message gives the reason, and is shown to the client. */
 export class OutcomeUnavailable extends Error {
   override readonly name = 'OutcomeUnavailable';
 }
 
 /**
- * What became of any transaction of the cluster, asked of any node. The decision log says which committed; what it does
- * not have and can't get any more is aborted. For that the answering node first reads the log up to the present (Raft's
- * read index), so that an answer is never older than the question.
+ * Determines the outcome of any transaction of the cluster, on any node. A transaction is committed if the decision log
+ * has its COMMIT, and aborted if that entry can no longer be appended. The node first reads the log up to Raft's read
+ * index, so that the result is never older than the request.
  */
 export class Outcomes {
   readonly #options: OutcomesOptions;
@@ -75,8 +72,8 @@ export class Outcomes {
   }
 
   /**
-   * Rejects with OutcomeUnavailable while there is no leader to be reached, or not for long enough. The name must be
-   * one of this cluster's.
+   * Returns the outcome for a gid, which must belong to this cluster. Rejects with OutcomeUnavailable if the leader is
+   * unreachable, or is lost before this node has read the log.
    */
   async outcome(gid: Gid): Promise<TransactionOutcome> {
     const { self } = this.#options;
@@ -85,7 +82,7 @@ export class Outcomes {
     const found = this.#inLog(gid, parts);
     if (found === 'unknown') return await this.#askMembers(gid, parts);
     if (found !== undefined) return found;
-    // Its epoch is open: only its origin knows whether it may still come.
+    // The transaction's epoch is still open, so only its origin knows whether it may yet commit.
     return parts.node === self ? await this.#ownOutcome(gid) : await this.#askOrigin(gid, parts.node);
   }
 
@@ -95,7 +92,7 @@ export class Outcomes {
     if (isParked?.(gid) === true) return 'in progress';
     const from = Math.max(log.firstIndex, epoch + 1) as LogIndex;
     if (hasCommit(log.entries(from, applied()), gid)) return 'committed';
-    // Its COMMIT can only stand after the ADMIT that began its epoch: is all of that still there?
+    // A COMMIT always follows the ADMIT that began its epoch. Check that compaction cannot have removed the COMMIT.
     const isComplete = log.firstIndex <= epoch + 1 || followsCompaction?.(parts) === true;
     if (!isComplete) return 'unknown';
     return hasEnded(node, epoch) ? 'aborted' : undefined;
@@ -104,14 +101,15 @@ export class Outcomes {
   async #ownOutcome(gid: Gid): Promise<TransactionOutcome> {
     const { isUnderWay } = this.#options;
     if (isUnderWay(gid)) return 'in progress';
-    // It may have ended since the log was read: if it committed, that stands in the log by now.
+    // The transaction may have committed since the log was searched, so read and search the log again.
     await this.readUpToNow();
     return this.#inLog(gid, partsOf(gid)) ?? 'aborted';
   }
 
   /**
-   * After a restart this node's log begins at its snapshot, so another may reach further back. While the epoch is open,
-   * only the origin may be asked: any other node would take a transaction in progress for an aborted one.
+   * Asks peers about a transaction that is older than this node's log. After a restart the log begins at its snapshot,
+   * so a peer's log may reach further back. While the epoch is open, only the origin may be asked: any other node would
+   * mistake a transaction in progress for an aborted one.
    */
   async #askMembers(gid: Gid, { node, epoch }: GidParts): Promise<TransactionOutcome> {
     const { self, hasEnded, members, isUnderWay } = this.#options;
@@ -137,18 +135,19 @@ export class Outcomes {
       const answer = await this.#ask(origin, { t: 'outcome', id: ++this.#id, gid });
       return answer.t === 'outcome-is' && answer.outcome !== undefined ? answer.outcome : 'in progress';
     } catch {
-      // The origin is silent, and neither its COMMIT nor the end of its epoch stands in the log: it is undecided.
+      // The origin did not reply. The log has neither the COMMIT nor the end of the epoch, so the outcome is still
+      // open.
       return 'in progress';
     }
   }
 
-  /** Resolves when this node has read all that was decided before the call. Rejects with OutcomeUnavailable. */
+  /** Resolves when this node has read every entry decided before the call. Rejects with OutcomeUnavailable. */
   async readUpToNow(): Promise<void> {
     const index = await this.readIndex();
     if (this.#options.applied() >= index) return;
     await new Promise<void>((resolve, reject) => {
-      // The entries come from the leader: a node that was cut off since it was told of them waits for as long as that
-      // lasts.
+      // Without a timeout, a node that was cut off from the leader after receiving the index would wait for the entries
+      // until it reconnects.
       const giveUp = () => {
         this.#waiting.delete(reader);
         const known = `it has read the decision log up to entry ${this.#options.applied()}`;
@@ -160,8 +159,8 @@ export class Outcomes {
   }
 
   /**
-   * Everything that was decided before the call stands in the log at or before the answer. Rejects with
-   * OutcomeUnavailable: at once where no leader is to be expected, and else if a change of leaders takes too long.
+   * Returns a log index that covers every entry decided before the call. Rejects with OutcomeUnavailable if a change of
+   * leader takes too long, or immediately if no leader is expected.
    */
   async readIndex(): Promise<LogIndex> {
     const { log, awaitsLeader, timeout } = this.#options;
@@ -207,7 +206,7 @@ export class Outcomes {
     pending.reject(new Error(reason));
   }
 
-  /** A question of another node's, or the answer to one of this node's. */
+  /** Handles a peer's request, or a peer's reply to a request of this node. */
   async onMessage(from: NodeId, message: OutcomeMessage): Promise<void> {
     const { send, log } = this.#options;
     const { id } = message;
@@ -233,7 +232,7 @@ export class Outcomes {
     }
   }
 
-  /** This node has read on in the log. */
+  /** Called when this node has read more log entries. */
   onApplied(): void {
     if (this.#waiting.size === 0) return;
     const applied = this.#options.applied();
@@ -252,7 +251,10 @@ function partsOf(gid: Gid): GidParts {
   return parts;
 }
 
-/** Newest first. The name stands in the payload as it is, so that few entries have to be decoded. */
+/**
+ * Whether one of the entries commits `gid`, searching from the newest. A gid appears verbatim in the payload, so a byte
+ * search avoids decoding most entries.
+ */
 function hasCommit(entries: readonly Entry[], gid: Gid): boolean {
   const name = Buffer.from(gid);
   for (let at = entries.length - 1; at >= 0; at--) {

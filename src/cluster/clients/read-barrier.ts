@@ -6,25 +6,27 @@ import { OutcomeUnavailable } from './outcomes.ts';
 export interface ReadBarrierOptions {
   readonly self: NodeId;
   readonly cluster: string;
-  /** What sessions have that ask for nothing. */
+  /** The default read level of sessions. */
   readonly level: ReadLevel;
   /** Milliseconds that a read may wait. */
   readonly timeout: number;
-  /** Everything that was decided before the call stands at or before the answer. Rejects with OutcomeUnavailable. */
+  /** Returns a log index that covers every entry decided before the call. Rejects with OutcomeUnavailable. */
   readonly readIndex: () => Promise<LogIndex>;
-  /** Everything up to here is committed in this node's PostgreSQL. */
+  /** Returns the log index up to which the local PostgreSQL has committed every entry. */
   readonly committed: () => LogIndex;
   /** The highest log index whose commit a client of this node may have seen. */
   readonly shown: () => LogIndex;
 }
 
-/** Index and cluster of a token, as `multimaster.token()` writes it. */
+/** The format of `multimaster.token()`: the cluster name and a log index. */
 const TOKEN = /^([a-z][a-z0-9_-]*):(\d{1,15})$/;
 
 /**
- * Lets reads wait until this node has committed what they must see: what a token names, or all that was decided when
- * they began. For the latter the leader is asked for the read index; reads that come while it is being asked share the
- * next question, since the answer on its way may be older than they are.
+ * Delays reads until this node has committed the entries that they must see. A read with a token waits for the token's
+ * index. A strict read waits for the leader's read index, which covers everything decided before the read began.
+ *
+ * Strict reads that arrive while a request to the leader is in flight share the next request, because the pending reply
+ * may be too old for them.
  */
 export class ReadBarrier implements Reads {
   readonly #options: ReadBarrierOptions;
@@ -68,7 +70,7 @@ export class ReadBarrier implements Reads {
     return wait;
   }
 
-  /** The committed index may have moved on. */
+  /** Called when the committed index may have advanced. */
   progressed(): void {
     for (const wait of this.#waiting) this.#look(wait);
   }

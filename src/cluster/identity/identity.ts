@@ -12,32 +12,32 @@ import { count, readNoted } from '../../runtime/noted.ts';
 import { SUPERSEDED, type PeerLogNotes } from './peer-logs.ts';
 
 /**
- * Who this node is: its decision log in `data_dir` and its PostgreSQL belong together, and neither may go back in time.
- * A voter that forgot its log could help to elect a leader that lacks what is committed; a PostgreSQL that went back
- * lacks what this node has voted yes for. So both sides bear the same mark, and what was seen of them is noted down
+ * The record that ties a node's decision log in `data_dir` to its PostgreSQL server. Neither may revert to an older
+ * state: a voter that lost log entries could help elect a leader that lacks decided entries, and a restored server
+ * lacks transactions that the node has voted for. Both therefore carry the same mark, and their positions are recorded
  * every second (docs/internals/recovery.md).
  */
 export interface Identity {
   readonly cluster: string;
   readonly node: NodeId;
-  /** Random, made with the decision log; the same in PostgreSQL, table multimaster.membership. */
+  /** The random name that the decision log got at its creation. PostgreSQL stores it too, in multimaster.membership. */
   readonly log: string;
-  /** The PostgreSQL that belongs to it; null until the first one has been marked. */
+  /** The server that belongs to this log. Null until a server has been marked. */
   readonly postgres: PostgresIdentity | null;
-  /** The last log entry that was known to be decided: no honest disk has less. */
+  /** The last log index known to be decided. A log that ends before it has lost entries. */
   readonly decided: LogIndex;
-  /**
-   * Whether this log's voice counts in elections; see Memory. Undefined where a version that did not know of this made
-   * it.
-   */
+  /** The log's voting right; see VoterState. Undefined if the file was created by a version without voting rights. */
   readonly voice?: { readonly counts: boolean; readonly founders: Founders | null };
-  /** Undefined where a version made it that did not ask pg_hba.conf about clients; see `session.unlisted_clients`. */
+  /**
+   * Undefined if the file was created by a version that did not check clients against pg_hba.conf. This determines the
+   * default of `session.unlisted_clients`.
+   */
   readonly judgesClients?: true;
-  /** What was heard of the other nodes' logs. */
+  /** The last known names and positions of the peers' logs. */
   readonly peers?: PeerLogNotes;
 }
 
-/** Why this node must not take part with what it has; `code` names the paragraph in docs/reference/identity.md. */
+/** The reason why this node must not use its log or server. `code` names a paragraph of docs/reference/identity.md. */
 export interface Refusal {
   readonly code:
     | 'standby'
@@ -56,8 +56,8 @@ export interface Refusal {
 const refusal = (code: Refusal['code'], reason: string): Refusal => ({ code, reason });
 
 /**
- * Whether the log that was restored from disk can be this node's; `isNew` if there was none. Undefined: it can, and may
- * vote.
+ * Checks the log read from disk against the identity; `isNew` means that no log was found. Returns undefined if the
+ * node may vote with this log.
  */
 export function judgeLog(own: Identity | undefined, lastIndex: LogIndex, isNew: boolean): Refusal | undefined {
   if (own === undefined) return undefined;
@@ -72,7 +72,7 @@ export function judgeLog(own: Identity | undefined, lastIndex: LogIndex, isNew: 
   );
 }
 
-/** Whether this PostgreSQL is the one that belongs to the log, in a state that can follow what was seen of it. */
+/** Checks that the server belongs to this node's log, and has not reverted to a state older than the recorded one. */
 export function judgePostgres(
   own: Identity,
   isNew: boolean,
@@ -135,11 +135,11 @@ function judgeIndex({ committed }: FoundPostgres, lastIndex: LogIndex): Refusal 
 
 const FILE = 'identity.json';
 
-/** The identity's place on disk: replaced as a whole, durably. */
+/** The file identity.json. Each save replaces the whole file durably. */
 export class IdentityFile {
   readonly #path: string;
   #current: Identity | undefined;
-  /** One after the other, as they go through one file. */
+  /** The last save. Saves run one at a time, because they write to the same file. */
   #saving: Promise<void> = Promise.resolve();
 
   constructor(directory: string) {
@@ -152,10 +152,10 @@ export class IdentityFile {
     return this.#current;
   }
 
-  /** Durable when it resolves. */
+  /** Resolves when the identity is durable. */
   save(identity: Identity): Promise<void> {
     const saved = this.#saving.then(() => this.#write(identity));
-    // Whoever asked for it learns that it failed; the next one is tried all the same.
+    // The caller gets the error through `saved`. A failure must not prevent the next save.
     this.#saving = saved.catch(() => undefined);
     return saved;
   }
@@ -171,20 +171,23 @@ export class IdentityFile {
   }
 }
 
-/** Of a log that begins now. */
+/** Returns the identity for a newly created decision log. */
 export function newIdentity(cluster: string, node: NodeId): Identity {
   const voice = { counts: false, founders: null };
   return { cluster, node, log: randomUUID(), postgres: null, decided: 0 as LogIndex, voice, judgesClients: true };
 }
 
-/** The log as a voter's memory. One that an earlier version has used counts: every log did. */
+/**
+ * Returns the voter state of this node's log. A log that was used by a version without voting rights has the right,
+ * because every log could vote in those versions.
+ */
 export function memoryOf(own: Identity, { hardState, snapshot, entries }: Restored): Memory {
   const wasUsed = hardState.term > 0 || snapshot !== null || entries.length > 0;
   return { name: own.log, ...(own.voice ?? { counts: wasUsed, founders: null }) };
 }
 
 const FOUNDERS = z.array(z.tuple([count, z.string()])).nullable();
-/** As it stands in the file; versions before this one left out what is optional. */
+/** The format of identity.json. Older versions did not write the optional fields. */
 const NOTED = z.looseObject({
   cluster: z.string(),
   node: count,
@@ -205,7 +208,7 @@ const NOTED = z.looseObject({
     .optional(),
 });
 
-/** Throws on a file that can't be understood. */
+/** Returns undefined if the file does not exist, and throws if it is invalid. */
 function read(path: string): Identity | undefined {
   const noted = readNoted(path, NOTED);
   if (noted === undefined) return undefined;

@@ -13,7 +13,7 @@ import {
 } from './identity.ts';
 import type { PeerLogNotes } from './peer-logs.ts';
 
-/** PostgreSQL, or the log, is not what belongs to this node. */
+/** The PostgreSQL server or the decision log does not match this node's identity. */
 export class IdentityError extends Error {
   override readonly name = 'IdentityError';
   readonly code: Refusal['code'];
@@ -24,21 +24,21 @@ export class IdentityError extends Error {
   }
 }
 
-/** Throws IdentityError where `data_dir` is not that of this node of this cluster. */
+/** Throws IdentityError if `data_dir` belongs to another node or cluster. */
 export function refuseForeignLog(own: Identity, cluster: string, node: NodeId): void {
   if (own.cluster === cluster && own.node === node) return;
   const reason = `data_dir belongs to node ${own.node} of cluster "${own.cluster}"`;
   throw new IdentityError({ code: own.cluster === cluster ? 'other-node' : 'other-cluster', reason });
 }
 
-/** This node's identity while it runs: judges what it finds, and notes down how far things have come. */
+/** The identity of a running node. Validates the log and the server against it, and persists their positions. */
 export class NodeIdentity {
   readonly #file: IdentityFile;
   readonly #isNew: boolean;
   #own: Identity;
   /**
-   * A PostgreSQL bears the mark of this very log, or was never part of a cluster: so the log can't be a new one in the
-   * place of a lost one.
+   * Whether the server carries this log's mark, or has never been part of a cluster. Either proves that the log is not
+   * a replacement for a lost log.
    */
   #confirmed = false;
 
@@ -49,21 +49,21 @@ export class NodeIdentity {
     refuseForeignLog(this.#own, cluster, node);
   }
 
-  /** What PostgreSQL is to be marked with. */
+  /** The values to store in multimaster.membership, which mark the server as this node's. */
   get mark(): { readonly cluster: string; readonly node: NodeId; readonly log: string } {
     const { cluster, node, log } = this.#own;
     return { cluster, node, log };
   }
 
   /**
-   * Whether the log may be used, for voting above all. An empty one in a data_dir without an identity may be lost as
-   * well as new: PostgreSQL knows, so it is not used before one was `adopt`ed, or bears its mark already.
+   * Whether the log may be used, especially for voting. An empty data_dir can mean a new node or a lost log, and only
+   * the server can show which. The log is therefore not used until a server has been adopted or has confirmed the log.
    */
   get mayVote(): boolean {
     return this.#own.postgres !== null || this.#confirmed;
   }
 
-  /** Whether a PostgreSQL was ever this node's. */
+  /** Whether this node has ever adopted a PostgreSQL server. */
   get hasPostgres(): boolean {
     return this.#own.postgres !== null;
   }
@@ -72,19 +72,20 @@ export class NodeIdentity {
     return judgeLog(this.#own, lastIndex, isNew);
   }
 
-  /** This node's log as a voter's memory, given what was restored of it. */
+  /** Returns the voter state for the log that was read from disk. */
   memory(restored: Restored): Memory {
     return memoryOf(this.#own, restored);
   }
 
-  /** What this node had heard of the others' logs when it was last noted down. */
+  /** The names and positions of the peers' logs, as last persisted. */
   get peers(): PeerLogNotes | undefined {
     return this.#own.peers;
   }
 
   /**
-   * Another node remembers that this node's log had an entry that it has not. True if that is news: it is durable then,
-   * and the next run's `logRefusal` says so. Where that fails it is news again the next time.
+   * Persists a peer's report that this node's log once had entry `had`, which it now lacks. `logRefusal` then refuses
+   * the log at the next start. Returns false if the report is already on disk, so a failed write is retried with the
+   * next report.
    */
   async wentBack(had: LogIndex): Promise<boolean> {
     if (had <= (this.#file.current?.decided ?? 0)) return false;
@@ -92,23 +93,27 @@ export class NodeIdentity {
     return true;
   }
 
-  /** Its voice counts from now on. Durable when it resolves. */
+  /** Records that this node has its voting right. Resolves when the record is durable. */
   async counts(founders: Founders | null): Promise<void> {
     await this.#save({ ...this.#own, voice: { counts: true, founders } });
   }
 
-  /** Throws IdentityError when this PostgreSQL must not be used. To be followed by `adopt` once it is marked. */
+  /**
+   * Throws IdentityError if this server must not be used. Otherwise the caller marks the server, and then calls
+   * `adopt`.
+   */
   async examine(found: FoundPostgres, lastIndex: LogIndex): Promise<void> {
     this.#confirmed ||= found.mark?.log === this.#own.log;
     const refused = judgePostgres(this.#own, this.#isNew && this.#own.postgres === null, found, lastIndex);
     if (refused !== undefined) throw new IdentityError(refused);
-    // Before PostgreSQL is marked: a mark without an identity would look like a log that was lost.
+    // Save the identity before the server is marked. A marked server without an identity file would look like a lost
+    // log.
     if (this.#file.current === undefined) await this.#save(this.#own);
   }
 
   /**
-   * The same for a server that no proxy has ever used, and that lacks databases which it must have before it can be
-   * marked.
+   * Like `validate`, for a server that no proxy has ever used, and that cannot be marked yet because it lacks
+   * databases.
    */
   async examineNew(found: FoundPostgres, lastIndex: LogIndex): Promise<void> {
     await this.examine(found, lastIndex);
@@ -117,13 +122,13 @@ export class NodeIdentity {
 
   async adopt(found: FoundPostgres): Promise<void> {
     const { systemIdentifier, timeline, flushed } = found;
-    // An origin that was lent may say too much until it is settled (replication/commit/lent-origins.ts): `note` moves
-    // this on.
+    // Do not raise the recorded index here. A lent replication origin may report too high an index until it is settled
+    // (replication/commit/lent-origins.ts). `persistPositions` raises the index later.
     const committed = Math.min(found.committed, this.#own.postgres?.committed ?? Infinity) as LogIndex;
     await this.#save({ ...this.#own, postgres: { systemIdentifier, timeline, committed, flushed } });
   }
 
-  /** To be called every second or so. Saves only what has moved. */
+  /** Saves the positions of the log, the server and the peers if any has changed. Called about once a second. */
   async note(decided: LogIndex, committed: LogIndex, flushed: Lsn | undefined, peers: PeerLogNotes): Promise<void> {
     const { postgres } = this.#own;
     if (postgres === null) return;
@@ -133,7 +138,7 @@ export class NodeIdentity {
       flushed: flushed !== undefined && flushed > postgres.flushed ? flushed : postgres.flushed,
     };
     const has = { ...this.#own, postgres: next, decided: Math.max(this.#own.decided, decided) as LogIndex, peers };
-    // Not what was meant to be saved last: that may have failed.
+    // Compare with the file instead of `#own`, because the last save may have failed.
     const saved = this.#file.current;
     const isSame =
       next.committed === saved?.postgres?.committed &&

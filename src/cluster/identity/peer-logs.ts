@@ -1,42 +1,42 @@
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 
-/** What a node shows of its decision log when it dials another one. */
+/** The description of its decision log that a node presents when it connects to a peer. */
 export interface ShownLog {
-  /** Random, made with the log; see Identity. */
+  /** The random name that the log got at its creation; see Identity. */
   readonly name: string;
-  /** The last entry on its disk. */
+  /** The index of the last entry on the node's disk. */
   readonly last: LogIndex;
 }
 
-/** What was heard of a peer's decision log, as it is noted down. */
+/** The last known state of a peer's decision log, as stored in identity.json. */
 export interface PeerLog {
   readonly log: string;
-  /** The last entry that the peer knew to be decided, which it had on disk when it said so. */
+  /** The highest index that the peer has reported as decided. The peer had that entry on disk at the time. */
   readonly decided: LogIndex;
-  /** Names of logs that others have taken the place of. */
+  /** The names of the peer's earlier logs, which have been replaced. */
   readonly former: readonly string[];
 }
 
 export type PeerLogNotes = Readonly<Record<number, PeerLog>>;
 
-/** As `had`: the peer's whole cluster was superseded by `pgmm force-quorum`, so no log of it is long enough. */
+/** The value of `had` for a peer whose cluster was superseded by `pgmm force-quorum`. No log can reach this index. */
 export const SUPERSEDED = Number.MAX_SAFE_INTEGER as LogIndex;
 
-/** A log that is shown is not what the peer has had. */
+/** The finding that a peer presents an older log than it is known to have had. */
 export interface WentBack {
   readonly reason: string;
-  /** The entry that every log of this peer must have that was not made anew. */
+  /** The index that the peer's log must reach to be accepted, unless the log is newly created. */
   readonly had: LogIndex;
 }
 
 /**
- * What this node remembers of its peers' decision logs. A node's own notes lie beside its log, so an older copy of
- * both, such as the snapshot of a whole machine, looks whole to the node itself: then only the others know better
+ * Tracks the peers' decision logs, to detect a log that was restored from an old copy. A node stores its identity
+ * beside its log, so it cannot notice when both are restored, as from a snapshot of the machine. Only its peers can
  * (docs/internals/recovery.md).
  */
 export class PeerLogs {
   readonly #known = new Map<NodeId, PeerLog>();
-  /** The names of the logs that peers have shown since this process began. */
+  /** The name of the log that each peer has presented since this process started. */
   readonly #shown = new Map<NodeId, string>();
   #notes: PeerLogNotes;
 
@@ -45,29 +45,30 @@ export class PeerLogs {
     for (const [node, log] of Object.entries(notes)) this.#known.set(Number(node) as NodeId, log);
   }
 
-  /** To be kept in `identity.json`; the same object until there is news. */
+  /** The records to store in `identity.json`. Returns the same object until a record changes. */
   get notes(): PeerLogNotes {
     return this.#notes;
   }
 
   /**
-   * What is known of a peer's log now, as a judgement of the log that it shows hereafter: undefined if that may be this
-   * peer's, a new one included. What is heard of the peer between the two says nothing against it.
+   * Returns a function that checks the log that a peer presents, and yields undefined if the log is intact or new. The
+   * function uses the peer's record as of this call: a heartbeat that arrives during the handshake may be newer than
+   * the presented position, and must not cause a refusal.
    */
   remember(node: NodeId): (shown: ShownLog | undefined) => WentBack | undefined {
     const known = this.#known.get(node);
     return (shown) => (known === undefined || shown === undefined ? undefined : judge(node, known, shown));
   }
 
-  /** The peer has proven that it is who it says, and its log was not objected to. */
+  /** Called when a peer has authenticated and its log has passed the check. */
   met(node: NodeId, { name }: ShownLog): void {
     this.#shown.set(node, name);
   }
 
   /**
-   * From a heartbeat of a peer that was met. A new log takes the place of the one before once its vote counts, as then
-   * nobody may go on with the other: a second process that was set up as the same node by mistake takes nothing from
-   * the first.
+   * Updates a peer's record from its heartbeat. A new log replaces the recorded log only when it has the voting right,
+   * because from then on the old log must not be used. A second process that is configured as the same node by mistake
+   * therefore does not lock out the first.
    */
   heard(node: NodeId, decided: LogIndex, votes: boolean): void {
     const log = this.#shown.get(node);
