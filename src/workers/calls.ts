@@ -21,21 +21,24 @@ import type { SafetyNames } from '../sql/names.ts';
 import type { Channel } from './channel.ts';
 
 /**
- * What a worker and the core call of each other: the ports of ports/, with numbers in the place of objects.
- * The worker chooses the numbers.
+ * The calls between a worker and the core. They mirror the interfaces in ports/, but refer to objects by numbers, which
+ * the worker assigns.
  */
 
-/** What a worker has of its core beside standard output and Node.js' own channel, which carries clients' sockets. */
+/**
+ * The file descriptors that a worker inherits, besides the standard streams and the IPC channel that carries client
+ * sockets.
+ */
 export const DESCRIPTORS = {
-  /** Blocking, in the worker: its frames one way, and the answers that it waits for the other way. */
+  /** Carries the worker's frames, and the replies to its synchronous calls. The worker uses blocking I/O on it. */
   calls: 4,
-  /** The core's frames. */
+  /** Carries all other frames from the core to the worker. */
   events: 5,
-  /** See stamp.ts. */
+  /** The file with the version stamp; see stamp.ts. */
   stamp: 6,
 } as const;
 
-/** What sessions ask before every statement, and what seldom changes. */
+/** The state of the node that sessions read before every statement. It rarely changes. */
 export interface Standing {
   readonly isWritable: boolean;
   readonly isReadable: boolean;
@@ -43,34 +46,37 @@ export interface Standing {
   readonly canHold: boolean;
   readonly hasLease: boolean;
   readonly hasScopes: boolean;
-  /** The databases with pending migrations. Undefined where `Lease.migrations` is. */
+  /** The databases with pending migrations. Undefined while some proxy is too old to coordinate migrations. */
   readonly migrating: readonly string[] | undefined;
   readonly inBlocks: boolean;
-  /** The core announces a change of this by itself. */
+  /**
+   * The value of `SequenceFronts.edition`. ServedState does not compare it, because each change advances the stamp
+   * directly.
+   */
   readonly frontsEdition: number;
 }
 
 export interface Settings {
   readonly config: Config;
   readonly tls: ListenerTls | undefined;
-  /** All that hold data. */
+  /** All nodes that store data, which excludes witnesses. */
   readonly nodes: readonly NodeId[];
 }
 
-/** Something that the core numbers anew when it changes; without `value` for one who has that number already. */
+/** A value with a version number that the core assigns. `value` is omitted if the worker already has that version. */
 export interface Edition<Value> {
   readonly number: number;
   readonly value?: Value;
 }
 
-/** What changes all the time, and is right also when it is old. */
+/** Readings that change constantly, but are safe to use when stale. */
 export interface News {
   readonly clock: number;
-  /** Of the databases that were asked about; see LockCarrier. */
+  /** A WAL position for each requested database; see LockCarrier. */
   readonly positions: readonly Lsn[];
 }
 
-/** What a worker's sessions have done since its last report. */
+/** The counters of a worker's sessions since its last report. */
 export interface Report {
   readonly events: ReadonlyMap<SessionEvent, number>;
   readonly traffic: Traffic;
@@ -81,24 +87,24 @@ export interface Begin {
   readonly database: string;
   readonly level: CommitLevel;
   readonly serializable: LogIndex | undefined;
-  /** Of a transaction that its session holds. */
+  /** The transaction ID, set only for an unprepared transaction. */
   readonly xid: bigint | undefined;
   readonly parkAs: ClientName | undefined;
   readonly timeout: Timeout | undefined;
 }
 
 export interface LifeCalls {
-  /** It takes clients from now on. */
+  /** Reports that the worker is ready to accept clients. */
   ready(): void;
-  /** It has the socket of this number, which the core may close. */
+  /** Reports that the worker has received the socket with this number, so the core may close its own copy. */
   accepted(socket: number): void;
-  /** One of its sockets is closed. */
+  /** Reports that one of the worker's client sockets has closed. */
   left(): void;
   report(report: Report, databases: readonly string[]): News;
 }
 
 export interface StateCalls {
-  /** `settings`: the number of those that the worker has. */
+  /** `settings` is the version number of the settings that the worker already has. */
   state(settings: number): {
     readonly standing: Standing;
     readonly settings: Edition<Settings>;
@@ -116,10 +122,10 @@ export interface ClientCalls {
   isFull: Places['isFull'];
   takePlace: Places['take'];
   leavePlace: Places['leave'];
-  /** A session's backend, or what has changed of it; see ConflictVictim. */
+  /** Registers a session's backend, or updates its state; see ConflictVictim. */
   victim(pid: number, precedence: Gid | undefined, held: Gid | undefined, usesLease: boolean): void;
   victimGone(pid: number): void;
-  /** Answers whether a worker has dealt with it. */
+  /** Forwards a cancel request to the worker that owns the backend. Resolves to false if no worker does. */
   routeCancel(pid: number, key: Buffer): Promise<boolean>;
 }
 
@@ -129,15 +135,15 @@ export interface CommitCalls
     Required<Pick<Commits, 'holdNotifications' | 'releaseNotifications'>>,
     Pick<Reads, 'token' | 'parseToken'>,
     Pick<LockCarrier, 'carry'> {
-  /** Answers the first of so many sequence numbers for gids that nobody else uses. */
+  /** Reserves `count` sequence numbers for the worker's gids, and returns the first number. */
   reserveNames(count: number): number;
-  /** `after`: see machine-clock.ts. */
+  /** `after` is a time on the machine's clock; see machine-clock.ts. */
   admitSerializable(after: number): LogIndex | PgError;
-  /** The states of the ticket come by `leaseChanged`. */
+  /** Requests a lease ticket. The core reports the ticket's states through `leaseChanged`. */
   requestLease(request: LeaseRequest): void;
   useTicket(gid: Gid, action: 'renew' | 'hurry' | 'end'): void;
   lockSchema(database: string): Promise<LockSchema | undefined>;
-  /** The first step opens the claim. The answers come by `claimNotice`. */
+  /** Passes a step to the transaction's claim, which the first step opens. The core replies through `claimNotice`. */
   stepClaim(transaction: LeaseRequest, step: ClaimStep): void;
   endClaim(gid: Gid): void;
   awaitTables(migration: Migration): Promise<MigrationStep>;
@@ -147,12 +153,14 @@ export interface CommitCalls
   endTurn(turn: number, how: TurnEnd): void;
   awaitRead(read: number, needs: ReadNeeds): Promise<'ready' | PgError>;
   cancelRead(read: number): void;
-  /** Answered when PREPARE TRANSACTION may be sent. */
+  /**
+   * Registers a commit with the coordinator. The worker must wait for the reply before it sends PREPARE TRANSACTION.
+   */
   begin(begin: Begin): News;
   prepared(gid: Gid, error: PgError | undefined): void;
   interrupt(gid: Gid, error: PgError, after: number | undefined): void;
   lost(gid: Gid, error: PgError): void;
-  /** See HeldTransaction.confirm. */
+  /** Confirms that an unprepared transaction is still open, in reply to the core's request with this number. */
   stillHeld(gid: Gid, question: number): void;
   parkingRefusal: TwoPhase['refusal'];
   parked: TwoPhase['known'];
@@ -162,7 +170,10 @@ export interface CommitCalls
 
 export type LockResult = NonNullable<LockWait['result']>;
 
-/** One wait of a session for advisory locks. `heard`: how often the session has been told `tookLock`. */
+/**
+ * Identifies one wait of a session for advisory locks. `grantsSeen` counts the `tookLock` calls that the session has
+ * received.
+ */
 export interface LockAsker {
   readonly session: number;
   readonly wait: number;
@@ -174,9 +185,9 @@ export interface LockCalls {
   acquire(asker: LockAsker, lock: HeldLock, options: AcquireOptions): void;
   claim(asker: LockAsker, lock: HeldLock): void;
   release(asker: LockAsker, locks: readonly (readonly [key: string, shared: boolean])[]): void;
-  /** Answers how the session's last wait has ended, which may have been before. */
+  /** Cancels the session's last wait and returns its result. The wait may already have ended with a grant. */
   cancelLock(session: number, error: PgError): LockResult;
-  /** Answered when the statement may begin. */
+  /** Starts tracking a statement that may take unforeseen locks. Resolves when the statement may begin. */
   follow(session: number, backend: number): Promise<void>;
   unfollow(session: number): void;
   isContested(session: number): boolean;
@@ -190,7 +201,7 @@ export interface SchemaCalls {
   suspectSequences: Sequences['suspect'];
   fetchFronts: SequenceFronts['fetch'];
   sharedObjects(database: string): Promise<SharedObjects>;
-  /** Answers the mailbox's number. */
+  /** Returns the number of the new mailbox. */
   openMailbox(database: string): number;
   post(mailbox: number, token: string, statement: string): Promise<void>;
   closeMailbox(mailbox: number): void;
@@ -200,9 +211,10 @@ export interface SchemaCalls {
 
 type CoreCalls = LifeCalls & StateCalls & ClientCalls & CommitCalls & LockCalls & SchemaCalls;
 
+/** The calls that the core makes to a worker. The interfaces above list the calls in the other direction. */
 export interface WorkerCalls {
   drain(error: PgError): void;
-  /** See Listener. */
+  /** Ends the worker's sessions; see `Listener.stop`. */
   stop(drain: number): Promise<void>;
   cancel(pid: number, key: Buffer): Promise<void>;
   abort(pid: number, error: PgError): boolean | Promise<boolean>;
@@ -213,10 +225,10 @@ export interface WorkerCalls {
   confirmHeld(gid: Gid, question: number): void;
   commitHeld(gid: Gid, origin: LentOrigin): Promise<void>;
   rollBackHeld(gid: Gid): Promise<void>;
-  /** Nothing more is asked about a transaction that was held. */
+  /** Reports that the core will make no more calls about an unprepared transaction. */
   forgetHeld(gid: Gid): void;
   lockAnswer(session: number, wait: number, result: LockResult): void;
-  /** See UnforeseenOptions. */
+  /** Reports that the cluster has granted a lock for which the running statement waited; see UnforeseenOptions. */
   tookLock(session: number, lock: HeldLock): void;
   lockFailed(session: number, error: PgError): void;
   locksLost(session: number, error: PgError): void;

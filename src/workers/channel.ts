@@ -11,20 +11,20 @@ type Message =
   | readonly [type: 'reply', number: number, result: Result];
 
 export interface ChannelEnds {
-  /** Frames must arrive in order. */
+  /** Sends a frame. The transport must preserve the order of frames. */
   readonly send: (frame: Buffer) => void;
-  /** Of the side that is asked: sends an answer past all other frames. */
+  /** Sends the reply to a synchronous call, bypassing all other frames. Only the core provides this function. */
   readonly answer?: (frame: Buffer) => void;
-  /** Of the side that asks: blocks until the answer is there. */
+  /** Blocks until the reply to a synchronous call arrives. Only a worker provides this function. */
   readonly awaitAnswer?: () => unknown;
-  /** What was told has thrown: the two sides don't agree any more. */
+  /** Called when a one-way call throws or a frame cannot be transferred. The two sides are then out of sync. */
   readonly failed: (error: unknown) => void;
 }
 
 /**
- * Calls between the core and one worker. They are carried out in the order in which they were made, and those of one
- * turn of the event loop travel in one frame, so that the other side has all of them or none. Only `ask` sends what is
- * there before the turn is over.
+ * Remote calls between the core and one worker. Calls run in the order in which they were made. The calls of one
+ * event-loop iteration travel in one frame, so the other side receives all of them or none. Only `callSync` flushes the
+ * queue before the iteration ends.
  */
 export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
   readonly #ends: ChannelEnds;
@@ -39,17 +39,17 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
     this.#ends = ends;
   }
 
-  /** What the other side may call. */
+  /** Registers functions that the other side may call. */
   serve(calls: Partial<Own>): void {
     for (const [name, call] of Object.entries(calls)) this.#calls.set(name, call as Call);
   }
 
-  /** Nothing comes back. */
+  /** Makes a one-way call, which has no reply. */
   tell<Name extends keyof Other & string>(name: Name, ...args: Parameters<Other[Name]>): void {
     this.#enqueue(['tell', name, args]);
   }
 
-  /** Rejects with what the other side has thrown, or when it is gone. */
+  /** Makes an asynchronous call. Rejects if the called function throws or the channel is closed. */
   request<Name extends keyof Other & string>(
     name: Name,
     ...args: Parameters<Other[Name]>
@@ -63,7 +63,9 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
     });
   }
 
-  /** The whole process waits for the answer, which may overtake what the other side has told before. */
+  /**
+   * Makes a call that blocks the whole process. The reply may overtake messages that the other side has sent earlier.
+   */
   ask<Name extends keyof Other & string>(name: Name, ...args: Parameters<Other[Name]>): ReturnType<Other[Name]> {
     const { awaitAnswer } = this.#ends;
     if (awaitAnswer === undefined) throw new Error(`this side must not wait for ${name}`);
@@ -74,7 +76,7 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
     return result[1] as ReturnType<Other[Name]>;
   }
 
-  /** Takes bytes of the other side's frames. */
+  /** Processes bytes received from the other side. */
   receive(chunk: Buffer): void {
     try {
       for (const frame of this.#reader.push(chunk) as Message[][]) for (const message of frame) this.#take(message);
@@ -83,7 +85,7 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
     }
   }
 
-  /** Nothing more is sent or carried out, and requests are rejected with this. */
+  /** Stops sending and executing calls. Pending and future requests are rejected with `reason`. */
   close(reason: Error): void {
     this.#closed ??= reason;
     this.#queue = [];

@@ -4,26 +4,31 @@ import type { Config } from '../config/schema.ts';
 
 export interface Machine {
   readonly cores: number;
-  /** Bytes. */
+  /** The usable memory, in bytes. */
   readonly memory: number;
 }
 
-/** With fewer cores PostgreSQL and the core have a use for all of them. */
+/** With fewer CPU cores, no workers are started: PostgreSQL and the main process can use all cores themselves. */
 const FEWEST_CORES = 4;
-/** A short read costs PostgreSQL about twice what it costs a worker. */
+/**
+ * One worker keeps two cores of PostgreSQL busy, because a short read costs PostgreSQL about twice as much CPU time.
+ */
 const CORES_PER_WORKER = 3;
-/** A worker at work has about 140 MB. */
+/** The machine memory required for each worker. A busy worker itself uses about 140 MB. */
 const MEMORY_PER_WORKER = 512 * 2 ** 20;
 const MOST = 8;
 
-/** What `auto` stands for. */
+/** Returns the number of workers for the setting `auto`. */
 export function automaticWorkers({ cores, memory }: Machine): number {
   if (cores < FEWEST_CORES) return 0;
   const count = Math.min(Math.ceil(cores / CORES_PER_WORKER), Math.floor(memory / MEMORY_PER_WORKER), MOST);
   return count < 2 ? 0 : count;
 }
 
-/** PGMM_AUTO_WORKERS says what `auto` stands for where several proxies share a machine, as in tests. */
+/**
+ * Returns the number of workers to start. PGMM_AUTO_WORKERS overrides the value of `auto`, for proxies that share a
+ * machine, as in tests.
+ */
 export function workerCount(setting: Config['session']['workers']): number {
   if (setting !== 'auto') return setting;
   const given = process.env['PGMM_AUTO_WORKERS'];
@@ -32,7 +37,7 @@ export function workerCount(setting: Config['session']['workers']): number {
   return Number(given);
 }
 
-/** Of a container, which Node.js 20 does not look at. */
+/** The file with a container's CPU quota, which availableParallelism() ignores in Node.js 20. */
 const CPU_LIMIT = '/sys/fs/cgroup/cpu.max';
 
 function thisMachine(): Machine {

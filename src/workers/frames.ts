@@ -1,15 +1,18 @@
 import { deserialize, serialize } from 'node:v8';
 import { PgError } from '../runtime/errors.ts';
 
-/** Bytes that hold the length of what follows. */
+/** The size in bytes of a frame's header, which contains the length of the body. */
 export const HEADER = 4;
 
-/** V8 would keep nothing of a PgError but its message. */
+/** The form of a PgError inside a frame. V8's serializer alone would keep only the error's message. */
 interface CarriedError {
   readonly carriedError: ConstructorParameters<typeof PgError>;
 }
 
-/** For the other process of one and the same program: no format that anybody keeps. */
+/**
+ * Encodes a value as a frame. The format may change freely: it is never stored, and both processes run the same
+ * version.
+ */
 export function encodeFrame(value: unknown): Buffer {
   const body = serialize(mapDeep(value, carry));
   const frame = Buffer.allocUnsafe(HEADER + body.length);
@@ -18,7 +21,7 @@ export function encodeFrame(value: unknown): Buffer {
   return frame;
 }
 
-/** Of a frame without its header. */
+/** Decodes a frame whose header has been removed. */
 export const decodeBody = (body: Buffer): unknown => mapDeep(deserialize(body), restore);
 
 /** Cuts a stream into frames. */
@@ -27,7 +30,7 @@ export class FrameReader {
   #length = 0;
   #needed = HEADER;
 
-  /** Answers the values that are whole with this chunk. */
+  /** Returns the values of the frames that this chunk completes. */
   push(chunk: Buffer): unknown[] {
     this.#chunks.push(chunk);
     this.#length += chunk.length;
@@ -55,7 +58,10 @@ function carry(value: object): CarriedError | undefined {
 const restore = (value: object): PgError | undefined =>
   'carriedError' in value ? new PgError(...(value as CarriedError).carriedError) : undefined;
 
-/** Replaces what `replace` has an answer for. Only arrays and plain objects that contain such a value are copied. */
+/**
+ * Recursively replaces each object for which `replace` returns a value. Only the arrays and plain objects that contain
+ * such an object are copied.
+ */
 function mapDeep(value: unknown, replace: (value: object) => object | undefined): unknown {
   if (typeof value !== 'object' || value === null) return value;
   const isArray = Array.isArray(value);

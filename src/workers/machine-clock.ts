@@ -1,11 +1,12 @@
 /**
- * performance.now() counts from the start of each process, process.hrtime from that of the machine. The clocks are read
- * in such an order that a moment never seems later in another process than it was.
+ * Returns the machine's monotonic time. Processes share this clock, whereas performance.now() counts from the start of
+ * each process. The conversions below read the two clocks in an order that can only make a converted time earlier,
+ * never later.
  */
 
 const machineNow = (): number => Number(process.hrtime.bigint()) / 1e6;
 
-/** Both in milliseconds. */
+/** Converts a reading of performance.now() to machine time, in milliseconds. */
 export const toMachineTime = (own: number): number => own + machineNow() - performance.now();
 
 export const toOwnTime = (machine: number): number => machine + performance.now() - machineNow();

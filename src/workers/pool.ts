@@ -20,30 +20,30 @@ export interface WorkerPoolOptions {
   readonly program: WorkerProgram;
   readonly listen: ClientAddress;
   readonly tls: ListenerTls | undefined;
-  /** As they are now. */
+  /** Returns the current settings. */
   readonly settings: () => Omit<Settings, 'tls'>;
   readonly ports: CorePorts;
   readonly log: Logger;
-  /** There is no worker, and none can be started by this run of the proxy. */
+  /** Called when no worker is left, and none can be started until the proxy restarts. */
   readonly failed: (error: Error) => void;
   readonly metrics: {
     readonly count: (event: SessionEvent, times: number) => void;
     readonly sessions: (open: number) => void;
-    /** So many take clients. */
+    /** Reports the number of workers that accept clients. */
     readonly workers: (ready: number) => void;
     readonly workerLost: () => void;
   };
 }
 
-/** Milliseconds between two looks at the workers, each of which starts those that are missing. */
+/** Milliseconds between two checks of the workers. Each check replaces the workers that have exited. */
 const LOOK_INTERVAL = 1000;
-/** Looks after which a worker that has not reported is ended: its sessions may hold what the cluster waits for. */
+/** A worker is killed after this many checks without a report, because its sessions may be blocking the cluster. */
 const SILENT_LOOKS = 20;
-/** Milliseconds that a worker gets to say that it has stopped. */
+/** Milliseconds, beyond the drain time, that a worker gets to confirm that it has stopped. */
 const STOP_MARGIN = 1000;
 
 /**
- * Takes clients at the port, and hands each to one of the processes in which sessions run (docs/internals/workers.md).
+ * Accepts client connections, and hands each to a worker process, which runs the session (docs/internals/workers.md).
  */
 export class WorkerPool implements Listener {
   readonly traffic: Traffic = { fromClients: 0, fromServer: 0 };
@@ -52,12 +52,12 @@ export class WorkerPool implements Listener {
   readonly #places: CountedPlaces;
   readonly #state: ServedState;
   readonly #stamp: Stamp;
-  /** The one that was handed a client last stands last. */
+  /** The workers in least-recently-used order, so that equally loaded workers get clients in rotation. */
   readonly #workers = new Set<WorkerProcess>();
-  /** Clients that have come while no worker was ready. */
+  /** The clients that connected while no worker was ready. */
   readonly #waiting: Socket[] = [];
   #looking: NodeJS.Timeout | undefined;
-  /** The last look could not start all that are missing, and has said so. */
+  /** Whether the last check failed to start all missing workers. The failure is logged only once. */
   #lacks = false;
   #isStopped = false;
 
@@ -78,7 +78,8 @@ export class WorkerPool implements Listener {
   }
 
   async start(): Promise<number> {
-    // First, as the node may be seen to be ready at any moment: clients wait until a worker is.
+    // Open the port first, because the node may report itself ready at any moment. Clients wait until a worker is
+    // ready.
     const port = await this.#port.open(this.#options.listen);
     if (this.#isStopped) return port;
     const workers = Array.from({ length: this.#options.count }, () => this.#spawn());
@@ -87,7 +88,7 @@ export class WorkerPool implements Listener {
     return port;
   }
 
-  /** `failure`: how one of the first workers has ended before it was ready. */
+  /** Starts the periodic checks. `failure` is the exit reason of an initial worker that never became ready, if any. */
   #watch(failure: string | undefined): void {
     if (this.#isStopped) return;
     if (failure !== undefined) throw new Error(`a worker exited before it accepted clients: ${failure}`);
@@ -108,17 +109,17 @@ export class WorkerPool implements Listener {
     for (const { channel, isReady } of this.#workers) if (isReady) channel.tell('drain', error);
   }
 
-  /** With it the workers get the whole configuration as it is now. */
+  /** Gives the workers the new TLS settings, together with the whole current configuration. */
   renewTls(tls: ListenerTls | undefined): void {
     this.#state.renew(this.#settings(tls));
   }
 
-  /** To be called when the node has taken a step. */
+  /** Called after each step of the node core. */
   progressed(): void {
     this.#state.look();
   }
 
-  /** What workers keep a copy of has changed: none goes by its copy once this has returned. */
+  /** Invalidates the state that workers cache. After this call, they refresh it before they handle further input. */
   changed(): void {
     if (this.#workers.size === 0) return;
     try {
@@ -129,7 +130,7 @@ export class WorkerPool implements Listener {
     }
   }
 
-  /** Throws where the certificate can't be used. */
+  /** Returns the settings for the workers. Throws if the certificate is unusable. */
   #settings(tls: ListenerTls | undefined): Settings {
     secureContext(tls);
     return { ...this.#options.settings(), tls };
@@ -196,7 +197,7 @@ export class WorkerPool implements Listener {
     chosen.hand(socket);
   }
 
-  /** Rejects where the worker of that backend ends meanwhile. */
+  /** Forwards a cancel request to the worker that owns the backend. Rejects if that worker exits before it replies. */
   async #routeCancel(pid: number, key: Buffer): Promise<boolean> {
     const owner = [...this.#workers].find(({ clients }) => clients.hasBackend(pid));
     await owner?.channel.request('cancel', pid, key);

@@ -1,17 +1,17 @@
 import { statSync } from 'node:fs';
 
-/** The file that workers run. A worker and its core understand each other only where they are of one version. */
+/** The file that workers run. Detects a reinstallation, because a worker and its core must run the same version. */
 export class WorkerProgram {
   readonly path: string;
   readonly #installed: string;
 
-  /** To be made when the core's own code is loaded. */
+  /** Must be called at startup, so that the recorded file matches the code that the core has loaded. */
   constructor(path: string) {
     this.path = path;
     this.#installed = this.#identity();
   }
 
-  /** Another version may have been installed since. */
+  /** Whether the file has changed since startup, and may therefore belong to another version. */
   get isReplaced(): boolean {
     return this.#identity() !== this.#installed;
   }

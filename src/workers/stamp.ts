@@ -2,15 +2,15 @@ import { closeSync, openSync, readSync, rmSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 
 /**
- * A number by which workers see that something has changed in the core. A message could not say so in time: a worker
- * may read a client's statement before a message that was sent earlier. The number stands in a file without a name,
- * which is all the memory that processes of Node.js can share.
+ * A version counter that shows workers that the core's state has changed. A message could arrive too late, because a
+ * worker may read a client's statement before a message that was sent earlier. The counter is stored in an unlinked
+ * file, since Node.js processes have no shared memory.
  */
 export class Stamp {
   readonly descriptor: number;
   readonly #value = new Uint32Array(1);
 
-  /** Of one that another process has created. */
+  /** Wraps the descriptor of an open stamp file. A worker inherits the descriptor from the core. */
   constructor(descriptor: number) {
     this.descriptor = descriptor;
   }
@@ -23,7 +23,7 @@ export class Stamp {
     return stamp;
   }
 
-  /** Whoever reads after this has returned finds another number. */
+  /** Increments the counter. After this call returns, every process reads the new value. */
   advance(): void {
     this.#value[0] += 1;
     writeSync(this.descriptor, this.#value, 0, this.#value.byteLength, 0);

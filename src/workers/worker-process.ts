@@ -24,20 +24,23 @@ export interface WorkerProcessOptions extends ServedClientsOptions {
   readonly log: Logger;
 }
 
-/** One worker, as its core sees it. */
+/** The core's handle for one worker: starts the child process, serves its calls, and cleans up after it exits. */
 export class WorkerProcess {
   readonly channel: ToWorker;
   readonly clients: ServedClients;
-  /** Resolves when it takes clients; never, if it ends before. */
+  /** Resolves when the worker accepts clients. Stays pending if the worker exits before that. */
   readonly ready: Promise<void>;
-  /** Resolves to how it has ended. */
+  /** Resolves to the exit reason when the worker has exited. */
   readonly ended: Promise<string>;
   readonly #child: ChildProcess;
   readonly #options: WorkerProcessOptions;
   readonly #commits: ServedCommits;
   readonly #locks: ServedLocks;
   readonly #schema: ServedSchema;
-  /** Sockets on their way, by number. Closed here when they have arrived, or never will. */
+  /**
+   * The sockets in transit to the worker, by number. The core closes its copy when the worker confirms receipt or
+   * exits.
+   */
   readonly #handed = new Map<number, Socket>();
   #lastHanded = 0;
   #onAllArrived: (() => void) | undefined;
@@ -49,7 +52,7 @@ export class WorkerProcess {
     const { program, ports, state, stamp, log } = options;
     this.#options = options;
     this.#child = fork(program, { stdio: ['ignore', 'inherit', 'inherit', 'ipc', 'pipe', 'pipe', stamp.descriptor] });
-    // There are none where the process could not be started.
+    // `stdio` is undefined if the process could not be started.
     const pipes = (this.#child.stdio as readonly unknown[] | undefined) ?? [];
     const [calls, events] = [DESCRIPTORS.calls, DESCRIPTORS.events].map((at) => pipes[at] as Socket | undefined);
     const [directCalls, directEvents] = [calls, events].map((pipe) => pipe && new DirectSocket(pipe));
@@ -84,26 +87,29 @@ export class WorkerProcess {
     return this.#isReady;
   }
 
-  /** Of clients. */
+  /** The number of the worker's client connections. */
   get sockets(): number {
     return this.#sockets;
   }
 
-  /** Nothing of the client's must have been read. */
+  /** Passes a client's socket to the worker. The caller must not have read from the socket. */
   hand(socket: Socket): void {
     this.#handed.set(++this.#lastHanded, socket);
     this.#sockets++;
     this.#child.send(this.#lastHanded, socket, { keepOpen: true });
   }
 
-  /** Ends its sessions. The request must not overtake a socket, which travels on another channel. */
+  /**
+   * Ends the worker's sessions. Waits first for the sockets in transit, which use another channel and could be
+   * overtaken.
+   */
   async stop(drain: number): Promise<void> {
     if (this.#handed.size > 0)
       await Promise.race([new Promise<void>((resolve) => (this.#onAllArrived = resolve)), this.ended]);
     await this.channel.request('stop', drain);
   }
 
-  /** Answers how often this was called since the worker last reported. */
+  /** Returns the number of calls to this method since the worker's last report. */
   countSilence(): number {
     return this.#isReady ? ++this.#silence : 0;
   }
@@ -135,14 +141,17 @@ export class WorkerProcess {
     };
   }
 
-  /** Only when the process is gone are its connections to PostgreSQL closed, so that it can send nothing more. */
+  /**
+   * Cleans up after the worker. This must wait for the exit of the process, which until then could still send
+   * statements to PostgreSQL.
+   */
   #settle(): void {
     this.#isReady = false;
     this.channel.close(new Error('the worker is gone'));
     for (const socket of this.#handed.values()) socket.destroy();
     this.clients.settle();
     this.#schema.settle();
-    // Who gets a lock next must see what was committed under it.
+    // Release the advisory locks last, because a lock's next holder must see the commits made under it.
     void this.#commits.settle().then(() => this.#locks.settle());
   }
 }

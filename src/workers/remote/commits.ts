@@ -15,7 +15,7 @@ import { RemoteLease } from './lease.ts';
 import { RemoteLocks } from './locks.ts';
 import type { Mirror } from './mirror.ts';
 
-/** Sequence numbers that a worker gets at a time. */
+/** How many sequence numbers for gids a worker reserves at a time. */
 const NAMES = 65_536;
 
 interface Committing {
@@ -24,7 +24,10 @@ interface Committing {
   readonly onBlocked: CommitRequest['onBlocked'];
 }
 
-/** `Commits` in a worker. Neither a read nor an ordinary write has the whole worker wait for the core. */
+/**
+ * Implements `Commits` in a worker. Reads and ordinary writes need no synchronous call, which would block the whole
+ * worker.
+ */
 export class RemoteCommits implements Commits {
   readonly reads: Reads;
   readonly lease: Lease;
@@ -35,7 +38,7 @@ export class RemoteCommits implements Commits {
   readonly #committing = new Map<Gid, Committing>();
   #sequence = 0;
   #namesLeft = 0;
-  /** Of turns and reads. */
+  /** The last number assigned to a waiting read or to a place in the retry queue. */
   #number = 0;
 
   constructor(core: ToCore, mirror: Mirror) {
@@ -118,7 +121,10 @@ export class RemoteCommits implements Commits {
     return Object.assign(grantedBy(this.#core.request('awaitTurn', number, senior), wake), { end });
   }
 
-  /** The core must know before the client does, which may ask any node about it. */
+  /**
+   * The call is synchronous: the core must know the gid before the client does, since the client may ask any node for
+   * the outcome.
+   */
   reveal(gid: Gid): void {
     this.#core.ask('reveal', gid);
   }

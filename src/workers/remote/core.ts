@@ -6,16 +6,18 @@ import { Channel } from '../channel.ts';
 import { decodeBody, HEADER } from '../frames.ts';
 
 export interface CoreEvents {
-  /** Something of the core's is about to be dealt with. */
+  /** Called when data from the core has arrived, before it is processed. */
   readonly heard: () => void;
-  /** A worker can't go on without its core, nor when the two don't agree. Undefined: the core has ended. */
+  /**
+   * Ends the worker, which cannot continue after its channel has failed. `error` is undefined if the core has exited.
+   */
   readonly lost: (error?: unknown) => never;
 }
 
-/** How the other end of a pipe is found closed. */
+/** The error codes that mean that the other end of a pipe is closed. */
 const CLOSED = ['EPIPE', 'ECONNRESET'];
 
-/** A worker's channel to the process that has started it. */
+/** Opens a worker's channel to the core, its parent process. */
 export function connectToCore({ heard, lost }: CoreEvents): ToCore {
   const failed = (error: unknown): never =>
     lost(CLOSED.includes((error as NodeJS.ErrnoException).code ?? '') ? undefined : error);

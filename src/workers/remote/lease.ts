@@ -23,7 +23,7 @@ function remoteClaims(core: ToCore): Claims {
   };
 }
 
-/** `Lease` in a worker. Every ticket waits at least for the core's answer. */
+/** Implements `Lease` in a worker. Every ticket starts as `waiting`, because a grant takes a round trip to the core. */
 export class RemoteLease implements Lease {
   readonly #core: ToCore;
   readonly #mirror: Mirror;

@@ -10,7 +10,7 @@ import type {
 } from '../../ports/locks.ts';
 import type { LockAsker, LockResult, ToCore } from '../calls.ts';
 
-/** `ClusterLocks` in a worker. */
+/** Implements `ClusterLocks` in a worker. */
 export class RemoteLocks implements ClusterLocks {
   readonly #core: ToCore;
   readonly #sessions = new Map<number, RemoteSession>();
@@ -40,11 +40,11 @@ class RemoteSession implements LockSession {
   readonly #core: ToCore;
   readonly #number: number;
   readonly #closed: () => void;
-  /** Counts the waits: the answer to an earlier one may still come. */
+  /** The number of the current wait, used to ignore a late reply to an earlier wait. */
   #waits = 0;
   #endWait: ((result: LockResult) => void) | undefined;
   #heard = 0;
-  /** Of the last statement that was followed. */
+  /** The callbacks of the most recent statement that could take unforeseen locks. */
   #unforeseen: UnforeseenOptions | undefined;
   #isFollowed = false;
   #isClosed = false;
@@ -98,7 +98,10 @@ class RemoteSession implements LockSession {
     if (wait === this.#waits) this.#endWait?.(result);
   }
 
-  /** The statement may be over by now: the session has the lock all the same, until it gives it back. */
+  /**
+   * Handles a lock granted to a waiting statement. Even if the statement has ended, the session holds the lock until it
+   * releases it.
+   */
   took(lock: HeldLock): void {
     this.#heard++;
     this.#unforeseen?.took(lock);

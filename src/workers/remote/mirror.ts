@@ -5,17 +5,18 @@ import type { SafetyNames } from '../../sql/names.ts';
 import type { News, Report, Settings, Standing, ToCore } from '../calls.ts';
 import type { Stamp } from '../stamp.ts';
 
-/** What a worker has of one database. */
+/** A worker's cached SafetyNames for one database. */
 interface Copy {
   readonly number: number;
   readonly safety: SafetyNames;
-  /** At which the core has confirmed it. */
+  /** The version stamp at which the core last confirmed this copy. */
   readonly stamp: number;
 }
 
 /**
- * A worker's copy of what sessions ask about before every statement. It is as new as the input that a session is
- * dealing with: the stamp is read after that has arrived, and the core is asked only where the stamp has moved.
+ * A worker's cache of the state that sessions read before every statement. The cache is never older than the input that
+ * a session is handling, because the version stamp is read after that input has arrived. The core is called only if the
+ * stamp has changed.
  */
 export class Mirror {
   readonly clock = new HybridClock(
@@ -38,7 +39,7 @@ export class Mirror {
     this.#stamp = stamp;
   }
 
-  /** To be called when some input has arrived, before it is dealt with. */
+  /** Makes the next access read the stamp again. Must be called after input arrives, before it is handled. */
   doubt(): void {
     this.#isChecked = false;
   }
@@ -48,18 +49,21 @@ export class Mirror {
     return this.#standing;
   }
 
-  /** The same object until they change. */
+  /** Returns the same object until the settings change. */
   get settings(): Settings {
     this.#check();
     return this.#settings;
   }
 
-  /** The core has left a report unanswered until the next one: it may stand still, and notice nothing. */
+  /**
+   * Whether a report was still unanswered when the next was sent. The core may then be stalled, and unaware of changes
+   * in the cluster.
+   */
   get isCoreSilent(): boolean {
     return this.#unanswered > 1;
   }
 
-  /** The same object until they change. Undefined while the database is not connected. */
+  /** Returns the same object until the names change, and undefined while the database is not connected. */
   safety(database: string): SafetyNames | undefined {
     const stamp = this.#check();
     const copy = this.#databases.get(database);
@@ -71,7 +75,7 @@ export class Mirror {
     return safety;
   }
 
-  /** See LockCarrier: an older one only has more of the WAL searched. */
+  /** Returns a recent WAL position; see LockCarrier. A stale LSN is safe: the lock scan only starts earlier. */
   position(database: string): Lsn {
     this.#check();
     if (!this.#positions.has(database)) this.hear([database], this.#core.ask('news', [database]));
@@ -85,7 +89,7 @@ export class Mirror {
       else this.#positions.set(database, positions[i]);
   }
 
-  /** To be called at intervals. */
+  /** Sends the worker's counters to the core, and refreshes the clock and the WAL positions. Called periodically. */
   async report(report: Report): Promise<void> {
     const databases = [...this.#positions.keys()];
     this.#unanswered++;
@@ -93,7 +97,7 @@ export class Mirror {
     this.#unanswered--;
   }
 
-  /** Answers the stamp. */
+  /** Refreshes the cache if the stamp has changed, and returns the stamp. */
   #check(): number {
     if (this.#isChecked && this.#seen !== undefined) return this.#seen;
     const stamp = this.#stamp.read();
@@ -109,7 +113,7 @@ export class Mirror {
     this.#settings = settings.value ?? this.#settings;
     this.#settingsNumber = settings.number;
     this.clock.receive(clock);
-    // Databases may have been dropped.
+    // Discard the cached positions, because their databases may have been dropped.
     this.#positions.clear();
   }
 }

@@ -3,7 +3,7 @@ import type { ClusterJobs, DdlAnnouncer, JobWait, Sequences } from '../../ports/
 import type { ToCore, WorkerCalls } from '../calls.ts';
 import type { Mirror } from './mirror.ts';
 
-/** The parts of `DdlAnnouncer` that take the core, in a worker. */
+/** Implements, in a worker, the parts of `DdlAnnouncer` that need the core. */
 export function remoteSchema(
   core: ToCore,
   mirror: Mirror,

@@ -9,11 +9,13 @@ interface Told {
   usesLease: boolean;
 }
 
-/** `VictimRegistry` in a worker: the core has a copy of what it asks a victim. */
+/** Implements `VictimRegistry` in a worker. Sends the core a copy of each session's state for resolving conflicts. */
 export class RemoteVictims implements VictimRegistry {
   readonly #core: ToCore;
   readonly #victims = new Map<number, Told>();
-  /** Those with precedence, which runs out with time alone. */
+  /**
+   * The backends that have conflict priority. They must be polled, because the priority can expire without any event.
+   */
   readonly #standing = new Set<number>();
 
   constructor(core: ToCore) {
@@ -32,7 +34,7 @@ export class RemoteVictims implements VictimRegistry {
     this.#core.tell('victimGone', pid);
   }
 
-  /** To be called after each step of that backend's session. */
+  /** Sends a backend's state to the core if it has changed. Called after each step of the backend's session. */
   lookAt(pid: number): void {
     const told = this.#victims.get(pid);
     if (told === undefined) return;
@@ -44,7 +46,7 @@ export class RemoteVictims implements VictimRegistry {
     this.#core.tell('victim', pid, precedence, held, usesLease);
   }
 
-  /** To be called at intervals. */
+  /** Reports conflict priorities that have expired. Called periodically. */
   look(): void {
     for (const pid of this.#standing) this.lookAt(pid);
   }

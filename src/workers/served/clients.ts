@@ -5,18 +5,18 @@ import type { ClientCalls, ToWorker } from '../calls.ts';
 import type { CorePorts } from './ports.ts';
 
 export interface ServedClientsOptions {
-  /** Of all workers. */
+  /** The connection counts, which all workers share. */
   readonly places: Places;
   readonly routeCancel: ClientCalls['routeCancel'];
   readonly log: Logger;
 }
 
-/** The clients of one worker, as the core knows them: their places, and their backends. */
+/** The core's record of one worker's clients: their connection counts and their backends. */
 export class ServedClients {
   readonly calls: ClientCalls;
   readonly #ports: CorePorts;
   readonly #places: Places;
-  /** How many places it has, by their name. */
+  /** This worker's share of each count in `#places`, to be released if the worker exits. */
   readonly #taken = new Map<string, number>();
   readonly #backends = new Set<number>();
   #isGone = false;
@@ -42,7 +42,7 @@ export class ServedClients {
         this.#backends.add(pid);
         const abort = (error: PgError) =>
           worker.request('abort', pid, error).catch((failure: unknown) => {
-            // A worker that is gone has taken its transactions with it.
+            // A failure is harmless if the worker has exited, because its transactions end with its connections.
             if (!this.#isGone)
               log.error({ err: failure, pid }, 'a worker could not roll back a transaction that blocks a replay');
             return false;
@@ -60,7 +60,10 @@ export class ServedClients {
     return this.#backends.has(pid);
   }
 
-  /** The worker is gone. A backend that still runs a statement counts as a direct session. */
+  /**
+   * Unregisters the worker's clients. A backend that still runs a statement then counts as a direct connection to
+   * PostgreSQL.
+   */
   settle(): void {
     this.#isGone = true;
     for (const pid of this.#backends) this.#ports.registry.remove(pid);

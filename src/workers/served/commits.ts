@@ -8,7 +8,9 @@ import { toOwnTime } from '../machine-clock.ts';
 import type { CorePorts } from './ports.ts';
 import { ServedTransaction } from './transaction.ts';
 
-/** What one worker's sessions have under way with `Commits`. */
+/**
+ * Serves one worker's calls to `Commits`, and tracks the work in progress so that it can be ended if the worker exits.
+ */
 export class ServedCommits {
   readonly calls: CommitCalls;
   readonly #worker: ToWorker;
@@ -19,7 +21,7 @@ export class ServedCommits {
   readonly #claims = new Map<Gid, ClaimHandle>();
   readonly #turns = new Map<number, (how: TurnEnd) => void>();
   readonly #reads = new Map<number, ReadWait>();
-  /** COMMIT PREPARED and ROLLBACK PREPARED of clients. */
+  /** The clients' COMMIT PREPARED and ROLLBACK PREPARED statements in progress. */
   readonly #finishing = new Set<Promise<unknown>>();
 
   constructor(worker: ToWorker, { commits, locks }: CorePorts, state: StateCalls) {
@@ -82,7 +84,7 @@ export class ServedCommits {
     };
   }
 
-  /** The worker is gone. Resolves when all that its sessions were committing has an outcome. */
+  /** Cleans up after the worker has exited. Resolves when all commits of its sessions have an outcome. */
   async settle(): Promise<void> {
     for (const gid of this.#revealed) this.#commits.withdraw(gid);
     for (const ticket of this.#tickets.values()) ticket.end();

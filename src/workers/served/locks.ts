@@ -42,7 +42,7 @@ export class ServedLocks {
     };
   }
 
-  /** The worker is gone, and nothing is undecided that was done under its locks. */
+  /** Releases the locks of a worker that has exited. All of the worker's commits must already have an outcome. */
   settle(): void {
     for (const { locks } of this.#sessions.values()) locks.close();
     this.#sessions.clear();
@@ -55,7 +55,10 @@ class ServedSession {
   readonly #number: number;
   #wait: LockWait | undefined;
   #unforeseen: UnforeseenLocks | undefined;
-  /** What the cluster has given to a statement unasked, from the `#heard`-th on: the worker may not know yet. */
+  /**
+   * The locks reported through `tookLock` that the worker has not acknowledged yet. A request for such a lock is
+   * granted immediately, because the session already holds it.
+   */
   readonly #took: HeldLock[] = [];
   #heard = 0;
   #isLost = false;
@@ -69,7 +72,10 @@ class ServedSession {
     });
   }
 
-  /** The answer may overtake `locksLost`. */
+  /**
+   * Whether the session certainly still holds its locks. Checks `#isLost`, because this reply may overtake the
+   * `locksLost` message.
+   */
   get isSure(): boolean {
     return !this.#isLost && this.locks.isSure;
   }

@@ -4,7 +4,7 @@ import type { DdlAnnouncer } from '../../ports/schema.ts';
 import type { SafetyNames } from '../../sql/names.ts';
 import type { Epoch } from '../../runtime/ids.ts';
 
-/** What the core serves its workers from: the ports that sessions have in its own process, and a few more. */
+/** The ports through which the core serves its workers: those that in-process sessions use, with a few additions. */
 export interface CorePorts extends Pick<ListenerOptions, 'databases' | 'doorkeeper' | 'closed' | 'locks' | 'registry'> {
   readonly commits: Commits &
     Required<Pick<Commits, 'twoPhase' | 'canHold' | 'holdNotifications' | 'releaseNotifications'>> &
@@ -14,13 +14,13 @@ export interface CorePorts extends Pick<ListenerOptions, 'databases' | 'doorkeep
   readonly knownSafety: (database: string) => SafetyNames | undefined;
 }
 
-/** What a worker needs to admit and name transactions itself. */
+/** The state that a worker needs to accept writes and create gids by itself. */
 interface Naming {
   /** Whether `refusal` is undefined. */
   readonly isWritable: boolean;
   readonly epoch: Epoch;
   /** A reading of the node's hybrid clock. */
   readClock(): number;
-  /** Answers the first of so many sequence numbers that nobody else uses. */
+  /** Reserves `count` sequence numbers for a worker's gids, and returns the first number. */
   reserveNames(count: number): number;
 }

@@ -2,7 +2,7 @@ import type { JobWait, Mailbox } from '../../ports/schema.ts';
 import type { SchemaCalls, ToWorker } from '../calls.ts';
 import type { CorePorts } from './ports.ts';
 
-/** What one worker's sessions have of `DdlAnnouncer`: sequences, mailboxes and jobs. */
+/** Serves one worker's calls to `DdlAnnouncer`: sequences, mailboxes and jobs. */
 export class ServedSchema {
   readonly calls: SchemaCalls;
   readonly #mailboxes = new Map<number, Mailbox>();
@@ -43,7 +43,7 @@ export class ServedSchema {
     };
   }
 
-  /** The worker is gone. Its jobs go on, as when their client leaves. */
+  /** Cleans up after the worker has exited. Its jobs keep running, as they do when a client disconnects. */
   settle(): void {
     for (const mailbox of this.#mailboxes.values()) mailbox.close();
     this.#mailboxes.clear();

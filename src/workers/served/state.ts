@@ -2,7 +2,7 @@ import type { SafetyNames } from '../../sql/names.ts';
 import type { Edition, Settings, Standing, StateCalls } from '../calls.ts';
 import type { CorePorts } from './ports.ts';
 
-/** What all workers keep a copy of (remote/mirror.ts). */
+/** Serves the state that every worker caches (remote/mirror.ts), and detects its changes. */
 export class ServedState {
   readonly #ports: CorePorts;
   readonly #changed: () => void;
@@ -11,7 +11,7 @@ export class ServedState {
   #settings: Settings;
   #standing: Standing | undefined;
 
-  /** `changed`: the copies are out of date. */
+  /** `changed` is called when the workers' caches become stale. */
   constructor(ports: CorePorts, settings: Settings, changed: () => void) {
     this.#ports = ports;
     this.#settings = settings;
@@ -34,7 +34,10 @@ export class ServedState {
     }),
   };
 
-  /** To be called whenever the node's standing may have changed. */
+  /**
+   * Reads the node's state, and invalidates the workers' caches if it differs. Call it whenever the state may have
+   * changed.
+   */
   look(): Standing {
     const { commits, ddl } = this.#ports;
     const before = this.#standing;

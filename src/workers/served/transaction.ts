@@ -3,7 +3,7 @@ import type { Gid } from '../../runtime/ids.ts';
 import type { CommitOutcome, Commits, HeldTransaction, PendingCommit } from '../../ports/commits.ts';
 import type { Begin, ToWorker } from '../calls.ts';
 
-/** Class 08: the transaction may or may not be prepared. */
+/** SQLSTATE class 08 signals to the coordinator that the transaction may or may not be prepared. */
 const UNANSWERED = new PgError('08006', 'the worker of a session ended during PREPARE TRANSACTION');
 const HOLDER_GONE = new PgError('57P01', 'the worker of the session that held a transaction is gone');
 
@@ -12,17 +12,19 @@ export class ServedTransaction {
   readonly #worker: ToWorker;
   readonly #gid: Gid;
   readonly #pending: PendingCommit;
-  /** What the core waits to hear of one that is held, by the number of the question. */
+  /**
+   * The callbacks of the requests to confirm that the unprepared transaction is still open, indexed by request number.
+   */
   readonly #questions: (() => void)[] = [];
   readonly #over: () => void;
-  /** Its session has said how PREPARE TRANSACTION went. */
+  /** Whether the session has reported the result of PREPARE TRANSACTION. */
   #isAnswered = false;
   #isDecided = false;
-  /** Its session holds it open, as far as is known. */
+  /** Whether this is an unprepared transaction that, as far as the core knows, is still open in its session. */
   #isHeld: boolean;
   #isOrphan = false;
 
-  /** `over` is called when neither side has anything more to say of it. */
+  /** `onEnd` is called when neither the core nor the worker will make further calls about the transaction. */
   constructor(worker: ToWorker, commits: Commits, begin: Begin, over: () => void) {
     const { gid, database, level, serializable, xid, parkAs, timeout } = begin;
     this.#over = () => {
@@ -66,7 +68,7 @@ export class ServedTransaction {
     this.#questions[question]();
   }
 
-  /** The worker is gone: the coordinator hears what a session says that has lost its connection to the server. */
+  /** Reports the worker's exit to the coordinator, as if the session had lost its connection to the server. */
   settle(): void {
     this.#isOrphan = true;
     if (!this.#isAnswered) this.prepared(UNANSWERED);
@@ -92,7 +94,7 @@ export class ServedTransaction {
         this.#letGo();
       },
       rollBack: async () => {
-        // PostgreSQL rolls back what a connection leaves that has ended.
+        // If the worker has exited, its connection is closed, and PostgreSQL rolls the transaction back by itself.
         await worker.request('rollBackHeld', gid).catch((error: unknown) => {
           if (!this.#isOrphan) throw error;
         });
