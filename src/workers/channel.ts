@@ -68,7 +68,7 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
    */
   ask<Name extends keyof Other & string>(name: Name, ...args: Parameters<Other[Name]>): ReturnType<Other[Name]> {
     const { awaitAnswer } = this.#ends;
-    if (awaitAnswer === undefined) throw new Error(`this side must not wait for ${name}`);
+    if (awaitAnswer === undefined) throw new Error(`cannot call ${name} synchronously from this side`);
     this.#queue.push(['ask', name, args]);
     this.#flush();
     const result = awaitAnswer() as Result;
@@ -127,7 +127,7 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
 
   #call(name: string, args: unknown[]): unknown {
     const call = this.#calls.get(name);
-    if (call === undefined) throw new Error(`nothing serves ${name}`);
+    if (call === undefined) throw new Error(`no handler is registered for call ${name}`);
     return call(...(args as never[]));
   }
 

@@ -211,7 +211,7 @@ export class WorkerPool implements Listener {
   }
 
   async #stopWorker(worker: WorkerProcess, drain: number): Promise<void> {
-    const limit = deadline(drain + STOP_MARGIN, 'it does not answer');
+    const limit = deadline(drain + STOP_MARGIN, 'the worker did not stop in time');
     try {
       await Promise.race([worker.isReady && worker.stop(drain), limit.passed]);
     } catch (error) {

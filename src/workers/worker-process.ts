@@ -147,7 +147,7 @@ export class WorkerProcess {
    */
   #settle(): void {
     this.#isReady = false;
-    this.channel.close(new Error('the worker is gone'));
+    this.channel.close(new Error('the worker has exited'));
     for (const socket of this.#handed.values()) socket.destroy();
     this.clients.settle();
     this.#schema.settle();

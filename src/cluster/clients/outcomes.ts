@@ -247,7 +247,7 @@ export class Outcomes {
 
 function partsOf(gid: Gid): GidParts {
   const parts = parseGid(gid);
-  if (parts === undefined) throw new Error(`not the name of a transaction: ${gid}`);
+  if (parts === undefined) throw new Error(`invalid gid: ${gid}`);
   return parts;
 }
 

@@ -68,7 +68,8 @@ export class RemoteCommits implements Commits {
       blocked: (gid) => this.#committing.get(gid)?.onBlocked?.(),
       confirmHeld: (gid, question) => this.#held(gid)?.confirm(() => core.tell('stillHeld', gid, question)),
       commitHeld: (gid, origin) =>
-        this.#held(gid)?.commit(origin) ?? Promise.reject(new PgError('57P01', `no session holds ${gid}`)),
+        this.#held(gid)?.commit(origin) ??
+        Promise.reject(new PgError('57P01', `no session has transaction ${gid} open`)),
       rollBackHeld: (gid) => this.#held(gid)?.rollBack() ?? Promise.resolve(),
       forgetHeld: (gid) => void this.#committing.delete(gid),
     });

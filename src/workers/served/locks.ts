@@ -81,7 +81,7 @@ class ServedSession {
   }
 
   get unforeseen(): UnforeseenLocks {
-    if (this.#unforeseen === undefined) throw new Error(`no statement of session ${this.#number} is followed`);
+    if (this.#unforeseen === undefined) throw new Error(`session ${this.#number} has no tracked statement`);
     return this.#unforeseen;
   }
 

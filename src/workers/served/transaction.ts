@@ -5,7 +5,7 @@ import type { Begin, ToWorker } from '../calls.ts';
 
 /** SQLSTATE class 08 signals to the coordinator that the transaction may or may not be prepared. */
 const UNANSWERED = new PgError('08006', 'the worker of a session ended during PREPARE TRANSACTION');
-const HOLDER_GONE = new PgError('57P01', 'the worker of the session that held a transaction is gone');
+const HOLDER_GONE = new PgError('57P01', 'the worker of a session exited during an unprepared transaction');
 
 /** One transaction that a worker's session commits. */
 export class ServedTransaction {
