@@ -25,7 +25,7 @@ import type { CancelKey } from './backend/backend-socket.ts';
 import type { Backend } from './backend/backend.ts';
 import { takeOwnFailure, takeAbort } from './commit/rollback.ts';
 import { Batch } from './query/batch.ts';
-import { loseConflict, rearm, refuseNext } from './query/fail.ts';
+import { loseConflict, rearm } from './query/fail.ts';
 import { leaveDuplicates, noteDuplicate } from './features/sequences.ts';
 import { beginReads } from './features/reads.ts';
 import { ClientSegment, PassSegment } from './backend/segments.ts';
@@ -321,7 +321,7 @@ export class Engine implements ConflictVictim {
   *#waitInRetryQueue(place: Turn): Procedure {
     const error = yield* waitFor(this.#context, 'retry queue', { isOver: () => place.granted });
     if (error === undefined) this.#hasTurn = true;
-    else yield* refuseNext(this.#context, error);
+    else yield* this.#dispatcher.refuse(error);
   }
 
   /** The client's next message begins a transaction, implicit or not. */

@@ -80,7 +80,7 @@ export class Dispatcher {
     if (this.#context.phase.mustFailBlock && runsSomething(this.#context, type)) return failDoomed(this.#context);
     if (link.open === undefined && isStatement(type)) {
       const refusal = link.status === 'E' ? undefined : this.#context.commits.readRefusal();
-      if (refusal !== undefined) return refuseNext(this.#context, refusal);
+      if (refusal !== undefined) return this.refuse(refusal);
       warnOfOldData(this.#context);
       const first = this.#attendReads() ?? this.#attendQuestions();
       if (first !== undefined) return first;
@@ -156,6 +156,12 @@ export class Dispatcher {
     const acknowledged = new Set(segment.parses.slice(0, segment.parsed).map(({ name }) => name));
     context.stream.unshift(message);
     return new Batch(context, undefined, { skip, acknowledged }).run(false);
+  }
+
+  /** Fails the client's next statement. Its read barrier and its answers must not count for the one after it. */
+  refuse(error: PgError): Procedure {
+    this.#attended = this.#answered = false;
+    return refuseNext(this.#context, error);
   }
 
   learn(segment: PassSegment): void {

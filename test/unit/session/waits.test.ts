@@ -278,6 +278,38 @@ it('a cancel request does not end the wait of a later statement', async () => {
   expect(await bench.say(send.query(INSERT))).toEqual([]);
 });
 
+describe('after a cancel request in the retry queue, the next statement', () => {
+  /** The session queues a second time after the step that precedes `sql`, and is cancelled there. */
+  async function cancelAndRepeat(bench: Bench, sql: string): Promise<void> {
+    bench.outcomes.push(LOST);
+    await bench.say(send.query(INSERT));
+    vi.spyOn(bench.options.commits, 'turn')
+      .mockReturnValueOnce({ granted: true, end: nothing })
+      .mockReturnValueOnce({ granted: false, end: nothing });
+    expect(await bench.say(send.query(sql))).toEqual([]);
+    bench.engine.cancel();
+    expect(await bench.say()).toEqual(failure(CANCELLED));
+    vi.clearAllMocks();
+    await bench.say(send.query(sql));
+  }
+
+  it('waits for its own read barrier', async () => {
+    const bench = new Bench();
+    bench.server.rows.set("'multimaster.read_level'", ['strict', '', 'on']);
+    await bench.say(send.query('SET multimaster.read_level = strict'));
+    const barrier = vi.spyOn(bench.options.commits.reads, 'wait');
+    await cancelAndRepeat(bench, 'SELECT 1');
+    expect(barrier).toHaveBeenCalledOnce();
+  });
+
+  it('gets the current cluster state', async () => {
+    const bench = new Bench();
+    const outcome = vi.spyOn(bench.options.commits, 'outcome');
+    await cancelAndRepeat(bench, CASES['cluster state'].queries[0]);
+    expect(outcome).toHaveBeenCalledOnce();
+  });
+});
+
 it('a cancel request reaches the statement of a pipeline that runs while the next one waits', async () => {
   const bench = new Bench();
   bench.options.classifier.classifyLater = never;
