@@ -22,7 +22,7 @@ import { WaitSearch, type WaitSearchOptions } from './wait-search.ts';
 
 /** Hooks for metrics. */
 export interface LeaseObserver {
-  /** A wait is over. `isHeld` is false if the transaction runs without the lease. */
+  /** Records a finished wait for the lease. `isHeld` is false if the transaction runs without the lease. */
   waited(seconds: number, isHeld: boolean): void;
   event(event: 'acquired' | 'revoked' | 'deadlock'): void;
 }
@@ -35,9 +35,9 @@ export interface LeaseTicketsOptions extends MigrationWaitsOptions, WaitSearchOp
 }
 
 export interface LeaseStatus {
-  /** Null while there is no member. */
+  /** The node ID of the lease holder, or null while the cluster has no members. */
   readonly holder: number | null;
-  /** This node's transactions that wait for the lease or have outlasted it, and the seconds since they asked for it. */
+  /** The local transactions that wait for the lease or have lost it while open, with the age of their last request. */
   readonly transactions: readonly { gid: Gid; pid: number; state: TicketState; seconds: number }[];
   readonly tableWaits: readonly TableWaitStatus[];
 }
@@ -47,20 +47,23 @@ interface Entrant {
   readonly request: LeaseRequest;
   readonly locks: OpenLocks;
   askedAt: number;
-  /** The first table of its last request for scopes. */
+  /** The first table in the transaction's latest request for scopes. */
   table: string;
   ticket?: LeaseTicket & { state: TicketState };
   wake?: (() => void) | undefined;
   listener?: (notice: ClaimNotice) => void;
 }
 
-/** Joins this node's sessions and its PostgreSQL with the lease's core. Begin at core/lease/lease-agent.ts. */
+/**
+ * Connects this node's sessions and its PostgreSQL to the lease's state machines, and performs their effects.
+ * core/lease/lease-agent.ts has the overview.
+ */
 export class LeaseTickets implements Lease, Claims {
   readonly waits: MigrationWaits;
   readonly #options: LeaseTicketsOptions;
   readonly #search: WaitSearch;
   readonly #entrants = new Map<Gid, Entrant>();
-  /** The calls to sessions, which wait until all effects of the core's step are performed. */
+  /** The callbacks to sessions. They are deferred until all effects of the core's current step are performed. */
   readonly #callbacks: (() => void)[] = [];
   #wasHeld = false;
   #alarm: NodeJS.Timeout | undefined;
@@ -127,7 +130,7 @@ export class LeaseTickets implements Lease, Claims {
       renew: (): void => {
         ticket.state = 'waiting';
         entrant.askedAt = performance.now();
-        // The session needs no waking for a ticket that is granted at once.
+        // Do not call `wake` if the ticket is granted synchronously.
         entrant.wake = undefined;
         this.#node.step({ type: 'lease-enter', gid, hasScopes: this.claims !== undefined });
         entrant.wake = wake;
@@ -235,12 +238,12 @@ export class LeaseTickets implements Lease, Claims {
     this.#node.step({ type: 'locks-listed', ...request, list });
   }
 
-  /** The core has taken a step. */
+  /** Called after each step of the core. Runs the deferred callbacks, and sets the arbiter's timer if needed. */
   progressed(): void {
     const { leases } = this.#node.core;
     if (leases.tenure.isHeld && !this.#wasHeld) this.#options.observer.event('acquired');
     this.#wasHeld = leases.tenure.isHeld;
-    // A session may cause further steps, whose callbacks must not overtake these.
+    // A callback may cause a nested step. Taking callbacks from the shared queue one at a time keeps them in order.
     while (this.#callbacks.length > 0) this.#callbacks.shift()!();
     if (leases.claims.arbiter?.isPressing !== true) return;
     this.#alarm ??= setTimeout(() => {
@@ -249,7 +252,7 @@ export class LeaseTickets implements Lease, Claims {
     }, LEASE_TIMES.arbiterTimer).unref();
   }
 
-  /** To be called often. */
+  /** Drives the polling of lock waits. Must be called at short intervals. */
   tick(now: number): void {
     this.#search.tick(now);
   }

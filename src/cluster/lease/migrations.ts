@@ -15,7 +15,7 @@ export interface MigrationWaitsOptions extends TableUsersOptions {
 /** A statement, and one of the transactions for which it waits. */
 export interface TableWaitStatus {
   readonly pid: number;
-  /** Null for the whole database. */
+  /** The table that the statement waits for, or null for the whole database. */
   readonly relation: string | null;
   readonly blockingNode: number | undefined;
   readonly blockingPid: number | undefined;
@@ -81,7 +81,7 @@ export class MigrationWaits implements Migrations {
     });
   }
 
-  /** Tells a session to leave its lock queue. It calls `stop` when it has done so. */
+  /** Asks a migration's session to leave its lock queue. The session calls `stop` when it has done so. */
   contest(gid: Gid): void {
     this.#queued.get(gid)?.();
   }
@@ -113,7 +113,10 @@ export class MigrationWaits implements Migrations {
     return await this.#outlast(waiting, poll, holdsLocks);
   }
 
-  /** Waits for the end of the users that were found first. Later ones take the lease if they can write. */
+  /**
+   * Waits for the end of the table users that the first poll found. Later users are not awaited, because they take the
+   * lease if they can write.
+   */
   async #outlast(waiting: Waiting, poll: () => Promise<NodeUser[]>, holdsLocks: boolean): Promise<MigrationStep> {
     const { gid, limit = Infinity } = waiting.migration;
     const awaited = new Set(waiting.users.map(nameOf));

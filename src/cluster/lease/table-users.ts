@@ -14,20 +14,25 @@ export interface TableUsersOptions {
   readonly log: Logger;
 }
 
-/** Asks all members which of their transactions use some tables, and answers such questions. */
+/** Asks all members which transactions hold conflicting locks on given tables, and answers the peers' requests. */
 export class TableUsers {
   readonly #options: TableUsersOptions;
   readonly #waitsInProxy: (pid: number) => boolean;
   readonly #answers = new Map<number, (users: readonly TableUser[]) => void>();
   #lastId = 0;
 
-  /** `waitsInProxy`: the backend's session waits for a lock, which PostgreSQL does not know. */
+  /**
+   * `waitsInProxy` returns whether a backend's session waits for a lock in the proxy, where PostgreSQL cannot see it.
+   */
   constructor(options: TableUsersOptions, waitsInProxy: (pid: number) => boolean) {
     this.#options = options;
     this.#waitsInProxy = waitsInProxy;
   }
 
-  /** Never rejects. A member that cannot answer is left out, and the replay then waits for its clients. */
+  /**
+   * Returns the transactions on all members that conflict with `locks`. Never rejects. A member that does not answer is
+   * skipped, so the migration's replay waits for that member's transactions instead.
+   */
   async find(database: string, locks: readonly RelationLock[]): Promise<NodeUser[]> {
     const members = [...this.#options.node().core.logState.members.keys()];
     const found = members.map(async (node) =>
@@ -57,7 +62,7 @@ export class TableUsers {
   async #ask(node: NodeId, database: string, locks: readonly RelationLock[]): Promise<readonly TableUser[]> {
     const id = ++this.#lastId;
     if (!this.#options.links.send(node, { t: 'want-table-users', id, database, locks })) {
-      // A migration repeats its question, and the loss of the link has been logged.
+      // Log only at debug level: a migration polls repeatedly, and the loss of the link has already been logged.
       this.#options.log.debug({ database }, `could not ask node ${node} for the users of tables`);
       return [];
     }

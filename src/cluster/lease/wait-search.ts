@@ -7,7 +7,7 @@ import type { Wait } from '../core/lease/long-transactions.ts';
 import type { LocalNode, Replica } from '../ports.ts';
 import { releaseAdvisoryWaiters } from './old-proxies.ts';
 
-/** A backend, or a request for an advisory lock. */
+/** A vertex of the wait-for graph: a backend's process ID, or the name of a request for an advisory lock. */
 type Party = number | string;
 
 export interface WaitSearchOptions {
@@ -19,7 +19,7 @@ export interface WaitSearchOptions {
 
 type Transactions = ReadonlyMap<Gid, { readonly request: LeaseRequest }>;
 
-/** Tells the core who waits for whom on this node, so that it finds the cycles that pass through other nodes. */
+/** Polls this node's lock waits and reports them to the core, which detects the deadlocks that span several nodes. */
 export class WaitSearch {
   readonly #options: WaitSearchOptions;
   readonly #transactions: Transactions;
@@ -39,7 +39,9 @@ export class WaitSearch {
     return holders.filter((holder) => long.backendOf(holder) !== undefined);
   }
 
-  /** To be called often. */
+  /**
+   * Starts a poll when it is due, or reports how long the current poll has taken. Must be called at short intervals.
+   */
   tick(now: number): void {
     const node = this.#options.node();
     if (this.#beganAt !== undefined) return node.step({ type: 'lease-silence', duration: now - this.#beganAt });
@@ -52,7 +54,8 @@ export class WaitSearch {
 
   async #search(now: number): Promise<void> {
     this.#beganAt = now;
-    // A backend that has begun another transaction meanwhile must not inherit the waits of its previous one.
+    // Use only the transactions that are open both before and after the query. Otherwise a backend's new transaction
+    // could inherit the waits of its previous transaction.
     const before = [...this.#transactions.values()].map(({ request }) => request);
     const graph = new Map<Party, readonly Party[]>(await this.#options.replica.lockWaits());
     const open = before.filter(({ gid }) => this.#transactions.has(gid));
@@ -70,7 +73,9 @@ export class WaitSearch {
     this.#options.node().step({ type: 'lease-waits', waits });
   }
 
-  /** A lock whose holder does not wait is in no cycle. */
+  /**
+   * Adds the waits for advisory locks to the graph. Omits holders that do not wait, because they cannot be in a cycle.
+   */
   #addAdvisoryWaits(graph: Map<Party, readonly Party[]>, open: readonly LeaseRequest[]): void {
     const { claims } = this.#options.node().core.leases;
     const waits = [...this.#options.advisoryWaits()];
@@ -80,7 +85,10 @@ export class WaitSearch {
       if (typeof holder === 'string' || waiting.has(holder)) graph.set(waiter, [...(graph.get(waiter) ?? []), holder]);
   }
 
-  /** Leaves out the backends for which other nodes have no name. */
+  /**
+   * Reduces the graph to waits between gids and advisory locks, which other nodes can identify. A path through other
+   * backends becomes a direct edge.
+   */
   #betweenNamed(graph: ReadonlyMap<Party, readonly Party[]>, own: ReadonlyMap<number, Gid>): Wait[] {
     const { standIns } = this.#options.replica;
     const nameOf = (party: Party): string | undefined => (typeof party === 'string' ? party : own.get(party));

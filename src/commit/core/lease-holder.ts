@@ -3,20 +3,21 @@ import type { LogCommand, Members } from './types.ts';
 
 /**
  * The lease holder. It is the arbiter of scopes, and runs all SERIALIZABLE transactions that write, because PostgreSQL
- * finds dangerous structures only within one server. A log entry moves the lease. When the holder's epoch ends, the
- * longest-serving member gets it.
+ * detects serialization anomalies only within one server. A log entry moves the lease. When the holder's epoch ends,
+ * the longest-serving member gets the lease.
  */
 export interface Home {
   readonly node: NodeId;
   readonly epoch: Epoch;
   /**
-   * Lease term: the log index at which this node became the holder. Until an entry has moved the lease it is the epoch,
-   * because no node then has two terms in one epoch. A SERIALIZABLE transaction commits only in the term of its start.
+   * The lease term: the log index at which this node became the holder. Until an entry first moves the lease, the
+   * holder's epoch serves as the term, because no node can then have two terms in one epoch. A SERIALIZABLE transaction
+   * can commit only in the lease term in which it began.
    */
   readonly term: LogIndex;
 }
 
-/** Peers exchange this name, which dates from when the lease served only SERIALIZABLE. */
+/** The type of the log entry that moves the lease. "Home" means lease holder; the name stays for older proxies. */
 const LEASE_MOVE = 'serializable-home';
 type LeaseMove = Extract<LogCommand, { type: typeof LEASE_MOVE }>;
 
@@ -24,7 +25,7 @@ type LeaseMove = Extract<LogCommand, { type: typeof LEASE_MOVE }>;
 export const leaseMove = (node: NodeId, epoch: Epoch): LeaseMove => ({ type: LEASE_MOVE, node, epoch });
 export const isLeaseMove = (command: LogCommand): command is LeaseMove => command.type === LEASE_MOVE;
 
-/** The longest-serving member has the lowest epoch, because an epoch is the log index of its admission. */
+/** Returns the longest-serving member. It has the lowest epoch, because an epoch is the log index of an admission. */
 export function eldest(members: Members): Home | undefined {
   let found: Home | undefined;
   for (const [node, epoch] of members)
@@ -32,7 +33,7 @@ export function eldest(members: Members): Home | undefined {
   return found;
 }
 
-/** True if the holder follows from the members, so that a snapshot need not store it. */
+/** Whether the lease holder can be derived from the list of members, so that a snapshot need not store it. */
 export const isDefault = (leaseHolder: Home | undefined, members: Members): boolean =>
   leaseHolder === undefined ||
   (leaseHolder.node === eldest(members)?.node && leaseHolder.term === (leaseHolder.epoch as number));

@@ -1,17 +1,17 @@
-/** `lease.slice` and `lease.patience`. A reload may change them at any time. */
+/** The settings `lease.slice` and `lease.patience`, in milliseconds. A reload may change them at any time. */
 export interface LeaseSettings {
-  /** How long a node may go on with a scope, or with the whole lease, while another node waits for it. */
+  /** How long a node may keep admitting transactions to a scope, or to the whole lease, while another node waits. */
   readonly slice: number;
-  /** How long a transaction that makes no progress keeps it then. */
+  /** How long a transaction that makes no progress keeps its scopes, or the whole lease, while another node waits. */
   readonly patience: number;
-  /** Replaces `LEASE_TIMES.pairCost`, so that the simulator's few transactions delay rounds too. */
+  /** Overrides `LEASE_TIMES.pairCost`, so that the simulator can delay the arbiter's rounds with few transactions. */
   readonly pairCost?: number;
 }
 
 export interface PeerTimeouts {
   /** A report, ruling or proposal is repeated after this time, because it may have been lost with its link. */
   readonly resendAfter: number;
-  /** After this silence the leader excludes a member. */
+  /** The leader excludes a member that has been silent for this long. */
   readonly heartbeatTimeout: number;
 }
 
@@ -22,15 +22,24 @@ type Settings = PeerTimeouts & { readonly lease: LeaseSettings };
  * time that is too short costs a serialization failure, and one that is too long costs a wait.
  */
 export const LEASE_TIMES = {
-  // ---- a request and the transactions in its way
+  // ---- a request and the transactions that block it
 
-  /** Replaces the patience if the waiter has a short timeout, or the holder is unlikely to end soon or to conflict. */
+  /**
+   * Replaces `lease.patience` if the waiting statement has a short timeout, or if the holder is unlikely to end soon or
+   * to hold a conflicting lock.
+   */
   shortPatience: ({ patience }: LeaseSettings): number => patience / 10,
-  /** Limits a wait that stand-ins cannot settle, because the overlap of the scopes may not be one of locks. */
+  /**
+   * The limit of a wait that stand-ins cannot resolve. A limit is needed because scopes can overlap although the actual
+   * locks do not.
+   */
   longPatience: ({ patience }: LeaseSettings): number => 5 * patience,
-  /** A transaction that pauses so long probably works outside the database, so stand-ins are worth their cost. */
+  /** A client that pauses for this long probably works outside the database, so stand-ins are worth their cost. */
   clientPause: ({ slice }: LeaseSettings): number => slice / 4,
-  /** NOWAIT and SKIP LOCKED then recall busy holders too. Many holders take longer to finish, as do their stand-ins. */
+  /**
+   * How long a request waits before even busy holders are recalled, if either side uses NOWAIT or SKIP LOCKED. More
+   * holders take longer to finish, and longer to get stand-ins.
+   */
   queuePatience: ({ patience }: LeaseSettings, holders: number): number => patience * Math.min(holders / 10, 1),
 
   // ---- a waiting session (session/wait.ts)
@@ -54,88 +63,131 @@ export const LEASE_TIMES = {
 
   // ---- the arbiter
 
-  /** A timer wakes the arbiter while time alone may soon grant a request, because ticks are too far apart. */
+  /** The period of the timer that wakes the arbiter while a short wait may expire. Ticks are too far apart for that. */
   arbiterTimer: 10,
-  /** Between two rounds in that case. It is below `arbiterTimer`, so that an early timer still starts a round. */
+  /**
+   * The interval between the arbiter's rounds while its timer runs. It is shorter than `arbiterTimer`, so that a timer
+   * that fires early still starts a round.
+   */
   pressingRoundInterval: 5,
-  /** Between two rounds otherwise, while no claim changes: only the longer times above can expire. */
+  /** The interval between the arbiter's rounds while no claim changes and only long waits can expire. */
   roundInterval: 40,
   /**
-   * The next round is delayed by this for each pair of transactions compared. That is several times what a comparison
-   * takes, so the thread has time for heartbeats and commits however many transactions wait.
+   * The delay of the arbiter's next round for each pair of transactions that it has compared. The delay is several
+   * times the cost of a comparison, so the thread has time for heartbeats and commits however many transactions wait.
    */
   pairCost: 0.004,
-  /** So much of that delay is waived, so that a few waiting transactions delay no round. */
+  /** The part of the accumulated `pairCost` that is waived, so that a few waiting transactions delay no round. */
   roundCredit: 10,
-  /** Between two reports of a request's blockers, for status and deadlock detection. Most requests need none. */
+  /**
+   * The interval between reports of a request's blockers, which serve the status and deadlock detection. Most requests
+   * are granted before the first report.
+   */
   blockersInterval: ({ resendAfter }: PeerTimeouts): number => resendAfter / 2,
 
   // ---- lost messages and silent nodes
 
-  /** Between two requests for the whole lease or for a node's claims. It is short because clients are waiting. */
+  /** The retry interval of requests for the whole lease or for a node's claims. It is short because clients wait. */
   requestInterval: ({ resendAfter }: PeerTimeouts): number => resendAfter / 5,
   /** No message withdraws a request for the whole lease, so it expires after five missed repetitions. */
   requestExpiry: ({ resendAfter }: PeerTimeouts): number => resendAfter,
-  /** The claims of a silent proxy or server end. The leader has had time to exclude a node that is really down. */
+  /**
+   * How long a proxy or server may be silent before its claims are dropped. By then, the leader has had time to exclude
+   * a node that is really down.
+   */
   claimExpiry: ({ heartbeatTimeout }: PeerTimeouts): number => 2 * heartbeatTimeout,
   /**
-   * A statement runs without its scopes if the arbiter is silent. This allows for an election, an exclusion and
-   * `claimExpiry`, unless the node refuses writes and could not commit the statement anyway.
+   * How long a statement waits for a silent arbiter before it runs without its scopes. The time covers an election, an
+   * exclusion and `claimExpiry`. It is shorter on a node that refuses writes, where the statement could not commit
+   * anyway.
    */
   arbiterTimeout: ({ heartbeatTimeout }: PeerTimeouts, acceptsWrites: boolean): number =>
     (acceptsWrites ? 6 : 1) * heartbeatTimeout,
-  /** A transaction runs without the whole lease. This allows for several other holders, and the failure of one. */
+  /**
+   * How long a transaction waits for the whole lease before it runs without it. The time covers the terms of several
+   * other lease holders, and the failure of one holder.
+   */
   ticketTimeout: ({ lease, heartbeatTimeout }: Settings): number => 8 * lease.patience + 2 * heartbeatTimeout,
 
   // ---- moving the lease
 
-  /** The lease moves to the only node that asks for scopes. A move costs a log entry, which a burst does not repay. */
+  /**
+   * How long a node must be the only requester of scopes before the lease moves to it. A move costs a log entry, which
+   * is not worthwhile for a short burst of writes.
+   */
   loneWriterAfter: ({ patience }: LeaseSettings): number => patience,
-  /** Terms of long transactions are slow, so those leave the lease to other nodes for as long as the last one took. */
+  /**
+   * How long a node that has lost the lease waits before it asks again for long transactions only. Such transactions
+   * cause slow lease terms, so the other nodes get as much time as this node's last term took, up to a limit.
+   */
   longTicketPause: ({ patience }: LeaseSettings, lastTerm: number): number => Math.min(lastTerm, patience / 4),
-  /** Before protocol 7 the leader leaves the lease with a node for so long, so that each node makes progress. */
+  /** The minimum lease term that the leader enforces before protocol version 7, so that each node makes progress. */
   shortestDirectTerm: 100,
-  /** It extends that term up to this time while the node commits, because a move aborts its open transactions. */
+  /** Replaces `shortestDirectTerm` while the lease holder keeps committing, because a move aborts its transactions. */
   busyDirectTerm: 500,
 
   // ---- stand-ins
 
-  /** Stand-ins that take longer delay neither a handover nor the end of a cycle. Failed ones are then tried again. */
+  /**
+   * How long the creation of stand-ins may delay a move of the lease, or the resolution of a cycle of waits. Failed
+   * stand-ins are retried after the same time.
+   */
   sharingPatience: ({ heartbeatTimeout }: PeerTimeouts): number => heartbeatTimeout,
-  /** A list of locks is not sent again, so it has failed if a member has not confirmed it by then. */
+  /** How long members have to confirm a list of locks. The list is not resent, so the attempt fails after this time. */
   sharingTimeout: ({ heartbeatTimeout }: PeerTimeouts): number => 2 * heartbeatTimeout,
-  /** Stand-ins end when their origin no longer reports them. One lost report must not end them. */
+  /** How long stand-ins last after their origin's latest report. They must survive one lost report. */
   standInExpiry: ({ heartbeatTimeout, resendAfter }: PeerTimeouts): number => heartbeatTimeout + 2 * resendAfter,
-  /** The lock_timeout of a stand-in, which meets only the locks of transactions that are ending or conflict with it. */
+  /**
+   * The lock_timeout of a stand-in. Only transactions that are ending, or that really conflict, can block a stand-in.
+   */
   standInLockTimeout: 1000,
-  /** An unused connection for stand-ins is kept so long, because a new one takes much processor time. */
+  /** How long an idle connection for stand-ins is kept, because opening a connection takes much CPU time. */
   spareStandInIdle: 3000,
 
   // ---- deadlock detection
 
-  /** A node polls its server's lock waits when a request is this old. Most are granted without that query. */
+  /** The age of a request at which its node starts to poll for lock waits. Most requests are granted before that. */
   requestStalledAfter: ({ patience }: LeaseSettings): number => patience / 2,
-  /** The same when a handover makes no progress, early enough to find a local deadlock before tickets are revoked. */
+  /**
+   * How long a move of the lease may stall before the holder starts to poll for lock waits. The time is short enough to
+   * find a local deadlock before tickets are revoked.
+   */
   handoverStalledAfter: ({ patience }: LeaseSettings): number => patience / 4,
-  /** Between two such polls, so that a cycle through several nodes is found within about deadlock_timeout. */
+  /** The interval between polls for lock waits. A cycle through several nodes is found in about deadlock_timeout. */
   waitPollInterval: 150,
 
   // ---- migrations (docs/internals/migrations.md)
 
-  /** A waiting migration keeps the lease so long, because most users of a table are single reads. */
+  /**
+   * How long a waiting migration keeps the lease. Most users of a table are single reads, which end within this time.
+   */
   migrationKeepsLease: 50,
-  /** Between two polls for those users. It grows with the wait, because each poll is a query on every member. */
+  /** The interval between polls for a table's users. It grows with the wait, because each poll queries every member. */
   migrationPollInterval: (waited: number): number => Math.min(Math.max(waited / 4, 5), 200),
-  /** A member that does not list its users is left out, and the replay waits for them instead. */
+  /** How long a member has to list a table's users. A late member is skipped, and the replay waits for its users. */
   tableUsersTimeout: 2000,
-  /** A user that has waited so long may be waiting for the migration. The default of deadlock_timeout. */
+  /**
+   * How long a table's user may be blocked before the waiting migration suspects a deadlock with it. The value is the
+   * default of deadlock_timeout.
+   */
   migrationDeadlockTimeout: 1000,
-  /** A statement that may not lock its tables after all waits for no older transaction, which may never end. */
+  /**
+   * If it is uncertain whether a statement will lock its tables, the statement does not wait for transactions older
+   * than this, because they may never end.
+   */
   oldestAwaitedUser: 5000,
-  /** A migration that has lost the lease stays pending only so long, because that slows the reads of all blocks. */
+  /**
+   * How long a migration stays pending after it has lost the lease. The time is limited because a pending migration
+   * slows the reads of all transaction blocks.
+   */
   migrationStaysPending: ({ patience }: LeaseSettings): number => 2 * patience,
-  /** Another node's pending migrations end when it no longer reports them, because it may have died. */
+  /**
+   * How long a peer's migrations stay pending after its latest report. They expire because the peer may have crashed.
+   */
   migrationExpiry: ({ heartbeatTimeout, resendAfter }: PeerTimeouts): number => heartbeatTimeout + resendAfter,
-  /** A migration leaves its lock queue early in a handover, so that the transactions behind it can still finish. */
+  /**
+   * How long a migration may stay in its lock queue while another node waits for the lease. The migration leaves early,
+   * so that the transactions behind it can finish before the lease moves.
+   */
   lockQueuePatience: (handoverPatience: number): number => handoverPatience / 10,
 } as const;

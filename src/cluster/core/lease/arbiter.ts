@@ -10,31 +10,31 @@ export interface ArbiterView {
   readonly members: () => Members;
   readonly waits: () => readonly Wait[];
   readonly send: (to: NodeId, message: RulingsMessage) => void;
-  /** The claim has ended because its node does not answer. */
+  /** Called when a claim is dropped because its node does not answer. */
   readonly expired: (gid: Gid) => void;
 }
 
-/** How much of a member's claims the table has. A complete report leads to `complete` from every state. */
+/** How completely the arbiter knows a member's claims. A full report leads to `complete` from every state. */
 type Knowledge =
-  /** The state at the start of a term or an epoch. The member may hold any scope, so no request is granted. */
+  /** The state at the start of a lease term or epoch. The member may hold any scope, so no request is granted. */
   | { readonly name: 'none' }
   | { readonly name: 'complete'; readonly at: number }
   /** A later report was lost, or the member's claims have expired. Requests are granted nevertheless. */
   | { readonly name: 'partial' };
 
-/** What the arbiter has received from one member. */
+/** The arbiter's record of one member's reports. */
 interface Reporter {
   readonly epoch: Epoch | undefined;
   serial: number;
   knowledge: Knowledge;
   askedAt: number;
-  /** The time of the first question that it has not answered. */
+  /** The time of the first request for a full report that the member has not answered. */
   silentSince: number | undefined;
 }
 
 /**
- * Grants scopes during one term of the lease. It keeps them only in memory: every node knows its own claims, and
- * reports them to a new arbiter, and again after a message was lost.
+ * Grants scopes during one lease term. The arbiter keeps claims only in memory. Every node knows its own claims, and
+ * reports them all to a new arbiter or after a lost message.
  */
 export class Arbiter {
   readonly term: LogIndex;
@@ -57,7 +57,10 @@ export class Arbiter {
     return this.#table.isPressing;
   }
 
-  /** Another node that has been the only one to ask for a while. As the arbiter, it would save its round trips. */
+  /**
+   * Returns the peer, if any, that has been the only node to request scopes for a while. Moving the lease to that peer
+   * would save it a round trip for each request.
+   */
   loneWriter(now: number): NodeId | undefined {
     const { self, lease } = this.#settings;
     const { node = self, since = now } = this.#lastWriter ?? {};
@@ -71,7 +74,7 @@ export class Arbiter {
     if (isComplete) {
       const open = new Set(claims.map(([{ gid }]) => gid));
       for (const gid of this.#table.gidsOf(from)) if (!open.has(gid)) this.#table.end(gid, now);
-      // A node whose requests get no answer at all goes on without the lease.
+      // Reply even without a ruling, because a node that gets no message times out and proceeds without the lease.
       this.#messageFor(from);
     }
     const wasComplete = reporter.knowledge.name === 'complete';
@@ -88,7 +91,7 @@ export class Arbiter {
     this.#decidedAt = -Infinity;
   }
 
-  /** To be called after every event, while the log names this node for this term. */
+  /** Decides requests and sends the rulings. Must be called after every event while this node is the lease holder. */
   advance(now: number): void {
     const { hasRequests, isPressing } = this.#table;
     const interval = isPressing ? LEASE_TIMES.pressingRoundInterval : LEASE_TIMES.roundInterval;
@@ -110,7 +113,10 @@ export class Arbiter {
     this.#table.verify();
   }
 
-  /** The message that ended a claim may have been lost, and its node may be out of reach. */
+  /**
+   * Periodically asks a member for all its claims, because the message that ended a claim may have been lost. Drops the
+   * member's claims if it stays silent.
+   */
   #refresh(node: NodeId, now: number): void {
     const reporter = this.#reporter(node, now);
     const { knowledge } = reporter;

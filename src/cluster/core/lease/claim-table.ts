@@ -14,21 +14,27 @@ interface Entry extends Holder {
   readonly node: NodeId;
   claim: Claim;
   changedAt: number;
-  /** The last request that this arbiter has granted. */
+  /** The number of the claim's last request that this arbiter has granted. */
   granted: number | undefined;
-  /** When its node was told to recall or share it, unless the node has answered. */
+  /** The time at which `recall` or `share` was sent for the claim. Reset when its node reports the claim again. */
   orderedAt: number;
 }
 
-/** Open from the report of `claim.wanted` until it is granted, refused, withdrawn or replaced, or its claim ends. */
+/**
+ * A request for scopes. It is open from the report of `claim.wanted` until it is granted, refused, withdrawn or
+ * replaced, or until its claim ends.
+ */
 interface Request {
   readonly entry: Entry;
   readonly wanted: readonly Scope[];
-  /** Exactly the claims of other nodes that hold an overlapping scope. */
+  /** All claims of other nodes that hold an overlapping scope. */
   readonly conflicts: Map<Entry, Conflict>;
   /** An earlier request of another node, which must be granted first. */
   queuedBehind: Request | undefined;
-  /** The scopes for which it may have to wait for any time. Only requests for the same rows then queue behind it. */
+  /**
+   * The wanted scopes for which the request may have to wait indefinitely. If there are any, a later request queues
+   * behind this request only if it certainly overlaps these scopes.
+   */
   stuckAt: readonly Scope[];
   explainedAt: number;
 }
@@ -37,21 +43,24 @@ interface Request {
 interface Round {
   readonly now: number;
   readonly requests: readonly Request[];
-  /** The requests that have begun a turn of their node. */
+  /**
+   * The requests that were granted as the first in their queue. Overlapping requests of the same node follow them
+   * without queueing.
+   */
   readonly turns: Request[];
   readonly blocked: ReadonlySet<string>;
   readonly waits: WaitGraph;
-  /** Includes the waits behind earlier requests. */
+  /** The same graph as `waits`, extended by the waits behind earlier requests. */
   readonly queues: WaitGraph;
 }
 
-/** The claims of all nodes, and the rulings on them. Scopes conflict only between nodes. */
+/** Stores the claims of all nodes, and decides their requests. Scopes conflict only between different nodes. */
 export class ClaimTable {
   readonly #settings: LeaseNodeSettings;
   readonly #rule: (node: NodeId, ruling: Ruling) => void;
   readonly #entries = new Map<Gid, Entry>();
   readonly #requests = new Map<Entry, Request>();
-  /** The requests since the last call of `decide`. */
+  /** The requests that have arrived since the last call of `decide`. */
   readonly #arrivals: Request[] = [];
   #nextRoundAt = -Infinity;
   #isPressing = false;
@@ -65,7 +74,7 @@ export class ClaimTable {
     return this.#requests.size > 0;
   }
 
-  /** True if a request may be granted within milliseconds, without any message. */
+  /** Whether the passing of a few milliseconds, without any message, may allow a request to be granted. */
   get isPressing(): boolean {
     return this.#isPressing && this.hasRequests;
   }
@@ -85,7 +94,7 @@ export class ClaimTable {
     entry.changedAt = now;
     entry.orderedAt = -Infinity;
     entry.times.active = Math.max(entry.times.active, times.active);
-    // The grant is still on its way, or was lost.
+    // The node still waits for a request that was granted, so the grant is in transit or was lost. Send it again.
     if (claim.wanted !== undefined && entry.granted === claim.request) return this.#grant(entry, now);
     if (claim.wanted !== undefined && !this.#requests.has(entry)) {
       entry.times.asked = times.asked;
@@ -110,13 +119,16 @@ export class ClaimTable {
     this.#requests.delete(entry);
     for (const { conflicts } of this.#requests.values()) {
       if (!conflicts.delete(entry)) continue;
-      // They may have been waiting for it on their server.
+      // Other holders on the same node may have been blocked by the ended transaction, so restart their idle time.
       for (const { node, claim, times } of conflicts.keys())
         if (node === entry.node && claim.standIns === 'none') times.active = now;
     }
   }
 
-  /** `onServers` returns the waits that the nodes have reported. */
+  /**
+   * Runs a round if the rate limit allows it, and otherwise grants only the new requests that overlap nothing.
+   * `onServers` returns the lock waits that the nodes have reported.
+   */
   decide(onServers: () => readonly Wait[], now: number): void {
     invariant(this.#requests.size <= this.#entries.size, 'a claim has at most one open request');
     const arrivals = this.#arrivals.splice(0);
@@ -125,7 +137,7 @@ export class ClaimTable {
     for (const request of arrivals) if (this.#isUnrelated(request)) this.#grant(request.entry, now);
   }
 
-  /** True if the request is open, and other nodes neither hold nor want its scopes. It then needs no round. */
+  /** Whether the request is open and no other node holds or wants its scopes, so that it needs no round. */
   #isUnrelated(request: Request): boolean {
     if (this.#requests.get(request.entry) !== request || request.conflicts.size > 0) return false;
     return [...this.#requests.values()].every(
@@ -189,7 +201,10 @@ export class ClaimTable {
     this.#explain(request, open, round);
   }
 
-  /** Stand-ins are costly, so none is made while the request has to wait for some holder anyway. */
+  /**
+   * Sends `recall` or `share` to the holders that block a request. Stand-ins are expensive, so `share` is not sent
+   * while the request has to wait for another holder anyway.
+   */
   #order(open: ReadonlyMap<Entry, Verdict>, now: number): void {
     const verdicts = new Set(open.values());
     if (verdicts.has('early')) return;
@@ -217,7 +232,10 @@ export class ClaimTable {
     this.#sendRuling(entry, refuser === undefined ? 'wait' : 'refuse', blockers);
   }
 
-  /** Nodes take turns at a scope. A turn admits all of a node's requests that are waiting when it begins. */
+  /**
+   * Returns an earlier request of another node that must be granted first, if any. Nodes get a contended scope in
+   * rotation: once a node's request is first in the queue, its other waiting requests for that scope skip the queue.
+   */
   #requestAhead(request: Request, { now, requests, turns, queues }: Round): Request | undefined {
     const { node, claim } = request.entry;
     if (turns.some((turn) => turn.entry.node === node && overlapOf(turn, request) !== Overlap.none)) return undefined;
@@ -282,7 +300,7 @@ export class ClaimTable {
   }
 }
 
-/** Records whether the request conflicts with what the holder has now. */
+/** Updates the request's conflict with one holder, according to the holder's current scopes. */
 function compare({ entry, wanted, conflicts }: Request, holder: Entry, now: number): void {
   if (holder.node === entry.node || holder.claim.database !== entry.claim.database) return;
   const conflict = conflictOf(wanted, holder.claim, conflicts.get(holder)?.since ?? now);

@@ -2,46 +2,49 @@ import type { Gid, LogIndex } from '../../../runtime/ids.ts';
 import { withScopes, type Scope } from '../../../sql/core/scopes.ts';
 import { invariant } from './invariant.ts';
 
-/** `current`: every member has the locks that the transaction had when its running statements were reported. */
+/**
+ * The states of a transaction's stand-ins. `current` means that every member has the locks that the transaction held
+ * when it reported its running statements.
+ */
 export const STAND_IN_STATES = ['none', 'current', 'failed'] as const;
 
 /**
- * The scopes of one transaction, as its node reports them to the arbiter. Peers exchange these fields, which encode its
- * `ClaimStage`. In any stage it may also wait for more scopes.
+ * The scopes of one transaction, as its node reports them to the arbiter. These fields are sent to peers. `running` and
+ * `standIns` encode the `ClaimStage`. In every stage, the transaction may also be waiting for more scopes.
  */
 export interface Claim {
   readonly gid: Gid;
   readonly database: string;
   readonly backend: number;
   held: readonly Scope[];
-  /** The number of its last request. */
+  /** The number of the transaction's latest request. */
   request: number;
-  /** The scopes of that request, until it is answered. */
+  /** The scopes of the latest request. Undefined once the request is answered or withdrawn. */
   wanted: readonly Scope[] | undefined;
-  /** The scopes of its statements in progress. They are known from a recall until the next grant. */
+  /** The scopes of the statements in progress. Defined only from the answer to a recall until the next grant. */
   running: readonly Scope[] | undefined;
   standIns: (typeof STAND_IN_STATES)[number];
-  /** True if it is unlikely to end soon. */
+  /** Whether the transaction is unlikely to end soon. */
   isLong: boolean;
-  /** True if its waiting statement has a short timeout. */
+  /** Whether the waiting statement has a short timeout. */
   isUrgent: boolean;
 }
 
 /**
- * How far other nodes have come in passing a claim.
+ * The steps by which an open transaction's scopes become available to other nodes.
  *
  *     exclusive ──recall──▶ reported ──share──▶ shared or unshared
  *
- * A grant returns it to `exclusive`. It returns to `reported` when its stand-ins are outdated, or are retried.
+ * A claim returns to `exclusive` with each grant, and to `reported` when its stand-ins are outdated or retried.
  */
 type ClaimStage =
   /** The transaction may lock anything in its scopes at any time. */
   | 'exclusive'
-  /** It takes new locks only in the scopes of `running`. */
+  /** The transaction takes new locks only in the scopes of `running`. */
   | 'reported'
-  /** Every member has its other locks, in a stand-in or a replay. */
+  /** Every member holds the transaction's earlier locks, in a stand-in or a replay. */
   | 'shared'
-  /** Some member has failed to take them. */
+  /** Some member has failed to take the transaction's locks. */
   | 'unshared';
 
 export function stageOf({ running, standIns }: Claim): ClaimStage {
@@ -49,22 +52,22 @@ export function stageOf({ running, standIns }: Claim): ClaimStage {
   return standIns === 'current' ? 'shared' : 'unshared';
 }
 
-/** Readings of the local clock. A message has the milliseconds since then. */
+/** The times of a claim on the local clock. In a message, each field is an age in milliseconds instead. */
 export interface ClaimTimes {
   began: number;
   asked: number;
-  /** The last sign that the transaction makes progress. */
+  /** The last time at which the transaction showed progress. */
   active: number;
 }
 
-/** Converts readings into ages, and back. */
+/** Converts clock readings into ages, or ages into clock readings. */
 export const before = (now: number, { began, asked, active }: ClaimTimes): ClaimTimes => ({
   began: now - began,
   asked: now - asked,
   active: now - active,
 });
 
-/** The arbiter and the transaction's node each do this to their own copy. */
+/** Adds the wanted scopes to the held scopes. The arbiter and the transaction's node each update their own copy. */
 export function grant(claim: Claim): void {
   invariant(claim.wanted !== undefined, 'only a waiting claim is granted');
   claim.held = withScopes(claim.held, claim.wanted);
@@ -76,15 +79,20 @@ export function grant(claim: Claim): void {
 export interface Blocker {
   readonly gid: Gid;
   readonly backend: number;
-  /** Empty for the whole database. */
+  /** The table of the contended scope, or an empty string for the whole database. */
   readonly table: string;
-  /** True if the wait is part of a cycle, and one server would have it too. */
+  /** Whether the wait is part of a cycle, and would also occur on a single server. */
   readonly mayDeadlock: boolean;
 }
 
 /**
- * `refuse`: a statement with NOWAIT would have to wait. `recall`: the transaction must report its running statements,
- * and ask again for later ones. `share`: it must get stand-ins.
+ * The arbiter's messages about a claim:
+ *
+ * - `grant`: the transaction has the requested scopes.
+ * - `refuse`: a statement with NOWAIT would have to wait.
+ * - `wait`: the request is still blocked by the listed transactions.
+ * - `recall`: the transaction must report its running statements, and ask again before later statements.
+ * - `share`: the transaction must get stand-ins.
  */
 export const RULING_TYPES = ['grant', 'refuse', 'wait', 'recall', 'share'] as const;
 
@@ -92,15 +100,15 @@ export interface Ruling {
   readonly type: (typeof RULING_TYPES)[number];
   readonly gid: Gid;
   readonly request: number;
-  /** With `wait` and `refuse`. */
+  /** The transactions that block the request. Set for `wait` and `refuse`. */
   readonly blockers?: readonly Blocker[] | undefined;
 }
 
-/** To the arbiter of `term`: the claims that have changed, or all of them. */
+/** A node's report to the arbiter of lease term `term`. It lists the changed claims, or all claims if `isComplete`. */
 export interface ClaimsMessage {
   readonly t: 'claims';
   readonly term: LogIndex;
-  /** Counts the sender's messages, so that the arbiter notices a lost one. */
+  /** The sender's sequence number, which lets the arbiter detect a lost message. */
   readonly serial: number;
   readonly isComplete: boolean;
   readonly claims: readonly (readonly [Claim, ClaimTimes])[];

@@ -7,7 +7,7 @@
  *   What is a claim, and what are its states?    claim.ts, own-claim.ts
  *   How do claims reach the arbiter?             node-claims.ts, arbiter.ts
  *   Which request is granted next?               claim-table.ts, wait-graph.ts
- *   When may a request pass a holder?            passing.ts
+ *   When may another node get a held scope?      passing.ts
  *   How do stand-ins and deadlocks end?          long-transactions.ts
  *   When does the lease move, and where?         whole-lease.ts, tickets.ts, lease-requests.ts
  *   When do reads need the lease?                migrations.ts
@@ -17,7 +17,7 @@
  *
  *   1. A transaction of another node holds an overlapping scope. `Verdict` in passing.ts names the steps of that wait.
  *   2. Another node's earlier request has waited for `lease.slice` (`queuedBehind` in claim-table.ts).
- *   3. The next round is delayed, as many transactions wait (`ClaimTable.decide`).
+ *   3. The arbiter has delayed its next round because many transactions wait (`ClaimTable.decide`).
  *   4. The arbiter lacks the first report of some member (`Knowledge` in arbiter.ts).
  *   5. A message was lost, or the arbiter is silent (`NodeClaims.tick`).
  *
@@ -44,9 +44,9 @@ export type LeaseAgentEvent =
   | LeaseEvent
   | LongEvent
   | { readonly type: 'claim'; readonly transaction: LeaseRequest; readonly step: ClaimStep }
-  /** Time has passed. The arbiter's waits are shorter than a tick. */
+  /** The arbiter's timer has fired. The timer exists because some of the arbiter's waits are shorter than a tick. */
   | { readonly type: 'lease-time' }
-  /** This node's server has left a query for its waits unanswered for so many milliseconds. */
+  /** The local server has not answered the query for its lock waits for `duration` milliseconds. */
   | { readonly type: 'lease-silence'; readonly duration: number };
 export type LeaseAgentEffect = LeaseEffect | LongEffect | ClaimEffect;
 
@@ -54,7 +54,7 @@ type View = Omit<LeaseView, 'shareLocks' | 'isSharing'> &
   Omit<LongView, 'peers' | 'shared'> &
   Pick<NodeClaimsView, 'emit'>;
 
-/** Joins the whole lease with the claims on its scopes, the stand-ins of long transactions, and pending migrations. */
+/** Routes the lease's events to its four parts: the whole lease, claims, long transactions and pending migrations. */
 export class LeaseAgent {
   readonly #settings: LeaseNodeSettings;
   readonly #whole: WholeLease;
@@ -86,12 +86,12 @@ export class LeaseAgent {
     });
   }
 
-  /** True until the transaction has left. */
+  /** Whether the transaction has a claim, a ticket for the whole lease, or stand-ins. */
   has(gid: Gid): boolean {
     return this.#claims.get(gid) !== undefined || this.#whole.has(gid) || this.#long.has(gid);
   }
 
-  /** True if the other members or the arbiter may need `lease-waits`. */
+  /** Whether the local server's lock waits must be polled, because the arbiter or deadlock detection may need them. */
   needsWaits(now: number): boolean {
     return this.#long.any || this.#whole.isStalled(now) || this.#claims.isStalled(now);
   }
@@ -112,12 +112,12 @@ export class LeaseAgent {
     return this.#migrations;
   }
 
-  /** To be called before every event of the node. */
+  /** Must be called before every event of the node. */
   setTime(now: number): void {
     this.#now = now;
   }
 
-  /** To be called after every event of the node. */
+  /** Must be called after every event of the node. */
   advance(): void {
     if (this.#long.any) this.#long.onCommitted();
     this.#whole.advance(this.#now);
@@ -179,7 +179,10 @@ export class LeaseAgent {
     }
   }
 
-  /** Without its claims the other nodes commit, and exclude this node for its missing vote. */
+  /**
+   * Drops this node's claims if its server has been unresponsive for too long. The other nodes can then try to commit,
+   * and exclude this node when its vote does not arrive.
+   */
   #onSilence(duration: number): void {
     if (duration <= LEASE_TIMES.claimExpiry(this.#settings)) return;
     for (const gid of this.#claims.gids) {
@@ -212,8 +215,9 @@ export class LeaseAgent {
   }
 
   /**
-   * Every member has the transaction's locks, for which the next holder of its scopes will wait. The whole database
-   * stays claimed until the commit is visible, because no lock protects a new object.
+   * Ends a transaction's claim when its commit is proposed. Every member has its locks by then, so PostgreSQL makes the
+   * next holder of its scopes wait. A claim on the whole database lasts until the commit is visible, because no lock
+   * protects a newly created object.
    */
   proposed(gid: Gid): void {
     const isWhole = this.#claims.get(gid)?.claim.held.some(({ mode }) => mode === 'any') === true;
@@ -232,7 +236,7 @@ export class LeaseAgent {
     this.#migrations.end(gid, this.#now);
   }
 
-  /** A replay has met a lock of this transaction. If it is a long one, its stand-ins lack that lock. */
+  /** Called when a lock of the transaction blocks a replay. If the transaction has stand-ins, they lack that lock. */
   blocksReplay(gid: Gid): void {
     this.#whole.unscoped.blocksReplay(gid);
     this.#claims.get(gid)?.blocksReplay();

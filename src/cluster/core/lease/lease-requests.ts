@@ -1,10 +1,13 @@
-/** Both ends of the message `want-lease`. It goes to all members, so that every later holder knows it. */
+/**
+ * The sender and the receiver of the message `want-lease`. The message is sent to all members, so that every future
+ * lease holder knows of the request.
+ */
 import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { LogIndex, NodeId } from '../../../runtime/ids.ts';
 import type { LeaseNodeSettings } from './settings.ts';
 import type { Tickets } from './tickets.ts';
 
-/** When this node asks for the lease. */
+/** Decides when this node sends a request for the whole lease. */
 export class OwnRequest {
   readonly #settings: LeaseNodeSettings;
   #sentAt = -Infinity;
@@ -15,7 +18,7 @@ export class OwnRequest {
     this.#settings = settings;
   }
 
-  /** True from the wait of a transaction with a short timeout until the lease arrives. */
+  /** Whether a transaction with a short timeout has begun to wait since this node last acquired the lease. */
   get isUrgent(): boolean {
     return this.#isUrgent;
   }
@@ -48,17 +51,17 @@ export class OwnRequest {
 }
 
 interface PeerRequest {
-  /** The term that its sender knew. */
+  /** The latest lease term that the sender knew when it sent the request. */
   readonly leaseTerm: LogIndex;
   readonly isUrgent: boolean;
   readonly at: number;
 }
 
-/** Which other nodes wait for the lease, and which of them is next. */
+/** Tracks the other nodes that wait for the whole lease, and chooses the next lease holder. */
 export class PeerRequests {
   readonly #settings: LeaseNodeSettings;
   readonly #requests = new Map<NodeId, PeerRequest>();
-  /** The last term of each node, which has satisfied all of its earlier requests. */
+  /** The latest lease term of each node. A request that the node sent before that term is obsolete. */
   readonly #lastTerms = new Map<NodeId, LogIndex>();
 
   constructor(settings: LeaseNodeSettings) {

@@ -8,34 +8,37 @@ import type { LeaseNodeSettings } from './settings.ts';
 
 type LongSettings = Omit<LeaseNodeSettings, 'lease'>;
 
-/** The first waits for the second, or for its stand-in. Each is a gid, or else the name of an advisory lock. */
+/**
+ * An edge of the wait-for graph: `waiter` waits for `holder` or for its stand-in. Each is a gid or the name of an
+ * advisory lock.
+ */
 export type Wait = readonly [waiter: string, holder: string];
 
-/** The tables in which a transaction has more than its stand-ins can lock row by row. */
+/** The tables in which stand-ins cannot reproduce a transaction's locks row by row. */
 export interface UnlistedLocks {
-  /** It may have new keys there. */
+  /** The tables in which the transaction may have created new keys. */
   readonly written: readonly string[];
-  /** It has locked too many rows there. */
+  /** The tables in which the transaction has locked too many rows to list. */
   readonly whole: readonly string[];
 }
 
 export interface LockList extends UnlistedLocks {
-  /** Undefined if there are no locks, or no new ones. */
+  /** The encoded locks. Undefined if the transaction has no locks, or none since the previous list. */
   readonly records: Uint8Array | undefined;
 }
 
 export type LongEvent =
-  /** The answer to `list-locks`. `list` is undefined if that has failed. */
+  /** The answer to `list-locks`. `list` is undefined if the locks could not be listed. */
   | ({ readonly type: 'locks-listed'; readonly list: LockList | undefined } & LeaseRequest)
   /** The answer to `hold-locks`. */
   | { readonly type: 'locks-held'; readonly gid: Gid; readonly isHeld: boolean }
-  /** For whom this node's transactions wait now. */
+  /** The current lock waits of this node's transactions. */
   | { readonly type: 'lease-waits'; readonly waits: readonly Wait[] };
 
 export type LongEffect =
-  /** Without `isComplete`, the locks since the last list suffice. */
+  /** Lists a transaction's locks. Unless `isComplete` is set, only the locks since the previous list are needed. */
   | { readonly type: 'list-locks'; readonly gid: Gid; readonly isComplete: boolean }
-  /** Takes the locks in a transaction, which the replay of `gid` continues. */
+  /** Takes the locks in a stand-in. The replay of `gid` later continues in the stand-in's transaction. */
   | {
       readonly type: 'hold-locks';
       readonly gid: Gid;
@@ -44,11 +47,11 @@ export type LongEffect =
       readonly isComplete: boolean;
     }
   | { readonly type: 'drop-locks'; readonly gid: Gid }
-  /** This node's transaction is the youngest in a cycle of waits that passes through another node. */
+  /** Aborts a local transaction, because it is the youngest in a cycle of waits that passes through another node. */
   | { readonly type: 'lease-deadlock'; readonly gid: Gid; readonly cycle: readonly Gid[] };
 
 export interface LongView {
-  /** The other members; none while this node is no member. */
+  /** Returns the other members, or an empty list while this node is not a member. */
   readonly peers: () => readonly NodeId[];
   /** True if the transaction has begun to commit. */
   readonly isCommitting: (gid: Gid) => boolean;
@@ -61,15 +64,21 @@ export interface LongView {
 
 type Of<Kind> = Extract<PeerMessage, { t: Kind }>;
 
-/** What is known of another node's long transactions. */
+/** This node's record of another node's long transactions. */
 interface Origin {
   heardAt: number;
   waits: readonly Wait[];
-  /** Those with a stand-in here. Each has the requests that wait until this node has committed their `dependsOn`. */
+  /**
+   * The transactions that have a stand-in on this node. Each maps to its pending lock requests, which wait until this
+   * node has committed up to their `dependsOn`.
+   */
   readonly standIns: Map<Gid, Of<'stand-in'>[]>;
 }
 
-/** One list of locks on its way: `listing`, then `sent`. It ends early if the list fails or is empty. */
+/**
+ * The progress of copying a transaction's locks to the peers: first `listing`, then `sent`. Nothing is sent if the
+ * listing fails or finds no locks.
+ */
 type Sharing =
   | { readonly name: 'listing'; readonly since: number; readonly isComplete: boolean }
   | {
@@ -85,18 +94,18 @@ type Sharing =
     };
 
 /**
- * A _long transaction_ is still open when another node gets its scopes. On each other member a _stand-in_ takes its
- * locks, so that PostgreSQL makes other transactions wait for them there. This class is both ends of that exchange, and
- * finds the deadlocks that no single server can see.
+ * A _long transaction_ is still open when another node gets its scopes. On each other member, a _stand-in_ takes its
+ * locks, so that PostgreSQL makes conflicting transactions wait there. This class requests stand-ins for local
+ * transactions, manages the stand-ins of remote transactions, and detects deadlocks that span several servers.
  */
 export class LongTransactions {
   readonly #settings: LongSettings;
   readonly #view: LongView;
   /** This node's transactions that have stand-ins. */
   readonly #shared = new Set<Gid>();
-  /** Those whose last list every peer has confirmed. */
+  /** The local transactions whose latest list of locks every peer has confirmed. */
   readonly #confirmed = new Set<Gid>();
-  /** Those whose locks are on their way. */
+  /** The local transactions whose locks are being listed or sent. */
   readonly #sharing = new Map<Gid, Sharing>();
   #waits: readonly Wait[] = [];
   #reportedAt = -Infinity;
@@ -108,18 +117,18 @@ export class LongTransactions {
     this.#view = view;
   }
 
-  /** True if some locks are on their way, and have not taken too long. */
+  /** Whether any transaction's locks are being copied to the peers. Copies that are overdue do not count. */
   isSharing(now: number): boolean {
     return [...this.#sharing.values()].some(({ since }) => now - since <= LEASE_TIMES.sharingPatience(this.#settings));
   }
 
-  /** What all members have reported. */
+  /** The lock waits that this node and the other members have reported. */
   get waits(): readonly Wait[] {
     if (this.#origins.size === 0) return this.#waits;
     return [...this.#waits, ...[...this.#origins.values()].flatMap((origin) => origin.waits)];
   }
 
-  /** The process ID, on its own node, of a transaction that has a stand-in here. */
+  /** Returns the backend process ID, on its origin, of a transaction that has a stand-in on this node. */
   backendOf(gid: Gid): number | undefined {
     return this.#backends.get(gid);
   }
@@ -128,7 +137,7 @@ export class LongTransactions {
     return this.#shared.has(gid) || this.#sharing.has(gid);
   }
 
-  /** True if any transaction in the cluster has stand-ins. */
+  /** Whether any transaction in the cluster has stand-ins, or a peer reports lock waits. */
   get any(): boolean {
     return this.#shared.size > 0 || this.#origins.size > 0;
   }
@@ -138,7 +147,7 @@ export class LongTransactions {
     return this.#shared;
   }
 
-  /** True if another node's transaction waits for a stand-in of this one. */
+  /** Whether a transaction on another node waits for a stand-in of `gid`. */
   isAwaited(gid: Gid): boolean {
     return [...this.#origins.values()].some(({ waits }) => waits.some(([, holder]) => holder === gid));
   }
@@ -193,7 +202,10 @@ export class LongTransactions {
     if (this.#shared.delete(gid)) this.#report(now);
   }
 
-  /** A server, or the log for advisory locks, ends the cycles in which nobody waits for another node's transaction. */
+  /**
+   * Reports this node's lock waits to the peers, and searches for deadlocks. Only cycles with a wait for another node's
+   * transaction are handled here. PostgreSQL detects the other cycles, or the log state does for advisory locks.
+   */
   onWaits(waits: readonly Wait[], now: number): void {
     const { self } = this.#settings;
     const wasWaiting = this.#waits.length > 0;
@@ -220,7 +232,7 @@ export class LongTransactions {
     for (const to of this.#view.peers()) this.#view.emit({ type: 'send', to, message });
   }
 
-  // ---- those of other nodes
+  // ---- other nodes' transactions
 
   onStandIn(from: NodeId, request: Of<'stand-in'>, now: number): void {
     if (!this.#view.peers().includes(from) || this.#view.isCommitting(request.gid))
@@ -231,7 +243,10 @@ export class LongTransactions {
     this.onCommitted();
   }
 
-  /** Rows that the transaction has locked may have come with commits that this node has yet to make. */
+  /**
+   * Starts the pending lock requests whose `dependsOn` this node has committed. Before that, the rows to lock may not
+   * exist on the local server.
+   */
   onCommitted(): void {
     for (const { standIns } of this.#origins.values()) {
       for (const [gid, requests] of standIns) {
@@ -268,7 +283,10 @@ export class LongTransactions {
     this.#view.emit({ type: 'drop-locks', gid });
   }
 
-  /** A report may be lost, and an origin may die. So stand-ins last only while their origin repeats its report. */
+  /**
+   * Repeats this node's report and applies the timeouts. A stand-in lasts only while its origin keeps reporting it,
+   * because the final report may be lost or the origin may crash.
+   */
   tick(now: number): void {
     const { resendAfter } = this.#settings;
     const expiry = LEASE_TIMES.standInExpiry(this.#settings);

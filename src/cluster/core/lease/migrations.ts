@@ -9,13 +9,14 @@ interface MigrationsView extends Pick<LongView, 'peers' | 'emit'> {
 }
 
 /**
- * The databases in which a migration is about to take ACCESS EXCLUSIVE locks (docs/internals/migrations.md). Blocks
- * take the lease before they read there, so that none has read a table on another node when the migration gets it.
+ * Tracks the databases in which a migration is about to take ACCESS EXCLUSIVE locks (docs/internals/migrations.md). In
+ * these databases, a transaction block takes the lease before it reads. No block can therefore begin to read a table on
+ * another node while the migration has the lease.
  */
 export class PendingMigrations {
   readonly #settings: LeaseNodeSettings;
   readonly #view: MigrationsView;
-  /** With the time at which each last held the lease or waited for it. */
+  /** This node's pending migrations. `activeAt` is the last time at which a migration held or awaited the lease. */
   readonly #own = new Map<Gid, { readonly database: string; activeAt: number }>();
   readonly #others = new Map<NodeId, { readonly databases: readonly string[]; readonly heardAt: number }>();
   #reportedAt = -Infinity;
@@ -26,7 +27,10 @@ export class PendingMigrations {
     this.#view = view;
   }
 
-  /** The same array until something changes. */
+  /**
+   * The databases with a pending migration on any node. A change replaces the array, so callers can compare by
+   * identity.
+   */
   get databases(): readonly string[] {
     return this.#databases;
   }
@@ -46,7 +50,10 @@ export class PendingMigrations {
     this.#collect();
   }
 
-  /** A report may be lost, and its sender may die. So it counts only while the sender repeats it. */
+  /**
+   * Repeats this node's report and applies the timeouts. A peer's migrations count only while the peer keeps reporting
+   * them, because the final report may be lost or the peer may crash.
+   */
   tick(now: number): void {
     const { lease, resendAfter } = this.#settings;
     for (const [gid, migration] of this.#own) {

@@ -13,16 +13,18 @@ import type { LeaseNodeSettings } from './settings.ts';
 type Message = ClaimsMessage | RulingsMessage;
 
 export interface NodeClaimsView extends Pick<OwnClaimView, 'shareLocks'> {
-  /** 0 while this node is no member. */
+  /** This node's epoch, or 0 while it is not a member. */
   readonly epoch: () => Epoch;
   readonly acceptsWrites: () => boolean;
   readonly logState: () => Pick<LogState, 'home' | 'members'>;
-  /** The waits on the servers of all members. */
+  /** The lock waits on the servers of all members. */
   readonly waits: () => readonly Wait[];
   readonly emit: (effect: ClaimEffect | { type: 'send'; to: NodeId; message: Message }) => void;
 }
 
-/** Reports the claims of this node's transactions to the arbiter, which runs here while this node holds the lease. */
+/**
+ * Reports the claims of this node's transactions to the arbiter. Also runs the arbiter while this node holds the lease.
+ */
 export class NodeClaims {
   readonly #settings: LeaseNodeSettings;
   readonly #view: NodeClaimsView;
@@ -33,7 +35,7 @@ export class NodeClaims {
   #leaseHolder: Home | undefined;
   #epoch = 0 as Epoch;
   #serial = 0;
-  /** When this term's arbiter was last sent all claims. */
+  /** The time of the last full report to the current arbiter. Undefined before the first. */
   #completeAt: number | undefined;
   #mustReportAll = false;
   #answeredAt = 0;
@@ -84,14 +86,14 @@ export class NodeClaims {
     return [...this.#own.values()].filter(({ claim }) => claim.wanted !== undefined);
   }
 
-  /** The waits for scopes that a search for deadlocks must follow. */
+  /** The waits for scopes that deadlock detection must follow. */
   get waits(): Wait[] {
     return this.#waiting.flatMap(({ claim, blockers }) =>
       blockers.filter(({ mayDeadlock }) => mayDeadlock).map(({ gid }): Wait => [claim.gid, gid]),
     );
   }
 
-  /** True if the arbiter may need to know who waits for whom on this node's server. */
+  /** Whether a request or a recall has been pending for so long that the arbiter may need the local lock waits. */
   isStalled(now: number): boolean {
     const { lease } = this.#settings;
     return [...this.#own.values()].some(({ claim, times, isContested }) =>
@@ -109,7 +111,10 @@ export class NodeClaims {
     for (const ruling of message.rulings) this.#own.get(ruling.gid)?.onRuling(ruling, now);
   }
 
-  /** The sender may have read more of the log than this node. */
+  /**
+   * Returns the arbiter for the message's lease term, or undefined if that term is over. Creates the arbiter on demand,
+   * because the sender may learn from the log that this node is the lease holder before this node does.
+   */
   #arbiterFor({ term }: ClaimsMessage): Arbiter | undefined {
     if (this.#arbiter?.term === term) return this.#arbiter;
     if (term < (this.#arbiter?.term ?? this.#leaseHolder?.term ?? 0)) return undefined;
@@ -132,7 +137,7 @@ export class NodeClaims {
     }
   }
 
-  /** To be called after every event. */
+  /** Follows changes of the lease holder, reports claims and runs the arbiter. Must be called after every event. */
   advance(now: number): void {
     this.#now = now;
     this.#followLog(now);

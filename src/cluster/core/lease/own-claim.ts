@@ -13,13 +13,13 @@ export type ClaimEffect =
 export interface OwnClaimView {
   /** Starts to lock the transaction's rows and tables on the other members. The answer is `onShared`. */
   readonly shareLocks: (gid: Gid) => void;
-  /** The arbiter must be told. */
+  /** Marks the claim for the next report to the arbiter. */
   readonly changed: (gid: Gid) => void;
   readonly emit: (effect: ClaimEffect) => void;
 }
 
 /**
- * What the transaction's session may do. The arbiter sees only the resulting `ClaimStage`.
+ * The phase determines what the transaction's session may do. The arbiter sees only the resulting `ClaimStage`.
  *
  *     active ──recall──▶ recalled ──grant──▶ active;  both ──▶ committing
  */
@@ -28,29 +28,37 @@ type Phase =
   | { readonly name: 'active' }
   /** The session reports its running statements, and asks again for later ones. */
   | { readonly name: 'recalled' }
-  /** Final. The replays take the locks, so rulings are answered without the session and without stand-ins. */
+  /** The final phase. The replays take the locks on the peers, so a ruling needs neither the session nor stand-ins. */
   | { readonly name: 'committing'; readonly isRecalled: boolean };
 
-/** The ruling `share` starts to create stand-ins, and `onShared` returns to `idle`. `since` is the last transition. */
+/**
+ * The progress of creating stand-ins. The ruling `share` leaves the state `idle`, and `onShared` returns to it. `since`
+ * is the time at which either last happened.
+ */
 type Sharing =
   | { readonly name: 'idle'; readonly since: number }
   /**
-   * `current` becomes `outdated` when a statement begins or ends meanwhile, so a `current` claim is never `exclusive`.
-   * `kept`: the scopes in which the transaction may take locks that the list lacks.
+   * The locks are being copied to the peers. `current` becomes `outdated` if a statement begins or ends meanwhile, so
+   * the state is never `current` in the stage `exclusive`. `kept` has the scopes in which the transaction may take
+   * locks that the copy lacks.
    */
   | { readonly name: 'current' | 'outdated'; readonly since: number; readonly kept: readonly Scope[] };
 
-/** none ──▶ polling ◀──▶ queued ──recall──▶ leaving ──▶ polling. Suspension or stand-ins return it to `none`. */
+/**
+ * The state of the transaction's migration. `suspend` and the ruling `share` reset the state to `none`.
+ *
+ *     none ──▶ polling ◀──▶ queued ──recall──▶ leaving ──▶ polling
+ */
 type Migration =
   | 'none'
   /** The transaction is about to lock tables, and polls for their users. */
   | 'polling'
-  /** It waits in a lock queue of its server. */
+  /** The migration waits in a lock queue of its server. */
   | 'queued'
-  /** Its session has been asked to leave that queue. */
+  /** The migration's session has been asked to leave the lock queue. */
   | 'leaving';
 
-/** The claim of one of this node's transactions, between its session and the arbiter. */
+/** The claim of one local transaction. Combines the requests of its session with the rulings of the arbiter. */
 export class OwnClaim {
   readonly claim: Claim;
   readonly times: ClaimTimes;
@@ -79,12 +87,12 @@ export class OwnClaim {
     this.#view = view;
   }
 
-  /** True if the arbiter has asked for it since its last grant. */
+  /** Whether the arbiter has recalled the claim since its last grant. */
   get isContested(): boolean {
     return this.#isRecalled || this.#migration === 'leaving';
   }
 
-  /** True if it is no migration that has its scope or waits for it. */
+  /** Whether the transaction neither waits for scopes nor is a migration that holds its scope. */
   get isAway(): boolean {
     return this.#migration === 'none' && this.claim.wanted === undefined;
   }
@@ -99,7 +107,10 @@ export class OwnClaim {
     this.#view.changed(this.claim.gid);
   }
 
-  /** Stand-ins replace only the scopes in which the transaction can take no further locks. */
+  /**
+   * Asserts that stand-ins count only while the running statements are known. Stand-ins can replace only the scopes in
+   * which the transaction takes no further locks.
+   */
   #assertStage(): void {
     if (this.claim.running !== undefined) return;
     invariant(this.claim.standIns === 'none', 'stand-ins count only while the running statements are known');
@@ -121,7 +132,7 @@ export class OwnClaim {
       case 'withdraw':
         return this.#change({ wanted: undefined });
       case 'running':
-        // A report that has crossed a grant lacks its statement.
+        // Ignore a report that the session sent before it received the latest grant: it lacks the granted statement.
         if (step.granted !== this.#granted || this.#phase.name === 'committing') return;
         if (this.#sharing.name === 'current') this.#sharing = { ...this.#sharing, name: 'outdated' };
         return this.#change({ running: step.scopes, standIns: 'none' });
@@ -138,7 +149,7 @@ export class OwnClaim {
     this.#notify({ type: 'refused', request, table: blockers.at(0)?.table ?? '' });
   }
 
-  /** Lets the waiting statement run. `isHeld` is false if no arbiter has agreed. */
+  /** Lets the waiting statement run. `isHeld` is false if the statement proceeds without a grant from the arbiter. */
   admit(isHeld: boolean, now: number): void {
     const { wanted, request, gid } = this.claim;
     if (wanted === undefined) return;
@@ -155,9 +166,9 @@ export class OwnClaim {
 
   #onOrder(order: 'recall' | 'share', now: number): void {
     const { gid, held, running, standIns } = this.claim;
-    // Its replays take the locks.
+    // A committing transaction needs no stand-ins, because its replays take the locks on the peers.
     if (this.#phase.name === 'committing') return this.#change({ running: held, standIns: 'current' });
-    // The arbiter repeats its order when the migration has left the queue.
+    // The ruling can be ignored, because the arbiter repeats it after the migration has left the lock queue.
     if (this.#migration === 'leaving') return;
     if (this.#migration === 'queued') {
       this.#migration = 'leaving';
@@ -172,7 +183,10 @@ export class OwnClaim {
     }
   }
 
-  /** The stand-ins replace its scopes, as far as they can. `unlisted` is undefined if some member has none. */
+  /**
+   * Called when the attempt to create stand-ins has ended. Shrinks the claim to the scopes that they cannot replace.
+   * `unlisted` is undefined if some member has not taken the locks.
+   */
   onShared(unlisted: UnlistedLocks | undefined, now: number): void {
     const sharing = this.#sharing;
     this.#sharing = { name: 'idle', since: now };
@@ -185,7 +199,10 @@ export class OwnClaim {
     this.#change({ held, standIns: sharing.name === 'current' ? 'current' : 'none', isLong: true });
   }
 
-  /** A list of locks that takes `timeout` milliseconds counts as failed for now. A failure is forgotten as late. */
+  /**
+   * Reports the stand-ins as failed while their creation takes longer than `timeout` milliseconds. Clears a failure
+   * `timeout` after the attempt has ended, so that the arbiter can request them again.
+   */
   tick(now: number, timeout: number): void {
     if (now - this.#sharing.since < timeout) return;
     const stage = stageOf(this.claim);
@@ -194,7 +211,10 @@ export class OwnClaim {
     } else if (stage === 'reported') this.#change({ standIns: 'failed' });
   }
 
-  /** A replay has met one of its locks, which a statement must have taken after the last list. */
+  /**
+   * Called when a lock of the transaction blocks a replay. The lock must have been taken after the last list of locks,
+   * so the stand-ins are outdated.
+   */
   blocksReplay(): void {
     if (stageOf(this.claim) === 'shared' && this.#phase.name !== 'committing') this.#change({ standIns: 'none' });
   }
@@ -205,7 +225,10 @@ export class OwnClaim {
     if (this.#isRecalled) this.#onOrder('recall', now);
   }
 
-  /** Its replay waits for a session, which no search for deadlocks sees. So nobody may wait for it without a limit. */
+  /**
+   * Called when the transaction's replay waits for a client's session on a peer. Deadlock detection does not see that
+   * wait, so the scopes become inexact, which puts a time limit on other transactions' waits for them.
+   */
   replayWaits(): void {
     const held = this.claim.held.map((scope) => ({ ...scope, isExact: false }));
     this.#change({ held, running: held, standIns: 'current' });

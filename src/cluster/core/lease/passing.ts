@@ -4,11 +4,11 @@ import { stageOf, type Claim, type ClaimTimes } from './claim.ts';
 
 /** How a request overlaps the scopes of another node's transaction. */
 export interface Conflict {
-  /** With locks, which a stand-in can take. */
+  /** The overlap with the holder's row and table locks, which a stand-in can take. */
   readonly locks: Overlap;
-  /** With new keys, which it cannot. */
+  /** The overlap with the holder's new keys, which a stand-in cannot lock. */
   readonly keys: Overlap;
-  /** The scopes that overlap. */
+  /** The overlapping scopes of the request (`wanted`) and of the holder (`held`). */
   readonly wanted: readonly Scope[];
   readonly held: readonly Scope[];
   readonly since: number;
@@ -24,10 +24,11 @@ export function conflictOf(all: readonly Scope[], holder: Claim, since: number):
   return { locks: overlapOfAll(wanted, locked), keys, wanted, held, since };
 }
 
+/** A transaction that holds scopes. Not to be confused with the lease holder, which is a node. */
 export interface Holder {
   readonly claim: Claim;
   readonly times: ClaimTimes;
-  /** When its node last reported a change. */
+  /** The time at which the holder's node last reported the claim. */
   readonly changedAt: number;
 }
 
@@ -36,27 +37,28 @@ export interface Circumstances extends LeaseSettings {
   /** How many transactions the request conflicts with. */
   readonly holders: number;
   readonly isUrgent: boolean;
-  /** The holder waits for the requester, directly or through others. */
+  /** Whether the holder waits for the requester, directly or through other transactions. */
   readonly isCycle: boolean;
-  /** The holder waits for a lock on its own server. */
+  /** Whether the holder waits for a lock on its own server. */
   readonly isBlocked: boolean;
 }
 
-/** What a request does about one holder, in the usual order. */
+/** The next step for a request that overlaps a holder's scopes. The steps usually occur in this order. */
 export type Verdict =
-  /** It waits, because the holder may still end soon. */
+  /** The request waits, because the holder may still end soon. */
   | 'early'
   /** The holder must report its running statements. */
   | 'recall'
-  /** It waits for such a statement, or for a pause of the holder. */
+  /** The request waits for a running statement of the holder, or for the holder's client to pause. */
   | 'wait'
   /** The holder must get stand-ins. */
   | 'share'
-  /** It waits for the holder's end, as it would on one server as far as can be known. */
+  /** The request waits until the holder ends, as it probably would on a single server. */
   | 'locked'
-  /** It may be granted, and PostgreSQL decides whether the statement waits. */
+  /** The request may be granted despite the holder, and PostgreSQL decides whether the statement waits. */
   | 'pass';
 
+/** Whether the scope's statement uses NOWAIT or SKIP LOCKED. */
 export const neverWaits = ({ policy }: Scope): boolean => policy !== undefined;
 
 /** Decides whether a request may be granted despite a holder, or which step comes first. */
@@ -75,7 +77,8 @@ export function verdictOn(conflict: Conflict, holder: Holder, circumstances: Cir
   if ((stage === 'exclusive' || stage === 'reported') && !isCycle && !isDue(conflict, holder, circumstances))
     return 'early';
   if (running === undefined) return 'recall';
-  // If both statements waited for one stand-in, both would get its row.
+  // Overlapping statements must not run on two nodes at once. If both waited for the stand-ins of a third transaction,
+  // each would get the same row on its own server when that transaction ends.
   const race = overlapOfAll(wanted, running);
   if (!isCycle && idle < patienceWithStatement(race, conflict, circumstances)) return 'wait';
   if (stage === 'reported')
@@ -86,31 +89,34 @@ export function verdictOn(conflict: Conflict, holder: Holder, circumstances: Cir
   return isCycle || locks === Overlap.weak || areLocksCopied ? 'pass' : 'locked';
 }
 
-/** True if one of the two statements does not wait for locks, as in a queue. Its holder gets stand-ins very soon. */
+/**
+ * Whether either side uses NOWAIT or SKIP LOCKED, as the workers of a job queue do. In such a conflict, the holder gets
+ * stand-ins much sooner.
+ */
 export const isOfQueue = ({ locks, wanted, held }: Conflict): boolean =>
   locks !== Overlap.weak && (wanted.some(neverWaits) || held.some(neverWaits));
 
-/** True if the holder has had its time to end without stand-ins. */
+/** Whether the request has waited long enough for the holder to end, so that a recall and stand-ins are justified. */
 function isDue(conflict: Conflict, { claim, times }: Holder, circumstances: Circumstances): boolean {
   const { now, patience, isUrgent } = circumstances;
   const { locks, keys, since } = conflict;
   const idle = now - times.active;
   if (isOfQueue(conflict)) {
-    // Many workers take longer to finish, and so do their stand-ins.
+    // The wait grows with the number of holders: more of them take longer to finish, and longer to get stand-ins.
     const workers = isUrgent ? 1 : circumstances.holders;
     return (
       idle >= workers * LEASE_TIMES.clientPause(circumstances) ||
       now - since >= LEASE_TIMES.queuePatience(circumstances, workers)
     );
   }
-  // Stand-ins will hardly end such a wait, and would slow a cluster that is merely busy.
+  // Both transactions want the same rows, so stand-ins would rarely end the wait, and would slow a busy cluster.
   if (locks === Overlap.certain && !isUrgent)
     return (claim.wanted === undefined && idle >= patience) || now - since >= LEASE_TIMES.longPatience(circumstances);
   const isHasty = (locks === Overlap.possible && keys === Overlap.none) || claim.isLong || isUrgent;
   return idle >= (isHasty ? LEASE_TIMES.shortPatience(circumstances) : patience) || now - since >= patience;
 }
 
-/** How long a request waits for a running statement, which may yet take locks that its stand-ins lack. */
+/** Returns how long a request waits for the holder's running statement, which may take locks that stand-ins lack. */
 function patienceWithStatement(race: Overlap, { wanted }: Conflict, circumstances: Circumstances): number {
   const { patience, isUrgent, isBlocked } = circumstances;
   const queues = !wanted.every(neverWaits);

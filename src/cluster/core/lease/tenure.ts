@@ -3,17 +3,21 @@ import { PgError } from '../../../runtime/errors.ts';
 import type { LogIndex, NodeId } from '../../../runtime/ids.ts';
 import { immovableLease } from './old-proxies/direct-requests.ts';
 
-/** Each lease term begins as `elsewhere` or `catching-up`. The only transition within it is `catching-up` to `held`. */
+/**
+ * Whether this node can use the lease. Each lease term begins as `elsewhere` or `catching-up`. The only transition
+ * within a term is from `catching-up` to `held`.
+ */
 export type TenureState =
   | { readonly name: 'elsewhere' }
-  /** The log names this node, whose server may lack commits of earlier holders up to this index. */
+  /** This node is the lease holder, but its server may still lack earlier holders' commits up to `upTo`. */
   | { readonly name: 'catching-up'; readonly upTo: LogIndex }
   /** A snapshot taken from `since` on sees every commit of the earlier holders. */
   | { readonly name: 'held'; readonly since: number };
 
 /**
- * Whether this node holds the lease, and since when. SERIALIZABLE writers of two nodes never overlap: this node admits
- * only those that began while it held the lease, and the leader refuses those of an earlier term (`LogState.check`).
+ * Tracks whether this node holds the lease, and since when. Two checks ensure that SERIALIZABLE writers on different
+ * nodes never overlap. This node accepts only transactions that began while it held the lease, and the leader rejects
+ * transactions of an earlier lease term (`LogState.check`).
  */
 export class Tenure {
   readonly #self: NodeId;
@@ -36,7 +40,10 @@ export class Tenure {
     return this.#state.name === 'held';
   }
 
-  /** The log has been read up to `index`, and committed here up to `committed`. Returns true if the term is new. */
+  /**
+   * Updates the state from the log, which is read up to `index` and committed locally up to `committed`. Returns true
+   * if a new lease term has begun.
+   */
   follow(leaseHolder: Home | undefined, index: LogIndex, committed: LogIndex, now: number): boolean {
     const isNewTerm = leaseHolder?.term !== this.#leaseHolder?.term || leaseHolder?.node !== this.#leaseHolder?.node;
     this.#leaseHolder = leaseHolder;

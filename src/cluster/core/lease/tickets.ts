@@ -2,11 +2,11 @@ import type { Gid } from '../../../runtime/ids.ts';
 import { invariant } from './invariant.ts';
 
 /**
- * One transaction's request for the whole lease. It may end in any state. `isLong`: it has been revoked before.
+ * One transaction's request for the whole lease. `isLong` is true if the ticket has been revoked before.
  *
  *     enter ──▶ waiting ──admit──▶ running ──revoke──▶ revoked ──enter──▶ waiting
  *
- * A wait that times out returns to where it came from.
+ * A ticket may end in any state. If its wait times out, a long ticket returns to `revoked`, and any other is removed.
  */
 type Ticket =
   | { readonly state: 'waiting'; readonly isLong: boolean; readonly since: number }
@@ -16,9 +16,11 @@ type Ticket =
 
 const REVOKED: Ticket = { state: 'revoked', isLong: true };
 
-/** The tickets of this node's transactions. whole-lease.ts decides when they change their state. */
+/**
+ * The _tickets_ of this node's transactions: their requests for the whole lease. whole-lease.ts drives the transitions.
+ */
 export class Tickets {
-  /** In the order of their last transitions, so the longest wait comes first. */
+  /** The tickets in the order of their last transitions, so that the longest-waiting ticket is found first. */
   readonly #tickets = new Map<Gid, Ticket>();
   readonly #counts: Record<Ticket['state'], number> = { waiting: 0, running: 0, revoked: 0 };
   readonly #onGranted: (gid: Gid, isHeld: boolean) => void;
@@ -53,7 +55,10 @@ export class Tickets {
     return this.#tickets.get(gid)?.isLong === true && !this.isRunning(gid);
   }
 
-  /** True if no transaction in this state is likely to end soon. A migration is, even if it was long before. */
+  /**
+   * Whether no transaction in this state is likely to end soon. A running migration is expected to end soon, even if
+   * its ticket was revoked before.
+   */
   areAllLong(state: Ticket['state']): boolean {
     for (const ticket of this.#tickets.values()) {
       if (ticket.state !== state) continue;
@@ -62,7 +67,7 @@ export class Tickets {
     return true;
   }
 
-  /** The time since the last sign that the running transactions will finish. */
+  /** Returns the time since any running transaction last showed progress. */
   idleFor(now: number): number {
     return now - this.#progressAt;
   }
@@ -75,7 +80,10 @@ export class Tickets {
     if (this.isAway(gid)) this.#set(gid, { state: 'waiting', isLong: this.#tickets.has(gid), since: now });
   }
 
-  /** A long transaction is admitted even after the slice, because running ones may be waiting for its locks. */
+  /**
+   * Grants the waiting tickets. After `lease.slice`, only long transactions are admitted, because running transactions
+   * may be waiting for their locks.
+   */
   admit(isWithinSlice: boolean, now: number): void {
     if (!this.any('waiting')) return;
     for (const [gid, { state, isLong }] of this.#tickets) {

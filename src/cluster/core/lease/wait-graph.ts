@@ -7,8 +7,9 @@ const add = (bits: Bits, index: number): void => void (bits[index >> 5] |= 1 << 
 const has = (bits: Bits, index: number): boolean => (bits[index >> 5] & (1 << index)) !== 0;
 
 /**
- * Tells who waits for whom through any number of others. It reads the waits when it is first asked. In a queue, every
- * worker may wait for every worker of the other nodes, so a search follows 32 waits at a time.
+ * Answers whether one transaction waits for another, directly or indirectly. The graph is built at the first query. It
+ * can be dense, because every worker of a job queue may wait for every worker on the other nodes. The search therefore
+ * uses bit sets, and follows 32 edges at a time.
  */
 export class WaitGraph {
   readonly #waits: Iterable<Wait>;

@@ -15,8 +15,8 @@ import { Tickets } from './tickets.ts';
 
 export type LeaseEvent =
   /**
-   * The transaction needs the whole lease. A long transaction sends this again for each statement that it begins. With
-   * `hasScopes`, a claim protects its locks.
+   * The transaction needs the whole lease. A long transaction sends this event again for each statement that it begins.
+   * `hasScopes` means that the transaction also uses a claim, which protects its locks.
    */
   | { readonly type: 'lease-enter'; readonly gid: Gid; readonly hasScopes?: boolean }
   /** A waiting transaction has a short timeout. */
@@ -28,52 +28,53 @@ export type LeaseEvent =
   | { readonly type: 'lease-queue'; readonly gid: Gid; readonly isQueued: boolean }
   /** The migration waits for transactions that may need the lease, so it becomes a long transaction at once. */
   | { readonly type: 'lease-suspend'; readonly gid: Gid }
-  /** This node is in maintenance, so another one should hold the lease. */
+  /** This node is in maintenance, so the lease should move to another node. */
   | { readonly type: 'lease-yield' };
 
 export type LeaseEffect =
   /** The transaction may write. `isHeld` is false if this node could not obtain the lease. */
   | { readonly type: 'lease-granted'; readonly gid: Gid; readonly isHeld: boolean }
-  /** The migration must leave the lock queue, so that those behind it finish before the lease moves. */
+  /** The migration must leave the lock queue, so that the transactions behind it finish before the lease moves. */
   | { readonly type: 'lease-contested'; readonly gid: Gid }
-  /** The transaction has become a long one, and must enter again before its next write. */
+  /** The transaction has lost the lease while open, and must send `lease-enter` again before its next write. */
   | { readonly type: 'lease-revoked'; readonly gid: Gid };
 
 export interface LeaseView {
-  /** 0 while this node is no member. */
+  /** This node's epoch, or 0 while it is not a member. */
   readonly epoch: () => Epoch;
   readonly acceptsWrites: () => boolean;
   readonly logState: () => LogState;
   readonly committed: () => LogIndex;
   /** Starts to lock the transaction's rows and tables on the other members (long-transactions.ts). */
   readonly shareLocks: (gid: Gid) => void;
-  /** True until those members have confirmed, or have taken too long. */
+  /** Whether any call of `shareLocks` still awaits the members' confirmation and is not yet overdue. */
   readonly isSharing: () => boolean;
   readonly propose: (command: LogCommand) => void;
   readonly emit: (effect: LeaseEffect | { type: 'send'; to: NodeId; message: PeerMessage }) => void;
 }
 
 /**
- * What this node does with its tickets. Every lease term begins with `asking`.
+ * The phase determines whether this node grants tickets. Every lease term begins with `asking`.
  *
  *     asking ──▶ admitting ──▶ closed ──▶ proposed
  *
  * `proposed` returns to `closed` if the successor can no longer hold the lease, and `closed` to `admitting` if no node
- * wants it. In all phases but `asking` the tenure is `held`. In `closed` and `proposed` no ticket is running.
+ * wants it. In all phases but `asking`, the `TenureState` is `held`. In `closed` and `proposed`, no ticket is running.
  */
 type Phase =
-  /** The lease is not usable here. Tickets may still run from the previous term, if both terms are this node's. */
+  /** This node cannot use the lease. Tickets of the previous lease term may still run if this node holds both terms. */
   | { readonly name: 'asking' }
-  /** Waiting tickets run. If another node waits, new ones run only until `lease.slice` is over. */
+  /** Waiting tickets are granted. If another node waits, new tickets are granted only until `lease.slice` is over. */
   | { readonly name: 'admitting' }
-  /** Another node is to get the lease, as soon as the stand-ins in progress are confirmed. */
+  /** No tickets are granted. The successor is proposed as soon as the stand-ins in progress are confirmed. */
   | { readonly name: 'closed' }
-  /** The successor may hold the lease already, so its request does not expire. */
+  /** The move has been proposed. The successor may already hold the lease, so its request no longer expires. */
   | { readonly name: 'proposed'; readonly successor: NodeId; readonly epoch: Epoch };
 
 /**
- * Moves the lease to the nodes whose transactions need all of it: the SERIALIZABLE ones, and before protocol 11 all.
- * The holder proposes its successor when its own transactions have finished, or have stopped making progress.
+ * Moves the lease to the nodes whose transactions need the whole lease. These are SERIALIZABLE transactions, and before
+ * protocol version 11 all transactions that use the lease. The lease holder proposes its successor when its own
+ * transactions have finished, or have stopped making progress.
  */
 export class WholeLease {
   readonly #settings: LeaseNodeSettings;
@@ -84,7 +85,7 @@ export class WholeLease {
   readonly #peerRequests: PeerRequests;
   readonly #unscoped: UnscopedTransactions;
   #phase: Phase = { name: 'asking' };
-  /** The last proposal in this term, of whichever successor. */
+  /** The time at which this node last proposed any successor in the current lease term. */
   #proposedAt = -Infinity;
 
   constructor(settings: LeaseNodeSettings, view: LeaseView) {
@@ -123,7 +124,7 @@ export class WholeLease {
     if (this.#tickets.any('waiting')) this.#ownRequest.hurry();
   }
 
-  /** Makes a running transaction a long one. */
+  /** Takes the lease from a running transaction, which becomes a long transaction. */
   revoke(gid: Gid): void {
     if (!this.#tickets.isRunning(gid)) return;
     if (this.#view.logState().version < LEASE_SINCE) return this.#tickets.end(gid);
@@ -133,25 +134,28 @@ export class WholeLease {
     this.#unscoped.shareLocks(gid);
   }
 
-  /** The transaction has begun to commit, so it will soon leave. */
+  /** Counts the start of a commit as progress, because the transaction will soon release the lease. */
   committing(gid: Gid, now: number): void {
     if (this.#tickets.isRunning(gid)) this.#tickets.recordProgress(now);
   }
 
-  /** The transaction has ended, or its locks are on every member. */
+  /** Removes the ticket of a transaction that has ended, or whose locks every member has taken. */
   leave(gid: Gid, now: number): void {
     if (this.#tickets.isRunning(gid)) this.#tickets.recordProgress(now);
     this.#tickets.end(gid);
     this.#unscoped.end(gid);
   }
 
-  /** True if another node waits for transactions that make no progress here. */
+  /** Whether another node waits for the lease while the local transactions that hold it make no progress. */
   isStalled(now: number): boolean {
     if (!this.#peerRequests.any || !this.#tickets.any('running')) return false;
     return this.#tickets.idleFor(now) > LEASE_TIMES.handoverStalledAfter(this.#settings.lease);
   }
 
-  /** PostgreSQL ends a deadlock of running transactions after deadlock_timeout, so they do not become long ones. */
+  /**
+   * Counts a local deadlock among running transactions as progress. PostgreSQL resolves it after deadlock_timeout, so
+   * their tickets need not be revoked.
+   */
   onWaits(waits: readonly Wait[], now: number): void {
     const own = waits.filter((gids) => gids.every((gid) => this.#tickets.isRunning(gid as Gid)));
     if (own.some(([waiter]) => cycleOfOlder(waiter, own) !== undefined)) this.#tickets.recordProgress(now);
@@ -163,12 +167,12 @@ export class WholeLease {
     this.#peerRequests.add(from, { leaseTerm: term, isUrgent, at: now });
   }
 
-  /** Acts as if that node had asked, unless a transaction needs the lease. */
+  /** Starts to move the lease to `node` as if it had asked, unless some transaction needs the whole lease. */
   offer(node: NodeId, now: number): void {
     if (!this.#isWanted && !this.#tickets.any('running')) this.#requestFor(node, now);
   }
 
-  /** Acts as if every other member had asked. */
+  /** Starts to give up the lease, as if every other member had asked for it. */
   yield(now: number): void {
     const { members, version } = this.#view.logState();
     if (this.#tenure.state.name === 'elsewhere' || version < LEASE_SINCE) return;
@@ -186,7 +190,7 @@ export class WholeLease {
 
   // ---- transitions
 
-  /** To be called after every event. */
+  /** Performs the transitions that are due. Must be called after every event. */
   advance(now: number): void {
     this.#followLog(now);
     if (this.#isWanted) {
@@ -278,13 +282,13 @@ export class WholeLease {
     const { leaseHolder } = this.#tenure;
     const { members, version } = this.#view.logState();
     if (leaseHolder === undefined || leaseHolder.node === self) return;
-    // See old-proxies/direct-requests.ts.
+    // Older protocol versions request the lease from the leader (old-proxies/direct-requests.ts).
     if (version < LEASE_SINCE) return this.#view.propose(leaseMove(self, this.#view.epoch()));
     const message = { t: 'want-lease', term: leaseHolder.term, isUrgent: this.#ownRequest.isUrgent } as const;
     for (const to of members.keys()) if (to !== self) this.#view.emit({ type: 'send', to, message });
   }
 
-  /** A transaction then runs without the lease, and may fail with 40001. */
+  /** Ends the waits that are overdue or cannot succeed. Their transactions run without the lease, and risk 40001. */
   #timeOutTickets(now: number): void {
     if (!this.#tickets.any('waiting')) return;
     const { version, parked } = this.#view.logState();

@@ -1,11 +1,14 @@
-/** Before protocol 7 a node asks the leader for the lease, not its holder. Before protocol 4 it cannot ask at all. */
+/**
+ * Before protocol version 7, a node requests the lease directly from the leader instead of the lease holder. Before
+ * version 4, a node cannot request the lease at all.
+ */
 import { isLeaseMove } from '../../../../commit/core/lease-holder.ts';
 import { LEASE_TIMES } from '../../../../commit/core/lease-times.ts';
 import type { LogCommand } from '../../../../commit/core/types.ts';
 import { PgError } from '../../../../runtime/errors.ts';
 import type { NodeId } from '../../../../runtime/ids.ts';
 
-/** The leader's limit on how often such requests move the lease. */
+/** Limits how often the leader moves the lease in response to direct requests. */
 export class DirectRequests {
   #movedAt = -Infinity;
   #usedAt = -Infinity;

@@ -9,13 +9,16 @@ interface UnscopedView {
 }
 
 /**
- * Before protocol 11 a transaction has no claim, only a ticket for the whole lease. This class does for it what
- * own-claim.ts does otherwise: it requests stand-ins, and takes a migration out of its lock queue.
+ * Before protocol version 11, a transaction has no claim, only a ticket for the whole lease. For such transactions,
+ * this class replaces own-claim.ts: it requests stand-ins, and takes a migration out of its lock queue.
  */
 export class UnscopedTransactions {
   readonly #tickets: Tickets;
   readonly #view: UnscopedView;
-  /** The transactions that have a claim as well. Both kinds are open just after an upgrade. */
+  /**
+   * The transactions that have a claim as well as a ticket, so that own-claim.ts requests their stand-ins. Just after
+   * an upgrade, transactions with and without claims are open together.
+   */
   readonly #exempt = new Set<Gid>();
   /** The migrations that wait in a lock queue of their server. Their tickets are `running`. */
   readonly #queued = new Set<Gid>();
@@ -37,7 +40,10 @@ export class UnscopedTransactions {
     if (!this.#exempt.has(gid)) this.#view.shareLocks(gid);
   }
 
-  /** A replay has met a lock of the transaction. If it has lost the lease, its stand-ins lack that lock. */
+  /**
+   * Called when a lock of the transaction blocks a replay. If the transaction has lost the lease, its stand-ins lack
+   * that lock, so its locks are sent again.
+   */
   blocksReplay(gid: Gid): void {
     if (this.#tickets.hasLostLease(gid)) this.shareLocks(gid);
   }
@@ -52,7 +58,10 @@ export class UnscopedTransactions {
     if (this.#queued.delete(gid)) this.#view.emit({ type: 'lease-contested', gid });
   }
 
-  /** Another node waits for the lease. The transactions behind a migration get the patience again to finish. */
+  /**
+   * Takes stalled migrations out of their lock queues while another node waits for the lease. Restarts the idle time,
+   * so that the transactions that were queued behind them can finish.
+   */
   clearLockQueues(patience: number, now: number): void {
     if (this.#queued.size === 0 || this.#tickets.idleFor(now) < LEASE_TIMES.lockQueuePatience(patience)) return;
     for (const gid of this.#queued) this.leaveLockQueue(gid);
