@@ -2,24 +2,24 @@ import { ADMIT_WITHIN } from './leader-duties.ts';
 
 export interface AdmissionSettings {
   /**
-   * Milliseconds that a member's vote is waited for, which is what it costs the others to let in a node that can't keep
-   * up.
+   * Milliseconds for which a coordinator waits for a member's vote. Admitting a node that cannot keep up stalls the
+   * other nodes' commits for this long.
    */
   readonly voteTimeout: number;
   readonly resendAfter: number;
 }
 
-/** Of membership in a row that ended for want of votes, from the second on: each pause is twice the one before. */
+/** The upper limit, in milliseconds, of the backoff after repeated exclusions for missing votes. */
 const LONGEST_PAUSE = 600_000;
-/** A member for this many vote timeouts is taken to keep up. */
+/** A membership that lasts this many vote timeouts shows that the node can keep up, and resets the backoff. */
 const STEADY = 20;
-/** Requests that may go by without a commit. */
+/** A node that is still behind stops asking after this many request intervals without a local commit. */
 const PATIENCE = 4;
 
 /**
- * When a node that is out may ask to be let in. Every member's vote is waited for, so one that can't keep up stops the
- * others' writes until it is excluded again; were it to ask again at once, it would stop them for good. Times are
- * monotonic milliseconds.
+ * Decides when a node that is not a member may ask for admission. Every commit waits for every member's vote, so a slow
+ * member blocks all writes until it is excluded. Without a backoff, such a node would rejoin at once and block them
+ * again. Times are monotonic milliseconds.
  */
 export class Admission {
   readonly #settings: AdmissionSettings;
@@ -33,7 +33,7 @@ export class Admission {
     this.#settings = settings;
   }
 
-  /** Something of the log was committed here. */
+  /** Records that the local server has committed a log entry. */
   committed(now: number): void {
     this.#committedAt = now;
   }
@@ -42,24 +42,25 @@ export class Admission {
     this.#admittedAt = now;
   }
 
-  /** `slow`: its votes did not come. */
+  /** Records an exclusion. `slow` is true if the cause was a missing vote, which is the only case with a backoff. */
   excluded(now: number, slow: boolean): void {
     if (!slow) return;
     const { voteTimeout } = this.#settings;
     this.#failures = now - this.#admittedAt < STEADY * voteTimeout ? this.#failures + 1 : 1;
-    // The first time it may have been a moment of weakness.
+    // The first exclusion may have had a transient cause, so the backoff begins with the second.
     const pause = this.#failures === 1 ? 0 : voteTimeout * 2 ** (this.#failures - 2);
     this.#notBefore = now + Math.min(pause, LONGEST_PAUSE);
   }
 
-  /** Another leader has to be asked. */
+  /** Allows an immediate request, because the new leader has not received the previous request. */
   leaderChanged(): void {
     this.#askedAt = -Infinity;
   }
 
   /**
-   * Asks at intervals, when little is left to be committed here (`remaining` entries) and that little gets less: what
-   * is missing may not be to be had from anyone.
+   * Returns true if a request for admission is due, and records it as sent. `remaining` is the number of entries that
+   * this node has yet to commit. That number must be small and still shrinking, because no donor may have the missing
+   * transactions.
    */
   isTime(now: number, remaining: number): boolean {
     const { resendAfter } = this.#settings;
@@ -69,7 +70,7 @@ export class Admission {
     return true;
   }
 
-  /** Milliseconds until it may ask again, 0 if it is not held back. */
+  /** Returns the remaining backoff in milliseconds, or 0 if there is none. */
   pause(now: number): number {
     return Math.max(0, this.#notBefore - now);
   }

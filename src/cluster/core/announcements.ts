@@ -5,56 +5,62 @@ import { ReturningClients } from './returning-clients.ts';
 export interface Announcement {
   readonly database: string;
   readonly dependsOn: LogIndex;
-  /** The changes themselves, when they are small enough to travel at once. */
+  /** The encoded changes, if they are small enough to be sent with the announcement. */
   readonly data: Uint8Array | undefined;
-  /** Of a group: the names of its transactions. */
+  /** The gids of the group's transactions. Undefined for a single transaction. */
   readonly members?: readonly Gid[] | undefined;
 }
 
 export interface GroupLimits {
-  /** Transactions, and bytes of changes, that one group may have. */
+  /** The maximum number of transactions, and of bytes of changes, in one group. */
   readonly members: number;
   readonly bytes: number;
-  /** Milliseconds for which what was sent holds back what comes after it. */
+  /** The longest time, in milliseconds, for which an announcement in progress delays the next announcement. */
   readonly patience: number;
-  /** Share of lost conflicts above which each goes at once: whoever waits with its locks meets more of them. */
+  /**
+   * If more than this fraction of transactions lose a conflict, no groups are formed. A transaction holds its locks
+   * while it waits for a group, which causes further conflicts.
+   */
   readonly conflicts: number;
 }
 
-/** Own entries that may wait for their commit when the next group goes. */
+/** The next group waits while more than this many of this node's entries are decided but not committed locally. */
 const MAX_UNDONE = 1;
-/** Own transactions under way from which on all of `GroupLimits.conflicts` is put up with. */
+/** With fewer transactions in progress than this, `GroupLimits.conflicts` is reduced in proportion. */
 const MANY_CLIENTS = 8;
 
 export const GROUP_LIMITS: GroupLimits = { members: 128, bytes: 1024 * 1024, patience: 100, conflicts: 0.15 };
 
 interface Own {
   readonly dependsOn: LogIndex;
-  /** Undefined until the decoder has all of it, or it is sent early. */
+  /** Undefined until the transaction is fully decoded, or is announced early. */
   changes: Announcement | undefined;
-  /** Not with others in a group. */
+  /** Whether the transaction must stay out of groups. */
   alone: boolean;
-  /** It was sent, by itself or in a group. */
+  /** Whether the transaction has been announced, alone or in a group. */
   sent: boolean;
 }
 
 /**
- * This node's own transactions on their way to the members, from `begin` until the coordinator releases them. What
- * comes out of the WAL while nothing of this node waits for its decision, and little for its commit, goes at once; what
- * comes meanwhile waits, and then goes as one group, with the clients of the group before if they come back
- * (returning-clients.ts). So groups are as large as the load makes them, and a single client never waits.
+ * Decides when this node's transactions are announced to the members, and in which groups. A transaction is tracked
+ * from `begin` until the coordinator releases it.
+ *
+ * A decoded transaction is announced at once if no earlier announcement is undecided and few entries await their local
+ * commit. Otherwise it waits, and the waiting transactions are later announced as one group. That group may also wait
+ * for the clients of the previous group (returning-clients.ts). Groups therefore grow with the load, and a single
+ * client never waits.
  */
 export class Announcements {
   readonly #limits: GroupLimits;
   readonly #own = new Map<Gid, Own>();
-  /** Under the name under which the members know it: a transaction's, or a group's. */
+  /** The announcements that have been sent, by the gid of the transaction or group. */
   readonly #sent = new Map<Gid, Announcement>();
   #ready: Gid[] = [];
-  /** What holds back others, and since when. */
+  /** The undecided announcements that delay the next group, with the time at which each was sent. */
   readonly #underWay = new Map<Gid, number>();
-  /** Log entries with own transactions that are not committed here. */
+  /** The log entries of this node's transactions that the local server has yet to commit. */
   readonly #undone = new Set<LogIndex>();
-  /** When something was sent last. */
+  /** The time of the last announcement. */
   #lastSent = -Infinity;
   readonly #returning: ReturningClients;
   readonly #conflicts = new ConflictShare();
@@ -65,7 +71,7 @@ export class Announcements {
     this.#returning = new ReturningClients(limits.patience);
   }
 
-  /** When to ask for `next` again if nothing happens before; undefined where its last answer waits for no such time. */
+  /** The time at which `next` must be called again even without an event. Undefined if no timer is needed. */
   get waitsUntil(): number | undefined {
     return this.#waitsUntil;
   }
@@ -74,7 +80,10 @@ export class Announcements {
     this.#own.set(gid, { dependsOn, changes: undefined, alone: false, sent: false });
   }
 
-  /** The members may fetch what the decoder has of it so far. False when they know of it already. */
+  /**
+   * Marks a partly decoded transaction as announced, so that members can begin to fetch its changes. Returns false if
+   * the transaction is unknown, or is already announced or fully decoded.
+   */
   sendEarly(gid: Gid, database: string, now: number): boolean {
     const own = this.#own.get(gid);
     if (own === undefined || own.changes !== undefined) return false;
@@ -84,7 +93,10 @@ export class Announcements {
     return true;
   }
 
-  /** The decoder has all of it, maybe once more. False when nobody waits for it any more. */
+  /**
+   * Records that a transaction is fully decoded, which can happen more than once. Returns false if the transaction has
+   * already been released.
+   */
   complete(gid: Gid, database: string, data: Uint8Array | undefined, alone: boolean): boolean {
     const own = this.#own.get(gid);
     if (own === undefined) return false;
@@ -96,8 +108,9 @@ export class Announcements {
   }
 
   /**
-   * What goes to the members next, as one; undefined when nothing is ready, or what is has to wait. `canJoin`: whether
-   * a transaction may go with others; undefined: none may. `now` and `idle` are those of `NodeCore.step`.
+   * Returns the transactions to announce next as one unit, or undefined if none is ready or they must wait. `canJoin`
+   * returns whether a transaction may be part of a group; without it, no groups are formed. `NodeCore.step` describes
+   * the clocks `now` and `idle`.
    */
   next(canJoin: ((gid: Gid) => boolean) | undefined, now: number, idle = now): readonly Gid[] | undefined {
     this.#waitsUntil = undefined;
@@ -110,19 +123,22 @@ export class Announcements {
     return this.#waitsUntil === undefined ? this.#takeGroup() : undefined;
   }
 
-  /** Few clients gain little by a group, so for them fewer conflicts are too many. */
+  /** Whether conflicts are too frequent for groups. Few clients gain little from groups, so their limit is lower. */
   get #hasManyConflicts(): boolean {
     return this.#conflicts.value > this.#limits.conflicts * Math.min(1, this.#own.size / MANY_CLIENTS);
   }
 
-  /** Where commits take longer than decisions, as on a slow disk, many small groups would only stand in line. */
+  /**
+   * Whether the next group must wait for earlier groups to be decided or committed. If commits are slower than
+   * decisions, as on a slow disk, many small groups would only queue for the committer.
+   */
   #isHeldBack(now: number): boolean {
     if (this.#undone.size > MAX_UNDONE && now - this.#lastSent < this.#limits.patience) return true;
     for (const since of this.#underWay.values()) if (now - since < this.#limits.patience) return true;
     return false;
   }
 
-  /** All of one database, as far as a group may have them. */
+  /** Removes and returns the ready transactions of one database, up to the limits of a group. */
   #takeGroup(): Gid[] {
     const database = this.#changes(this.#ready[0]).database;
     const taken: Gid[] = [];
@@ -145,7 +161,7 @@ export class Announcements {
     return changes;
   }
 
-  /** It goes to the members now, under its own name. */
+  /** Records that a transaction is announced under its own gid. */
   send(gid: Gid, now: number): void {
     const own = this.#own.get(gid);
     if (own?.changes === undefined) return;
@@ -164,14 +180,14 @@ export class Announcements {
     this.#underWay.set(name, now);
   }
 
-  /** Its group is no more: it goes on by itself, and holds back nobody. */
+  /** Records the separate announcement of a transaction whose group was dissolved. Later groups do not wait for it. */
   sendAlone(gid: Gid): void {
     const own = this.#own.get(gid);
     if (own?.changes === undefined) return;
     this.#sent.set(gid, own.changes);
   }
 
-  /** The log commits a transaction or a group of this node's with this entry. To be called before it is released. */
+  /** Records the COMMIT entry of one of this node's transactions or groups. Must be called before `release`. */
   decided(gid: Gid, index: LogIndex, now: number): void {
     this.#undone.add(index);
     const members = this.#sent.get(gid)?.members?.length ?? 1;
@@ -183,12 +199,12 @@ export class Announcements {
     this.#returning.decided(Math.min(count, this.#limits.members), sentAt, now);
   }
 
-  /** A transaction of this node's has lost a conflict. */
+  /** Records that one of this node's transactions has lost a conflict. */
   lost(): void {
     this.#conflicts.lost();
   }
 
-  /** All entries up to this one are committed here. */
+  /** Records that the local server has committed all entries up to `index`. */
   committed(index: LogIndex, now: number, idle = now): void {
     if (this.#undone.size === 0) return;
     for (const one of this.#undone) if (one <= index) this.#undone.delete(one);
@@ -199,7 +215,7 @@ export class Announcements {
     return this.#sent.get(gid);
   }
 
-  /** All that the members have been sent. */
+  /** Returns the gids of the announced transactions and groups. */
   gids(): Iterable<Gid> {
     return this.#sent.keys();
   }

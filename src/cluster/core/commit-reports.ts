@@ -3,8 +3,9 @@ import { parseGid } from '../../commit/gid.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 
 /**
- * Under `remote_apply` a client waits until every member has committed its transaction. Beats say how far a node is,
- * but only every `heartbeat.interval`: so the client's node is told at once. Where that is lost, the next beat does.
+ * Tracks which peers need a report when this node commits. Under `remote_apply`, a client waits until every member has
+ * committed its transaction. Heartbeats carry the committed index, but only every `heartbeat.interval`, so the client's
+ * node gets a report at once. If that report is lost, the next heartbeat replaces it.
  */
 export class CommitReports {
   readonly #self: NodeId;
@@ -23,7 +24,7 @@ export class CommitReports {
     else awaited.push(index);
   }
 
-  /** All up to `committed` is committed here: whom to tell so. */
+  /** Returns the nodes that need a report once the local server has committed all entries up to `committed`. */
   due(committed: LogIndex): readonly NodeId[] {
     const nodes: NodeId[] = [];
     for (const [node, awaited] of this.#awaited) {

@@ -1,7 +1,7 @@
-/** Transactions over which the share is taken, roughly. */
+/** The approximate number of transactions that the moving average covers. */
 const SPAN = 32;
 
-/** How many of this node's latest transactions have lost a conflict when they were prepared already. */
+/** A moving average of the fraction of this node's transactions that lose a conflict after they are prepared. */
 export class ConflictShare {
   #share = 0;
 

@@ -38,15 +38,15 @@ export interface CoreParts {
   readonly proposals: Proposals;
   /** Obtains the voting right in elections. */
   readonly voice: Voice;
-  /** Advisory locks. */
+  /** Acquires and releases cluster-wide advisory locks. */
   readonly locks: LockAgent;
-  /** The write lease. */
+  /** Requests, grants and moves the write lease and its scopes. */
   readonly leases: LeaseAgent;
 }
 
 /**
- * A part receives the parts that were created before it, and callbacks for later ones. `knows` is true of a transaction
- * that is in progress on this node.
+ * Creates and connects the parts. Each receives the parts that were created before it, and callbacks for those created
+ * later. `isInProgress` returns whether a transaction is in progress on this node.
  */
 export function createCoreParts(node: NodeContext, knows: (gid: Gid) => boolean): CoreParts {
   const { settings, log } = node;

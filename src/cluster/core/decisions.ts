@@ -17,7 +17,7 @@ interface Parts {
   readonly locks: Pick<LockAgent, 'onCommitted'>;
 }
 
-/** Takes each COMMIT entry from the log to this node's PostgreSQL, and reports how far that has come. */
+/** Passes each COMMIT entry of the log to the committer, and reports the committed index to other parts and peers. */
 export class Decisions {
   readonly #node: NodeContext;
   readonly #parts: Parts;
@@ -41,11 +41,12 @@ export class Decisions {
     if (!this.#node.log.queue.add(entry)) return;
     if (member) this.#reports.decided(index, command);
     if (origin.coordinator.isLost(gid)) origin.step({ type: 'decided', gid, index });
-    // A recovering node does not know which of its peers' transactions it has. `repeatPending` decides those.
+    // A recovering node does not know which of its peers' transactions it has prepared. `repeatPending` passes on their
+    // decisions after the recovery.
     if (!membership.isRecovering || origin.coordinator.has(gid)) this.#decide(entry, member);
   }
 
-  /** After a recovery, passes on again the decisions that PostgreSQL has not committed. */
+  /** Repeats, after a recovery, the decisions that PostgreSQL has not committed. */
   repeatPending(): void {
     for (const entry of [...this.#node.log.queue.pending()]) this.#decide(entry, false);
   }
@@ -60,7 +61,7 @@ export class Decisions {
     }
   }
 
-  /** The log has been read up to the index of its state. */
+  /** Called after entries have been applied to the log state. Notifies the parts that wait for a log index. */
   onRead(): void {
     const { log } = this.#node;
     if (log.markRead()) this.#parts.peers.step({ type: 'log-applied', index: log.readUpTo });
@@ -73,7 +74,7 @@ export class Decisions {
     this.#onProgress();
   }
 
-  /** The committed index may have moved on: by a commit, or past entries that commit nothing. */
+  /** Distributes the committed index. It advances with each commit, and also past entries that commit nothing. */
   #onProgress(): void {
     const { membership, origin, peers, locks } = this.#parts;
     if (membership.isRecovering) return;
@@ -85,7 +86,7 @@ export class Decisions {
     locks.onCommitted();
   }
 
-  /** Emits COMMIT PREPARED for the next decisions, as far as their transactions are prepared here. */
+  /** Emits COMMIT PREPARED for decisions in log order, up to the first transaction that is not prepared locally. */
   commitReady(): void {
     const { membership, origin, peers } = this.#parts;
     if (membership.isRecovering || membership.state === 'fenced') return;

@@ -5,18 +5,18 @@ import * as reports from '../../commit/core/reports.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 
-/** A client's COMMIT PREPARED or ROLLBACK PREPARED. A node has one at a time for each transaction. */
+/** A client's COMMIT PREPARED or ROLLBACK PREPARED. A node has at most one open request for each transaction. */
 export interface FinishRequest {
   readonly type: 'finish';
   readonly gid: Gid;
-  /** What the client calls the transaction. */
+  /** The identifier that the client gave in PREPARE TRANSACTION. */
   readonly name: string;
   readonly commit: boolean;
-  /** `remote_apply`: the client waits for every member. */
+  /** Whether the client waits until every member has committed (`remote_apply`). */
   readonly everywhere: boolean;
 }
 
-/** The outcome is that of the statement: `committed` says that it has done what it was to do, a rollback too. */
+/** The result of a `FinishRequest`. The outcome `committed` means success, even for ROLLBACK PREPARED. */
 export interface Finished {
   readonly type: 'finished';
   readonly gid: Gid;
@@ -35,15 +35,16 @@ interface FinisherView {
 interface Finishing extends FinishRequest {
   readonly begun: number;
   sent: number;
-  /** Of the entry that does what was asked. */
+  /** The index of the requested COMMIT or ROLLBACK entry, once the log has it. */
   index?: LogIndex;
-  /** The other nodes that have committed that entry. */
+  /** The other nodes that have committed the entry at `index`. */
   readonly reached: Set<NodeId>;
 }
 
 /**
- * Ends parked transactions for this node's clients. That takes neither votes nor an epoch, and the leader appends only
- * the first end of each. So a request is repeated until the log has an end, and refusals need not be heard.
+ * Commits or rolls back client-prepared transactions for this node's clients. Such an entry needs neither votes nor an
+ * epoch, and the leader appends only the first COMMIT or ROLLBACK of a transaction. A proposal is therefore simply
+ * repeated until the log has either entry, and rejections are ignored.
  */
 export class Finisher {
   readonly #settings: CoordinatorSettings;

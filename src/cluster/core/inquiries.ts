@@ -8,14 +8,14 @@ import type { NodeSettings } from './types.ts';
 interface InquiryParts {
   readonly coordinator: Pick<Coordinator, 'has' | 'isAborting'>;
   readonly participant: Pick<Participant, 'undecided'>;
-  /** The epoch that this run was admitted under, 0 while it is no member. */
+  /** The epoch under which this run of the proxy was admitted, or 0 while the node is not a member. */
   readonly epoch: () => Epoch;
-  /** The log was read up to here without a hole. */
+  /** The index up to which this node has read the log without a gap. */
   readonly readUpTo: () => LogIndex;
   readonly send: (to: NodeId, message: PeerMessage) => void;
 }
 
-/** What became of transactions that stay undecided: participants ask their origin, which answers for its own. */
+/** Asks the origins of transactions that stay undecided whether they are still active, and answers such questions. */
 export class Inquiries {
   readonly #settings: Pick<NodeSettings, 'self' | 'nodes'>;
   readonly #parts: InquiryParts;
@@ -26,7 +26,10 @@ export class Inquiries {
     this.#parts = parts;
   }
 
-  /** What stays undecided from one round to the next may have lost its abort with a link: its origin is asked. */
+  /**
+   * Asks about the transactions that were already undecided at the previous call. Their abort messages may have been
+   * lost when a link broke.
+   */
   ask(): void {
     const { participant, send } = this.#parts;
     const undecided = new Set<Gid>();
@@ -39,15 +42,15 @@ export class Inquiries {
     this.#lastUndecided = undecided;
   }
 
-  /** Its messages may have been lost with the link that was there before. */
+  /** Asks a reconnected peer about all its undecided transactions, because its abort messages may have been lost. */
   askOne(peer: NodeId): void {
     const gids = this.#parts.participant.undecided(peer);
     if (gids.length > 0) this.#parts.send(peer, { t: 'ask', gids });
   }
 
   /**
-   * A participant wants to know what became of these. Only this very epoch's can be answered for; others the log
-   * settles.
+   * Reports to a participant which of these transactions are no longer active. Only transactions of the current epoch
+   * get an answer, because the log decides those of earlier epochs.
    */
   onAsk(from: NodeId, gids: readonly Gid[]): void {
     const { coordinator, epoch, readUpTo, send } = this.#parts;

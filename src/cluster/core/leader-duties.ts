@@ -7,14 +7,17 @@ import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Beat } from '../messages.ts';
 import { DirectRequests } from './lease/old-proxies/direct-requests.ts';
 
-/** A node that is further behind is not let in: all commits would wait until it has caught up. */
+/** A node that lags by more log entries than this is not admitted, because all commits would wait for it. */
 export const ADMIT_WITHIN = 32;
 
-/** Heartbeat timeouts for which a session may go on with its advisory locks when its node last knew to be a member. */
+/**
+ * How long sessions may keep their advisory locks after their node last confirmed its membership, as a multiple of
+ * `heartbeat.timeout`.
+ */
 export const LOCK_LEASE = 2;
 /**
- * After as many, on the leader's clock, the locks of an ended epoch are given away: clocks may differ in speed by less
- * than half.
+ * How long the leader waits before it frees the advisory locks of an ended epoch, as a multiple of `heartbeat.timeout`.
+ * The margin over `ADVISORY_LOCK_VALIDITY` allows for clock rates that differ by less than 50%.
  */
 const FREE_LOCKS_AFTER = 3;
 
@@ -22,7 +25,7 @@ export interface LeaderSettings {
   readonly self: NodeId;
   /** Every node that reads the log: those with data, and witnesses. */
   readonly voters: readonly NodeId[];
-  /** Of the protocol that this node can read, where it is not this program's: so that tests can have older ones. */
+  /** Overrides this node's protocol version, so that tests can simulate older proxies. */
   readonly version?: number;
   readonly heartbeatTimeout: number;
   /** No EXCLUDE may leave fewer members than this. */
@@ -30,30 +33,30 @@ export interface LeaderSettings {
 }
 
 /**
- * What only the leader does: it holds proposals against everything its log contains, committed or not, and it excludes
- * members that are silent. Exists from the moment the leader's own no-op is committed until its term is over; at its
- * birth nothing uncommitted stands in the log, so the log state of the applied entries is the right start.
+ * The work that only the leader does. It validates proposals against its whole log, committed or not, and excludes
+ * silent members. An instance exists from the commit of the leader's no-op entry until the end of its term. The log has
+ * no uncommitted entries at that first moment, so validation can start from the state of the applied entries.
  */
 export class LeaderDuties {
   readonly term: number;
   readonly #settings: LeaderSettings;
   readonly #overlay: LogState;
-  /** Of each node, for commits and for locks: its newest epoch that proposed something here, and the last proposal. */
+  /** The epoch and attempt number of each node's latest proposal. Commits and advisory locks have separate keys. */
   readonly #proposed: Map<string, { readonly epoch: Epoch; readonly attempt: number }>;
-  /** When each member was last seen taking part properly; monotonic milliseconds. */
+  /** The monotonic time at which each member last reported a working server and its current epoch. */
   readonly #lastGood: Map<NodeId, number>;
-  /** The last epoch in which each node has reported to be a member. */
+  /** The last epoch in which each node has reported that it is a member. */
   readonly #confirmed: Map<NodeId, Epoch>;
-  /** The protocol that each node said it can read, since this leader leads. */
+  /** The protocol version that each node has reported during this term. */
   readonly #versions: Map<NodeId, number>;
   #born: number;
   /** When this leader last checked for silent members. */
   #checked: number;
-  /** When this leader first saw that an epoch had ended in which sessions hold locks. */
+  /** For each ended epoch that still holds advisory locks, the time at which this leader first noticed its end. */
   readonly #orphanedAt = new Map<string, number>();
   readonly #directRequests = new DirectRequests();
 
-  /** `former` are the duties of the same term whose view of the log turned out wrong. */
+  /** `former` is the instance of the same term that is being replaced because Raft refused one of its entries. */
   constructor(settings: LeaderSettings, term: number, applied: LogState, now: number, former?: LeaderDuties) {
     this.#settings = settings;
     this.term = term;
@@ -67,7 +70,7 @@ export class LeaderDuties {
       former === undefined ? new Map([[settings.self, settings.version ?? PROTOCOL_VERSION]]) : former.#versions;
   }
 
-  /** Why this command must not be appended now; undefined if it may. */
+  /** Returns the reason why the command must not be appended, or undefined if it is valid. */
   check(command: LogCommand, votes: Votes, asOf: LogIndex): Rejection | undefined {
     if (command.type === 'admit' && this.#overlay.index - asOf > ADMIT_WITHIN) return { type: 'behind' };
     const rejection = this.#overlay.check(command, votes, asOf, this.#settings.minimumMembers);
@@ -75,8 +78,9 @@ export class LeaderDuties {
   }
 
   /**
-   * A request for admission can arrive after its node's data were replaced, and the node then ignores that epoch. So
-   * the COMMIT of a parked transaction, which has no votes, needs a holder that has confirmed its epoch.
+   * Validates the COMMIT of a client-prepared transaction, which has no votes. Some member that prepared the
+   * transaction must have confirmed its epoch. An ADMIT entry alone proves nothing: the request for it can arrive after
+   * the node's data was replaced, and the node then ignores that epoch.
    */
   #checkHolders(gid: Gid): Rejection | undefined {
     const parked = this.#overlay.parked.get(gid);
@@ -86,8 +90,9 @@ export class LeaderDuties {
   }
 
   /**
-   * Whether a later proposal of the same run was here before: it went another way, over a new connection. A proposer
-   * takes the refusal of its last proposal as final, so one that it sent before must have no effect any more.
+   * Whether the leader has already received this or a later proposal from the same proposer. Proposals can be reordered
+   * when a connection is replaced. A proposer treats the rejection of its latest proposal as final, so an earlier
+   * proposal must have no effect afterwards.
    */
   isOvertaken(command: LogCommand): boolean {
     const isLock = command.type === 'lock' || command.type === 'unlock';
@@ -104,23 +109,29 @@ export class LeaderDuties {
     return false;
   }
 
-  /** The holder may hand the lease over at any time. A node that asks for itself may have to wait, and asks again. */
+  /**
+   * Whether the proposer may move the lease to the node `to`. The lease holder may hand it over at any time. A node
+   * that requests the lease for itself is rate-limited, and repeats its request.
+   */
   mayMoveLease(proposer: NodeId, to: NodeId, now: number): boolean {
     if (proposer !== to) return proposer === this.#overlay.home?.node;
     return this.#directRequests.mayMoveLease(now);
   }
 
-  /** The command is appended next. Only this leader appends in its term, so the index is known beforehand. */
+  /**
+   * Records the command as the next entry, and returns its index. The index is known in advance, because only this
+   * leader appends in its term.
+   */
   append(command: LogCommand, now: number): LogIndex {
     const index = (this.#overlay.index + 1) as LogIndex;
-    // Its silence as a member begins now, whatever it was before.
+    // The heartbeat timeout of a new member starts at its admission.
     if (command.type === 'admit') this.#lastGood.set(command.node, now);
     this.#directRequests.onAppend(command, now);
     this.#overlay.apply(index, command);
     return index;
   }
 
-  /** The version of the protocol that all nodes can read by now, if the log has not come to it yet. */
+  /** The highest protocol version that all voters support, or undefined if the log already has that version. */
   get upgrade(): number | undefined {
     const version = Math.min(...this.#settings.voters.map((node) => this.#versions.get(node) ?? FIRST_VERSION));
     return version > this.#overlay.version ? version : undefined;
@@ -135,7 +146,7 @@ export class LeaderDuties {
     if (beat.postgres) this.#takesPart(from, beat.epoch, now);
   }
 
-  /** This node is a working member under this epoch: nobody sends itself a beat. */
+  /** Records that the leader is a working member in this epoch. A node does not send heartbeats to itself. */
   onOwnTick(epoch: Epoch, now: number): void {
     this.#takesPart(this.#settings.self, epoch, now);
   }
@@ -147,8 +158,8 @@ export class LeaderDuties {
   }
 
   /**
-   * Members to exclude now: silent, without their PostgreSQL, or under an epoch that they do not know of, for longer
-   * than `heartbeat.timeout`. The reason is for operators.
+   * Returns the members to exclude, each with a reason for operators. A member is overdue if, for `heartbeat.timeout`,
+   * it has been silent, has had no PostgreSQL, or has reported an epoch that differs from the log's.
    */
   overdue(now: number): { node: NodeId; epoch: Epoch; reason: string }[] {
     this.#discountStall(now);
@@ -163,8 +174,8 @@ export class LeaderDuties {
   }
 
   /**
-   * A leader whose process or machine was stalled has not read the heartbeats of that time, so the stall is not the
-   * members' silence. The longest time between two ticks of a leader that runs is a third of `heartbeat.timeout`.
+   * Subtracts a stall of the leader's process or machine from the members' silence, because the leader could not read
+   * heartbeats during it. Normal ticks are at most a third of `heartbeat.timeout` apart, so any excess is a stall.
    */
   #discountStall(now: number): void {
     const stall = now - this.#checked - this.#settings.heartbeatTimeout / 3;
@@ -175,8 +186,9 @@ export class LeaderDuties {
   }
 
   /**
-   * Ended epochs whose locks may be given away now: so long after their end was seen in the log that no session of
-   * theirs is left (LOCK_LEASE). `now` must be a clock reading taken after `applied` came to be.
+   * Returns the ended epochs whose advisory locks may be freed. Their end was read so long ago that none of their
+   * sessions can still use a lock (`ADVISORY_LOCK_VALIDITY`). `now` must have been read after the last change to
+   * `applied`.
    */
   freeable(applied: LogState, now: number): { node: NodeId; epoch: Epoch }[] {
     const orphans = applied.orphans();

@@ -5,7 +5,7 @@ import type { LogIndex } from '../../runtime/ids.ts';
 /** How far this node has read the decision log, and how far its server has committed it. */
 export class LocalLog {
   readonly queue: CommitQueue;
-  /** The last entry on this node's disk when the run began. An ADMIT up to there belongs to an earlier run. */
+  /** The last index on this node's disk when the proxy started. An ADMIT up to this index belongs to an earlier run. */
   readonly startedAt: LogIndex;
   readonly #recentCommits: number | undefined;
   #state: LogState;
@@ -24,19 +24,22 @@ export class LocalLog {
     return this.#state;
   }
 
-  /** True while a snapshot hides COMMIT entries. A transaction that is not found may then still be committed. */
+  /**
+   * Whether a snapshot has replaced COMMIT entries that this node has yet to learn. During such a gap, a transaction
+   * may be committed although no known entry names it.
+   */
   get hasGap(): boolean {
     return !this.queue.isComplete;
   }
 
-  /** Every entry up to here is known. It lags behind `state.index` while there is a gap. */
+  /** The index up to which every entry is known. Lags behind `state.index` while there is a gap. */
   get readUpTo(): LogIndex {
     return this.#readUpTo;
   }
 
   /**
-   * The last entry whose effect a transaction can have seen by now. A ROLLBACK counts, because a node that has not read
-   * it would vote against the transactions that have locked its rows since.
+   * The index of the last entry whose effect a local transaction can have seen. A ROLLBACK entry counts too. A node
+   * that has not read it still holds the rolled-back locks, and would vote against later writers of those rows.
    */
   get dependsOn(): LogIndex {
     return Math.max(this.queue.handedOut, this.#lastRollback) as LogIndex;

@@ -3,8 +3,8 @@ import type { ErrorReport, LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, LogIndex, NodeId } from '../../runtime/ids.ts';
 
 /**
- * What sessions of this node ask for. A session has one request under way at a time, except that it may withdraw one or
- * close.
+ * A local session's request about advisory locks. A session has one request in progress at a time, but may send
+ * `withdraw` or `close` meanwhile.
  */
 export type LockRequest =
   | {
@@ -15,22 +15,24 @@ export type LockRequest =
       readonly wait: boolean;
       readonly claim?: Claim;
     }
-  /** It does not want any more what it asked for last. */
+  /** Cancels the session's latest `acquire`. */
   | { readonly type: 'withdraw'; readonly session: number }
   | {
       readonly type: 'release';
       readonly session: number;
       readonly locks: readonly (readonly [lock: string, shared: boolean])[];
     }
-  /** It is gone, and believes to hold nothing. */
+  /** The session has ended, and no longer relies on any of its locks. */
   | { readonly type: 'close'; readonly session: number }
-  /** It waits; these sessions of this node wait in PostgreSQL for its transaction. */
+  /**
+   * The session waits for an advisory lock, and the local sessions in `blocks` wait in PostgreSQL for its transaction.
+   */
   | { readonly type: 'blocks'; readonly session: number; readonly blocks: readonly number[] };
 
 /**
- * The session's own PostgreSQL gave it the lock already, as a statement took it that did not show it. So it does not
- * wait while another node has the lock, or is to have it before: it is denied. `since`: all that was committed here
- * when the statement began.
+ * Marks a request for a lock that the local server has already granted, to a statement whose text did not show the
+ * lock. Such a request is denied instead of waiting if another node holds the lock or is ahead in its queue. `since` is
+ * this node's committed index when the statement began.
  */
 export interface Claim {
   readonly since: LogIndex;
@@ -38,8 +40,9 @@ export interface Claim {
 
 export type LockAnswer =
   /**
-   * Only if the clock has not come to `until`: else tell the core (`lock-late`). `doubtful`: it was claimed, and
-   * another node may have had it since, so what the statement has seen may be older than that.
+   * The grant is valid only before the time `until`. After that, the receiver must report `lock-late` instead.
+   * `doubtful` is set for a `LocalGrant` if another node may have held the lock since the statement began, so that the
+   * statement may have read stale data.
    */
   | { readonly type: 'granted'; readonly until: number; readonly doubtful?: true }
   | { readonly type: 'denied' | 'released' }
@@ -47,75 +50,77 @@ export type LockAnswer =
 
 export type LockEffect =
   | { readonly type: 'lock-answer'; readonly session: number; readonly answer: LockAnswer }
-  /** The session must end before anything else happens: what it holds may be given to others. */
+  /**
+   * The session must be terminated before anything else happens, because its locks may be granted to other sessions.
+   */
   | { readonly type: 'locks-lost'; readonly session: number; readonly reason: string }
-  /** Ask for the read index, and answer with `locks-confirmed` and the same `sentAt`. */
+  /** Requests the leader's read index. The answer is `locks-confirmed` with the same `sentAt`. */
   | { readonly type: 'confirm-locks'; readonly sentAt: number };
 
 export interface LockAgentSettings {
   readonly self: NodeId;
-  /** Milliseconds for which sessions may go on with their locks after this node last knew to be a member. */
+  /** Milliseconds for which sessions may keep their locks after this node last confirmed its membership. */
   readonly lease: number;
   readonly resendAfter: number;
-  /** Milliseconds after which a request that did not come into the log fails. */
+  /** Milliseconds after which a request fails if it has not appeared in the log. */
   readonly patience: number;
 }
 
 export interface LockAgentView {
   readonly epoch: () => Epoch;
-  /** Everything up to here is committed in this node's PostgreSQL. */
+  /** The log index up to which the local server has committed every entry. */
   readonly committed: () => LogIndex;
   readonly propose: (command: LogCommand) => void;
-  /** The log has it already. */
+  /** Whether the log has already recorded these waits. */
   readonly knows: (waits: LockWaits) => boolean;
-  /** Whether a session of another node stands in the way of one that waits. */
+  /** Whether a session of another node blocks the waiting request. */
   readonly waitsForOthers: (waiting: Lock) => boolean;
   readonly emit: (effect: LockEffect) => void;
 }
 
 interface Outgoing {
   readonly command: LockCommand;
-  /** When it was first asked for, and last proposed. */
+  /** The time at which the session made the request. `sentAt` is the time of the latest proposal. */
   readonly since: number;
   sentAt: number;
-  /** Nobody waits for its end. */
+  /** Whether the session expects no answer to this command. */
   readonly silent: boolean;
 }
 
 interface Session {
   readonly number: number;
-  /** Not seen in the log yet; the first is proposed. */
+  /** The commands that have not appeared in the log yet. Only the first has been proposed. */
   readonly outgoing: Outgoing[];
-  /** The LOCK that the log lets wait. */
+  /** The session's LOCK that is in the log, but has not been answered yet. */
   waitsFor: Lock | undefined;
-  /** Of the LOCK that it asked for last. */
+  /** Set if the local server has already granted the lock of the session's latest request. */
   claim: Claim | undefined;
-  /** Granted by this entry, and the session has not been told. */
+  /** The index of the entry that granted `waitsFor`, until the session is notified. */
   granted: LogIndex | undefined;
-  /** What it was told last, which may turn out to be too late. */
+  /** The last grant that was sent to the session. `onLate` takes it back if it had expired on arrival. */
   told: { readonly command: Lock; readonly granted: LogIndex } | undefined;
-  /** What the session believes to hold, and how; see `nameOf`. */
+  /** The locks that the session has been granted and has not released, in the format of `lockKey`. */
   readonly held: Set<string>;
   closed: boolean;
 }
 
 type Lock = Extract<LogCommand, { type: 'lock' }>;
 
-/** Locks whose last holder on another node is remembered. */
+/** The maximum number of locks whose last release by another node is tracked individually. */
 const MAX_REMEMBERED = 10_000;
 
-/** Of the lease, how often it is renewed. */
+/** How many times the membership is confirmed within one validity period. */
 const RENEWALS = 8;
 
 /**
- * Advisory locks for the sessions of one node: brings their requests into the log, whoever leads it, and tells them
- * what follows from that (advisory-locks.ts). A session is told of a lock when this node has committed all that was
- * committed before it was granted, so that it sees what the former holder did.
+ * Manages the advisory locks of this node's sessions. It proposes their requests to the leader, and answers them with
+ * the outcomes in the log (advisory-locks.ts). A grant is delivered only after this node has committed all earlier
+ * entries, so that the session sees the previous holder's changes.
  *
- * Nobody may be given a lock while a session here believes to hold it. So what sessions hold rests on a lease: it runs
- * from the moment at which this node was a member for certain, which is when it sent a request that the log took, or a
- * question for the read index whose answer showed no end of its epoch. The leader frees the locks of an epoch only when
- * the lease has run out since its end (LeaderDuties.freeable).
+ * A lock must not be granted elsewhere while a local session still relies on it. Locks are therefore valid only for a
+ * limited time after the last moment at which this node was certainly a member. That is the moment at which it sent a
+ * request that the log accepted, or asked for a read index up to which its epoch had not ended. The leader frees the
+ * locks of an ended epoch only after that validity period (`LeaderDuties.freeable`).
  */
 export class LockAgent {
   readonly #settings: LockAgentSettings;
@@ -124,14 +129,14 @@ export class LockAgent {
   #request = 0;
   #attempt = 0;
   #now = 0;
-  /** This node was a member then. */
+  /** The latest time at which this node was certainly a member. */
   #confirmedAt = -Infinity;
   #askedAt = -Infinity;
-  /** Read index that an answer brought, once the log is read up to there. */
+  /** The read indexes that have been received. Each confirms the membership once the log is read up to it. */
   #unread: { readonly sentAt: number; readonly index: LogIndex }[] = [];
   /**
-   * By which entry another node's session has last let go of a lock; of those that are not listed by this one, or
-   * before.
+   * For each lock, the index of the last entry in which another node released it. `#anyReleasedElsewhere` is an upper
+   * bound for the releases that are not listed.
    */
   readonly #leftElsewhere = new Map<string, LogIndex>();
   #allLeftElsewhere = 0 as LogIndex;
@@ -141,7 +146,7 @@ export class LockAgent {
     this.#view = view;
   }
 
-  /** Until then sessions may go on with what they hold; on the clock of `tick`. */
+  /** The time until which sessions may rely on their locks, on the clock of `tick`. */
   get leaseEnd(): number {
     return this.#confirmedAt + this.#settings.lease;
   }
@@ -195,7 +200,10 @@ export class LockAgent {
     return { type: 'unlock', node, epoch, session: number, request: ++this.#request, locks };
   }
 
-  /** The UNLOCK bears a higher number: if it overtakes its LOCK, that has no effect any more. */
+  /**
+   * Cancels a session's pending LOCK by sending an UNLOCK. The UNLOCK has a higher request number, so the LOCK has no
+   * effect if it reaches the log later.
+   */
   #withdraw(number: number): void {
     const session = this.#sessions.get(number);
     if (session === undefined) return;
@@ -204,7 +212,7 @@ export class LockAgent {
     if (unwanted?.type !== 'lock') return;
     if (at !== -1) session.outgoing.splice(at, 1);
     session.waitsFor = session.granted = undefined;
-    // Behind another one it has not been proposed.
+    // A LOCK that was queued behind another command was never proposed, so it needs no UNLOCK.
     if (at > 0) return;
     const { lock, shared } = unwanted;
     this.#send(session, this.#unlock(session, session.held.has(nameOf(lock, shared)) ? [] : [[lock, shared]]), true);
@@ -219,7 +227,10 @@ export class LockAgent {
     this.#send(session, this.#unlock(session, undefined), true);
   }
 
-  /** Proposed once: whoever looks for deadlocks looks again. A session that holds no lock closes no circle. */
+  /**
+   * Records in the log which sessions a waiting session blocks. The proposal is not retried, because the caller polls
+   * for deadlocks repeatedly. Sessions without advisory locks are omitted, because they cannot complete a cycle.
+   */
   #blocks({ session: number, blocks }: Extract<LockRequest, { type: 'blocks' }>): void {
     const session = this.#sessions.get(number);
     if (session?.waitsFor === undefined || session.granted !== undefined) return;
@@ -246,7 +257,7 @@ export class LockAgent {
     return fresh;
   }
 
-  // ---- the way into the log
+  // ---- proposals
 
   #send(session: Session, command: LockCommand, silent = false): void {
     session.outgoing.push({ command, since: this.#now, sentAt: -Infinity, silent });
@@ -264,9 +275,9 @@ export class LockAgent {
     for (const session of this.#sessions.values()) this.#propose(session);
   }
 
-  // ---- what the log says
+  // ---- log entries
 
-  /** An entry was read. `outcomes` are those of requests from anywhere. */
+  /** Handles an applied log entry. `outcomes` has the lock requests that the entry decided, from all nodes. */
   onEntry(index: LogIndex, command: LogCommand | undefined, outcomes: readonly LockOutcome[]): void {
     const isOwn = (one: { node: NodeId; epoch: Epoch }) =>
       one.node === this.#settings.self && one.epoch === this.#view.epoch();
@@ -287,15 +298,18 @@ export class LockAgent {
   }
 
   /**
-   * Whether a session of another node may have had the lock since. What was read before this node's present epoch is
-   * forgotten.
+   * Whether a session of another node may have held the lock after the index `since`. Releases before this node's
+   * current epoch are unknown, so an earlier index yields true.
    */
   #wasElsewhere(lock: string, { since }: Claim): boolean {
     const left = Math.max(this.#leftElsewhere.get(lock) ?? 0, this.#allLeftElsewhere, this.#view.epoch());
     return left > since;
   }
 
-  /** Those that wait for a session of this node go on: PostgreSQL has taken the lock from it already. */
+  /**
+   * Denies the requests with a `LocalGrant` that would have to wait for another node. A request that waits only for a
+   * local session stays queued, because that session has already released the lock in PostgreSQL.
+   */
   #denyClaims(): void {
     for (const session of this.#sessions.values()) {
       const { waitsFor, claim, granted } = session;
@@ -311,7 +325,7 @@ export class LockAgent {
     const first = session?.outgoing.at(0);
     if (session === undefined || first?.command.request !== command.request) return;
     session.outgoing.shift();
-    // The log took it after it was sent, so the epoch was open then.
+    // The log accepted the command, so this node's epoch was still open when the request was made.
     this.#confirmedAt = Math.max(this.#confirmedAt, first.since);
     if (command.type === 'lock') session.waitsFor = command;
     else if (!first.silent) this.#answer(session, { type: 'released' });
@@ -340,7 +354,7 @@ export class LockAgent {
       });
   }
 
-  /** This node's PostgreSQL has committed more. */
+  /** Delivers the grants whose log entries the local server has committed. */
   onCommitted(): void {
     for (const session of this.#sessions.values()) this.#tell(session);
   }
@@ -356,7 +370,7 @@ export class LockAgent {
     session.told = { command: waitsFor, granted };
   }
 
-  /** The answer just given came when the lease was over: the session has to wait until that is renewed. */
+  /** Takes back a grant that had expired on arrival. The grant is repeated when the membership is confirmed again. */
   onLate(number: number): void {
     const session = this.#sessions.get(number);
     if (session?.told === undefined) return;
@@ -382,7 +396,7 @@ export class LockAgent {
     this.#view.emit({ type: 'lock-answer', session, answer: { type: 'failed', error } });
   }
 
-  // ---- the lease
+  // ---- validity of the locks
 
   tick(now: number): void {
     this.#now = now;
@@ -412,7 +426,7 @@ export class LockAgent {
     this.#view.emit({ type: 'locks-lost', session: session.number, reason });
   }
 
-  /** All that was decided before `sentAt` stands in the log up to `index`. */
+  /** Handles a read index: every entry that was decided before the time `sentAt` is at or before `index`. */
   onConfirmed(sentAt: number, index: LogIndex, read: LogIndex): void {
     this.#unread.push({ sentAt, index });
     this.#onRead(read);
@@ -428,7 +442,7 @@ export class LockAgent {
     if (this.#confirmedAt > before) this.onCommitted();
   }
 
-  /** This node is no member any more, or about to be none: its epoch ends, and with it all that sessions have of it. */
+  /** Called when this node's membership ends or is about to. Sessions lose their locks, and pending requests fail. */
   left(reason: string): void {
     this.#confirmedAt = -Infinity;
     this.#unread = [];

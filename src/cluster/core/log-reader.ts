@@ -64,7 +64,10 @@ export class LogReader {
     this.#parts.voice.read(this.#node.log.state.memoryOf(this.#node.settings.self));
   }
 
-  /** From its PARK on, the origin of a transaction is a holder like any other. */
+  /**
+   * Moves client-prepared transactions from the coordinator to the participant. After the PARK entry, the origin has
+   * the same role as every other node that has prepared the transaction.
+   */
   #handOverClientPrepared(): void {
     const { origin, peers, recovery } = this.#parts;
     for (const { gid, index, database } of this.#node.log.state.parked.list()) {

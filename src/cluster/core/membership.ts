@@ -20,7 +20,7 @@ interface Parts {
  *
  *     recovering ──▶ catching-up ──▶ joining ──▶ member
  *
- * Every state may return to `recovering` (recovery.ts). `fenced` is final, and hides the others.
+ * Every state may return to `recovering` (recovery.ts). `fenced` is final, and overrides the other states.
  */
 export class Membership {
   readonly #node: NodeContext;
@@ -29,7 +29,7 @@ export class Membership {
   #state: Exclude<NodeState, 'fenced'> = 'recovering';
   #epoch = 0 as Epoch;
   #fenced: string | undefined;
-  /** Why this node cannot be an origin, although it replays and votes. */
+  /** The reason, if any, why this node cannot accept its own clients' writes, although it replays and votes. */
   #unready: string | undefined;
   #isHistoryGone = false;
   #isLeaving = false;
@@ -53,22 +53,25 @@ export class Membership {
     return this.#state === 'recovering';
   }
 
-  /** A joining node replays too, because the others may have read its admission already. */
+  /** Whether this node replays peers' transactions. A joining node does, because peers may read its admission first. */
   get acceptsAnnouncements(): boolean {
     return this.#state === 'member' || this.#state === 'joining';
   }
 
-  /** True once the proxy is being stopped. It does not come back in this run. */
+  /** Whether the proxy is being stopped. The node does not rejoin until the proxy restarts. */
   get isLeaving(): boolean {
     return this.#isLeaving;
   }
 
-  /** The epoch under which this run was admitted, or 0. It outlasts a loss of PostgreSQL, until the exclusion. */
+  /**
+   * The epoch under which this run of the proxy was admitted, or 0. After PostgreSQL is lost, the epoch remains set
+   * until the node is excluded.
+   */
   get epoch(): Epoch {
     return this.#epoch;
   }
 
-  /** The same, but 0 unless the state is `member`. */
+  /** The epoch while the state is `member`, and 0 otherwise. */
   get activeEpoch(): Epoch {
     return this.state === 'member' ? this.#epoch : (0 as Epoch);
   }
@@ -78,20 +81,20 @@ export class Membership {
   }
 
   /**
-   * Whether the last leader was lost so lately that the next one is to be awaited; else this node is cut off, or too
-   * few are there to elect one.
+   * Whether the leader was lost so recently that an election is worth waiting for. A longer time without a leader means
+   * that this node is partitioned, or that no majority is running.
    */
   get awaitsLeader(): boolean {
     return !this.hasLeader && this.#node.now - this.#leaderLostAt < this.#node.settings.heartbeatTimeout;
   }
 
-  /** Why writes cannot be coordinated now; undefined when they can, if only after an election. */
+  /** The reason why this node refuses writes. Undefined if it accepts them, even if they must wait for an election. */
   get refusal(): string | undefined {
     if (this.#fenced !== undefined) return `fenced: ${this.#fenced}`;
     if (this.#isLeaving) return 'its proxy is being stopped';
     if (!this.hasLeader && !this.awaitsLeader) return NO_LEADER;
-    // What was committed before the admission may still be missing here; a transaction that begins without it would
-    // overwrite it, as nothing holds its locks here.
+    // A new member must first commit all entries before its admission. Those transactions hold no locks on the local
+    // server yet, so a new transaction could overwrite their changes.
     if (this.#state === 'member' && this.#node.log.queue.committed >= this.#epoch) return this.#unready;
     const pause = this.#admission.pause(this.#node.now);
     if (pause > 0)
@@ -103,12 +106,12 @@ export class Membership {
   }
 
   /**
-   * Whether a node that leaves has nothing more to wait for: the log says that it is out, or the members would be too
-   * few without it.
+   * Whether a leaving node can stop waiting for its exclusion. Either the log has excluded it, or an exclusion is
+   * impossible because too few members would remain.
    */
   get hasLeft(): boolean {
     const { members } = this.#node.log.state;
-    if (this.#state === 'joining') return false; // its request for admission may still succeed
+    if (this.#state === 'joining') return false; // The request for admission may still succeed.
     return !members.has(this.#node.settings.self) || members.size <= this.#node.settings.minimumMembers;
   }
 
@@ -144,9 +147,13 @@ export class Membership {
     this.#state = 'catching-up';
   }
 
-  /** An ADMIT or EXCLUDE names this node. Returns true if it ends the current epoch, as an unexpected ADMIT does. */
+  /**
+   * Handles an ADMIT or EXCLUDE entry for this node. Returns true if the entry ends the current epoch, which an
+   * unexpected ADMIT also does.
+   */
   onOwnEntry(index: LogIndex, command: LogCommand): boolean {
-    // An ADMIT that does not list the lost transactions was requested with the node's former data.
+    // Ignore an ADMIT that an earlier run requested. The same applies if the log still expects client-prepared
+    // transactions that this node has lost, because that ADMIT was requested before the node's data was replaced.
     const isOld = index <= this.#node.log.startedAt || this.#parts.lostClientPrepared().length > 0;
     if (command.type === 'admit' && this.#state === 'joining' && !isOld) {
       this.#state = 'member';
@@ -169,9 +176,7 @@ export class Membership {
     this.#askForExclusion();
   }
 
-  /**
-   * An invariant is violated, so this node takes no further part until an operator or a reclone repairs it.
-   */
+  /** Takes this node out of the cluster after an invariant violation, until an operator or a reclone repairs it. */
   fence(reason: string): void {
     if (this.#fenced !== undefined) return;
     this.#fenced = reason;
@@ -187,12 +192,12 @@ export class Membership {
   }
 
   /**
-   * A member that is being stopped, is without its PostgreSQL or cannot catch up asks to be excluded, rather than let
-   * the others wait for its votes.
+   * Requests this node's exclusion if it is fenced, is being stopped, has lost PostgreSQL or cannot catch up. The other
+   * members would otherwise wait for its votes.
    */
   #askForExclusion(): void {
     const { self } = this.#node.settings;
-    // A node that leaves may have ignored its last admission.
+    // A leaving node uses the epoch in the log, because it may have ignored its last ADMIT entry.
     const epoch = this.#isLeaving ? this.#node.log.state.members.get(self) : this.#epoch;
     if (epoch === undefined || epoch === 0) return;
     const needsCopy = this.#isHistoryGone ? 'the other nodes no longer have the history that it lacks' : undefined;
@@ -205,8 +210,8 @@ export class Membership {
     const { proposals, voice, lostClientPrepared } = this.#parts;
     if (!this.hasLeader || this.#fenced !== undefined || this.#isHistoryGone || this.#isLeaving) return;
     if (this.#state !== 'catching-up' && this.#state !== 'joining') return;
-    // After the loss of its log, the node reads its old admissions again, and must not take one for the answer.
-    // The entry that restores its voting right follows them all.
+    // A node that has lost its log reads its old ADMIT entries again, and could mistake them for the answer to a new
+    // request. It therefore waits for the entry that restores its voting right, which follows them all.
     if (voice.problem !== undefined) return;
     if (!this.#admission.isTime(this.#node.now, this.#node.log.queue.length)) return;
     this.#state = 'joining';

@@ -3,7 +3,7 @@ import type { PeerMessage } from '../messages.ts';
 import type { LocalLog } from './local-log.ts';
 import type { NodeEffect, NodeSettings } from './types.ts';
 
-/** What all parts of a node's core share: the settings, the log, and the clocks and effects of the current step. */
+/** The state that all parts of a node's core share: settings, log, and the clocks and effects of the current step. */
 export class NodeContext {
   readonly settings: NodeSettings;
   readonly log: LocalLog;

@@ -11,9 +11,9 @@ import { NodeContext } from './node-context.ts';
 import type { NodeEffect, NodeEvent, NodeSettings, NodeState } from './types.ts';
 
 /**
- * Everything that one node decides, without doing any of it. This class routes each event to the parts that
- * core-parts.ts lists. Production feeds it from sockets, PostgreSQL and the Raft driver; the simulator from its model.
- * Effects must be carried out in order, before the next event.
+ * The state machine of one node: it takes events and returns effects, without any I/O. This class routes each event to
+ * the parts that core-parts.ts lists. In production the events come from sockets, PostgreSQL and the Raft driver; in
+ * the simulator they come from its model. Effects must be carried out in order, before the next event.
  */
 export class NodeCore {
   readonly #node: NodeContext;
@@ -21,8 +21,8 @@ export class NodeCore {
   #lastAsk = -Infinity;
 
   /**
-   * A run begins with what its own disk holds: a snapshot, and the last entry of the restored Raft log. An earlier run
-   * may have assigned gids under any ADMIT up to there.
+   * `snapshot` and `lastIndex` describe the Raft log that was restored from disk. This run never uses the epoch of an
+   * ADMIT up to `lastIndex`, because an earlier run may have assigned gids under it.
    */
   constructor(settings: NodeSettings, snapshot?: LogSnapshot, lastIndex = 0 as LogIndex) {
     this.#node = new NodeContext(settings, new LocalLog(snapshot, lastIndex, settings.recentCommits));
@@ -57,7 +57,7 @@ export class NodeCore {
     return this.#parts.membership.hasLeft;
   }
 
-  /** The clock reading up to which sessions may go on with their advisory locks. */
+  /** The monotonic time until which sessions may rely on their advisory locks. */
   get lockLeaseEnd(): number {
     return this.#parts.locks.leaseEnd;
   }
@@ -66,12 +66,12 @@ export class NodeCore {
     return this.#node.log.state;
   }
 
-  /** Everything up to here is committed in this node's PostgreSQL. */
+  /** The log index up to which the local server has committed every entry. */
   get committed(): LogIndex {
     return this.#node.log.queue.committed;
   }
 
-  /** The last COMMIT that PostgreSQL is known to have stored; 0 until it has been asked. */
+  /** The index of the last COMMIT entry that PostgreSQL is known to have stored, or 0 until it has been queried. */
   get stored(): LogIndex {
     return this.#node.log.queue.postgres;
   }
@@ -97,21 +97,23 @@ export class NodeCore {
     return this.#parts.leases;
   }
 
-  /** Why this node has no voting right, for operators. Undefined if it has one, or needs none yet. */
+  /**
+   * The reason, for operators, why this node has no voting right. Undefined if it has the right or does not vote yet.
+   */
   get voiceless(): string | undefined {
     return this.#parts.voice.problem;
   }
 
-  /** Whether a transaction is in progress here, as its origin or not. */
+  /** Whether this node's coordinator or participant has the transaction in progress. */
   knows(gid: Gid): boolean {
     const { origin, peers } = this.#parts;
     return origin.coordinator.has(gid) || peers.participant.state(gid) !== undefined;
   }
 
   /**
-   * Whether a transaction that is prepared here is an own one that nothing waits for: named in this epoch, or in one
-   * that ended without its COMMIT, which no snapshot hides. A PREPARE whose connection broke may be carried out that
-   * late.
+   * Whether a locally prepared transaction originated on this node and can never commit. Such a transaction appears if
+   * PostgreSQL executes PREPARE TRANSACTION long after the connection broke. Its gid must be from the current epoch or
+   * an ended epoch, and the log must have neither a decision for it nor a gap that could hide the decision.
    */
   isAbandoned(gid: Gid): boolean {
     const parts = parseGid(gid);
@@ -122,8 +124,8 @@ export class NodeCore {
   }
 
   /**
-   * `now` is the clock of the ticks, read for this event, because groups are formed in less than a tick. `idle` is a
-   * clock that runs only while the process has no work.
+   * Handles one event and returns its effects. `now` is a fresh reading of the monotonic clock, because groups are
+   * formed in less than a tick. `idle` is a clock that runs only while the process has no work.
    */
   step(event: NodeEvent, now = event.type === 'tick' ? event.now : this.#node.now, idle = now): readonly NodeEffect[] {
     const { origin, decisions, finisher, leases } = this.#parts;

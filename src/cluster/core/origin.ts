@@ -18,7 +18,7 @@ interface Parts {
   readonly recover: () => void;
 }
 
-/** This node as an origin: it announces its transactions, and turns the coordinator's effects into the node's. */
+/** Handles the transactions that originate on this node: announces them, and translates the coordinator's effects. */
 export class Origin {
   readonly #node: NodeContext;
   readonly #parts: Parts;
@@ -26,7 +26,7 @@ export class Origin {
   readonly #announcements: Announcements;
   /** The number of groups that this run has formed. */
   #groups = 0;
-  /** The time of the last `wake` that was requested. */
+  /** The time for which the `wake` timer is set. */
   #wakeAt: number | undefined;
 
   constructor(node: NodeContext, parts: Parts) {
@@ -48,24 +48,28 @@ export class Origin {
     const { dependsOn } = this.#node.log;
     this.#announcements.begin(event.gid, dependsOn);
     this.#parts.leases.committing(event.gid);
-    // Field by field, as V8 makes a copy of an event that comes in so many shapes in its slowest way.
+    // Copy field by field, because V8 takes its slowest path to spread an object that occurs in many shapes.
     const { type, gid, database, everywhere, serializable, held, parkAs } = event;
     this.step({ type, gid, database, everywhere, serializable, held, parkAs, dependsOn, now: this.#node.now });
   }
 
-  /** No member can vote before the decoder has the rest, so the coordinator does not wait for votes yet. */
+  /**
+   * Announces a large transaction before it is fully decoded. No member can vote until the rest is decoded, so the
+   * coordinator does not start to wait for votes yet.
+   */
   onPartlyDecoded({ gid, database }: Extract<NodeEvent, { type: 'partly-decoded' }>): void {
     if (!this.#coordinator.isUndecided(gid)) this.#node.emit({ type: 'release', gid });
     else if (this.#announcements.sendEarly(gid, database, this.#node.instant)) this.#announceToMembers(gid);
   }
 
   /**
-   * The decoder has all changes of an own prepared transaction; `data` when they are small enough to travel at once.
+   * Called when a local prepared transaction is fully decoded. `data` has its changes if they are small enough to be
+   * sent with the announcement.
    */
   onDecoded({ gid, database, data, alone }: Extract<NodeEvent, { type: 'decoded' }>): void {
     const { membership, leases } = this.#parts;
-    // A transaction of an ended epoch is about to be aborted, and must not abort a group with it.
-    // A long transaction is replayed by its stand-ins.
+    // Two more kinds of transaction stay out of groups. A transaction of an ended epoch is about to be aborted, and
+    // would abort its group. A long transaction must be replayed on the connections of its stand-ins.
     const isAlone = alone || parseGid(gid)?.epoch !== membership.epoch || leases.long.own.has(gid);
     if (!this.#coordinator.isUndecided(gid) || !this.#announcements.complete(gid, database, data, isAlone))
       this.#node.emit({ type: 'release', gid });
@@ -92,7 +96,7 @@ export class Origin {
     for (const gid of this.#announcements.gids()) if (this.#coordinator.isUndecided(gid)) this.#announce(gid, peer);
   }
 
-  /** The timer may be early, in which case `announceReady` must set it again. */
+  /** Clears the timer's deadline, so that `announceReady` sets the timer again if it has fired early. */
   onWake(): void {
     this.#wakeAt = undefined;
   }
@@ -140,7 +144,7 @@ export class Origin {
       case 'propose':
         return this.#propose(effect);
       case 'tell-aborted':
-        // Never proposed, so final whatever the log says: the receiver need not wait for any entry.
+        // The transaction was never proposed, so the abort is final. With `asOf: 0`, peers wait for no log entry.
         for (const node of this.#node.settings.nodes) {
           if (node !== this.#node.settings.self)
             this.#node.send(node, { t: 'not-active', gid: effect.gid, asOf: 0 as LogIndex });
@@ -177,7 +181,8 @@ export class Origin {
   #propose(effect: Extract<CoordinatorEffect, { type: 'propose' }>): void {
     const { membership, proposals, leases } = this.#parts;
     const { gid, members, database, dependsOn, notify, serializable, attempt, parkAs } = effect;
-    // A snapshot may hide both its PARK and its ROLLBACK, and a second PARK would revive the transaction.
+    // Never propose a PARK after its epoch has ended. A snapshot may hide both an earlier PARK of the transaction and
+    // its ROLLBACK, and a second PARK would revive the transaction.
     if (parkAs !== undefined && parseGid(gid)?.epoch !== membership.epoch) return;
     const time = this.#node.wall;
     const command: LogCommand = {
@@ -191,7 +196,8 @@ export class Origin {
       }),
     };
     proposals.propose(effect.to, effect.term, command, effect.votes);
-    // Every member has their locks now, and a handover of the lease follows this proposal into the log.
+    // The transactions can release the lease: every member has their locks, and a later move of the lease enters the
+    // log after this proposal.
     for (const name of members ?? [gid]) leases.proposed(name);
   }
 }

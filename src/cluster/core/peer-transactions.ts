@@ -10,7 +10,7 @@ interface Parts {
   readonly origin: Pick<Origin, 'coordinator' | 'step'>;
 }
 
-/** This node's share in other nodes' transactions: it turns the participant's effects into replays and votes. */
+/** Handles other nodes' transactions on this node: translates the participant's effects into replays and votes. */
 export class PeerTransactions {
   readonly #node: NodeContext;
   readonly #parts: Parts;
@@ -52,7 +52,8 @@ export class PeerTransactions {
   }
 
   onNotActive(gid: Gid, asOf: LogIndex): void {
-    // A snapshot may hide its COMMIT at or before that index. The inquiry is repeated until the gap is filled.
+    // A snapshot may hide the transaction's COMMIT at or before `asOf`. The answer can be ignored, because the inquiry
+    // is repeated until the gap is filled.
     if (asOf > 0 && this.#node.log.hasGap) return;
     this.step({ type: 'not-active', gid, asOf });
   }
@@ -61,7 +62,8 @@ export class PeerTransactions {
     const { membership, origin } = this.#parts;
     switch (effect.type) {
       case 'vote':
-        // A vote needs an epoch, so it is repeated at admission. An earlier run of this node needs no vote.
+        // A vote needs an epoch, so a non-member sends none, and the participant repeats it at admission. Transactions
+        // from an earlier run of this node need no vote.
         if (membership.epoch !== 0 && effect.to !== this.#node.settings.self)
           this.#node.send(effect.to, { t: 'vote', gid: effect.gid, epoch: membership.epoch, error: effect.error });
         return;

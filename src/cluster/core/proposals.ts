@@ -13,33 +13,36 @@ type Reason = Extract<PeerMessage, { t: 'rejected' }>['reason'];
 export const PROXY_STOPPED = 'its proxy has stopped, and its peer port refuses connections';
 
 export interface ProposalsView {
-  /** What this node has read of the log. */
+  /** The state of the log entries that this node has applied. */
   readonly logState: () => LogState;
-  /** Up to where without a hole: what a proposal may claim. */
+  /** The index up to which this node has read the log without a gap. Proposals carry it as `asOf`. */
   readonly readUpTo: () => LogIndex;
   readonly now: () => number;
-  /** Wall-clock milliseconds, to be written down. */
+  /** Wall-clock milliseconds, used only for the timestamps of log entries. */
   readonly wall: () => number;
   readonly emit: (effect: NodeEffect) => void;
   readonly rejected: (term: number, command: LogCommand, reason: Reason) => void;
 }
 
 /**
- * How commands come into the decision log: they are proposed to whoever leads, and a node that leads checks and appends
- * them (leader-duties.ts). Its own take the same way.
+ * Gets commands into the decision log. Every node sends its proposals to the leader, which validates and appends them
+ * (leader-duties.ts). The leader's own proposals pass the same validation.
  */
 export class Proposals {
   readonly #settings: NodeSettings;
   readonly #view: ProposalsView;
   #leader: { readonly node: NodeId; readonly term: number } | undefined;
   #duties: LeaderDuties | undefined;
-  /** Raft refused an entry although this node may still lead: the last index before it, and that term. */
+  /**
+   * Set after Raft has refused an entry although this node may still be the leader. Has the index before the refused
+   * entry, and the suspended duties.
+   */
   #refusedAfter: { readonly index: LogIndex; readonly duties: LeaderDuties } | undefined;
 
   /**
-   * This node leads the term and has not read all that was committed before: what it is asked for meanwhile. Others
-   * hear of a new leader with the very entry that makes it ready, so most of them are too early, and would ask again
-   * much later.
+   * The proposals that arrive after this node is elected, but before it has applied all earlier entries. Peers learn of
+   * a new leader from the entry whose commit makes it ready, so most of them propose too early. Without this buffer,
+   * they would have to wait for their retry interval.
    */
   #early: { readonly term: number; readonly proposals: (readonly [NodeId, Proposal])[] } | undefined;
 
@@ -48,12 +51,14 @@ export class Proposals {
     this.#view = view;
   }
 
-  /** Undefined while none is known, or this node leads and has not read all that was committed before. */
+  /**
+   * The current leader. Undefined if none is known, or if this node is elected but has yet to apply earlier entries.
+   */
   get leader(): { readonly node: NodeId; readonly term: number } | undefined {
     return this.#leader;
   }
 
-  /** As the leader. */
+  /** Defined only while this node is the leader and accepts proposals. */
   get duties(): LeaderDuties | undefined {
     return this.#duties;
   }
@@ -73,8 +78,9 @@ export class Proposals {
   }
 
   /**
-   * Raft does not lead any more, which it tells next; or it has too much under way. Its log lacks what the duties' view
-   * of it has, so that view is of no use; a new one can be had when all that was appended before is applied.
+   * Suspends the leader's duties after Raft has refused an entry. Either this node has lost the leadership, which Raft
+   * reports next, or too many entries are in progress. The duties' log state includes the refused entry, and is
+   * therefore wrong. `resumeDuties` rebuilds it when all earlier entries are applied.
    */
   onAppendRefused(index: LogIndex | undefined): void {
     const duties = this.#duties;
@@ -85,7 +91,7 @@ export class Proposals {
     this.resumeDuties();
   }
 
-  /** More of the log is applied. */
+  /** Rebuilds the suspended duties once all entries before the refused entry have been applied. */
   resumeDuties(): void {
     const refused = this.#refusedAfter;
     const logState = this.#view.logState();
@@ -105,7 +111,7 @@ export class Proposals {
     else this.#view.emit({ type: 'send', to, message });
   }
 
-  /** To whoever leads; nothing while nobody does. */
+  /** Proposes the command to the current leader. Does nothing if no leader is known. */
   proposeToLeader(command: LogCommand): void {
     if (this.#leader !== undefined) this.propose(this.#leader.node, this.#leader.term, command);
   }
@@ -117,10 +123,11 @@ export class Proposals {
       return;
     }
     const duties = this.#duties;
-    // Anything but the leader of that very term says nothing: the sender asks again when it knows better.
+    // Only the leader of the addressed term may answer. Other nodes ignore the proposal, and the sender retries.
     if (duties === undefined || duties.term !== term || duties.isOvertaken(command)) return;
     if (isLeaseMove(command) && !duties.mayMoveLease(from, command.node, this.#view.now())) return;
-    // Before the ADMIT: once all nodes of a new cluster take writes, its first statements must find all features.
+    // Upgrade the log before the ADMIT, so that all features are available as soon as all nodes of a new cluster accept
+    // writes.
     if (proposal.version !== undefined) {
       duties.onVersion(from, proposal.version);
       this.#upgrade();
@@ -133,7 +140,7 @@ export class Proposals {
     else this.#view.emit({ type: 'send', to: from, message: { t: 'rejected', term, command, reason } });
   }
 
-  // ---- what a leader proposes by itself, or for others
+  // ---- the leader's own proposals
 
   #lead(command: LogCommand): void {
     if (this.#duties !== undefined) this.propose(this.#settings.self, this.#duties.term, command);
@@ -144,7 +151,7 @@ export class Proposals {
     if (version !== undefined) this.#lead({ type: 'upgrade', version });
   }
 
-  /** A voter has a new memory. */
+  /** Appends the VOTER entry that gives the voting right to a voter with a new log. */
   letIn(node: NodeId, memory: string): void {
     if (!this.#settings.voters.includes(node)) return;
     this.#lead({ type: 'voter', node, memory, time: this.#view.wall() });
@@ -155,13 +162,16 @@ export class Proposals {
     this.#lead({ type: 'exclude', node, epoch, reason, time: this.#view.wall(), slow });
   }
 
-  /** Only the leader's own observation counts: it cannot be older than the member's epoch. */
+  /**
+   * Excludes a member whose proxy has stopped, if this node is the leader. Other nodes do not forward such an
+   * observation, because only the leader's own cannot be older than the member's epoch.
+   */
   excludeStopped(node: NodeId): void {
     const epoch = this.#duties?.epochOf(node);
     if (epoch !== undefined) this.exclude(node, epoch, PROXY_STOPPED, false);
   }
 
-  /** Asks the leader to exclude a member, or does it. */
+  /** Excludes a member if this node is the leader, and otherwise asks the leader to do so. */
   suspect(node: NodeId, epoch: Epoch, reason: string, slow: boolean): void {
     if (this.#duties !== undefined) this.exclude(node, epoch, reason, slow);
     else if (this.#leader !== undefined)
@@ -173,8 +183,8 @@ export class Proposals {
   }
 
   /**
-   * Upgrades the log, excludes silent members, and frees the locks of epochs whose sessions must have heard of their
-   * end.
+   * Runs the leader's periodic work: raises the log's protocol version, excludes silent members, and frees the expired
+   * advisory locks of ended epochs.
    */
   tick(now: number): void {
     this.#upgrade();

@@ -18,15 +18,18 @@ interface Parts {
   readonly locks: Pick<LockAgent, 'left'>;
 }
 
-/** Enters the state `recovering`, and leaves it by comparing what PostgreSQL has with the log. */
+/** Moves the node into the state `recovering`, and out of it after reconciling PostgreSQL's state with the log. */
 export class Recovery {
   readonly #node: NodeContext;
   readonly #parts: Parts;
   /** The prepared transactions that the scan of PostgreSQL found, kept while a gap in the log delays the comparison. */
   #found: ReadonlyMap<Gid, string> | undefined;
-  /** Unprepared transactions whose sessions ended during the scan, which may still list them. */
+  /** The unprepared transactions whose sessions ended during the scan of PostgreSQL. The scan may still list them. */
   readonly #lostMeanwhile = new Set<Gid>();
-  /** This node's transactions that clients prepared during the scan, which may lack them, with their databases. */
+  /**
+   * The local transactions that clients prepared during the scan of PostgreSQL, with their databases. The scan may have
+   * missed them.
+   */
   readonly #clientPreparedMeanwhile = new Map<Gid, string>();
   #areMembersOutdated = false;
 
@@ -35,14 +38,17 @@ export class Recovery {
     this.#parts = parts;
   }
 
-  /** True from a snapshot until the coordinator knows its members. It would otherwise wait for too few of them. */
+  /**
+   * True from the installation of a snapshot until the coordinator receives the new list of members. With the old list,
+   * the coordinator could answer a client before every member has committed.
+   */
   get areMembersOutdated(): boolean {
     return this.#areMembersOutdated;
   }
 
-  // ---- how a recovery begins
+  // ---- starting a recovery
 
-  /** The node finds out again what its PostgreSQL has, before it asks for a new admission. */
+  /** Starts a recovery, because the node must scan PostgreSQL again before it asks for a new admission. */
   onEpochEnded(): void {
     const { membership, peers } = this.#parts;
     membership.endEpoch();
@@ -52,7 +58,10 @@ export class Recovery {
     if (!membership.isLeaving) this.#node.emit({ type: 'recover' });
   }
 
-  /** The parts receive the snapshot's state only when the commits that it hides are known. */
+  /**
+   * Starts a recovery after a snapshot. The coordinator and the participant receive the snapshot's state only when the
+   * COMMIT entries that it replaced are known.
+   */
   onSnapshot(): void {
     this.#areMembersOutdated = true;
     this.onEpochEnded();
@@ -74,7 +83,7 @@ export class Recovery {
     this.#node.emit({ type: 'recover' });
   }
 
-  // ---- what changes meanwhile
+  // ---- changes during a recovery
 
   onSessionLost(gid: Gid): void {
     if (this.#parts.membership.isRecovering) this.#lostMeanwhile.add(gid);
@@ -89,7 +98,7 @@ export class Recovery {
     if (this.#found !== undefined) this.#rejoin(this.#found);
   }
 
-  // ---- how it ends
+  // ---- finishing a recovery
 
   onPostgresUp({ committed, progress, prepared }: Extract<NodeEvent, { type: 'postgres-up' }>): void {
     const { membership } = this.#parts;

@@ -1,16 +1,19 @@
 /**
- * The clients of a group are awaited for so many times as long as their group took, from its announcement to its
- * commit. Only the proxy's idle time counts: clients with many statements need longer, and keep it busy meanwhile.
+ * The limit of the wait for a group's clients, as a multiple of the time from that group's announcement to its commit.
+ * Only the proxy's idle time counts against the limit, because clients with many statements need longer to return and
+ * keep the proxy busy meanwhile.
  */
 const WAIT = 2;
-/** Groups that go without waiting after waits in vain, at the most. */
+/** The maximum number of groups that skip the wait after an unsuccessful wait. */
 const LONGEST_REST = 128;
 /**
- * Waits that pay in a row, after which those in vain are forgotten. Clients that come by chance bring about two or
- * three.
+ * The number of consecutive successful waits that resets the backoff. Clients that arrive at random can cause two or
+ * three successes in a row.
  */
 const STREAK = 8;
-/** Of so many that are awaited, one need not come. It then loses a whole turn, as it goes with the group after. */
+/**
+ * One in this many awaited clients may be missing when the group is sent. That client has to wait for the next group.
+ */
 const STRAGGLER = 16;
 
 interface Awaited {
@@ -18,20 +21,20 @@ interface Awaited {
   readonly sentAt: number;
   /** The earliest time at which the wait can be over. */
   until: number;
-  /** Set when the group is committed. The wait is over at this time, or at this total idle time. */
+  /** Set when the group is committed. The wait ends at the time `at`, or when the idle clock reaches `idle`. */
   end?: { readonly at: number; readonly idle: number };
 }
 
 /**
- * Clients that write without a pause come back as soon as they are answered. If the next group went without them, they
- * would take turns with it for good: each half would wait for the other's decision, and every node would do twice as
- * many. So the next group waits for them.
+ * Makes the next group wait for the clients of the previous group. Clients that write without a pause send their next
+ * commit as soon as they are answered. If the next group left without them, the clients would stay split into two
+ * alternating groups. Each would wait for the other's decision, and every node would process twice as many groups.
  *
- * Nobody can know whether they come, or whether they then wait for a row of those that wait for them. So each wait in
- * vain doubles the number of groups that go without one.
+ * The clients may not return, or may block on a row that a waiting transaction has locked. Each unsuccessful wait
+ * therefore doubles the number of groups that skip the wait.
  */
 export class ReturningClients {
-  /** Milliseconds. */
+  /** The limit of a wait, in milliseconds. */
   readonly #longest: number;
   #awaited: Awaited | undefined;
   #hasWaited = false;
@@ -43,14 +46,20 @@ export class ReturningClients {
     this.#longest = longest;
   }
 
-  /** What was sent at `sentAt` is decided. `count`: its transactions, and those that have been prepared since. */
+  /**
+   * Records the decision of the group that was announced at `sentAt`. `count` is the expected size of the next group:
+   * this group's transactions plus those that have been prepared since.
+   */
   decided(count: number, sentAt: number, now: number): void {
     this.#hasWaited = false;
     this.#awaited = this.#resting > 0 ? undefined : { count, sentAt, until: now + this.#longest };
     if (this.#resting > 0) this.#resting -= 1;
   }
 
-  /** Its clients are answered. `idle` is the total time in which the proxy has had no work. */
+  /**
+   * Records that the decided group is committed, so that its clients get their answers. `idle` is the total time in
+   * which the proxy has had no work.
+   */
   committed(now: number, idle = now): void {
     const awaited = this.#awaited;
     if (awaited === undefined || awaited.end !== undefined) return;
@@ -58,7 +67,9 @@ export class ReturningClients {
     awaited.until = now;
   }
 
-  /** Until when so many transactions that are ready wait for more; undefined: they go now. */
+  /**
+   * Returns the time until which the `ready` transactions should wait for more, or undefined to announce them at once.
+   */
   waitUntil(ready: number, now: number, idle = now): number | undefined {
     const awaited = this.#awaited;
     if (awaited === undefined) return undefined;

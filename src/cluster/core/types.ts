@@ -15,21 +15,22 @@ import type { LockEffect, LockRequest } from './lock-agent.ts';
 import type { LeaseNodeSettings } from './lease/settings.ts';
 
 export interface NodeSettings extends CoordinatorSettings, LeaderSettings, LeaseNodeSettings {
-  /** Every node that holds data, this one among them. */
+  /** All data nodes, including this node. */
   readonly nodes: readonly NodeId[];
-  /** How many of the newest commits are remembered by name; see LogState. Few of them make tests meet what is rare. */
+  /** The number of recent commits whose gids `LogState` keeps. Tests lower it to reach rare cases. */
   readonly recentCommits?: number;
-  /** How many transactions go together, where it is not as usual. */
+  /** Overrides the default limits of a group. */
   readonly groups?: GroupLimits;
 }
 
 /**
- * - `recovering`: what PostgreSQL has committed and prepared is not known: it is down, or has to be looked at anew; or
- *   what it lacks is not known, as the log was skipped by a snapshot.
- * - `catching-up`: known, and entries of the log are still to be committed here.
- * - `joining`: has caught up and asked the leader for an ADMIT entry.
- * - `member`: votes, and takes writes.
- * - `fenced`: an invariant was found broken; takes no part any more.
+ * The state of a node in the cluster:
+ *
+ * - `recovering`: PostgreSQL is down or must be scanned again, or a snapshot hides which commits it lacks.
+ * - `catching-up`: PostgreSQL's state is known, and log entries remain to be committed.
+ * - `joining`: the node has caught up, and has asked the leader for an ADMIT entry.
+ * - `member`: the node votes and accepts writes.
+ * - `fenced`: an invariant was violated, and the node no longer takes part.
  */
 export type NodeState = 'recovering' | 'catching-up' | 'joining' | 'member' | 'fenced';
 
@@ -42,23 +43,27 @@ export type NodeEvent =
   | { readonly type: 'install'; readonly snapshot: LogSnapshot }
   | { readonly type: 'leadership'; readonly leader: NodeId | null; readonly term: number; readonly ready: boolean }
   /**
-   * Raft did not take what `append` asked for, at that index: this node does not lead that term any more, or it hands
-   * over, or it has too much under way. Without the index a leader that goes on leading takes no proposals for the rest
-   * of its term.
+   * Raft has refused the `append` at `index`: this node is no longer the leader of that term, is transferring the
+   * leadership, or has too many entries in progress. If `index` is missing, the node accepts no more proposals in this
+   * term, even if it remains the leader.
    */
   | { readonly type: 'append-refused'; readonly index?: LogIndex | undefined }
   | { readonly type: 'message'; readonly from: NodeId; readonly message: PeerMessage }
   | { readonly type: 'link-up'; readonly peer: NodeId }
-  /** The peer's proxy is not running. Repeated while that is so; a false report costs the peer its membership only. */
+  /**
+   * The peer's proxy is not running. The event is repeated while that lasts. A false report is safe: it only causes the
+   * peer's exclusion.
+   */
   | { readonly type: 'peer-stopped'; readonly peer: NodeId }
   /**
-   * This node's log is known to be its own: it takes part in elections if its memory counts, and sees to it that it
-   * does.
+   * The log on disk is confirmed to belong to this node. The node may take part in elections if its voter state
+   * (`memory`) has the voting right, and otherwise starts to obtain that right.
    */
   | { readonly type: 'voting'; readonly memory: Memory }
   /**
-   * What PostgreSQL has, read when nothing of this proxy ran there: everything up to `committed`, of what comes later
-   * what `progress` says, and the cluster's prepared transactions with their databases.
+   * The result of a scan of PostgreSQL, taken while this proxy ran nothing else there. All entries up to `committed`
+   * are committed, and `progress` describes the later entries. `prepared` maps the cluster's prepared transactions to
+   * their databases.
    */
   | {
       readonly type: 'postgres-up';
@@ -68,22 +73,23 @@ export type NodeEvent =
     }
   | { readonly type: 'postgres-down' }
   /**
-   * Why what is written to PostgreSQL would reach no other node, so that none may be; undefined: it would. Told while
-   * PostgreSQL is taken to be down. Such a node may be a member, and may have to be: its former epoch ends by that, and
-   * with it what is in doubt of it.
+   * `problem` is the reason why local writes could not be replicated and must be refused, or undefined if there is
+   * none. The event may arrive before `postgres-up`. A node with such a problem can still become a member, and may need
+   * to: its admission ends its previous epoch, which resolves that epoch's in-doubt transactions.
    */
   | { readonly type: 'readiness'; readonly problem: string | undefined }
-  /** Whether what this node lacks is gone from the others' histories: as a member it would only hold them up. */
-  | { readonly type: 'history-gone'; readonly isSo: boolean }
   /**
-   * This run is about to end on purpose: the node takes no writes any more, and has itself taken out of the membership.
+   * Reports whether the donors have discarded history that this node needs. If so, the node must not be a member,
+   * because it would only block commits.
    */
+  | { readonly type: 'history-gone'; readonly isSo: boolean }
+  /** The proxy is shutting down. The node stops accepting writes, and requests its own exclusion. */
   | { readonly type: 'leave' }
   | { readonly type: 'committed'; readonly index: LogIndex }
   | From<CoordinatorEvent, 'member-committed'>
   /**
-   * The answer to `gap`: all COMMIT entries after `from` and up to `to`, as a donor's history has them. `dependsOn` may
-   * be any index from the true one up to that of the COMMIT before.
+   * The answer to `gap`: all COMMIT entries after `from` and up to `to`, from a donor's history. An entry's `dependsOn`
+   * may be higher than the original value, up to the index of the preceding COMMIT.
    */
   | {
       readonly type: 'gap-filled';
@@ -93,16 +99,16 @@ export type NodeEvent =
     }
   | From<ParticipantEvent, 'applied' | 'blocked' | 'caught-up'>
   | { readonly type: 'rolled-back'; readonly gid: Gid }
-  /** The decoder of this database gets on with a transaction that it does not have completely yet. */
+  /** The decoder of this database is making progress on a transaction that is not fully decoded yet. */
   | { readonly type: 'decoding'; readonly database: string }
-  /** It has much of a prepared transaction, which the members can begin to replay while the rest is decoded. */
+  /** A large part of a prepared transaction is decoded. The members can begin to replay it while decoding continues. */
   | { readonly type: 'partly-decoded'; readonly gid: Gid; readonly database: string }
   | {
       readonly type: 'decoded';
       readonly gid: Gid;
       readonly database: string;
       readonly data: Uint8Array | undefined;
-      /** It must not go in a group with others. */
+      /** Whether the transaction must stay out of groups. */
       readonly alone: boolean;
     }
   | Omit<From<CoordinatorEvent, 'begin'>, 'dependsOn' | 'now'>
@@ -110,46 +116,49 @@ export type NodeEvent =
   | FinishRequest
   | { readonly type: 'prepared'; readonly gid: Gid }
   | From<CoordinatorEvent, 'prepare-failed' | 'prepare-unknown' | 'still-held' | 'lost' | 'abort'>
-  /** A session of this node wants something of its advisory locks. */
+  /** A local session's request about advisory locks. */
   | { readonly type: 'lock-request'; readonly request: LockRequest }
-  /** Its `granted` came when the clock had passed `until`. */
+  /** The grant of an advisory lock could not be delivered to the session, because its time `until` had passed. */
   | { readonly type: 'lock-late'; readonly session: number }
   /** The answer to `confirm-locks`. */
   | { readonly type: 'locks-confirmed'; readonly sentAt: number; readonly index: LogIndex }
-  /** The time that the effect `wake` has named is over. */
+  /** The timer that the effect `wake` requested has fired. */
   | { readonly type: 'wake' }
-  /** Monotonic and wall-clock milliseconds. The latter is only written down. */
+  /** The periodic tick, with monotonic and wall-clock milliseconds. `wall` is used only for timestamps. */
   | { readonly type: 'tick'; readonly now: number; readonly wall: number };
 
 export type NodeEffect =
   | { readonly type: 'send'; readonly to: NodeId; readonly message: PeerMessage }
   /**
-   * Append to the log as leader of this term; the entry must come to stand at `index`. After one that Raft refuses, the
-   * others of the same batch must not be tried.
+   * Appends an entry at exactly `index`, as the leader of `term`. If Raft refuses the entry, the remaining `append`
+   * effects of the same step must be skipped.
    */
   | { readonly type: 'append'; readonly term: number; readonly index: LogIndex; readonly command: LogCommand }
   /**
-   * COMMIT PREPARED, after all that were handed out before; of one that a session holds, that session's COMMIT. Of a
-   * group that is prepared here in parts the entry counts as committed with the last one only. Answer with `committed`.
+   * Runs COMMIT PREPARED after all earlier `commit` effects. For an unprepared transaction, its session runs COMMIT
+   * instead. If a group is prepared locally as several transactions, the entry counts as committed only with the last
+   * of them. The answer is `committed`.
    */
   | { readonly type: 'commit'; readonly entry: DueCommit }
   | From<CoordinatorEffect, 'answer' | 'confirm-held' | 'release' | 'rollback-prepared'>
   | From<ParticipantEffect, 'apply' | 'cancel-apply' | 'overrule-backend' | 'missing'>
-  /** Look at PostgreSQL anew, once nothing of this proxy runs there; answer with `postgres-up` or `postgres-down`. */
+  /**
+   * Scans PostgreSQL again, once this proxy runs nothing else there. The answer is `postgres-up` or `postgres-down`.
+   */
   | { readonly type: 'recover' }
   /**
-   * The log's entries up to `to` were compacted away before this node read them, and PostgreSQL has committed up to
-   * `from` only. Until `gap-filled` brings what lies between, the node takes no part. Repeated if the gap changes; a
-   * node whose donors do not reach back to `from` has to be cloned anew, and then comes up with another committed
-   * index.
+   * Requests the COMMIT entries between `from` and `to` from a donor. The log was compacted up to `to` before this node
+   * read it, and PostgreSQL has committed only up to `from`. The node stays in recovery until `gap-filled` arrives. The
+   * effect is repeated if the gap changes. If no donor's history goes back to `from`, the node needs a reclone, after
+   * which it reports a new committed index.
    */
   | { readonly type: 'gap'; readonly from: LogIndex; readonly to: LogIndex }
   | LockEffect
   | LeaseAgentEffect
   | Finished
-  /** Answer with `wake` after so many milliseconds, in the place of what was asked before; undefined: not at all. */
+  /** Sets the timer for the event `wake` to `after` milliseconds, replacing any earlier timer. Undefined cancels it. */
   | { readonly type: 'wake'; readonly after: number | undefined }
   | { readonly type: 'members-changed' }
-  /** This voter's memory counts from now on: Raft may be told so when that is durable. */
+  /** This node has gained its voting right. The right must be persisted before Raft uses it. */
   | { readonly type: 'counts'; readonly founders: Founders | null }
   | { readonly type: 'fenced'; readonly reason: string };

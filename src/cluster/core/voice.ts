@@ -2,12 +2,12 @@ import { VoterStanding, type Memory, type StandingMessage } from '../../consensu
 import type { NodeId } from '../../runtime/ids.ts';
 import type { NodeEffect } from './types.ts';
 
-/** Sees to it that this node's voice in the decision log's elections counts; the rules are those of standing.ts. */
+/** Exchanges the messages that obtain this node's voting right in Raft. consensus/core/standing.ts has the rules. */
 export class Voice {
   readonly #self: NodeId;
   readonly #voters: readonly NodeId[];
   readonly #emit: (effect: NodeEffect) => void;
-  /** Undefined until this node's log is known to be its own: it neither asks nor answers before that. */
+  /** Undefined until the log on disk is confirmed to belong to this node. No messages are sent before that. */
   #standing: VoterStanding | undefined;
 
   constructor(self: NodeId, voters: readonly NodeId[], emit: (effect: NodeEffect) => void) {
@@ -16,7 +16,7 @@ export class Voice {
     this.#emit = emit;
   }
 
-  /** Why it does not count, for operators; undefined if it does, or is not used yet. */
+  /** The reason, for operators, why this node has no voting right. Undefined if it has the right, or before `begin`. */
   get problem(): string | undefined {
     return this.#standing?.problem;
   }
@@ -26,7 +26,7 @@ export class Voice {
     if (this.#standing.begin()) this.#counts();
   }
 
-  /** The log has let this voter in with that memory, if any. */
+  /** Takes the log name from this node's latest VOTER entry, if any. A matching name grants the voting right. */
   read(memory: string | undefined): void {
     if (this.#standing?.onLetIn(memory) === true) this.#counts();
   }
@@ -44,7 +44,10 @@ export class Voice {
     else if (next === 'ask') this.ask(undefined);
   }
 
-  /** Whether a cluster begins now is asked of the others; to be let into one that has begun, of whoever leads it. */
+  /**
+   * Requests the voting right in both ways: asks the other voters whether they are founding a new cluster, and asks the
+   * leader of an existing cluster for a VOTER entry.
+   */
   ask(leader: NodeId | undefined): void {
     for (const voter of this.#voters) this.askOne(voter);
     const standing = this.#standing;
