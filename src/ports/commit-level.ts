@@ -1,7 +1,10 @@
-/** `on`: decided, prepared everywhere, committed here. `remote_apply`: committed on every member. */
+/**
+ * How long a client waits for its commit. With `on`, the transaction is decided, prepared on every member and committed
+ * locally. With `remote_apply`, it is committed on every member.
+ */
 export type CommitLevel = 'on' | 'remote_apply';
 
-/** The level for a value of `synchronous_commit`. `usual` is that of PostgreSQL's default, `on`. */
+/** Returns the level for a value of `synchronous_commit`. PostgreSQL's default value, `on`, maps to `defaultLevel`. */
 export function commitLevel(setting: string | null | undefined, usual: CommitLevel): CommitLevel {
   if (setting === 'on') return usual;
   return setting === 'remote_apply' ? setting : 'on';

@@ -8,15 +8,15 @@ import type { ClusterLocks } from './locks.ts';
 import type { Reads } from './reads.ts';
 import type { TwoPhase } from './two-phase.ts';
 
-/** The end of one coordinated transaction, as its client must be told. */
+/** The outcome of a coordinated transaction, to be reported to its client. */
 export type CommitOutcome =
   | { readonly type: 'committed'; readonly index: LogIndex }
-  /** Rolled back on every node; the error is ready to be sent. */
+  /** The transaction is rolled back on every node. `error` can be sent to the client unchanged. */
   | { readonly type: 'aborted'; readonly error: PgError }
-  /** The decision could not be learned; the error is 08007 with the gid in DETAIL. */
+  /** This node could not learn the decision. `error` is 08007, with the gid in DETAIL. */
   | { readonly type: 'unknown'; readonly error: PgError };
 
-/** A limit for a wait: milliseconds, and the client's error. */
+/** A timeout in milliseconds, and the error that the client gets when it expires. */
 export interface Timeout {
   readonly after: number;
   readonly error: PgError;
@@ -27,115 +27,140 @@ export interface CommitRequest {
   readonly gid: Gid;
   readonly database: string;
   readonly level: CommitLevel;
-  /** The term that `Lease.admit` returned, if the transaction is SERIALIZABLE. */
+  /** The lease term that `Lease.admit` returned, if the transaction is SERIALIZABLE. */
   readonly serializable?: LogIndex | undefined;
-  /** Set if the transaction is not prepared, and its session keeps it open instead. */
+  /** Set for an unprepared transaction, which its session keeps open until the decision. */
   readonly held?: HeldTransaction | undefined;
   /** The client's name for a client-prepared transaction. The outcome `committed` then means that it is prepared. */
   readonly parkAs?: ClientName | undefined;
-  /** How long its replay may wait for a table lock. */
+  /** How long the transaction's replay may wait for a table lock. */
   readonly timeout?: Timeout | undefined;
-  /** Called once if the replay does wait for one. */
+  /** Called once if a replay has to wait for a table lock. */
   readonly onBlocked?: (() => void) | undefined;
 }
 
+/** The interface through which a session commits its transactions in the cluster. */
 export interface Commits {
   readonly reads: Reads;
   readonly lease: Lease;
-  /** What `synchronous_commit = on` means. */
+  /** The commit level of sessions with `synchronous_commit = on`. */
   readonly usualLevel: CommitLevel;
-  /** Undefined where advisory locks are each node's own. */
+  /** The cluster-wide advisory locks. Undefined if advisory locks are local to each node. */
   readonly advisoryLocks?: ClusterLocks | undefined;
-  /** Undefined when writes can be coordinated now; otherwise why not, ready to be sent (57P03-like). */
+  /** Returns the client's error, such as 57P03, if this node cannot accept writes at the moment. */
   refusal(): PgError | undefined;
   /**
-   * Undefined when this node may answer reads now; otherwise why not, ready to be sent. Asked before every message:
-   * must cost nothing.
+   * Returns the client's error if this node must not answer reads at the moment. Called before every message, so it
+   * must be very cheap.
    */
   readRefusal(): PgError | undefined;
   /**
-   * Names a transaction that is about to be asked whether it wrote. A name that is not used after all costs nothing.
-   * `senior`: the name under which this session lost a conflict and has not committed since. Its priority is kept, so
-   * that who retries wins in the end (as in wound-wait: Rosenkrantz, Stearns, Lewis, 1978). `isLeased`: it takes
-   * the write lease, and so has priority over all that do not.
+   * Allocates the gid of a transaction, at the latest before its probe. An unused gid needs no cleanup.
+   *
+   * `senior` is the gid with which the session lost a conflict, if it has not committed since. The new gid inherits
+   * that priority, so a client that retries eventually wins (as in wound-wait: Rosenkrantz, Stearns, Lewis, 1978).
+   * `isLeased` means that the transaction takes the write lease, which gives it priority over all that do not.
    */
   allocate(database: string, senior?: Gid, isLeased?: boolean): Gid;
   /**
-   * A client that lost a conflict is about to try again: when `granted`, its transaction may begin (commit/turns.ts).
-   * `wake` is called when that comes later. Undefined when the loss is too long ago to count.
+   * Puts a client that lost a conflict into the retry queue (commit/turns.ts). Its transaction may begin when the
+   * result is `granted`, and `wake` is called if that happens later. Returns undefined if the conflict is too old to
+   * count.
    */
   turn(senior: Gid, wake: () => void): Turn | undefined;
   /**
-   * The client has been told this name: until the transaction begins to commit, or `withdraw`, it counts as under way.
+   * Records that the client has been given this gid. `outcome` then treats the transaction as in progress, until its
+   * commit begins or `withdraw` is called.
    */
   reveal(gid: Gid): void;
   withdraw(gid: Gid): void;
-  /** What became of the transaction of that name (multimaster.outcome). Rejects with a PgError. */
+  /** Returns the outcome of the transaction with this gid, for multimaster.outcome(). Rejects with a PgError. */
   outcome(name: string): Promise<string>;
-  /** What is neither committed nor rolled back on this node (multimaster.in_doubt), as plain data. */
+  /** Returns this node's in-doubt transactions as plain data, for multimaster.in_doubt. */
   inDoubt(): readonly object[];
   /** Nodes, conflicts and events, as plain data (catalog/sql/monitoring/cluster-views.sql). */
   overview(): object;
   /**
-   * To be called just before PREPARE TRANSACTION is sent; see `PendingCommit.known`.
-   * From then on only the coordinator decides.
-   * `prepared` must be called with the server's answer: undefined on success. The promise never rejects.
-   * An error of class 08 means that the connection broke before the answer: the transaction may or may not be prepared.
+   * Hands a transaction to the coordinator, which alone decides its outcome from then on. Must be called just before
+   * PREPARE TRANSACTION is sent; see also `PendingCommit.known`.
+   *
+   * The caller must pass the server's answer to `PendingCommit.prepared`: undefined on success, or the error. An error
+   * of class 08 means that the connection broke first, so the transaction may or may not be prepared.
+   * `PendingCommit.outcome` never rejects.
    */
   begin(request: CommitRequest): PendingCommit;
-  /** Before `begin`: the session listens to other channels from this commit on, which counts for what it notifies. */
+  /**
+   * Defers the notifications of a transaction that also ran LISTEN or UNLISTEN, because those statements must take
+   * effect first. Must be called before `begin`.
+   */
   holdNotifications?(database: string, gid: Gid): void;
-  /** It does now, or never will. Resolves when this node's PostgreSQL has the notifications; never rejects. */
+  /**
+   * Releases the deferred notifications, after LISTEN and UNLISTEN have taken effect or the commit has failed. Resolves
+   * when the local server has the notifications. Never rejects.
+   */
   releaseNotifications?(database: string, gid: Gid): Promise<void>;
-  /** Another node takes part, which would have a held transaction if this one lost it. */
+  /**
+   * Whether an unprepared transaction may commit. Another member must exist, which keeps the transaction if this node
+   * loses it.
+   */
   canHold?(): boolean;
   readonly twoPhase?: TwoPhase;
 }
 
-/** Takes the locks that a transaction has taken on this node, other than by changing rows, to the other nodes. */
+/** Replicates the locks that a transaction has taken on this node other than by changing rows. */
 export interface LockCarrier {
-  /** A position in the WAL before anything that is written from now on. */
+  /** Returns an LSN that precedes all WAL that is written after the call. */
   position(database: string): Lsn;
-  /** To be called before PREPARE TRANSACTION is sent: locks taken since `since` belong to the transaction's changes. */
+  /**
+   * Adds the locks that the transaction took after `since` to its replicated changes. Must be called before PREPARE
+   * TRANSACTION is sent.
+   */
   carry(gid: Gid, since: Lsn): void;
 }
 
-/** The replication origin by which PostgreSQL knows what is committed, lent to a session for one COMMIT. */
+/** The committer's replication origin, which records the committed log index. A session borrows it for one COMMIT. */
 export interface LentOrigin {
   readonly name: string;
   readonly position: Lsn;
-  /** Seconds. */
+  /** The commit timestamp, in seconds since the Unix epoch. */
   readonly time: number;
-  /** See multimaster.take_origin. */
+  /** The signature that multimaster.take_origin() checks before it lets the session use the origin. */
   readonly seal: string;
 }
 
 /**
- * A transaction that its session holds open until the outcome is known, as PostgreSQL does not prepare it
+ * A transaction that PostgreSQL cannot prepare. Its session keeps it open until the outcome is known
  * (docs/internals/unprepared.md).
  */
 export interface HeldTransaction {
-  /** Its id in PostgreSQL, by which an origin is sealed for it. */
+  /** The transaction ID in PostgreSQL. `LentOrigin.seal` is valid only for this ID. */
   readonly xid: bigint;
-  /** Calls back when PostgreSQL, asked from now on, has shown it to be still open; never if it is not. */
+  /**
+   * Calls `isOpen` when a new round trip to PostgreSQL shows that the transaction is still open, and otherwise never.
+   */
   confirm(isOpen: () => void): void;
-  /** Resolves when it is committed, and the origin free again. Rejects where it may not be. */
+  /**
+   * Resolves when the transaction is committed and the replication origin is released. Rejects if that is uncertain.
+   */
   commit(origin: LentOrigin): Promise<void>;
-  /** Resolves when nothing is left of it. */
+  /** Resolves when the transaction is rolled back. */
   rollBack(): Promise<void>;
 }
 
 /** A transaction that is being committed. */
 export interface PendingCommit {
   /**
-   * Where the coordinator is in another process, PREPARE TRANSACTION must wait for this: what comes out of the WAL
-   * under a name that the coordinator does not know is taken for a leftover. Never rejects.
+   * Resolves when a coordinator in another process has registered the transaction. PREPARE TRANSACTION must wait for
+   * that, because a decoded transaction with an unknown gid is treated as abandoned. Never rejects.
    */
   readonly known?: Promise<void>;
   prepared(error: PgError | undefined): void;
-  /** Rolls it back if a replay waits for a table lock, at once or `after` so many milliseconds of that wait. */
+  /**
+   * Aborts the transaction if its replay waits for a table lock: at once, or when the wait reaches `after`
+   * milliseconds.
+   */
   interrupt(error: PgError, after?: number): void;
-  /** The session that held it is gone. */
+  /** Reports that the session of an unprepared transaction has ended. */
   lost(error: PgError): void;
   readonly outcome: Promise<CommitOutcome>;
 }

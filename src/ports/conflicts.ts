@@ -1,40 +1,42 @@
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid } from '../runtime/ids.ts';
 
-/** A client's transaction that another node's transaction may have to overrule. */
+/** A local session whose transaction may have to be aborted because it blocks a replay. */
 export interface ConflictVictim {
   /**
-   * The name of the transaction in progress, where it does not give way to every other but to older ones only: when it
-   * has taken the write lease, or while it runs a statement that locks whole tables. Undefined for every other
-   * transaction that is not prepared.
+   * The gid of the open transaction if it has conflict priority, so that it loses only against older transactions. A
+   * transaction has priority once it has taken the write lease, or while it runs a statement that locks whole tables.
+   * Undefined for other transactions that are not yet prepared, which lose against every replay.
    */
   readonly precedence: Gid | undefined;
   /**
-   * Whoever it stands in the way of waits, as on one server, and is not taken for lost meanwhile: the rewrite of a
-   * table.
+   * True for a table rewrite. A replay that it blocks waits as on a single server, and the replay's vote does not count
+   * as overdue meanwhile.
    */
   readonly awaited?: boolean;
   /**
-   * True for a client's session, which a schema statement under the lease waits for. The proxy's own sessions may be
-   * waiting for that statement's node, where no server would detect the deadlock.
+   * True for a client's session. The replay of a schema statement under the lease waits only for such sessions. The
+   * proxy's own sessions may be waiting for that statement's node, and no server would detect that deadlock.
    */
   readonly isClient?: boolean;
-  /** True if the session expects no 40001, so that a replay without the lease waits for its tables too. */
+  /**
+   * Whether the session uses the lease, and so expects no 40001. Even a replay without the lease then waits for its
+   * table locks.
+   */
   readonly usesLease?: boolean;
   /**
-   * The transaction in progress, where it is held until its outcome is known: it can only be overruled as a prepared
-   * one is.
+   * The gid of the session's unprepared transaction, while that waits for its outcome. Conflicts with such a
+   * transaction follow the rules for prepared transactions.
    */
   readonly held?: Gid | undefined;
   /**
-   * Rolls back the transaction in progress, if it is not being prepared yet, and lets the client find `error` as the
-   * answer to its current or next statement. Does nothing when no transaction is open, or it has been told before.
-   * Answers whether it did something.
+   * Rolls back the open transaction, and sends `error` as the answer to the client's current or next statement. Returns
+   * false, and does nothing, if no transaction is open or if it is already being prepared or aborted.
    */
   abort(error: PgError): boolean | Promise<boolean>;
 }
 
-/** Sessions by the process id of their server connection, so that the blocker of a replay can be found. */
+/** The sessions by backend process ID, so that the session that blocks a replay can be found. */
 export interface VictimRegistry {
   add(backendPid: number, victim: ConflictVictim): void;
   remove(backendPid: number): void;

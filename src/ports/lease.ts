@@ -12,34 +12,37 @@ export interface LeaseRequest {
 }
 
 /**
- * `granted` is also the state of a transaction whose node cannot obtain the lease. `revoked`: the lease has moved on
- * while the transaction was open.
+ * The state of a request for the whole lease. `granted` lets the transaction run, and is also used when the node could
+ * not obtain the lease. `revoked` means that the transaction lost the lease while it was open.
  */
 export type TicketState = 'waiting' | 'granted' | 'revoked';
 
 /** One transaction's request for the whole lease. */
 export interface LeaseTicket {
   readonly state: TicketState;
-  /** Makes a revoked ticket wait again. */
+  /** Requests the lease again for a revoked ticket. */
   renew(): void;
-  /** The waiting statement has a short timeout. */
+  /** Marks the request as urgent, because the waiting statement has a short timeout. */
   hurry(): void;
-  /** Idempotent. */
+  /** Releases the lease, or cancels the wait for it. Idempotent. */
   end(): void;
 }
 
-/** What a session says about its transaction's claim. */
+/** A session's message to the core about its transaction's claim. */
 export type ClaimStep =
-  /** The requests of a transaction are numbered from 1, and it has one at a time. */
+  /** Requests scopes. A transaction numbers its requests from 1, and has at most one open request. */
   | { readonly type: 'ask'; readonly request: number; readonly scopes: readonly Scope[] }
-  /** The waiting statement has a short timeout. */
+  /** Marks the open request as urgent, because the waiting statement has a short timeout. */
   | { readonly type: 'hurry' }
   | { readonly type: 'withdraw' }
-  /** The answer to `recalled`, and again when those statements end. `granted` is the last grant that it knows. */
+  /**
+   * Reports the scopes of the running statements. Sent in answer to `recalled`, and again when those statements end.
+   * `granted` is the number of the last request whose grant the session has received.
+   */
   | { readonly type: 'running'; readonly granted: number; readonly scopes: readonly Scope[] };
 
 export type ClaimNotice =
-  /** `isHeld` is false if this node could not reach the arbiter. */
+  /** The statement may run. `isHeld` is false if this node could not reach the arbiter. */
   | { readonly type: 'granted'; readonly request: number; readonly isHeld: boolean }
   /** A statement with NOWAIT would have to wait. */
   | { readonly type: 'refused'; readonly request: number; readonly table: string }
@@ -48,15 +51,15 @@ export type ClaimNotice =
 
 export interface ClaimHandle {
   step(step: ClaimStep): void;
-  /** Idempotent. */
+  /** Releases all scopes of the claim. Idempotent. */
   end(): void;
 }
 
-/** The scopes of the write lease. */
+/** The interface through which sessions request scopes of the write lease. */
 export interface Claims {
-  /** Undefined if the catalog cannot be read. Never rejects. */
+  /** Returns the catalog data from which scopes are computed, or undefined if it cannot be read. Never rejects. */
   schema(database: string): Promise<LockSchema | undefined>;
-  /** `listener` may be called during a step. */
+  /** Opens a transaction's claim. `listener` may be called synchronously from `ClaimHandle.step`. */
   open(transaction: LeaseRequest, listener: (notice: ClaimNotice) => void): ClaimHandle;
 }
 
@@ -64,11 +67,14 @@ export interface Claims {
 export interface Lease {
   /** The value of `multimaster.write_lease` for sessions that do not set it. */
   readonly isDefault: boolean;
-  /** False while some proxy is too old for it, or this node is the only member. SERIALIZABLE does not depend on it. */
+  /**
+   * False while some proxy is too old for the lease, or this node is the only member. SERIALIZABLE transactions use the
+   * lease regardless.
+   */
   readonly isAvailable: boolean;
-  /** Undefined while some proxy is too old for it. */
+  /** Undefined while some proxy is too old to coordinate migrations. */
   readonly migrations?: Migrations | undefined;
-  /** Undefined while some proxy is too old for it. Otherwise only SERIALIZABLE needs `request`. */
+  /** Undefined while some proxy is too old for scopes. With scopes, only SERIALIZABLE transactions need `request`. */
   readonly claims?: Claims | undefined;
   /**
    * Checks a SERIALIZABLE transaction that has written. Returns the term to pass in `CommitRequest.serializable`, or
@@ -76,6 +82,6 @@ export interface Lease {
    * milliseconds.
    */
   admit(after: number): LogIndex | PgError;
-  /** Calls `wake` when the state of the ticket changes later. */
+  /** Requests the whole lease. `wake` is called at each change of the ticket's state after this call has returned. */
   request(request: LeaseRequest, wake: () => void): LeaseTicket;
 }

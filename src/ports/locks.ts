@@ -2,75 +2,83 @@ import type { PgError } from '../runtime/errors.ts';
 
 /** One advisory lock of a session. */
 export interface HeldLock {
-  /** `5`, or `1,2` for a key of two. */
+  /** The lock's key as text: `5` for a single bigint, or `1,2` for a pair of integers. */
   readonly key: string;
   readonly shared: boolean;
 }
 
 export interface LockWait {
-  /** Undefined until it is over; the error is ready to be sent. `doubtful`: granted, see UnforeseenLocks. */
+  /**
+   * Undefined until the wait is over. An error can be sent to the client unchanged. `doubtful` is a grant after which
+   * the statement must run again; see `UnforeseenLocks.confirm`.
+   */
   readonly result: 'granted' | 'doubtful' | 'denied' | 'released' | PgError | undefined;
-  /** Ends the wait with this error; what was asked for is taken back. In a worker it may have been granted by then. */
+  /** Withdraws the request, and ends the wait with `error`. In a worker, the lock may already have been granted. */
   cancel(error: PgError): void;
 }
 
 export interface AcquireOptions {
-  /** False: denied where it would have to wait. */
+  /** If false, the request is denied instead of waiting. */
   readonly wait: boolean;
-  /** Milliseconds, 0 for none. */
+  /** The session's lock_timeout and statement_timeout in milliseconds. 0 disables a timeout. */
   readonly lockTimeout: number;
   readonly statementTimeout: number;
-  /** Milliseconds after which PostgreSQL is asked, again and again, who waits there for this session's transaction. */
+  /**
+   * Milliseconds of waiting after which PostgreSQL is polled for the backends that this session's transaction blocks.
+   */
   readonly deadlockTimeout: number;
-  /** Process id of the session's server connection. */
+  /** The process ID of the session's backend. */
   readonly backend: number;
 }
 
 /**
- * A statement of which nobody can tell beforehand what advisory locks it takes: PostgreSQL gives them to it, and the
- * cluster is asked afterwards (`claim`), before anybody learns of it.
+ * Tracks a statement whose advisory locks cannot be determined in advance. The local server grants the locks first. The
+ * session then requests them from the cluster with `confirm`, before the statement's results become visible.
  */
 export interface UnforeseenLocks {
-  /** False while the statement must not begin yet: what other nodes have is to be held in this PostgreSQL as well. */
+  /** Whether the statement may begin. The locks that other nodes hold must first be taken on the local server too. */
   readonly ready: boolean;
   /**
-   * Denied where another node has the lock. Doubtful where one may have had it since the statement began, which may
-   * have read before what was done under the lock: granted all the same, for another attempt.
+   * Requests from the cluster a lock that the local server has granted. The result is `denied` if another node holds
+   * the lock. It is `doubtful` if another node may have held the lock since the statement began, so that the statement
+   * may have missed that node's changes. The lock is then granted, so that the statement can run again.
    */
   claim(lock: HeldLock, wake: () => void): LockWait;
-  /** Whether another node has had some lock since the statement began. */
+  /** Whether another node has held any advisory lock since the statement began. */
   isContested(): boolean;
-  /** The statement is over, and all is claimed. */
+  /** Called when the statement has ended and all its locks have been requested from the cluster. */
   end(): void;
 }
 
 export interface UnforeseenOptions {
-  /** Process id of the session's server connection. */
+  /** The process ID of the session's backend. */
   readonly backend: number;
   readonly wake: () => void;
-  /** The statement waited for another node, and the cluster has given it the lock. */
+  /** Called when the cluster grants a lock for which the statement has waited because another node held it. */
   readonly took: (lock: HeldLock) => void;
-  /** It can't have what it waits for: a deadlock. */
+  /** Called when the statement cannot get the lock that it waits for, as in a deadlock. */
   readonly failed: (error: PgError) => void;
 }
 
-/** Advisory locks of one session, held in the whole cluster. One wait at a time. */
+/** The cluster-wide advisory locks of one session. A session has at most one wait in progress. */
 export interface LockSession {
-  /** `wake` is called when `result` is set, which may be at once. */
+  /** Requests a lock. `wake` is called when `result` is set, possibly synchronously. */
   acquire(key: string, shared: boolean, options: AcquireOptions, wake: () => void): LockWait;
-  /** Before a statement that takes locks of its own accord. */
+  /** Must be called before a statement whose advisory locks cannot be determined in advance. */
   unforeseen(options: UnforeseenOptions): UnforeseenLocks;
   release(locks: readonly (readonly [key: string, shared: boolean])[], wake: () => void): LockWait;
-  /** Whether what it holds is surely its own still: to be asked before the session goes on after a pause. */
+  /**
+   * Whether the session's locks are certainly still valid. Must be checked before the session resumes after a pause.
+   */
   readonly isSure: boolean;
-  /** The session is gone: everything is released. */
+  /** Releases all locks when the session ends. */
   close(): void;
 }
 
 export interface ClusterLocks {
   /**
-   * `lost` is called when the session must end at once, with the error for its client: others may be given what it
-   * holds.
+   * Registers a session. `lost` is called, with the error for the client, when the session must be terminated at once
+   * because its locks may be granted to other sessions.
    */
   open(database: string, lost: (error: PgError) => void): LockSession;
 }

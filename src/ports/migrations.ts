@@ -5,31 +5,31 @@ import type { ForeseenLocks, StrongMode } from '../sql/lock-modes.ts';
 export interface Migration extends Pick<ForeseenLocks, 'locks' | 'when'> {
   readonly gid: Gid;
   readonly database: string;
-  /** The process ID of its backend. */
+  /** The process ID of the session's backend. */
   readonly backend: number;
   readonly role: string;
   readonly searchPath: string;
-  /** Milliseconds that it may wait for the users of its tables, or undefined for no limit. */
+  /** Milliseconds for which the statement may wait for the users of its tables, or undefined for no limit. */
   readonly limit: number | undefined;
-  /** True if it may wait in the lock queue of its own server. */
+  /** Whether the statement may wait in the lock queue of the local server. */
   readonly mayQueue: boolean;
 }
 
 /** A lock on an existing relation, whose name is qualified and quoted. */
 export type RelationLock = readonly [relation: string, mode: StrongMode];
 
-/** As in pg_blocking_pids(), the process ID that stands for a prepared transaction. */
+/** The process ID that represents a prepared transaction, as in pg_blocking_pids(). */
 export const PREPARED_PID = 0;
 
-/** A transaction that holds a conflicting lock. */
+/** A transaction that holds a table lock that conflicts with a migration. */
 export interface TableUser {
   readonly pid: number;
-  /** Its virtual transaction ID. */
+  /** The virtual transaction ID. */
   readonly transaction: string;
   readonly relation: string;
-  /** Milliseconds since it began. */
+  /** Milliseconds since the transaction began. */
   readonly age: number;
-  /** True if it waits for a lock itself. */
+  /** Whether the transaction is itself waiting for a lock. */
   readonly isWaiting: boolean;
 }
 
@@ -39,21 +39,31 @@ export interface NodeUser extends TableUser {
 
 export type MigrationStep =
   | { readonly type: 'run' }
-  /** The users have ended, but the transaction has let the lease go meanwhile. */
+  /** The table users have ended, but the migration released the lease during the wait and must request it again. */
   | { readonly type: 'ask-again' }
-  /** All users are on this node. The session takes these locks, until `Migrations.contested` resolves. */
+  /**
+   * All table users are on this node. The session waits for these locks in PostgreSQL, and cancels that wait if
+   * `Migrations.contested` resolves.
+   */
   | { readonly type: 'queue'; readonly locks: readonly RelationLock[] }
-  /** A user may be waiting for the migration. The statement runs, since only a wait in PostgreSQL can show that. */
+  /**
+   * A table user may be waiting for the migration. The statement runs, so that PostgreSQL can detect a real deadlock.
+   */
   | { readonly type: 'deadlock' }
   | { readonly type: 'timed-out'; readonly user: NodeUser };
 
-/** The waits of statements that lock tables (docs/internals/migrations.md). No promise rejects. */
+/**
+ * Makes statements that lock tables wait for those tables' users (docs/internals/migrations.md). No promise rejects.
+ */
 export interface Migrations {
-  /** The databases in which blocks must take the write lease before they read. The same array until it changes. */
+  /**
+   * The databases in which transaction blocks must take the write lease before they read. A change replaces the array,
+   * so callers can compare by identity.
+   */
   readonly databases: readonly string[];
   wait(migration: Migration): Promise<MigrationStep>;
-  /** Resolves when the lock queue keeps the lease from another node. */
+  /** Resolves when the migration must leave its lock queue, because another node is waiting for the lease. */
   contested(gid: Gid): Promise<void>;
-  /** Ends either wait, as the end of the transaction does. */
+  /** Ends a pending `wait` or `contested`. The end of the transaction has the same effect. */
   stop(gid: Gid): void;
 }

@@ -2,35 +2,42 @@ import type { PgError } from '../runtime/errors.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 
 /**
- * How new what a session reads must be (docs/reference/reads.md). `local`: what this node has committed. `session`: the
- * same, and the client is told after each commit which token another node must be given to show it. `strict`: all that
- * was decided when the read began.
+ * How fresh a session's reads must be (docs/reference/reads.md):
+ *
+ * - `local`: a read sees the transactions that this node has committed.
+ * - `session`: the same, and each commit gives the client a token that makes another node wait for that commit.
+ * - `strict`: a read sees every transaction that was decided before the read began.
  */
 export type ReadLevel = 'local' | 'session' | 'strict';
 
 export const READ_LEVELS: readonly ReadLevel[] = ['local', 'session', 'strict'];
 
 export interface ReadNeeds {
-  /** All that was decided before now. */
+  /** Whether the read must see every transaction that was decided before the wait began. */
   readonly strict: boolean;
-  /** The log up to here. */
+  /** The log index up to which this node must have committed before the read. */
   readonly after: LogIndex | undefined;
 }
 
 export interface ReadWait {
-  /** Undefined until the wait is over; the error is ready to be sent. */
+  /** Undefined until the wait is over. An error can be sent to the client unchanged. */
   readonly result: 'ready' | PgError | undefined;
-  /** Ends it with 57014. */
+  /** Ends the wait with error 57014 (query_canceled). */
   cancel(): void;
 }
 
 export interface Reads {
-  /** Of sessions that ask for nothing. */
+  /** The default read level, for sessions that do not set their own. */
   readonly level: ReadLevel;
-  /** Begins to wait. `wake` is called when `result` is set, which may be at once. */
+  /**
+   * Starts to wait until this node satisfies `needs`. `wake` is called when `result` is set, possibly synchronously.
+   */
   wait(needs: ReadNeeds, wake: () => void): ReadWait;
-  /** What another node must have committed to show all that this one may have shown, or the log up to `index`. */
+  /**
+   * Returns a token that makes another node wait until it has committed up to `index`. Without `index`, the token
+   * covers every commit that may be visible on this node.
+   */
   token(index?: LogIndex): string;
-  /** Undefined where the text is no token of this cluster. */
+  /** Returns the token's log index, or undefined if the text is not a token of this cluster. */
   parseToken(text: string): LogIndex | undefined;
 }

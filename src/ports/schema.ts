@@ -2,97 +2,102 @@ import type { PgError } from '../runtime/errors.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { JobStatement } from '../sql/jobs.ts';
 
-/** A schema statement as the other nodes need it. */
+/** A schema statement, with the context that other nodes need to replay it. */
 export interface AnnouncedDdl {
   /** One statement, as the client wrote it. */
   readonly statement: string;
-  /** current_user and session_user. */
+  /** The session's current_user. `sessionRole` is its session_user. */
   readonly role: string;
   readonly sessionRole: string;
   /** The settings that can change what the statement means, by name. */
   readonly settings: Readonly<Record<string, string>>;
 }
 
-/** A statement that every node runs for itself, which the client waits for. */
+/** A client's wait for a job, which is a statement that every node runs separately. */
 export interface JobWait {
-  /** Undefined until all have done it. */
+  /** Undefined until the job has ended on all nodes. */
   readonly result: { readonly error: PgError | undefined } | undefined;
-  /** What this node's PostgreSQL has said since it was last asked. */
+  /** Returns the notices that the local server has sent since the previous call. */
   takeNotices(): readonly PgError[];
-  /** The client wants it no more: what can be taken back is taken back, on every node. */
+  /** Cancels the job. Every node undoes as much of it as possible. */
   cancel(): void;
 }
 
 export interface ClusterJobs {
-  /** `wake` is called when there is a result or a notice. */
+  /** Submits a job. `wake` is called when there is a result or a notice. */
   order(database: string, job: JobStatement, as: AnnouncedDdl, wake: () => void): JobWait;
 }
 
-/** What becomes of the values that sequences hand out on this node (catalog/sql/sequences/blocks.sql). */
+/** Allocates sequence values to this node (catalog/sql/sequences/blocks.sql). */
 export interface Sequences {
-  /** All nodes understand it: new sequences are handed out in blocks. */
+  /** Whether new sequences are allocated in blocks, which requires that all nodes support sequence blocks. */
   inBlocks(): boolean;
-  /** All that hold data. */
+  /** All data nodes. */
   readonly nodes: readonly NodeId[];
   /**
-   * The content of the transactional logical message that tells the other nodes what multimaster.claim_values() has
-   * answered.
+   * Returns the content of the transactional logical message that sends the result of multimaster.claim_values() to the
+   * other nodes.
    */
   carry(gid: Gid, claims: string): string;
   /**
-   * Claims what this node has handed out of a sequence, in a transaction of its own. Returns false if it cannot.
-   * `wasSet` is true if setval() has moved the sequence.
+   * Records the values that this node has taken from a sequence as allocated to it, in a separate transaction. Returns
+   * false on failure. `wasSet` is true if setval() has moved the sequence.
    */
   claim(database: string, relation: number, wasSet: boolean): Promise<boolean>;
-  /** Gets new values for a sequence, by its object id. Never rejects. */
+  /** Allocates more values for the sequence whose OID is `relation`. Never rejects. */
   extend(database: string, relation: number): Promise<boolean>;
   /**
-   * The same for those of a table that has had a duplicate key. Answers whether one of them had run into another node's
-   * values.
+   * Checks a table's sequences after a duplicate key error, and allocates new values if needed. Returns whether any of
+   * the sequences had run into another node's values.
    */
   suspect(database: string, schema: string, table: string): Promise<boolean>;
 }
 
-/** Moves sequences to this node before it takes their values, so that these are in time order. */
+/** Requests the handover of sequences before a statement uses them, so that values increase over time across nodes. */
 export interface SequenceFronts {
-  /** Changes whenever a target that was fetched may have to be fetched again. */
+  /** A counter that changes whenever the result of an earlier `fetch` may have become stale. */
   readonly edition: number;
-  /** A target is the name of a table or sequence, as a statement has it. Ends soon, and never rejects. */
+  /**
+   * Moves the targets' sequences to this node. A target is the name of a table or sequence as written in the statement.
+   * Resolves within a short time, and never rejects.
+   */
   fetch(database: string, targets: readonly string[]): Promise<void>;
 }
 
 /**
- * What multimaster.shared_objects() answers over another connection, and the seal by which the server knows it again.
+ * The result of multimaster.shared_objects() from a separate connection, with a signature (`seal`) that lets the server
+ * verify it.
  */
 export interface SharedObjects {
   readonly objects: string;
   readonly seal: string;
 }
 
-/** Where a procedure that waits at a gate finds the session's statements (catalog/sql/transactions/gate.sql). */
+/** Passes the session's statements to a procedure that waits at a gate (catalog/sql/transactions/gate.sql). */
 export interface Mailbox {
   readonly number: number;
-  /** `token`: what the procedure has named when it asked. */
+  /** Posts a statement. `token` is the value that the procedure sent when it asked for the statement. */
   post(token: string, statement: string): Promise<void>;
   close(): void;
 }
 
+/** The services that a session needs for schema statements and other changes that logical decoding does not show. */
 export interface DdlAnnouncer {
-  /** The content of the logical message by which the decoder knows that a held transaction has written all. */
+  /** Returns the content of the logical message that marks the end of an unprepared transaction for the decoder. */
   readonly held?: (xid: bigint, gid: Gid) => string;
   readonly mailbox?: (database: string) => Mailbox;
-  /** Roles and other objects of the whole server as they are committed. */
+  /** Returns the committed state of roles and other server-wide objects. */
   readonly sharedObjects?: (database: string) => Promise<SharedObjects>;
-  /** Undefined where sequences are nobody's concern. */
+  /** Undefined if the proxy does not manage sequences. */
   readonly sequences?: Sequences;
   readonly fronts?: SequenceFronts;
   readonly jobs?: ClusterJobs;
-  /** The database has what they are made with. */
+  /** Whether the database has the functions with which the proxy creates temporary tables. */
   readonly temporaryTables?: boolean;
   /**
-   * The content of the transactional logical message that goes before the statement, and the value of multimaster.ddl
-   * that lets the statement through the event triggers. `ordinal` counts the schema statements of the transaction from
-   * 0.
+   * Returns the content of the transactional logical message that precedes a schema statement, and the value of
+   * multimaster.ddl with which the event triggers accept the statement. `ordinal` numbers the transaction's schema
+   * statements from 0.
    */
   announce(gid: Gid, ordinal: number, ddl: AnnouncedDdl): { readonly message: Buffer | string; readonly token: string };
 }

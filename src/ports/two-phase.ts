@@ -3,7 +3,10 @@ import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex } from '../runtime/ids.ts';
 import type { CommitLevel } from './commit-level.ts';
 
-/** A row of pg_prepared_xacts. `gid` is the cluster's name for it, `time` in wall-clock milliseconds. */
+/**
+ * A row of pg_prepared_xacts. `gid` is the cluster's identifier, not the client's. `time` is in wall-clock
+ * milliseconds.
+ */
 export interface PreparedXact extends ClientName {
   readonly gid: Gid;
   readonly time: number;
@@ -21,16 +24,16 @@ export interface Finish {
 }
 
 /**
- * The transactions that clients have prepared, through whichever node (docs/reference/two-phase.md). No promise
+ * Lists and finishes the transactions that clients have prepared on any node (docs/reference/two-phase.md). No promise
  * rejects.
  */
 export interface TwoPhase {
-  /** Why none can be prepared yet. */
+  /** Returns the client's error if PREPARE TRANSACTION is not available yet. */
   refusal(): PgError | undefined;
-  /** As far as this node has read the log. */
+  /** Returns the client-prepared transactions according to the log entries that this node has read. */
   known(): readonly PreparedXact[];
-  /** Brings `known` up to the moment of the call, or answers why it can't. */
+  /** Waits until `known` reflects all entries that were decided before the call. Returns an error if that fails. */
   refresh(): Promise<PgError | undefined>;
-  /** Answers the log entry that has ended the transaction. */
+  /** Commits or rolls back a transaction. Returns the index of the log entry that ended it, or the client's error. */
   finish(request: Finish): Promise<LogIndex | PgError>;
 }
