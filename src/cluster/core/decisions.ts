@@ -101,7 +101,7 @@ export class Decisions {
     const { origin, peers } = this.#parts;
     const names = origin.coordinator.has(gid) ? origin.coordinator.namesOf(gid) : peers.participant.namesOf(gid);
     if (names.length === 0)
-      throw new Error(`I7 violated: nothing is left of ${gid}, and entry ${index} is not committed`);
+      throw new Error(`I7 violated: entry ${index} is not committed, but no transaction of ${gid} remains to commit`);
     return names;
   }
 }
