@@ -9,11 +9,11 @@ import { BrokenRules, readFacts, readRules } from './server-rules.ts';
 import type { Queries, ServerRules } from './server-rules.ts';
 import type { Unlisted } from './verdict.ts';
 
-/** What an administrator should know of pg_hba.conf, and do about it. */
+/** A problem in pg_hba.conf (`found`) and its fix (`cure`), worded for an administrator. */
 export interface Advice {
   /**
-   * A failure keeps the proxy from starting: a line would be a promise to clients that nobody's connection through it
-   * keeps.
+   * `failed` prevents the proxy from starting: the file has an error, or a line requires authentication that no
+   * client's connection through the proxy would be asked for.
    */
   readonly status: 'warning' | 'failed';
   readonly found: string;
@@ -21,12 +21,12 @@ export interface Advice {
 }
 
 const RELOAD = 'then SELECT pg_reload_conf();';
-/** Stands for roles that will be made: no role is called so. */
+/** A placeholder for roles that are created later. No real role is expected to have this name. */
 const ANY_OTHER = 'any other role';
 
 type Settings = Pick<Config, 'databases' | 'listen' | 'postgres'>;
 
-/** Where clients can't be judged here as PostgreSQL would judge them. */
+/** Reports the lines of pg_hba.conf that the proxy cannot enforce as PostgreSQL would for a direct connection. */
 export async function adviseOnRules(connection: Queries, config: Settings, unlisted: Unlisted): Promise<Advice[]> {
   let server: ServerRules;
   try {
@@ -57,8 +57,8 @@ export async function adviseOnRules(connection: Queries, config: Settings, unlis
 }
 
 /**
- * A line for the proxy's own role alone, such as `local all postgres peer`: it is meant to keep clients from coming as
- * that role.
+ * Whether the finding concerns only the proxy's own role, as with `local all postgres peer`. Such a line is meant to
+ * keep clients from logging in as that role, so it is not reported.
  */
 const isOwnLine = ({ problem, users }: Finding, { postgres }: Settings): boolean =>
   problem === 'less' && users.every((user) => user === postgres.user);
@@ -70,7 +70,7 @@ async function readApplicants(connection: Queries, config: Settings, rules: read
   return await Promise.all(whom.map(async (who) => (await readFacts(connection, who, rules)).applicant));
 }
 
-/** Who listens on a loopback address has clients from there alone. */
+/** Returns where clients can connect from. A proxy that listens on a loopback address has only loopback clients. */
 function reachOf({ listen }: Settings, networks: ReturnType<typeof networksOf>): Reach {
   const loopback = { localhost: ['127.0.0.1', '::1'], '127.0.0.1': ['127.0.0.1'], '::1': ['::1'] }[listen.host];
   if (loopback === undefined) return 'anywhere';
@@ -102,7 +102,7 @@ function adviceOn({ problem, own, applied, users, isForAll }: Finding, { postgre
 
 const PASSES = 'Let the line ask for scram-sha-256, or let those clients connect to PostgreSQL itself.';
 
-/** Says whom the old ways still let in. */
+/** Warns that clients without a matching line are admitted, unless some line covers all addresses. */
 function adviseOnUnlisted(rules: readonly HbaRule[]): Advice[] {
   if (rules.some(({ type, address }) => type === 'host' && address === 'all')) return [];
   const found =

@@ -4,7 +4,7 @@ import { BINDING_FAILS, wantedBinding } from './channel-binding.ts';
 import { isLess } from './demands.ts';
 import type { Proof } from './demands.ts';
 
-/** AuthenticationOk, CleartextPassword, MD5Password and SASL, by their codes ("Message Formats"). */
+/** The code of AuthenticationOk. `REQUESTS` has those of the password requests ("Message Formats" in the manual). */
 const OK = 0;
 const REQUESTS: ReadonlyMap<number, Proof> = new Map([
   [3, 'password'],
@@ -13,15 +13,16 @@ const REQUESTS: ReadonlyMap<number, Proof> = new Map([
 ]);
 
 export interface AuthenticationOptions {
-  /** Whether SCRAM's channel binding holds from the client to PostgreSQL. */
+  /** Whether SCRAM channel binding works end to end, from the client to PostgreSQL. */
   readonly bindingPasses?: boolean;
-  /** Called once the client has proven who it is. An error keeps the client out all the same. */
+  /** Called once the client has authenticated. If it returns an error, the client is refused anyway. */
   readonly enter?: () => PgError | undefined;
 }
 
 /**
- * What PostgreSQL really asks a client for, message by message. The rules may have changed since they were read, and a
- * file that was changed and not loaded yet says something else than PostgreSQL does: so this has the last word.
+ * Watches a client's authentication exchange, and verifies that PostgreSQL requests at least the required proof. The
+ * earlier check of pg_hba.conf is not enough: the rules may have changed since they were read, and an edited file that
+ * has not been reloaded differs from the rules in effect.
  */
 export class Authentication {
   readonly #asked: Proof;
@@ -34,19 +35,25 @@ export class Authentication {
     this.#options = options;
   }
 
-  /** An Authentication message of the server's as the client gets it: the same buffer unless it must be changed. */
+  /**
+   * Returns the server's Authentication message as the client should get it, without the offer of channel binding if
+   * that cannot work. An unchanged message is returned as the same buffer.
+   */
   forClient(message: Buffer): Buffer {
     const offer = this.#options.bindingPasses === true ? message : withoutChannelBinding(message);
     this.#isBindingHidden = offer !== message;
     return offer;
   }
 
-  /** Takes the client's answer. An error: PostgreSQL would refuse it, in words that don't name the cause. */
+  /**
+   * Checks the client's response. Returns an error if PostgreSQL would refuse the response because the proxy has hidden
+   * channel binding; PostgreSQL's own error would not name that cause.
+   */
   fromClient(message: Buffer): PgError | undefined {
     return this.#isBindingHidden && wantedBinding(message) ? BINDING_FAILS : undefined;
   }
 
-  /** Takes an Authentication message of the server's. An error: the client must not be let in. */
+  /** Checks an Authentication message from the server. Returns an error if the client must be refused. */
   take(message: Buffer): PgError | undefined {
     const code = message.readInt32BE(5);
     this.#shown = REQUESTS.get(code) ?? this.#shown;

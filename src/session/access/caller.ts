@@ -1,11 +1,11 @@
 import type { Applicant } from './rules.ts';
 
-/** A client before the access check. */
+/** A connecting client, as the access check sees it. */
 export interface Caller extends Pick<Applicant, 'user' | 'database' | 'physical'> {
-  /** Undefined for a Unix-domain socket. */
+  /** The client's IP address, or undefined for a Unix-domain socket. */
   readonly address: string | undefined;
-  /** By TLS, which ends at the proxy. */
+  /** Whether the client's connection to the proxy uses TLS. */
   readonly encrypted: boolean;
-  /** The common name of the client's certificate, if that comes from an authority in `listen.tls.ca_file`. */
+  /** The common name in the client's certificate, if an authority in `listen.tls.ca_file` has issued it. */
   readonly certifiedName?: string | undefined;
 }

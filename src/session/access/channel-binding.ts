@@ -5,8 +5,9 @@ import type { PgError } from '../../runtime/errors.ts';
 import { fatal } from '../frontend/startup.ts';
 
 /**
- * SCRAM binds to a hash of the server's certificate (tls-server-end-point, RFC 5929), not to the connection. So the
- * binding holds through a proxy that shows its client the certificate that PostgreSQL shows the proxy.
+ * Whether SCRAM channel binding works through the proxy. SCRAM binds to a hash of the server's certificate
+ * (tls-server-end-point, RFC 5929), not to the connection. So it works if the proxy presents the same certificate as
+ * PostgreSQL.
  */
 export function bindingPasses(client: Socket, server: Socket): boolean {
   if (!(client instanceof TLSSocket && server instanceof TLSSocket)) return false;
@@ -15,8 +16,9 @@ export function bindingPasses(client: Socket, server: Socket): boolean {
 }
 
 /**
- * Whether a SASLInitialResponse has the flag "y": the client could bind, and believes that the server cannot. A server
- * that has offered binding takes that for an attack. The flag is part of what the client signs, so it can't be changed.
+ * Whether a SASLInitialResponse has the flag "y": the client supports channel binding, and believes that the server
+ * does not. A server that has offered binding treats this as a downgrade attack. The client signs the flag, so the
+ * proxy cannot change it.
  */
 export const wantedBinding = (message: Buffer): boolean =>
   /^SCRAM-SHA-256\0.{4}y,/s.test(message.toString('latin1', 5, 32));

@@ -1,28 +1,28 @@
 import type { HbaRule } from './rules.ts';
 
-/** What a client has to show before PostgreSQL lets it in, from nothing to the most that passes through a proxy. */
+/** The kinds of authentication exchange that work through a proxy, from the weakest to the strongest. */
 export type Proof = 'nothing' | 'password' | 'md5' | 'sasl';
 
 const ORDER: readonly Proof[] = ['nothing', 'password', 'md5', 'sasl'];
 
 export const isLess = (shown: Proof, asked: Proof): boolean => ORDER.indexOf(shown) < ORDER.indexOf(asked);
 
-/** Methods that ask for the role's own password. */
+/** The authentication methods that check the password which PostgreSQL stores for the role. */
 const OWN_PASSWORD: ReadonlyMap<string, Proof> = new Map([
   ['password', 'password'],
   ['md5', 'md5'],
   ['scram-sha-256', 'sasl'],
 ]);
 
-/** Methods by which PostgreSQL asks somebody else about what the client sends. */
+/** The authentication methods in which an external service checks the client's credentials. */
 const FOREIGN_PASSWORD: ReadonlyMap<string, Proof> = new Map([
   ...(['ldap', 'radius', 'pam', 'bsd'] as const).map((method): [string, Proof] => [method, 'password']),
   ['oauth', 'sasl'],
 ]);
 
 /**
- * Undefined where nothing that passes through a proxy would do: a certificate, a ticket, a user of the operating
- * system.
+ * Returns the proof that a rule requires. Undefined if that proof cannot pass through a proxy, such as a client
+ * certificate, a Kerberos ticket or the operating system's user name.
  */
 export function proofFor({ method, options }: HbaRule): Proof | undefined {
   if (options.some((option) => option.startsWith('clientcert='))) return undefined;
@@ -30,8 +30,8 @@ export function proofFor({ method, options }: HbaRule): Proof | undefined {
 }
 
 /**
- * Whether `applied`, the rule that PostgreSQL applies to the proxy's connection, asks for no less than `own`, the
- * client's. What it asks for more, the client has to show.
+ * Whether `applied`, the rule that PostgreSQL applies to the proxy's connection, is at least as strict as `own`, the
+ * rule that matches the client. If `applied` is stricter, the client must satisfy it.
  */
 export function asksEnough(applied: HbaRule, own: HbaRule): boolean {
   const proof = proofFor(own);
@@ -39,17 +39,17 @@ export function asksEnough(applied: HbaRule, own: HbaRule): boolean {
   if (proof === 'nothing') return true;
   if (FOREIGN_PASSWORD.has(own.method)) return applied.method === own.method && sameOptions(applied, own);
   const asked = OWN_PASSWORD.get(applied.method);
-  // By md5 PostgreSQL asks for SCRAM where the role's password is stored so. What it has asked for is looked at again
-  // when it lets the client in.
+  // Method md5 may satisfy scram-sha-256, because PostgreSQL uses SCRAM if the role's password is stored in that
+  // format. `Authentication` checks later which exchange has really taken place.
   return asked !== undefined && !isLess(asked, proof === 'sasl' ? 'md5' : proof);
 }
 
 const sameOptions = (a: HbaRule, b: HbaRule): boolean =>
   a.options.length === b.options.length && a.options.every((option) => b.options.includes(option));
 
-/** As an operator looks for it. */
+/** Formats a rule's location for messages. */
 export const placeOf = ({ file, line }: HbaRule): string => `line ${line} of ${file}`;
 
-/** What a rule asks for, in the words of pg_hba.conf. */
+/** Formats a rule's method and its `clientcert` option for messages. */
 export const demandOf = ({ method, options }: HbaRule): string =>
   [method, ...options.filter((option) => option.startsWith('clientcert=') && method !== 'cert')].join(' with ');

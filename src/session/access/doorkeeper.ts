@@ -14,16 +14,16 @@ import type { Unlisted, Verdict } from './verdict.ts';
 
 export interface Judgement {
   readonly verdict: Verdict;
-  /** See Facts. */
+  /** Whether ALTER ROLE or ALTER DATABASE has turned default_transaction_read_only on for this client. */
   readonly readOnly: boolean;
   readonly serializable?: boolean;
-  /** The limit that the client's rule under `access` sets for its role. */
+  /** The connection limit for the client's role, from the matching rule of the `access` setting. */
   readonly maxConnections?: number | undefined;
 }
 
-/** Judges clients as PostgreSQL would if they connected to it themselves. */
+/** Admits or refuses clients as PostgreSQL would if they connected to it directly. */
 export interface Doorkeeper {
-  /** Rejects when PostgreSQL can't be asked. */
+  /** Rejects if PostgreSQL cannot be queried. */
   judge(caller: Caller): Promise<Judgement>;
   close(): void;
 }
@@ -34,21 +34,24 @@ interface Connection extends Queries {
 }
 
 export interface DoorkeeperOptions {
-  /** A connection of the proxy's own, from where sessions are connected as well. */
+  /**
+   * Opens a connection as the proxy's own role. Its source address is taken for that of sessions, unless `sessionHost`
+   * is set.
+   */
   readonly connect: () => Promise<Connection>;
   readonly unlisted: Unlisted;
   /** The setting `access`, which a reload may change. */
   readonly ownRules?: () => readonly AccessRule[] | undefined;
-  /** Whether sessions reach PostgreSQL by TLS, so that `hostssl` lines apply to them. */
+  /** Whether sessions connect to PostgreSQL with TLS, so that `hostssl` lines apply to them. */
   readonly encryptsSessions?: boolean;
-  /** The loopback address of sessions, if they do not connect as the proxy itself does. */
+  /** The loopback address through which sessions connect to PostgreSQL, if the proxy's own connections use another. */
   readonly sessionHost?: string | undefined;
   readonly log: Logger;
-  /** PostgreSQL has read its rules again, and they are others now. */
+  /** Called when a check finds that PostgreSQL has reloaded pg_hba.conf, so that the rules may have changed. */
   readonly changed?: () => void;
 }
 
-/** Asks PostgreSQL for its rules, anew after each reload. */
+/** Checks clients against the `access` setting and pg_hba.conf, whose rules are cached until PostgreSQL reloads. */
 export class HbaDoorkeeper implements Doorkeeper {
   readonly #options: DoorkeeperOptions;
   #connection: Promise<Connection> | undefined;
@@ -70,7 +73,7 @@ export class HbaDoorkeeper implements Doorkeeper {
     try {
       return await this.#judge(asked, caller);
     } catch (error) {
-      // Idle connections are ended by administrators and firewalls, which is no reason to send a client away.
+      // An administrator or a firewall may have closed the idle connection. Retry once instead of refusing the client.
       if (asked.closed === undefined) throw error;
       return await this.#judge(await this.#connect(), caller);
     }
@@ -106,7 +109,7 @@ export class HbaDoorkeeper implements Doorkeeper {
     };
   }
 
-  /** The facts are of the same state of pg_hba.conf as the rules. */
+  /** Returns the rules and the facts about a client, both for the same version of pg_hba.conf. */
   async #ask(connection: Connection, caller: Caller): Promise<{ known: ServerRules; facts: Facts }> {
     for (;;) {
       const known = this.#known;
@@ -124,7 +127,7 @@ export class HbaDoorkeeper implements Doorkeeper {
       if (before !== undefined) this.#options.changed?.();
       if (this.#known.isNewer) log.warn('pg_hba.conf has been changed and not loaded yet: SELECT pg_reload_conf();');
     } catch (error) {
-      // As PostgreSQL does, which goes on with the rules that it has.
+      // If the reloaded file has an error, keep the previous rules, as PostgreSQL does.
       if (!(error instanceof BrokenRules) || this.#known === undefined) throw error;
       this.#known = { ...this.#known, loaded };
       log.error(`${error.message}: ${error.detail ?? ''}. The previous rules remain in effect`);
@@ -146,14 +149,17 @@ export class HbaDoorkeeper implements Doorkeeper {
   }
 }
 
-/** The name that an address has, if the name has that address as well: anybody can give his own address any name. */
+/**
+ * Returns the host name of an address, if a forward lookup of that name confirms it. The reverse lookup alone proves
+ * nothing, because the owner of an address can give it any name.
+ */
 async function hostNameOf(address: string): Promise<string | undefined> {
   try {
     const { hostname } = await lookupService(address, 0);
     const found = await lookup(hostname, { all: true });
     return found.some((one) => one.address === address) ? hostname : undefined;
   } catch {
-    // Without a name, rules for names don't apply to it.
+    // A failed lookup only means that rules with host names do not match this address.
     return undefined;
   }
 }

@@ -6,34 +6,36 @@ import type { Applicant, HbaRule, Origin } from './rules.ts';
 /** Where clients may come from: some known addresses, or anywhere. */
 export type Reach = readonly Origin[] | 'anywhere';
 
-/** A line of pg_hba.conf for clients that the proxy can't live up to for some roles. */
+/** A line of pg_hba.conf that the proxy cannot enforce for some roles. */
 export interface Finding {
   /**
-   * less: PostgreSQL asks for less than the line does; unjudgeable: nothing that passes through a proxy would do;
-   * no-way: PostgreSQL does not take the proxy's connection for them.
+   * The reason why clients that match the line are refused.
+   * - `less`: PostgreSQL requires weaker authentication from the proxy's connection than the line does.
+   * - `unjudgeable`: the line's authentication method does not work through a proxy.
+   * - `no-way`: PostgreSQL refuses the connection that the proxy opens for these clients.
    */
   readonly problem: 'less' | 'unjudgeable' | 'no-way';
   readonly own: HbaRule;
-  /** The line that PostgreSQL applies instead. */
+  /** The line that PostgreSQL applies to the proxy's connection, instead of the client's line `own`. */
   readonly applied: HbaRule | undefined;
   readonly users: readonly string[];
-  /** It is of no use to anybody but, perhaps, the proxy's own role. */
+  /** Whether the line fails for every role that it matches, not counting the proxy's own role. */
   readonly isForAll: boolean;
 }
 
 export interface Examined {
   readonly rules: readonly HbaRule[];
-  /** All that may connect, and one that stands for those who will be made. */
+  /** Every login role with every listed database, including a placeholder for roles that are created later. */
   readonly applicants: readonly Applicant[];
   readonly proxy: Origin;
   readonly reach: Reach;
-  /** The proxy offers TLS. */
+  /** Whether the proxy offers TLS to clients. */
   readonly offersTls: boolean;
   /** The role of the proxy's own connections, which often has a line of its own. */
   readonly ownRole: string;
 }
 
-/** What the rules mean to the clients of a proxy, before any has come. */
+/** Finds the rules that would fail for clients of the proxy, without waiting for such a client to connect. */
 export function examineRules(examined: Examined): Finding[] {
   const { rules, applicants, ownRole } = examined;
   return rules.flatMap((own) => {
@@ -47,7 +49,7 @@ export function examineRules(examined: Examined): Finding[] {
 
 type Judged = { readonly applicant: Applicant } & ReturnType<typeof problemOf>;
 
-/** One finding for each line that is applied. */
+/** Merges the roles that have the same problem and the same applied line into one finding. */
 function group(judged: readonly Judged[]): Omit<Finding, 'own' | 'isForAll'>[] {
   const found = new Map<string, { problem: Finding['problem']; applied: HbaRule | undefined; users: string[] }>();
   for (const { problem, applied, applicant } of judged) {
@@ -71,7 +73,7 @@ function problemOf(
   return { problem: asksEnough(applied, own) ? undefined : 'less', applied };
 }
 
-/** Whether it can be the first rule for a client of the proxy. */
+/** Whether `own` can be the first matching rule for some client of the proxy. */
 function mayApply(own: HbaRule, applicant: Applicant, { rules, reach, offersTls }: Examined): boolean {
   if (own.type === 'local' || own.type === 'hostgssenc' || own.method === 'reject') return false;
   if (own.type === 'hostssl' && !offersTls) return false;

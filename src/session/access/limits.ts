@@ -11,20 +11,20 @@ export const INPUT_TOO_LARGE: PgError = fatal('54000', 'terminating connection b
   hint: 'Send smaller statements or parameters, or use COPY.',
 });
 
-/** Counts connections, of the whole proxy: by their role, and under the name SESSIONS all that have a session. */
+/** The connection counters of the whole proxy: one for each role and client address, and the total, SESSIONS. */
 export interface Places {
   isFull(name: string, limit: number): boolean;
-  /** False where it is full. */
+  /** Increments a counter. Returns false instead if the counter has reached the limit. */
   take(name: string, limit: number): boolean;
   leave(name: string): void;
 }
 
-/** No role has this name. */
+/** The name of the counter of all sessions. It cannot collide with a role's name. */
 export const SESSIONS = '';
 
 const FROM = '\0';
 
-/** The name under which the sessions from an address are counted. No role has it. */
+/** Returns the name of the counter for the socket's remote address. It cannot collide with a role's name. */
 export const placeOfAddress = ({ remoteAddress = '[local]' }: Socket): string =>
   FROM + remoteAddress.replace(/^::ffff:/, '');
 
@@ -40,7 +40,7 @@ export class CountedPlaces implements Places {
     return this.#open.get(SESSIONS) ?? 0;
   }
 
-  /** Those with the most sessions come first. */
+  /** The number of sessions from each client address, in descending order. */
   get addresses(): [address: string, sessions: number][] {
     const counted = [...this.#open].filter(([name]) => name.startsWith(FROM)).sort((a, b) => b[1] - a[1]);
     return counted.map(([name, sessions]) => [name.slice(FROM.length), sessions]);
@@ -69,8 +69,8 @@ export class CountedPlaces implements Places {
 }
 
 /**
- * Counts the socket for its role until it closes, or answers why the role may not have it. Only clients that have
- * logged in count, or anybody could use up a role's share.
+ * Counts the socket against its role's limit until it closes, or returns an error if the limit is reached. Call this
+ * only after authentication, or any client could use up another role's connections.
  */
 export function enterAs(places: Places, user: string, socket: Socket, limit = Infinity): PgError | undefined {
   if (!places.take(user, limit))

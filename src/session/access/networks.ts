@@ -4,8 +4,8 @@ import type { Network } from './addresses.ts';
 import type { ServerRules } from './server-rules.ts';
 
 /**
- * The server's own addresses, for `samehost` and `samenet`. One on another machine tells only the address at which it
- * was reached.
+ * Returns the PostgreSQL server's own addresses, for `samehost` and `samenet`. If the server runs on another machine,
+ * only the address to which the proxy has connected is known.
  */
 export function networksOf({ proxyAddress, serverAddress }: ServerRules): readonly Network[] {
   const own = Object.values(networkInterfaces()).flatMap((found) => found ?? []);

@@ -10,7 +10,7 @@ export type OwnVerdict =
   | { readonly type: 'allowed'; readonly maxConnections: number | undefined }
   | { readonly type: 'refused'; readonly error: PgError };
 
-/** Judges a client by the setting `access`. These rules only keep clients out: pg_hba.conf judges those that pass. */
+/** Checks a client against the `access` setting. A client that is allowed here must still pass pg_hba.conf. */
 export function judgeByOwnRules(rules: readonly AccessRule[] | undefined, caller: Caller): OwnVerdict {
   if (rules === undefined) return { type: 'allowed', maxConnections: undefined };
   const address = plainAddress(caller.address ?? '[local]');
@@ -28,7 +28,7 @@ export function judgeByOwnRules(rules: readonly AccessRule[] | undefined, caller
 function matches({ addresses, users, databases }: AccessRule, caller: Caller, address: string): boolean {
   if (addresses?.some((network) => parseNetwork(network)?.contains(address)) === false) return false;
   if (users !== undefined && !isChosen(caller.user, users)) return false;
-  // Physical replication reads all databases, whichever one its client names.
+  // A rule that lists databases never matches physical replication, which reads all databases.
   return databases === undefined || (!caller.physical && isChosen(caller.database, databases));
 }
 

@@ -1,11 +1,9 @@
 import { isWithin } from './addresses.ts';
 import type { Network } from './addresses.ts';
 
-/**
- * One line of pg_hba.conf, as the view pg_hba_file_rules has it: files that it includes are read, and quotes are gone.
- */
+/** One line of pg_hba.conf as pg_hba_file_rules shows it, with included files expanded and quotes removed. */
 export interface HbaRule {
-  /** Without its folder. */
+  /** The file's name, without its directory. */
   readonly file: string;
   readonly line: number;
   readonly type: 'local' | 'host' | 'hostssl' | 'hostnossl' | 'hostgssenc' | 'hostnogssenc';
@@ -13,7 +11,7 @@ export interface HbaRule {
   readonly users: readonly string[];
   /** An address, `all`, `samehost`, `samenet` or a host name; null for `local`. */
   readonly address: string | null;
-  /** Null where the address is none. */
+  /** Null unless `address` is an IP address. */
   readonly netmask: string | null;
   readonly method: string;
   readonly options: readonly string[];
@@ -21,29 +19,29 @@ export interface HbaRule {
 
 /** Where a connection comes from, as its server sees it. */
 export interface Origin {
-  /** Undefined for a Unix-domain socket. */
+  /** The source IP address, or undefined for a Unix-domain socket. */
   readonly address: string | undefined;
   readonly encrypted: boolean;
-  /** The name that the address has, and that leads back to it. */
+  /** The host name of `address`, confirmed by a forward lookup. */
   readonly hostName?: string | undefined;
   /** The server's own addresses. */
   readonly networks: readonly Network[];
 }
 
-/** For whom it is, with what only the server can tell of them. */
+/** The role and database that a client requests, with the facts from the server that matching a rule needs. */
 export interface Applicant {
   readonly user: string;
   readonly database: string;
-  /** A walsender without a database (replication=true). */
+  /** Whether this is a physical replication connection (replication=true), which has no database. */
   readonly physical: boolean;
-  /** The role and all that it is a member of; empty where there is no such role. */
+  /** The role itself and every role of which it is a member. Empty if the role does not exist. */
   readonly roles: ReadonlySet<string>;
-  /** The entries of pg_hba.conf that are regular expressions and match. */
+  /** The regular expressions in pg_hba.conf that match the database's name. */
   readonly databasePatterns: ReadonlySet<string>;
   readonly userPatterns: ReadonlySet<string>;
 }
 
-/** The rule that PostgreSQL applies: the first that fits (check_hba in its hba.c). */
+/** Returns the first matching rule, which is the one that PostgreSQL applies (check_hba in hba.c). */
 export function firstRule(rules: readonly HbaRule[], applicant: Applicant, origin: Origin): HbaRule | undefined {
   return rules.find((rule) => fitsOrigin(rule, origin) && fitsApplicant(rule, applicant));
 }
@@ -77,7 +75,7 @@ function fitsUser(entry: string, { user, roles, userPatterns }: Applicant): bool
 function fitsOrigin(rule: HbaRule, origin: Origin): boolean {
   if (rule.type === 'local' || origin.address === undefined)
     return rule.type === 'local' && origin.address === undefined;
-  // GSSAPI encryption is declined.
+  // The proxy declines GSSAPI encryption, so such a line never matches.
   if (rule.type === 'hostgssenc') return false;
   if (rule.type === (origin.encrypted ? 'hostnossl' : 'hostssl')) return false;
   return fitsAddress(rule, origin.address, origin);
@@ -101,6 +99,6 @@ function fitsAddress({ address, netmask }: HbaRule, from: string, { hostName, ne
 const fitsName = (pattern: string, name: string): boolean =>
   pattern.startsWith('.') ? name.endsWith(pattern) : name === pattern;
 
-/** Whether a rule names hosts, so that a client's name must be looked up. */
+/** Whether a rule has a host name, so that matching it needs a DNS lookup of the client's address. */
 export const namesHosts = ({ address, netmask }: HbaRule): boolean =>
   address !== null && netmask === null && !['all', 'samehost', 'samenet'].includes(address);

@@ -4,35 +4,38 @@ import { PgError } from '../../runtime/errors.ts';
 import { readBoolean } from '../../sql/transactions.ts';
 import type { Applicant, HbaRule } from './rules.ts';
 
-/** A connection of the proxy's own, as a superuser. */
+/** A superuser connection from the proxy to PostgreSQL. */
 export interface Queries {
-  /** As server_version_num. */
+  /** The value of server_version_num. */
   readonly serverVersion: number;
   query(sql: string): Promise<(string | null)[][]>;
   execute(statement: NamedStatement, values: readonly string[]): Promise<(string | null)[][]>;
 }
 
-/** What pg_hba.conf says, and how PostgreSQL sees the proxy that asked. */
+/** The rules of pg_hba.conf, and the addresses of the connection through which the proxy has read them. */
 export interface ServerRules {
   readonly rules: readonly HbaRule[];
-  /** Null for a Unix-domain socket. */
+  /** The proxy's address as PostgreSQL sees it, or null for a Unix-domain socket. */
   readonly proxyAddress: string | null;
   readonly serverAddress: string | null;
-  /** The file has been changed since PostgreSQL read it. */
+  /** Whether pg_hba.conf has been modified since PostgreSQL loaded it. */
   readonly isNewer: boolean;
 }
 
-/** Entries may be regular expressions from 16 on. */
+/** PostgreSQL 16 and later allow regular expressions for databases and users in pg_hba.conf. */
 const PATTERNS_SINCE = 160_000;
 
-/** Which state of pg_hba.conf PostgreSQL goes by: another value after each reload and restart. */
+/** Identifies the loaded version of pg_hba.conf. The value changes with each reload and restart. */
 const LOADED = `pg_catalog.pg_conf_load_time()::pg_catalog.text`;
 
 const FILE = `pg_catalog.current_setting('hba_file')`;
 
 /**
- * Fails where the file has errors: PostgreSQL goes on with what it had read before, which nobody can ask it for. A
- * `hostssl` line of a server without TLS has an error as well, and counts all the same: here its clients may have TLS.
+ * Reads pg_hba_file_rules. Throws `BrokenRules` if a line cannot be parsed: PostgreSQL then keeps its previous rules,
+ * which no query can show.
+ *
+ * The view also reports an error for a `hostssl` line if the server has no TLS. Such a line is kept, because clients
+ * may use TLS with the proxy.
  */
 export async function readRules(connection: Queries): Promise<ServerRules> {
   const file = connection.serverVersion >= PATTERNS_SINCE ? 'file_name' : FILE;
@@ -55,7 +58,7 @@ export async function readRules(connection: Queries): Promise<ServerRules> {
   return { rules, proxyAddress, serverAddress, isNewer: isNewer === 't' };
 }
 
-/** pg_hba.conf can't be read by PostgreSQL, which would not start with it either. */
+/** The error for a pg_hba.conf that PostgreSQL cannot parse, and with which it would refuse to start. */
 export class BrokenRules extends PgError {
   constructor(where: string) {
     super('F0000', 'could not check client access because pg_hba.conf has an error', {
@@ -69,16 +72,19 @@ export class BrokenRules extends PgError {
 export interface Facts {
   readonly loaded: string;
   readonly applicant: Applicant;
-  /** Whether ALTER ROLE or ALTER DATABASE have made its transactions read-only, unless it says otherwise. */
+  /** Whether ALTER ROLE or ALTER DATABASE has turned default_transaction_read_only on for this client. */
   readonly readOnly: boolean;
-  /** Likewise, SERIALIZABLE. */
+  /** Whether ALTER ROLE or ALTER DATABASE has set default_transaction_isolation to SERIALIZABLE for this client. */
   readonly serializable: boolean;
 }
 
 const [USER, DATABASE] = ['$1::pg_catalog.text', '$2::pg_catalog.text'];
 const ROLE = `SELECT oid FROM pg_catalog.pg_authid WHERE rolname = ${USER}::pg_catalog.name`;
 
-/** The most particular setting counts, as in PostgreSQL (process_settings in postinit.c). */
+/**
+ * Returns a subquery for the value that ALTER ROLE or ALTER DATABASE gives a setting. The most specific entry wins, as
+ * in PostgreSQL (process_settings in postinit.c).
+ */
 const settingOf = (name: string): string =>
   `(SELECT pg_catalog.split_part(setting, '=', 2)
     FROM pg_catalog.pg_db_role_setting s, pg_catalog.unnest(s.setconfig) setting
@@ -87,12 +93,15 @@ const settingOf = (name: string): string =>
       AND pg_catalog.starts_with(setting, '${name}=')
     ORDER BY s.setrole = 0, s.setdatabase = 0 LIMIT 1)`;
 
-/** The patterns of a JSON array that match a name. PostgreSQL's regular expressions differ from JavaScript's. */
+/**
+ * Returns a subquery for those patterns in a JSON array that match a name. The server must do the matching, because
+ * PostgreSQL's regular expressions differ from JavaScript's.
+ */
 const matching = (patterns: string, name: string): string =>
   `(SELECT pg_catalog.json_agg(p) FROM pg_catalog.json_array_elements_text(${patterns}::pg_catalog.json) p
     WHERE ${name} COLLATE "C" ~ pg_catalog.substr(p, 2))`;
 
-/** It runs for every new client, and its planning takes several times as long as its execution. */
+/** This query is prepared, because it runs for every new client and takes several times longer to plan than to run. */
 const FACTS: NamedStatement = {
   name: 'pgmm_client_facts',
   text: `
@@ -104,7 +113,7 @@ const FACTS: NamedStatement = {
       ${settingOf('default_transaction_read_only')}, ${settingOf('default_transaction_isolation')}`,
 };
 
-/** Everything of one client that only PostgreSQL knows, in one question. */
+/** Reads a client's role memberships, matching patterns and transaction defaults in one query. */
 export async function readFacts(
   connection: Queries,
   { user, database, physical }: Pick<Applicant, 'user' | 'database' | 'physical'>,

@@ -5,23 +5,24 @@ import { firstRule } from './rules.ts';
 import type { Applicant, HbaRule, Origin } from './rules.ts';
 
 export type Verdict =
-  /** PostgreSQL may let the client in once it has shown this. */
+  /** An admitted client must still authenticate to PostgreSQL, with `proof` or a stronger method. */
   { readonly type: 'admitted'; readonly proof: Proof } | { readonly type: 'refused'; readonly error: PgError };
 
-/** What becomes of clients for which pg_hba.conf has no entry; see `session.unlisted_clients`. */
+/** How to treat clients that match no line of pg_hba.conf; see `session.unlisted_clients`. */
 export type Unlisted = 'refuse' | 'password';
 
 export interface Parties {
   readonly applicant: Applicant;
-  /** Where the client comes from, as PostgreSQL would see it without a proxy between. */
+  /** The client's origin, as PostgreSQL would see it on a direct connection. */
   readonly client: Origin;
-  /** Where the proxy's connection for it comes from. */
+  /** The origin of the connection that the proxy opens for this client. */
   readonly proxy: Origin;
 }
 
 /**
- * The client's own rule counts, and PostgreSQL applies the one for the proxy's connection. So the session may begin
- * only where that one asks for no less.
+ * Checks a client against pg_hba.conf. The rule that matches the client is the one to enforce, but PostgreSQL applies
+ * the rule that matches the proxy's connection. So the client is admitted only if the proxy's rule is at least as
+ * strict as its own.
  */
 export function judgeClient(rules: readonly HbaRule[], parties: Parties, unlisted: Unlisted): Verdict {
   const { applicant, client, proxy } = parties;
@@ -44,7 +45,7 @@ function invalidAuthorization(message: string, more: { detail?: string; hint?: s
   return new PgError('28000', message, { severity: 'FATAL', ...more });
 }
 
-/** In PostgreSQL's words (ClientAuthentication in its auth.c). */
+/** Builds the error that PostgreSQL itself would send to a rejected client (ClientAuthentication in auth.c). */
 function rejection(applicant: Applicant, { address, encrypted }: Origin, explicit: boolean): PgError {
   const { user, database, physical } = applicant;
   const who = [`host "${address ?? '[local]'}"`, `user "${user}"`, ...(physical ? [] : [`database "${database}"`])];
