@@ -3,7 +3,8 @@ import { Backend, lengthAt } from '../../wire/codes.ts';
 import { Outbox } from '../outbox.ts';
 
 /**
- * Messages that are no part of a statement's rows, nor its end; `t` and `n` describe parameters and the lack of rows.
+ * The message types that can precede a statement's first row or its completion. `t` is ParameterDescription, and `n` is
+ * NoData.
  */
 const PRELUDE: ReadonlySet<number> = new Set([
   ...[Backend.parseComplete, Backend.bindComplete, Backend.closeComplete, Backend.rowDescription, ...Buffer.from('tn')],
@@ -11,19 +12,19 @@ const PRELUDE: ReadonlySet<number> = new Set([
 ]);
 
 /**
- * What goes to the client. The answer to a statement that may have to be run again is held back as a whole: the client
- * has then seen nothing of an attempt that came to nothing.
+ * The output to the client. It can buffer the whole reply to a statement that may be retried, so that the client sees
+ * nothing of a failed attempt.
  */
 export class ClientOutbox extends Outbox {
   #held: Buffer[] | undefined;
-  /** How much more is held. */
+  /** The number of bytes that can still be buffered. */
   #room = 0;
-  /** True once an answer has been too long to be held. */
+  /** True once a reply has been too long to buffer. */
   hasOverflowed = false;
-  /** Told of each notice that the server sends. */
+  /** Called for each notice that the server sends. */
   onNotice: (() => void) | undefined;
 
-  /** From now on, up to `limit` bytes; with more than that all of it goes on. Between whole messages only. */
+  /** Starts to buffer the output. Beyond `limit` bytes, everything is released. Call only between whole messages. */
   hold(limit: number): void {
     this.#held = [];
     this.#room = limit;
@@ -35,13 +36,13 @@ export class ClientOutbox extends Outbox {
       return;
     }
     this.#room -= end - start;
-    // A copy: what came from the server is read over.
+    // Copy the bytes, because the next read from the server overwrites them.
     this.#held.push(Buffer.from(bytes.subarray(start, end)));
     this.hasOverflowed ||= this.#room < 0;
     if (this.#room < 0) this.release();
   }
 
-  /** Lets what is held go on, and holds no more. */
+  /** Sends the buffered reply, and stops buffering. */
   release(): void {
     const held = this.#held;
     if (held === undefined) return;
@@ -50,8 +51,8 @@ export class ClientOutbox extends Outbox {
   }
 
   /**
-   * Drops what is held, except what the server reported of the session rather than in answer to the statement; then
-   * holds no more.
+   * Drops the buffered reply, and stops buffering. ParameterStatus messages and notifications are still sent, because
+   * they concern the session rather than the statement.
    */
   discard(): void {
     const kept = this.#messages().filter(([type]) => type === Backend.parameterStatus || type === Backend.notification);
@@ -59,13 +60,13 @@ export class ClientOutbox extends Outbox {
     this.push(...kept);
   }
 
-  /** Takes the notices out of what is held that stand before its first row or end; those that are `wanted` go on. */
+  /** Removes the buffered notices that precede the first row or the completion, and sends those that are `wanted`. */
   releaseNotices(wanted: (notice: Buffer) => boolean): void {
     if (this.#held === undefined) return;
     const bytes = Buffer.concat(this.#held);
     const kept: Buffer[] = [];
     let at = 0;
-    // The last message may not have come whole.
+    // The last message may be incomplete.
     while (at + 5 <= bytes.length && PRELUDE.has(bytes[at]) && at + lengthAt(bytes, at + 1) < bytes.length) {
       const message = bytes.subarray(at, at + 1 + lengthAt(bytes, at + 1));
       if (message[0] !== Backend.notice) kept.push(message);
@@ -75,7 +76,7 @@ export class ClientOutbox extends Outbox {
     this.#held = [...kept, bytes.subarray(at)];
   }
 
-  /** SQLSTATE of the error in what is held, and whether the server reports a setting that has changed. */
+  /** The SQLSTATE of the buffered reply's error, if any, and whether the reply contains a ParameterStatus. */
   get heldAnswer(): { readonly sqlstate: string | undefined; readonly reports: boolean } {
     const messages = this.#messages();
     const error = messages.find(([type]) => type === Backend.error);

@@ -8,21 +8,22 @@ import { socketPath } from '../backend/connect.ts';
 export interface ClientAddress {
   readonly host: string;
   readonly port: number;
-  /** Where there is a Unix-domain socket as well. */
+  /** The directory for an additional Unix-domain socket. */
   readonly socketDirectory?: string | undefined;
 }
 
 /**
- * Bytes of `sun_path` on the systems where it is shortest, less the zero. Node.js would cut a longer path in silence.
+ * The longest socket path, in bytes: the smallest `sun_path` of any system, minus the terminating zero. Node.js would
+ * silently truncate a longer path.
  */
 const LONGEST_PATH = 103;
 
-/** Milliseconds. No connection is likely to arrive unnoticed during so short a turn of the event loop. */
+/** An event-loop iteration shorter than this, in milliseconds, is unlikely to have missed a new connection. */
 const SHORT_TURN = 0.2;
 /** Milliseconds after which the port closes even though clients keep connecting. */
 const CLOSE_LIMIT = 500;
 
-/** Where clients connect. Nothing is read of a socket before whoever accepts it asks for that. */
+/** The sockets on which the proxy listens for clients. Accepted connections stay paused until their receiver reads. */
 export class ClientPort {
   readonly #accept: (socket: Socket) => void;
   readonly #servers: Server[] = [];
@@ -32,7 +33,7 @@ export class ClientPort {
     this.#accept = accept;
   }
 
-  /** Resolves to the port. */
+  /** Starts to listen, and resolves to the TCP port number. */
   async open({ host, port, socketDirectory }: ClientAddress): Promise<number> {
     const address = (await this.#listen({ host, port })).address();
     const opened = typeof address === 'object' && address !== null ? address.port : 0;
@@ -40,7 +41,10 @@ export class ClientPort {
     return opened;
   }
 
-  /** For every user, as PostgreSQL's: the directory's permissions and pg_hba.conf say who may connect. */
+  /**
+   * Opens the Unix-domain socket. Like PostgreSQL's, it is accessible to all users: the directory's permissions and
+   * pg_hba.conf decide who may connect.
+   */
   async #openSocket(path: string): Promise<void> {
     try {
       if (Buffer.byteLength(path) > LONGEST_PATH) throw new Error(`it is longer than ${LONGEST_PATH} bytes`);
@@ -65,8 +69,8 @@ export class ClientPort {
   }
 
   /**
-   * Connections that were accepted stay open. The kernel resets those that are still in its queue, and libpq does not
-   * try its next host after a reset. So the port closes just after the event loop has found that queue empty.
+   * Stops listening. Accepted connections stay open, but the kernel resets those still in the accept queue, and libpq
+   * does not try its next host after a reset. So the port closes just after the event loop has found that queue empty.
    */
   async close(): Promise<void> {
     const limit = performance.now() + CLOSE_LIMIT;
@@ -80,7 +84,7 @@ export class ClientPort {
   }
 }
 
-/** Whether it is the socket of a process that was killed. */
+/** Whether the path is a socket on which no process listens, such as a killed process leaves behind. */
 async function isLeftOver(path: string): Promise<boolean> {
   if (lstatSync(path, { throwIfNoEntry: false })?.isSocket() !== true) return false;
   const socket = connect(path);

@@ -7,30 +7,30 @@ export const ALPN = 'postgresql';
 export interface ListenerTls {
   readonly cert: string | Buffer;
   readonly key: string | Buffer;
-  /** With authorities, clients are asked for a certificate. They may come without one. */
+  /** The trusted certificate authorities. If set, the handshake requests an optional client certificate. */
   readonly ca?: string | Buffer;
 }
 
-/** The proxy's end of TLS with clients. */
+/** Terminates the TLS connections of clients. */
 export class ClientTls {
   readonly #options: SecureContextOptions;
   readonly #context: SecureContext;
 
-  /** Throws where the certificate or its key can't be used. */
+  /** Throws if the certificate or its key is unusable. */
   constructor(tls: ListenerTls) {
     this.#options = { ...tls, minVersion: 'TLSv1.2' };
     this.#context = createSecureContext(this.#options);
   }
 
-  /** Calls `done` after the handshake. A client whose handshake fails is told so by TLS, and dropped. */
+  /** Calls `done` after the handshake. If the handshake fails, the client gets a TLS alert and is disconnected. */
   accept(socket: Socket, done: (secured: TLSSocket) => void): void {
     if (this.#options.ca === undefined) {
       const secured = new TLSSocket(socket, { isServer: true, secureContext: this.#context, ALPNProtocols: [ALPN] });
       secured.on('error', () => secured.destroy()).once('secure', () => done(secured));
       return;
     }
-    // Only a tls.Server says whether a certificate is valid. With one for each client no TLS session is resumed, so
-    // every connection shows its certificate, as it must to PostgreSQL.
+    // Only a tls.Server reports whether a client certificate is valid. A separate server for each client prevents TLS
+    // session resumption, so every connection presents its certificate, as PostgreSQL also requires.
     createServer({ ...this.#options, requestCert: true, rejectUnauthorized: false, ALPNProtocols: [ALPN] })
       .once('secureConnection', (secured) => done(secured.on('error', () => secured.destroy())))
       .once('tlsClientError', () => socket.destroy())
@@ -38,7 +38,7 @@ export class ClientTls {
   }
 }
 
-/** Throws where the certificate or its key can't be used. Without either, no TLS is offered. */
+/** Returns undefined if TLS is not configured. Throws if the certificate or its key is unusable. */
 export function secureContext(tls: ListenerTls | undefined): ClientTls | undefined {
   return tls === undefined ? undefined : new ClientTls(tls);
 }

@@ -1,28 +1,29 @@
 import { performance } from 'node:perf_hooks';
 
 export interface Reader {
-  /** Nothing is read until `release`. */
+  /** Stops reading input until `release` is called. */
   hold(): void;
   release(): void;
 }
 
-/** With no more readers than this one go can't take long, whatever they are sent. */
+/** Up to this number of readers, an event-loop iteration cannot take too long, so input is not throttled. */
 const FEW = 64;
-/** Milliseconds after which a timer fires, unless a go is not over. */
+/** The period, in milliseconds, of the timer that shows that the event loop still reaches its timers. */
 const INTERVAL = 50;
-/** Milliseconds that a go may take. */
+/** The time, in milliseconds, that one event-loop iteration may take before all readers are paused. */
 const LIMIT = 100;
-/** Readers that are released in one go. */
+/** The number of paused readers that resume in each event-loop iteration. */
 const AT_ONCE = 32;
 
 /**
- * Node.js hands over what has arrived on all sockets before it looks at its timers and at sockets again. When a
- * thousand clients write at once that takes seconds, in which other nodes hear nothing and take this one for dead. So
- * when a go takes too long nothing more is read, and then from some sessions at a time.
+ * Throttles the sessions' input to keep the event loop responsive. Node.js handles the input of all ready sockets
+ * before it runs timers or polls again. When a thousand clients write at once, that takes seconds, during which the
+ * peers receive nothing and consider this node dead. So if an iteration takes too long, all sessions are paused, and
+ * then resumed a few at a time.
  */
 export class InputRounds {
   readonly #readers = new Set<Reader>();
-  /** The first ones have waited the longest. */
+  /** The paused readers, longest waiting first. */
   readonly #held = new Set<Reader>();
   readonly #now: () => number;
   #timer: NodeJS.Timeout | undefined;
@@ -47,7 +48,7 @@ export class InputRounds {
     this.#timer = undefined;
   }
 
-  /** To be called after each piece of work. */
+  /** Called after each step of a session. Pauses all readers if this event-loop iteration has taken too long. */
   worked(): void {
     if (this.#timer === undefined || this.#now() - this.#began < LIMIT) return;
     this.#began = this.#now();

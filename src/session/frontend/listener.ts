@@ -16,20 +16,20 @@ export interface Listener {
   /** Resolves to the port once clients can connect. */
   start(): Promise<number>;
   /**
-   * Takes no new clients; each session ends when its transaction does, with 57P01. What is left after `drain`
-   * milliseconds is cut off.
+   * Refuses new clients, and terminates each session with 57P01 when its transaction ends. Connections that remain
+   * after `drain` milliseconds are closed.
    */
   stop(drain: number): Promise<void>;
-  /** Ends each present session with this error as soon as it has no transaction open, however long that takes. */
+  /** Terminates each existing session with this error once it has no open transaction, without a time limit. */
   drain(error: PgError): void;
-  /** Gives clients that connect from now on another certificate, or offers them no TLS. */
+  /** Replaces the certificate for new connections. Undefined turns TLS off for them. */
   renewTls(tls: ListenerTls | undefined): void;
   readonly sessions: number;
   readonly addresses: CountedPlaces['addresses'];
   readonly traffic: Readonly<Traffic>;
 }
 
-/** With the sessions in this process. */
+/** Creates a listener whose sessions run in this process, without workers. */
 export function createListener(options: ListenerOptions): Listener {
   const places = new CountedPlaces(options.metrics?.sessions);
   const reception = new Reception({ ...options, places, count: options.metrics?.count ?? ((): void => undefined) });

@@ -6,11 +6,11 @@ import { ALPN, type ClientTls } from './client-tls.ts';
 import { fatal } from './startup.ts';
 import { refuseClient } from './refuse-client.ts';
 
-/** A client that has said what it wants: its socket, under TLS by then if it asked for it, paused. */
+/** A client that has sent its StartupMessage or CancelRequest. The socket is paused, and uses TLS if negotiated. */
 export interface Startup {
   readonly socket: Socket;
   readonly packet: Extract<StartupPacket, { type: 'startup' | 'cancel' }>;
-  /** What it sent behind it. */
+  /** The bytes that the client has sent after the packet. */
   readonly rest: Buffer;
 }
 
@@ -19,12 +19,13 @@ interface Settings {
   readonly timeout: number;
 }
 
-/** A TLS ClientHello in place of a startup packet: PostgreSQL 17's sslnegotiation=direct. */
+/** The first byte of a TLS ClientHello, which opens a connection with PostgreSQL 17's sslnegotiation=direct. */
 const TLS_HANDSHAKE = 0x16;
 
 /**
- * Reads from a new connection up to its StartupMessage or CancelRequest ("Start-up", "SSL Session Encryption"). TLS
- * ends here; GSSAPI encryption is declined. A client that is not done in time is dropped.
+ * Reads a new connection up to its StartupMessage or CancelRequest ("Start-up" and "SSL Session Encryption" in
+ * PostgreSQL's manual). Negotiates TLS, and declines GSSAPI encryption. A client that exceeds the timeout is
+ * disconnected.
  */
 export function receiveStartup(socket: Socket, settings: Settings, done: (startup: Startup) => void): void {
   const timer = setTimeout(() => socket.destroy(), settings.timeout);
@@ -60,7 +61,7 @@ class Negotiation {
     socket.resume();
   }
 
-  /** Deals with what has been received; answers what is left of it, or undefined when somebody else reads on. */
+  /** Handles the next packet. Returns the unconsumed bytes, or undefined if reading from this socket has stopped. */
   #take(socket: Socket, received: Buffer, stop: () => void): Buffer | undefined {
     if (!this.#encrypted && received[0] === TLS_HANDSHAKE) {
       stop();
@@ -99,7 +100,7 @@ class Negotiation {
       return rest;
     }
     stop();
-    // Bytes sent before the handshake may come from somebody between (CVE-2021-23214).
+    // Bytes sent before the handshake may have been injected by a man in the middle (CVE-2021-23214).
     if (rest.length > 0) {
       refuseClient(socket, errorResponse(fatal('08P01', 'received unencrypted data after SSL request')));
       return undefined;
@@ -122,7 +123,7 @@ class Negotiation {
   #upgrade(socket: Socket, secure: ClientTls, direct: boolean): void {
     this.#encrypted = true;
     secure.accept(socket, (secured) => {
-      // Without ALPN a direct connection may be another protocol's client that was led here (CVE of the ALPACA kind).
+      // Without ALPN, a direct TLS connection may be a redirected client of another protocol (the ALPACA attack).
       if (direct && secured.alpnProtocol !== ALPN) secured.destroy();
       else this.read(secured);
     });

@@ -1,22 +1,23 @@
 import type { ClientOutbox } from './client-outbox.ts';
 
-/** Milliseconds for which a notice waits for the outcome, where conflicts are retried. */
+/** The time, in milliseconds, for which a statement's first notice stays buffered if conflicts are retried. */
 const PATIENCE = 1000;
 
 /**
- * The notices of a statement whose answer is held back, as it may be run again. Those of a long one tell how far it is,
- * and are of no use at its end: so they go ahead. What an earlier attempt has said at the same place is not said again.
+ * Sends a statement's notices early, while the rest of its reply is buffered for a possible retry. The notices of a
+ * long statement report its progress, and would be useless at its end. A retry omits each notice that an earlier
+ * attempt has sent at the same position.
  */
 export class ProgressNotices {
   readonly #client: ClientOutbox;
   readonly #wake: () => void;
   readonly #told: Buffer[] = [];
-  /** How many the present attempt has had. */
+  /** The number of notices of the current attempt that have been sent or omitted. */
   #count = 0;
   #delay: number;
   #timer: NodeJS.Timeout | undefined;
 
-  /** `retries`: without them a second attempt is too rare for any notice to wait. */
+  /** If `retries` is false, a second attempt is so rare that notices are sent without delay. */
   constructor(client: ClientOutbox, retries: boolean, wake: () => void) {
     this.#client = client;
     this.#wake = wake;
@@ -41,7 +42,7 @@ export class ProgressNotices {
     this.#client.onNotice = undefined;
   }
 
-  /** The client is about to get what is held of the last one. */
+  /** Drops the notices that the client already has. Called before the last attempt's buffered reply is sent. */
   dropRepeated(): void {
     if (this.#told.length > 0) this.#release();
   }

@@ -36,15 +36,15 @@ import { refuseClient } from './refuse-client.ts';
 interface ListenerLimits {
   readonly maxConnections: number;
   readonly maxConnectionsPerUser?: number | undefined;
-  /** Bytes of one client that may wait in the proxy. */
+  /** The most bytes of input that the proxy buffers for one client. */
   readonly maxInput?: number | undefined;
   /** Milliseconds in which a client must have sent its StartupMessage. */
   readonly startupTimeout: number;
-  /** Bytes of a passed read that are kept for a second try as a write. */
+  /** The most bytes of a statement, or of its reply, that are kept so that the statement can be run again. */
   readonly retryBytes: number;
-  /** How often a statement that is the whole of an implicit transaction is run again after a conflict. */
+  /** The number of times that a single-statement implicit transaction is retried after a conflict. */
   readonly statementRetries: number;
-  /** Texts of each database of which the parser's judgement is kept. */
+  /** The number of statement texts per database whose classification is cached. */
   readonly statementCache?: number;
 }
 
@@ -58,41 +58,41 @@ const DEFAULT_LIMITS: ListenerLimits = {
 export interface ReceptionOptions {
   readonly server: ServerAddress;
   /**
-   * What the cluster calls a database of this name; undefined where it has none. Rejects with what the client is to be
-   * told.
+   * Finds the cluster's key for a database name, or undefined if the database is not coordinated. Rejects with the
+   * error for the client.
    */
   readonly databases: { find(name: string): Promise<string | undefined> };
   readonly doorkeeper: Pick<Doorkeeper, 'judge'>;
-  /** Why no client is taken now, whoever it is. */
+  /** Returns the error with which all new clients are currently refused, if any. */
   readonly closed?: () => PgError | undefined;
   readonly tls?: ListenerTls | undefined;
   readonly commits: Commits;
   readonly ddl: DdlAnnouncer;
   readonly locks: LockCarrier;
   readonly registry: VictimRegistry;
-  /** Of one database. May answer another object at any time; the same object means the same names. */
+  /** Returns the names by which a database's statements are classified. The object is replaced when they change. */
   readonly safety: (database: string) => SafetyNames;
-  /** May answer with other values at any time: they hold for clients that come then. */
+  /** The limits may change at any time. New values apply to clients that connect afterwards. */
   readonly limits?: Partial<ListenerLimits>;
   readonly keepalive?: KeepaliveSettings;
   readonly log: Logger;
   readonly places: Places;
   readonly count: (event: SessionEvent) => void;
-  /** Where this is one of several that share a port. */
+  /** Set if this process is one of several workers that share the client port. */
   readonly worker?: WorkerHooks;
 }
 
 interface WorkerHooks {
   readonly beforeStep: () => void;
-  /** Of the session that has this backend. */
+  /** Called after each step of a session, with the process ID of its backend. */
   readonly afterStep: (pid: number) => void;
-  /** For a cancel request that is for no session here. Answers whether another worker has dealt with it. */
+  /** Forwards a cancel request that matches no session here. Resolves to true if another worker has handled it. */
   readonly routeCancel: (pid: number, key: Buffer) => Promise<boolean>;
 }
 
 type Defaults = Pick<EngineOptions, 'readOnly' | 'serializable'>;
 
-/** Takes clients from their first byte to their session, and keeps the sessions of one process. */
+/** Handles new connections (TLS, startup packet, access check and limits), and owns the sessions of one process. */
 export class Reception {
   readonly #options: ReceptionOptions;
   #secure: ClientTls | undefined;
@@ -100,9 +100,9 @@ export class Reception {
   readonly traffic: Traffic = { fromClients: 0, fromServer: 0 };
   readonly #sessions = new Set<Session>();
   readonly #rounds = new InputRounds();
-  /** By process id and cancel key of the server's backend. */
+  /** The sessions by their backend's process ID and cancel key. */
   readonly #keys = new Map<string, Session>();
-  /** All that are open, and those of them that have no session. */
+  /** All open client sockets. `#connecting` has those without a session. */
   readonly #sockets = new Set<Socket>();
   readonly #connecting = new Set<Socket>();
   #shutdown: PgError | undefined;
@@ -112,7 +112,7 @@ export class Reception {
     this.#secure = secureContext(options.tls);
   }
 
-  /** Asked for each client, as they may change. */
+  /** The current limits. They are not cached, because a reload may change them. */
   get #limits(): ListenerLimits {
     return { ...DEFAULT_LIMITS, ...this.#options.limits };
   }
@@ -121,12 +121,12 @@ export class Reception {
     this.#secure = secureContext(tls);
   }
 
-  /** Tells clients that have no session yet to connect elsewhere. */
+  /** Refuses all clients that have no session yet with 57P03, so that they try another host. */
   refuseNew(): void {
     this.#shutdown = fatal('57P03', 'the database system is shutting down');
   }
 
-  /** See Listener. */
+  /** Drains the sessions, and closes the connections that remain after `drain` milliseconds; see `Listener.stop`. */
   async stop(drain: number): Promise<void> {
     this.refuseNew();
     const closed = [...this.#sockets].map((socket) => new Promise((resolve) => socket.once('close', resolve)));
@@ -143,17 +143,18 @@ export class Reception {
     for (const session of [...this.#sessions]) session.drain(error);
   }
 
-  /** A client's cancel request. */
+  /** Handles a client's cancel request, and forwards it to PostgreSQL unless the session handles it in the proxy. */
   async cancel(pid: number, key: Buffer): Promise<void> {
     const session = this.#keys.get(keyOf(pid, key));
-    // Past PREPARE TRANSACTION only the coordinator decides; PostgreSQL, too, ignores a cancel that comes too late.
+    // After PREPARE TRANSACTION only the coordinator decides the outcome. PostgreSQL also ignores a late cancel
+    // request.
     if (session?.engine.cancel() === true) return;
     const arrived = session?.engine.cancelling();
     await cancelOnServer(this.#options.server, pid, key);
     arrived?.();
   }
 
-  /** Whether the client was told that none is taken now. */
+  /** Refuses the client if the proxy is closed to clients or full. Returns true if it has done so. */
   #refuse(socket: Socket, hasRoom: (limit: number) => boolean): boolean {
     const closed = this.#shutdown ?? this.#options.closed?.();
     const error = closed ?? (hasRoom(this.#limits.maxConnections) ? undefined : TOO_MANY_CLIENTS);
@@ -202,7 +203,7 @@ export class Reception {
       new Relay({ client: socket, server, authentication, instead, isLogical: !who.physical }).start(rest);
       return;
     }
-    // Maintenance may have begun meanwhile, or other clients may have taken the last places.
+    // Check again: maintenance may have begun meanwhile, or other clients may have used up the connection limit.
     if (this.#refuse(socket, (limit) => places.take(SESSIONS, limit))) {
       server.destroy();
       return;
@@ -217,7 +218,7 @@ export class Reception {
     session.start(startupMessage(packet.version, plan.parameters), rest);
   }
 
-  /** Undefined when it is refused, which the client is told. */
+  /** Decides how to handle a StartupMessage. Returns undefined after sending an error to a refused client. */
   async #plan(
     socket: Socket,
     parameters: ReadonlyMap<string, string>,
@@ -233,7 +234,9 @@ export class Reception {
     return undefined;
   }
 
-  /** Undefined when `access` or pg_hba.conf does not let the client in, which it is told. */
+  /**
+   * Checks the client against `access` and pg_hba.conf. Returns undefined after sending an error to a refused client.
+   */
   async #admit(
     socket: Socket,
     who: Who,
@@ -262,7 +265,7 @@ export class Reception {
     return undefined;
   }
 
-  /** The client is given the reason where PostgreSQL itself has one. */
+  /** Refuses a client because PostgreSQL is unavailable. A FATAL error is passed on, and others become 57P03. */
   #unreachable(socket: Socket, error: unknown): void {
     this.#options.log.warn({ err: error }, 'could not connect to the local PostgreSQL server');
     const isFatal = error instanceof PgError && error.severity === 'FATAL';
@@ -272,14 +275,17 @@ export class Reception {
     );
   }
 
-  /** Undefined when the server can't be reached, which the client is told, or the client has gone away meanwhile. */
+  /**
+   * Connects to PostgreSQL for a client. Returns undefined if the client has disconnected meanwhile, or if the
+   * connection fails, in which case the client gets an error.
+   */
   async #connect(socket: Socket): Promise<Socket | undefined> {
     try {
       const connection = await connectToServer(this.#options.server);
       const { keepalive } = this.#options;
       if (keepalive !== undefined) {
         tuneSocket(connection, keepalive);
-        // Each may keep the other waiting.
+        // Both the client and the server may legitimately stop reading for a long time.
         for (const one of [socket, connection]) waitForSlowReader(one, keepalive);
       }
       if (!socket.destroyed) return connection;
@@ -312,13 +318,13 @@ export class Reception {
       maxInput: this.#limits.maxInput,
       statementRetries: this.#limits.statementRetries,
       onKey: ({ pid, key }) => {
-        // The key may come in one read with the message at which the client was refused.
+        // The session may be closed: BackendKeyData can arrive in the same read as the message that caused a refusal.
         if (!this.#sessions.has(session)) return;
         this.#keys.set(keyOf(pid, key), session);
         registry.add(pid, session.engine);
       },
       onLost: (error) => {
-        // A client that is still sending may see only a reset connection.
+        // Log the reason, because a client that is still sending may see only a connection reset.
         if (error === INPUT_TOO_LARGE)
           log.warn({ address: socket.remoteAddress, database }, 'terminated a session that exceeded session.max_input');
         session.lose(error);

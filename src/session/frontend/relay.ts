@@ -16,17 +16,17 @@ export interface RelayOptions {
   readonly server: Socket;
   readonly authentication: Authentication;
   /**
-   * What the client gets once it has shown who it is, in place of a session; PostgreSQL's own refusal goes before.
-   * Undefined: it gets its session.
+   * The error with which to refuse the client after it has authenticated, or undefined to relay the connection. An
+   * error from PostgreSQL itself takes precedence.
    */
   readonly instead: PgError | undefined;
-  /** A walsender's of one database. */
+  /** Whether the connection is for logical rather than physical replication. */
   readonly isLogical: boolean;
 }
 
 /**
- * Passes a connection on that is none of the cluster's business, such as a walsender's. Until PostgreSQL has let the
- * client in, only what belongs to that passes: nothing may run for somebody who is not let in after all.
+ * Relays a connection that the cluster does not coordinate, such as a replication connection. Only authentication
+ * messages are forwarded until the client is admitted, so that a client that the proxy then refuses can run nothing.
  */
 export class Relay {
   readonly #options: RelayOptions;
@@ -45,7 +45,9 @@ export class Relay {
     });
   }
 
-  /** `rest` is what the client sent behind its StartupMessage, which the server has got. */
+  /**
+   * Starts to relay after the StartupMessage was sent to the server. `rest` is the client's input after that message.
+   */
   start(rest: Buffer): void {
     const { client, server } = this.#options;
     server.on('data', this.#onServer);
@@ -65,10 +67,10 @@ export class Relay {
         if (refusal !== undefined) return void this.#end(errorResponse(refusal));
         server.write(message);
       }
-      // The rest waits until the client is let in, and so does a longer answer than there is any.
+      // Pause until the client is admitted, if it sends another kind of message or an oversized response.
       if (stream.peek() !== undefined || stream.buffered > AUTHENTICATION_BYTES) client.pause();
     } catch {
-      // No message has such a length: not a client of PostgreSQL's.
+      // The message length is invalid, so this is not a PostgreSQL client.
       client.destroy();
     }
   };
@@ -89,7 +91,7 @@ export class Relay {
     }
   };
 
-  /** False when nothing more is to be taken this way. */
+  /** Handles a server message during authentication. Returns false once the client has been admitted or refused. */
   #take(type: number, message: Buffer): boolean {
     const { client, authentication, instead } = this.#options;
     if (type === Backend.authentication) {
@@ -114,7 +116,7 @@ export class Relay {
     return false;
   }
 
-  /** The client is in: whatever comes passes. */
+  /** Pipes the two sockets to each other, after the client has been admitted. */
   #join(): void {
     const { client, server } = this.#options;
     server.off('data', this.#onServer);
@@ -126,7 +128,10 @@ export class Relay {
   }
 }
 
-/** `first` has been read already. The end of `from` follows what is still on its way. */
+/**
+ * Pipes `from` through `filter` into `to`, starting with `first`, the bytes that were already read. When `from` ends,
+ * `to` is closed after the remaining data has been written.
+ */
 function connect(from: Socket, first: Buffer, filter: Transform, to: Socket): void {
   filter.on('error', () => to.destroy());
   filter.on('end', () => to.destroySoon());

@@ -5,45 +5,49 @@ import { readBoolean } from '../../sql/transactions.ts';
 import { cstringEnd } from '../../wire/backend-messages.ts';
 import { takeSetting } from '../../wire/startup-packet.ts';
 
-/** What becomes of a StartupMessage. */
+/** The way in which the proxy handles a StartupMessage. */
 export type StartupPlan =
   | { readonly type: 'refused'; readonly error: PgError }
   /**
-   * Passed through as it is: a walsender connection, or one that gets `instead` once the client has shown who it is.
+   * The message is forwarded unchanged. The client is either a replication client, or is refused with the error
+   * `instead` after it has authenticated.
    */
   | { readonly type: 'relay'; readonly who: Who; readonly instead: PgError | undefined }
   | {
       readonly type: 'session';
       readonly who: Who;
-      /** What the cluster calls the database. */
+      /** The cluster's key for the database. */
       readonly database: string;
-      /** For the server. */
+      /** The startup parameters to send to the server. */
       readonly parameters: ReadonlyMap<string, string>;
-      /** The client's own default_transaction_read_only; undefined where it says nothing. */
+      /** The client's default_transaction_read_only, or undefined if the StartupMessage does not set it. */
       readonly readOnly: boolean | undefined;
-      /** Whether its default_transaction_isolation is SERIALIZABLE, likewise. */
+      /** Whether the client's default_transaction_isolation is SERIALIZABLE, or undefined if it is not set. */
       readonly serializable: boolean | undefined;
     };
 
-/** Whom a connection is for, by the names in PostgreSQL's catalogs. */
+/** The role and database that a client requests, spelled as in PostgreSQL's catalogs. */
 export interface Who {
   readonly user: string;
   readonly database: string;
-  /** A walsender without a database. */
+  /** Whether this is a physical replication connection, which has no database. */
   readonly physical: boolean;
 }
 
 const READ_ONLY = 'default_transaction_read_only';
 const ISOLATION = 'default_transaction_isolation';
-/** Tells the guard that a session goes through the proxy; see catalog/sql/security/write-guard.sql. */
+/** The setting by which the guard recognizes the proxy's sessions; see catalog/sql/security/write-guard.sql. */
 const PROXY = 'multimaster.proxy';
 
 /**
- * Server sessions of a coordinated database run with default_transaction_read_only on: what is passed on as a read
- * can't write, whatever functions and views it hides. The client's own setting is taken out and kept by the session.
- * Parameters named in the packet override `options` (process_startup_options in PostgreSQL), so both places are looked
- * at. `coordinated`: what the cluster calls the database, if it has it. `blocks`: sequences that the session makes are
- * handed out in blocks.
+ * Decides how to handle a StartupMessage, and rewrites its parameters for the server.
+ *
+ * Backends of a coordinated database run with default_transaction_read_only on, so that a statement forwarded as a read
+ * cannot write through a function or view. The client's own value is removed, and the session keeps it. That value can
+ * be in `options` or be a separate parameter, which wins (process_startup_options in PostgreSQL).
+ *
+ * `coordinated` is the cluster's key for the database, if it has one. `blocks` means that the sequences which the
+ * session creates are allocated in blocks.
  */
 export function planStartup(
   parameters: ReadonlyMap<string, string>,
@@ -81,18 +85,18 @@ export function planStartup(
   };
 }
 
-/** The name of the database that a client asks for; the user's where it says none. */
+/** Returns the name of the database that a client requests, which defaults to the user name. */
 export function databaseOf(parameters: ReadonlyMap<string, string>): string {
   const given = parameters.get('database') ?? '';
   return nameOf(given === '' ? (parameters.get('user') ?? '') : given);
 }
 
-/** PostgreSQL's NAMEDATALEN, less the zero at the end. */
+/** PostgreSQL's NAMEDATALEN, minus the terminating zero. */
 const NAME_BYTES = 63;
 
 /**
- * A name as the catalogs have it: the packet's bytes were read as latin1, and PostgreSQL cuts what is too long for a
- * name.
+ * Converts a name from the startup packet, whose bytes were read as latin1, to its form in the catalogs. Like
+ * PostgreSQL, this truncates a name that is too long.
  */
 function nameOf(latin1: string): string {
   const bytes = Buffer.from(latin1, 'latin1');
@@ -114,7 +118,7 @@ const invalidReplication = (value: string): PgError =>
     hint: 'Valid values are: "false", 0, "true", 1, "database".',
   });
 
-/** An error before or instead of a session; FATAL as PostgreSQL's own are. */
+/** Creates an error with severity FATAL, which PostgreSQL uses when it refuses or terminates a connection. */
 export function fatal(sqlstate: string, message: string, more: { hint?: string; detail?: string } = {}): PgError {
   return new PgError(sqlstate, message, { severity: 'FATAL', ...more });
 }
@@ -123,8 +127,8 @@ const AUTHENTICATION_SASL = 10;
 const CHANNEL_BINDING = 'SCRAM-SHA-256-PLUS';
 
 /**
- * AuthenticationSASL without the mechanism that binds to the TLS channel, for a client that has not seen PostgreSQL's
- * certificate. The same buffer when there is nothing to take out.
+ * Removes the channel binding mechanism from an AuthenticationSASL message, for a client that has not seen PostgreSQL's
+ * certificate. Returns the same buffer if there is nothing to remove.
  */
 export function withoutChannelBinding(message: Buffer): Buffer {
   if (message.length < 10 || message.readInt32BE(5) !== AUTHENTICATION_SASL) return message;
