@@ -19,12 +19,12 @@ import { mayTakeHiddenLocks } from '../query/route.ts';
 import { leaseFor } from './lease.ts';
 import { MAYBE, type StatementKind } from '../../sql/kinds.ts';
 
-/** All procedures that one name may mean. */
+/** All procedures to which one name may refer. */
 type Overloads = readonly { readonly id: string; readonly name: string; readonly text: ProcedureText }[];
 
 /**
- * A CALL or DO that ends transactions itself, with the procedures through which it does, by their names as they are
- * written.
+ * A CALL or DO that runs COMMIT or ROLLBACK. `procedures` has the called procedures that do so, directly or indirectly,
+ * by their names as written in the calls.
  */
 export interface CommittingCall {
   readonly statement: ProcedureText;
@@ -32,7 +32,10 @@ export interface CommittingCall {
   readonly openMailbox: () => Mailbox;
 }
 
-/** Undefined where a CALL or DO runs in one transaction, or has to: PostgreSQL refuses its COMMIT then. */
+/**
+ * Determines whether a CALL or DO ends transactions. Returns undefined if it does not, or if gates cannot be added to
+ * it. The statement then runs in one transaction block, where PostgreSQL refuses a procedure's COMMIT.
+ */
 export function* examineCall(
   context: Context,
   style: Style,
@@ -57,13 +60,13 @@ export function* examineCall(
     if ('releases' in kind && !unlocksAtGates(context, statement, procedures)) return undefined;
     return { statement, procedures, openMailbox: () => mailbox(database) };
   } catch (error) {
-    // PostgreSQL says what is wrong with the text.
+    // Leave a text that cannot be parsed to PostgreSQL, which reports the error.
     if (error instanceof GrammarFailure) return undefined;
     throw error;
   }
 }
 
-/** True if only the procedures that are copied release advisory locks, and each in a statement that has a gate. */
+/** Whether every release of an advisory lock has a gate, either in the statement or in a copied procedure. */
 function unlocksAtGates(
   { classifier }: Context,
   call: ProcedureText,
@@ -95,18 +98,21 @@ function* findCalled(context: Context, style: Style, statement: ProcedureText): 
 
 export interface CallOptions {
   readonly style: Style;
-  /** The client's messages, with another text. */
+  /** Rebuilds the client's messages with `sql` in place of the original text. */
   readonly messages: (sql: Buffer) => Buffer;
-  /** It may lock rows or tables. */
+  /** Whether the statement may lock rows or tables. */
   readonly locks: boolean;
-  /** It may take advisory locks. */
+  /** Whether the statement may take advisory locks. */
   readonly takesLocks: boolean;
 }
 
-/** Runs it outside any transaction block, and tells the client all but ReadyForQuery. Answers whether it has failed. */
+/**
+ * Runs a committing CALL or DO outside a transaction block, using temporary copies of its procedures that have gates.
+ * Sends the whole reply except ReadyForQuery. Returns true if the statement has failed.
+ */
 export function* runCall(context: Context, call: CommittingCall, options: CallOptions): Procedure<boolean> {
   const { style } = options;
-  // What it has committed stays, so it is never run again.
+  // The procedure's commits cannot be undone, so it is never retried and its reply need not be buffered.
   context.client.release();
   const { cancelRequests } = context.activity;
   const mailbox = call.openMailbox();
@@ -125,14 +131,14 @@ export function* runCall(context: Context, call: CommittingCall, options: CallOp
     yield* beginTransaction(context, options);
     context.link.add(gate, options.messages(context.encode(call.statement.gatedStatement(gating) ?? '')));
     context.call.sent(gate);
-    // The server says nothing of its transactions before the statement ends.
+    // The server reports no transaction status until the statement ends, so set the status here.
     context.link.status = 'T';
     error = yield* attend(context, gate, options, cancelRequests);
   }
   context.call.end();
   context.client.push(...gate.answer);
   if (error !== undefined) context.client.push(withoutCopies(error));
-  // Copies that this fails to drop are dropped before the next call.
+  // If this cleanup fails, the copies are dropped before the next call.
   yield* locally(context, style, [DROP_COPIES]);
   while (!context.link.netArmed) yield* rearm(context);
   yield* settleLocks(context, style);
@@ -141,7 +147,10 @@ export function* runCall(context: Context, call: CommittingCall, options: CallOp
 
 const DROP_COPIES = 'SELECT multimaster.drop_copied_procedures()';
 
-/** A copy has the name of its original, by which its body may name its parameters, unless that is taken. */
+/**
+ * Names the temporary copies of the procedures, and returns the statements that create them. A copy keeps the
+ * original's name unless that is taken, because the body may qualify its parameters with that name.
+ */
 function nameCopies({ procedures }: CommittingCall, mailbox: number): { gating: Gating; copies: string[] } {
   const named = new Map<string, Overloads>();
   const copyNames = new Map<string, string>();
@@ -163,7 +172,7 @@ function nameCopies({ procedures }: CommittingCall, mailbox: number): { gating: 
   return { gating, copies };
 }
 
-/** One transaction that concerns nobody but the session. */
+/** Runs statements that affect only this session, in a transaction that is not replicated. */
 function* locally(context: Context, style: Style, statements: readonly string[]): Procedure<CommitError> {
   const steps = ['BEGIN READ WRITE', ...statements, 'COMMIT'].map((sql) => context.inject(style, sql));
   yield* answered(...steps);
@@ -179,7 +188,7 @@ function* beginTransaction(context: Context, { style, locks, takesLocks }: CallO
   context.willRun(locks);
 }
 
-/** From gate to gate, until the procedure has ended. */
+/** Handles each gate at which the procedure stops, until the procedure ends. Returns its error, if any. */
 function* attend(context: Context, gate: Gate, options: CallOptions, cancelsSince: number): Procedure<CommitError> {
   const { style } = options;
   let error: CommitError;
@@ -200,7 +209,10 @@ function* attend(context: Context, gate: Gate, options: CallOptions, cancelsSinc
   return error;
 }
 
-/** The cluster gets the lock back when the transaction has ended, so its next holder sees what was written. */
+/**
+ * Has the cluster confirm the procedure's advisory locks before the procedure unlocks one. The lock is released in the
+ * cluster only when the transaction has ended, so that its next holder sees the transaction's writes.
+ */
 function* claimBeforeUnlock(context: Context, gate: Gate, style: Style): Procedure<CommitError> {
   const { advisory, classifier } = context;
   const error = advisory.isFollowed ? yield* claimUnforeseen(context, style, classifier.hidesLocksByOid) : undefined;
@@ -210,7 +222,10 @@ function* claimBeforeUnlock(context: Context, gate: Gate, style: Style): Procedu
   return undefined;
 }
 
-/** Positions count in the text that ran in the place of the client's. */
+/**
+ * Hides the rewrite in an ErrorResponse. Removes the temporary schema from the names of the copies, and drops the error
+ * position, which refers to the rewritten text.
+ */
 const withoutCopies = (error: Buffer): Buffer =>
   editError(error, (code, value) => {
     if (code === 'P') return null;

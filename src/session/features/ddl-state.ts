@@ -23,7 +23,7 @@ export class SchemaChanges {
     return this.#isLastExplained;
   }
 
-  /** The result of multimaster.shared_rows() when the other nodes had been sent all changes of shared objects. */
+  /** The value of multimaster.shared_rows() at the last point when no change of a shared object was left to send. */
   get sharedRows(): string | undefined {
     return this.#sharedRows;
   }

@@ -22,7 +22,7 @@ import {
   temporarySchemaUse,
 } from './temporary-tables.ts';
 
-/** The bytes of its UTF-8 in hexadecimal: independent of client_encoding. */
+/** Wraps an SQL text expression so that it yields hex-encoded UTF-8, which is independent of client_encoding. */
 export const inUtf8 = (text: string): string => `pg_catalog.encode(multimaster.to_utf8(${text}), 'hex')`;
 export const fromHex = (hex: string): string => Buffer.from(hex, 'hex').toString();
 
@@ -39,12 +39,15 @@ const ENCODING_CHANGED = refused(
   'Prepare it again: the other nodes must read its text as this one did.',
 );
 
-/** What the other nodes must know of a statement and of the session that runs it; or the error, for the client. */
+/**
+ * Returns what other nodes need to replay a schema statement: its text, and the session's roles and settings. On
+ * failure, returns an ErrorResponse for the client.
+ */
 export function* describeDdl(context: Context, style: Style, text: ClientText): Procedure<AnnouncedDdl | Buffer> {
   const ascii = isAscii(text.bytes);
   const known = ascii || text.encoding === 'UTF8';
-  // The client may have sent the change and the text in one go: which of the two encodings the server took it in is not
-  // known.
+  // The client may have pipelined the change of client_encoding with the statement, so the proxy cannot know in which
+  // encoding the server has read the text.
   const changed = !ascii && text.encoding !== context.link.encoding;
   const refusal = context.commits.refusal() ?? (changed ? ENCODING_CHANGED : undefined);
   if (refusal !== undefined) {
@@ -78,9 +81,9 @@ export function* describeDdl(context: Context, style: Style, text: ClientText): 
 }
 
 /**
- * Before a schema statement: leaves its text, role and settings in the transaction's WAL, where the other nodes find it
- * between the row changes, and tells the event triggers that the statement about to come is known. Answers the error,
- * if any.
+ * Announces a schema statement before it runs. Writes its text, roles and settings to the transaction's WAL, where they
+ * are decoded in order with the row changes, and sets the token by which the event triggers recognize an announced
+ * statement. Returns the error, if any.
  */
 export function* announceDdl(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
   try {
@@ -92,7 +95,7 @@ export function* announceDdl(context: Context, style: Style, text: ClientText): 
   }
 }
 
-/** What PostgreSQL says of about the same depth, by its default settings. */
+/** With default settings, PostgreSQL raises the same error at about the same nesting depth. */
 const TOO_DEEP = new PgError('54001', 'stack depth limit exceeded', {
   detail: 'The schema statement is nested too deeply for the proxy to send it to the other nodes.',
   hint: 'Divide it into several, such as views that use one another.',
@@ -113,13 +116,14 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
   if (use === 'calls') return errorResponse(CALLS_TEMPORARY);
   const ordinal = ORDINAL_STEP * context.transaction.schema.add(ddl.statement);
   const { message, token } = context.ddl.announce(context.transactionName(), ordinal, ddl);
-  // Hexadecimal: independent of client_encoding and of standard_conforming_strings.
+  // Hexadecimal is independent of client_encoding and standard_conforming_strings.
   const content = Buffer.from(message).toString('hex');
   const announcement = `multimaster.emit_message('pgmm:ddl', pg_catalog.decode('${content}', 'hex'))`;
   const letThrough = `pg_catalog.set_config('multimaster.ddl', ${literal(token)}, true)`;
   const names = Buffer.from([ddl.role, ddl.sessionRole, ddl.statement].join(' ')).toString('hex');
   const noteRoles = `multimaster.note_roles(multimaster.from_utf8(pg_catalog.decode('${names}', 'hex')))`;
-  // What functions and DO blocks have changed before it unseen goes first: afterwards nobody could tell any more.
+  // First handle the unannounced catalog changes of earlier functions and DO blocks. After the statement, they could
+  // not be distinguished from its own changes.
   const announced = context.inject(
     style,
     `${PROXY_MARK}SELECT ${[WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.schema.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${letThrough} IS NULL END`,
@@ -139,24 +143,30 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
 
 const isAscii = (bytes: Buffer): boolean => bytes.every((byte) => byte < 0x80);
 
-/** What becomes of a text that a client sends: only the server knows all encodings. */
+/** Returns an SQL expression that decodes a client's text on the server, as the proxy does not know every encoding. */
 const asServerReads = ({ bytes, encoding }: ClientText): string =>
   `pg_catalog.convert_from(pg_catalog.decode('${bytes.toString('hex')}', 'hex'), ${literal(encoding)})`;
 
 /**
- * Where a client has switched triggers off (session_replication_role = replica), the event triggers have to see its
- * schema statements all the same.
+ * Enables triggers for one schema statement if the client has set session_replication_role to replica, because the
+ * proxy's event triggers must still see the statement.
  */
 const WITH_TRIGGERS = `CASE WHEN pg_catalog.current_setting('session_replication_role') = 'replica' THEN multimaster.switch_triggers('origin') END`;
-/** Another backend commits: what this one has counted of a dropped table or index would keep its statistics alive. */
+/**
+ * The query that follows a schema statement. It also forces a flush of statistics: another backend runs the commit, so
+ * this backend's pending counts for a dropped table or index would otherwise keep its statistics entry alive.
+ */
 const END_SQL = `SELECT multimaster.shared_rows(), pg_catalog.pg_stat_force_next_flush(), pg_catalog.set_config('multimaster.ddl', '', true), multimaster.emit_message('pgmm:end', ''), CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' THEN multimaster.switch_triggers('replica') END`;
 
 const SETTLE_SQL = `${PROXY_MARK}SELECT multimaster.settle_new_tables()`;
 
 /**
- * After it: not every schema statement fires an event trigger, and the next one must be announced anew. And the other
- * nodes must know which changes of rows are the statement's own. Returns the error, if any: the transaction has then
- * failed, so the client must get it in place of the statement's completion.
+ * Marks the end of a schema statement in the WAL, so that other nodes know which row changes belong to it. Also clears
+ * the announcement's token, which must not cover the next statement. Event triggers cannot do this, because not every
+ * schema statement fires one.
+ *
+ * Returns the error, if any. The transaction has then failed, so the client must get the error in place of
+ * CommandComplete.
  */
 export function* endDdl(context: Context, style: Style): Procedure<Buffer | undefined> {
   if (context.link.status !== 'T') return undefined;

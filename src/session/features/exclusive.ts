@@ -15,28 +15,27 @@ import { awaitTables } from './migrations.ts';
 import { retry } from '../query/retry.ts';
 import { readLockTimeout } from '../wait.ts';
 
-/** A statement that locks whole tables, alone in its Query. */
+/** A statement that locks whole tables, and is the only statement of its Query message. */
 export interface ExclusiveStatement {
   readonly text: Buffer;
   readonly kind: StatementKind;
-  /** Characters of the Query before it. */
+  /** The number of characters that precede the statement in the Query's text. */
   readonly offset: number;
-  /** It may lock rows or other tables as well. */
+  /** Whether the statement may also lock rows or other tables. */
   readonly locks: boolean;
 }
 
-/**
- * Tries, the first one included. Who lost keeps its priority, so each further try has fewer transactions to lose to.
- */
+/** The limit includes the first attempt. A retry keeps its conflict priority, so ever fewer transactions are older. */
 const TRIES = 10;
 
 type Attempt = { readonly done: true } | { readonly done: false; readonly lost: Buffer };
 
 /**
- * A statement that locks whole tables, as an implicit transaction. On one server it would wait until nobody writes
- * there any more. Here it loses to older transactions of other nodes that have yet to be replayed; as its client has
- * heard nothing by then, it is run again, with the priority that it had, for as long as its lock_timeout would have let
- * it wait. Everything but ReadyForQuery is sent.
+ * Runs a statement that locks whole tables, as an implicit transaction. Sends the whole reply except ReadyForQuery.
+ *
+ * On a single server the statement would wait for the tables' writers. In a cluster it can instead lose a conflict to
+ * an older transaction of another node that has yet to be replayed. The client has no result at that point, so the
+ * statement is retried with the same conflict priority, for as long as lock_timeout would have let it wait.
  */
 export function* exclusive(context: Context, statement: ExclusiveStatement): Procedure {
   const began = performance.now();
@@ -46,7 +45,7 @@ export function* exclusive(context: Context, statement: ExclusiveStatement): Pro
   let tries = 0;
   let lockTimeout: number | undefined;
   const result = yield* retry(context, {
-    // A wait in the queue could exceed lock_timeout.
+    // A wait in the retry queue could exceed lock_timeout.
     queues: false,
     *attempt() {
       last.attempt = yield* attemptOnce(context, statement, told);
@@ -82,10 +81,10 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, told: { n
   const late =
     segment.failed === undefined && statement.kind.type === 'ddl' ? yield* endDdl(context, 'simple') : undefined;
   if (late !== undefined) return yield* fail(context, late);
-  // The commit sees to a loss that did not hit the statement itself.
+  // If a lost conflict has not interrupted the statement itself, the commit detects it.
   if (segment.failed === undefined) return yield* commit(context, segment);
   if (segment.withheld) return yield* lose(context);
-  // An error of its own, which the client has been told, whatever it lost besides.
+  // The client already has the statement's own error, so there is no retry even if a conflict was also lost.
   yield* rollBack(context, 'simple');
   return { done: true };
 }
@@ -109,7 +108,7 @@ function* commit(context: Context, segment: ClientSegment): Procedure<Attempt> {
   return { done: true };
 }
 
-/** One of the session's own statements has failed. */
+/** Ends an attempt after one of the proxy's own steps has failed. Only a lost conflict allows a retry. */
 function* fail(context: Context, error: Buffer): Procedure<Attempt> {
   if (context.phase.isAborted()) return yield* lose(context);
   yield* rollBack(context, 'simple');

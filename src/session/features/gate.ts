@@ -11,17 +11,20 @@ interface Injected {
 }
 
 /**
- * A client's CALL or DO that ends transactions itself, while it runs (catalog/sql/transactions/gate.sql). Where it
- * waits at a gate the session's own statements run inside it, so that its transactions are committed like any other:
- * COMMIT lets it go on to the next gate, and ROLLBACK ends it.
+ * The segment of a running CALL or DO that ends transactions itself (catalog/sql/transactions/gate.sql). While the
+ * procedure waits at a gate, it executes the statements that the session injects, so its transactions take the usual
+ * commit path. An injected COMMIT lets the procedure continue to its next gate, and a ROLLBACK terminates it.
  */
 export class Gate extends Segment {
   readonly ofClient = true;
   /** Where the procedure waits: before a COMMIT, at the beginning of the next transaction, or before an unlock. */
   at: 'commits' | 'begins' | 'unlocks' | undefined;
-  /** A cancel request or a timeout has hit it while it waited. */
+  /** The error of a cancel request or timeout that arrived while the procedure waited at a gate. */
   canceled: PgError | undefined;
-  /** Its OUT parameters and its tag, which PostgreSQL can send before the last transaction commits or fails. */
+  /**
+   * The messages with the procedure's OUT parameters and command tag. They are buffered, because PostgreSQL can send
+   * them before the last transaction commits or fails.
+   */
   readonly answer: Buffer[] = [];
   readonly #mailbox: Mailbox;
   readonly #unreachable: (error: unknown) => void;
@@ -36,7 +39,7 @@ export class Gate extends Segment {
     this.#unreachable = unreachable;
   }
 
-  /** The procedure waits, and has nothing to do. */
+  /** Whether the procedure waits at a gate with no injected statement running. */
   get isSettled(): boolean {
     return this.at !== undefined && this.#running === undefined;
   }
@@ -48,7 +51,7 @@ export class Gate extends Segment {
     return segment;
   }
 
-  /** The procedure has ended. Answers the statements that were to run behind its last transaction. */
+  /** Called when the procedure has ended. Returns the injected statements that were queued behind its last COMMIT. */
   end(): readonly Injected[] {
     const all = [...(this.#running === undefined ? [] : [this.#running]), ...this.#waiting];
     const last = all.findIndex(({ sql }) => sql === 'COMMIT');
@@ -97,7 +100,10 @@ export class Gate extends Segment {
   }
 }
 
-/** A session's committing CALL or DO (call.ts). The mailbox is open from before the statement until after it. */
+/**
+ * The state of a session's committing CALL or DO (call.ts). The mailbox carries injected statements to the backend. It
+ * is opened before the CALL or DO is sent, and closed after it has ended.
+ */
 export class CallState {
   #mailbox: Mailbox | undefined;
   #gate: Gate | undefined;
@@ -114,21 +120,21 @@ export class CallState {
     this.#gate = gate;
   }
 
-  /** The statement has ended. Returns the session's own statements that must now go directly to the server. */
+  /** Called when the CALL or DO has ended. Returns the injected statements that must go directly to the server. */
   returned(): readonly Injected[] {
     const remaining = this.#gate?.end() ?? [];
     this.#gate = undefined;
     return remaining;
   }
 
-  /** Idempotent. */
+  /** Closes the mailbox. Idempotent. */
   end(): void {
     this.#mailbox?.close();
     this.#mailbox = undefined;
   }
 }
 
-/** The fields of a row as PostgreSQL writes it ("Composite Type Input and Output Syntax"). */
+/** Parses a row value into its fields ("Composite Type Input and Output Syntax" in PostgreSQL's manual). */
 function readRecord(record: string): (string | null)[] {
   return [...record.matchAll(/[(,]((?:"[^"]*")+|[^,)]*)/gy)].map(([, field]) => {
     if (field === '') return null;

@@ -11,21 +11,24 @@ import { waitFor } from '../wait.ts';
 const SESSION_GONE = new PgError('57P01', 'the session that held a transaction is gone');
 
 interface Asked {
-  /** Undefined: to be rolled back. */
+  /** The replication origin under which to commit, or undefined for a rollback. */
   readonly origin: LentOrigin | undefined;
   readonly done: () => void;
   readonly failed: (error: Error) => void;
 }
 
-/** True if the transaction is to stay unprepared. `mayNotPrepare` is the probe's finding. */
+/** Whether to commit without PREPARE TRANSACTION. `mayNotPrepare` is true if the probe expects PREPARE to fail. */
 export function isToBeHeld({ gate, transaction, isSerializable, commits }: Context, mayNotPrepare: boolean): boolean {
   if (gate !== undefined) return true;
   if (transaction.clientPrepared !== undefined) return false;
-  // These signs may be wrong: where nothing can be held PREPARE TRANSACTION is worth a try.
+  // Both indications can be false positives. So if an unprepared commit is not possible, PREPARE is tried anyway.
   return (transaction.isMarked('unpreparable') || mayNotPrepare) && !isSerializable && commits.canHold?.() === true;
 }
 
-/** Runs what is deferred, as PREPARE TRANSACTION would. Answers the transaction, or the error that has ended it. */
+/**
+ * Fires the deferred triggers, as PREPARE TRANSACTION would. Returns the unprepared transaction, or the ErrorResponse
+ * with which it has failed.
+ */
 export function* readyToHold(context: Context, style: Style): Procedure<HeldBySession | Buffer> {
   const deferred =
     context.gate === undefined ? context.injectFixed(style, 'SELECT multimaster.fire_deferred()') : undefined;
@@ -35,8 +38,8 @@ export function* readyToHold(context: Context, style: Style): Procedure<HeldBySe
 }
 
 /**
- * A transaction that its session holds open, and ends as the commit protocol asks while its client waits for the
- * outcome.
+ * The session's side of an unprepared transaction. The session keeps the transaction open while the client waits, and
+ * commits it or rolls it back when the commit protocol requests that.
  */
 export class HeldBySession implements HeldTransaction {
   readonly xid: bigint;
@@ -86,19 +89,19 @@ export class HeldBySession implements HeldTransaction {
         },
       };
       if (this.#isOver) this.lose();
-      // Not within the step of the protocol that asks: the session may have something to tell it.
+      // Wake the session only after the commit protocol's current step, because the session may call back into it.
       else queueMicrotask(this.#context.wake);
     });
   }
 
-  /** Nothing is left of it in this session. */
+  /** Records that the session no longer has the transaction. A requested rollback succeeds, and a commit fails. */
   lose(): void {
     this.#isOver = true;
     if (this.#asked?.origin === undefined) this.#asked?.done();
     else this.#asked.failed(SESSION_GONE);
   }
 
-  /** Until the transaction has come to its end in this session. */
+  /** Carries out the commit protocol's requests until the transaction has ended in this session. */
   *serve(pending: PendingCommit): Procedure {
     const context = this.#context;
     const isOpen = (): boolean => !context.backend.isLost && context.link.status === 'T';
@@ -115,7 +118,7 @@ export class HeldBySession implements HeldTransaction {
     if (isDone) return this.#asked?.done();
     this.lose();
     pending.lost(SESSION_GONE);
-    // A cancel request leaves a block that has failed.
+    // A cancel request may have left a failed transaction block open.
     yield* this.#rollBack();
   }
 
@@ -127,8 +130,8 @@ export class HeldBySession implements HeldTransaction {
   }
 
   /**
-   * PostgreSQL is asked what became of the transaction: in a procedure an error may have come before COMMIT or behind
-   * it.
+   * Commits under the replication origin that the committer has lent, and returns whether the transaction has
+   * committed. The outcome is queried, because an error in a procedure may have occurred before or after the COMMIT.
    */
   *#commit({ name, position, time, seal }: LentOrigin): Procedure<boolean> {
     const [context, style] = [this.#context, this.#style];
@@ -142,11 +145,11 @@ export class HeldBySession implements HeldTransaction {
       yield* answeredOrLost(context, released);
       if (released.rows.length > 0) return released.rows[0][0] === 'committed';
     }
-    // Nothing more is committed on this node while the session has the origin.
+    // This node can commit nothing else while the backend has the replication origin. Disconnecting releases it.
     context.backend.socket.destroy();
     return false;
   }
 }
 
-/** The client's statement_timeout counts again behind the COMMIT. */
+/** release_origin() may need several attempts, because the client's statement_timeout applies again after COMMIT. */
 const RELEASE_TRIES = 3;

@@ -7,7 +7,7 @@ import { failureOf } from '../commit/rollback.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 
-/** Bytes of a table whose index is built in about a second, while its writers wait. */
+/** The table size, in bytes, up to which a plain CREATE INDEX blocks writers for no more than about a second. */
 const SMALL_TABLE = 16 * 1024 * 1024;
 
 const SHOWS_NOTICES = `pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.!~) 'warning|error'`;
@@ -15,8 +15,9 @@ const SHOWS_NOTICES = `pg_catalog.current_setting('client_min_messages') OPERATO
 const TAGS = new Set(['CREATE INDEX', 'DROP INDEX', 'ALTER TABLE', 'REINDEX']);
 
 /**
- * A job fires no event triggers, because their writes would stay on one node. Returns 'in transaction' if the statement
- * must run as an ordinary schema change for their sake, or the error if that would block writes for long.
+ * Checks whether a job's statement should fire a user's event trigger. Jobs fire none, because the trigger's writes
+ * would stay on one node. Returns 'in transaction' if the statement must therefore run as an ordinary schema change, or
+ * an ErrorResponse if that would block writes for too long.
  */
 export function* checkEventTriggers(
   context: Context,

@@ -14,22 +14,25 @@ import { waitFor } from '../wait.ts';
 interface Ordered {
   readonly job: JobStatement;
   readonly text: ClientText;
-  /** Of the client, in milliseconds; Infinity for none. */
+  /** The client's lock_timeout in milliseconds, or Infinity if it is disabled. */
   readonly lockTimeout: number;
   readonly statementTimeout: number;
 }
 
-/** Milliseconds. A job with a shorter timeout might fail by the moments for which it waits for its client's backend. */
+/**
+ * The shortest timeout, in milliseconds, with which the client's backend runs await_job(). The job may wait briefly for
+ * that backend, which could exceed a shorter timeout.
+ */
 const SHORTEST_TIMEOUT = 1000;
 
-/** Its notices only try whether the proxy is still there. */
+/** The segment of await_job(). Its notices are dropped, because they only test whether the proxy is still connected. */
 class Standby extends InjectedSegment {
   override stream(type: number): boolean {
     return type === Backend.notification;
   }
 }
 
-/** Until all nodes have done a job. Answers its error, if any. */
+/** Waits until all nodes have run a job. Returns the job's error, if any. */
 export function* awaitJob(
   context: Context,
   style: Style,
@@ -52,8 +55,9 @@ function poll(context: Context, wait: JobWait): boolean {
 }
 
 /**
- * Another backend does the work, but administrators and their tools know the client's. So that one waits meanwhile
- * (catalog/sql/jobs/jobs.sql): it shows with the statement, and pg_cancel_backend() finds something to cancel.
+ * Keeps the client's backend active in await_job() while another backend runs the job (catalog/sql/jobs/jobs.sql).
+ * Administrators and their tools watch the client's backend: this way pg_stat_activity shows the statement there, and
+ * pg_cancel_backend() cancels the job.
  */
 function* standBy(context: Context, style: Style, wait: JobWait, { job, text, statementTimeout }: Ordered): Procedure {
   const sql = `CALL multimaster.await_job(${plainLiteral(readable(text))}, ${job.shared === undefined})`;
@@ -70,11 +74,14 @@ function* standBy(context: Context, style: Style, wait: JobWait, { job, text, st
       context.hooks.log.warn({ err: call.error }, 'could not show a session that waits for a job as active');
       return;
     }
-    // The job counts statement_timeout for itself.
+    // The call was canceled. Cancel the job too, unless the cause is statement_timeout, which the job enforces itself.
     if (performance.now() - began < statementTimeout) wait.cancel();
   }
 }
 
-/** In some encodings a byte of a character looks like a backslash. */
+/**
+ * Returns the statement's text for display. Outside UTF-8, non-ASCII bytes become "?", because in some encodings a
+ * multibyte character can contain the byte of a backslash.
+ */
 const readable = ({ bytes, encoding }: ClientText): string =>
   encoding === 'UTF8' ? bytes.toString() : bytes.toString('latin1').replaceAll(/[\x80-\xff]/g, '?');

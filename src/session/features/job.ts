@@ -21,18 +21,19 @@ const NO_JOBS = refused('this statement cannot be run on every node here', 'Run 
 const READ_ONLY = (tag: string): PgError => new PgError('25006', `cannot execute ${tag} in a read-only transaction`);
 
 const TIMEOUTS = ['lock_timeout', 'statement_timeout'];
-/** What counts for a job beside the settings of a schema statement. */
+/** The session's settings that apply to a job in addition to those of any schema statement. */
 const LIMITS = [...TIMEOUTS, 'client_min_messages'];
 /**
- * Another backend does the work: what this one has counted of the table must not be added to the statistics afterwards.
+ * Reads the job's settings, and the timeouts in milliseconds. Also forces a flush of statistics: another backend runs
+ * the job, and this backend's pending counts for the table must not be added after it.
  */
 const LIMITS_SQL = `SELECT ${LIMITS.map((name) => `pg_catalog.current_setting('${name}')`).join(', ')},
   ${TIMEOUTS.map((name) => `1000 * pg_catalog.date_part('epoch', pg_catalog.current_setting('${name}')::pg_catalog.interval)`).join(', ')},
   pg_catalog.pg_stat_force_next_flush()`;
 
 /**
- * A statement that takes no transaction, outside of any: every node runs it, and the client waits until all have.
- * Answers the error, if any. `offset`: characters of the client's text before the statement.
+ * Runs a statement that cannot run in a transaction block as a job, and waits until every node has finished it. Returns
+ * the error, if any. `offset` is the number of characters before the statement in the client's text.
  */
 export function* runJob(
   context: Context,
@@ -56,7 +57,7 @@ export function* runJob(
   if (limits.failed !== undefined) return failureOf(context, limits.failed);
   const settings = { ...ddl.settings };
   LIMITS.forEach((name, i) => (settings[name] = limits.rows[0][i] ?? '0'));
-  // In another client_encoding, the names in `job` were read byte by byte.
+  // With a client_encoding other than UTF-8, the names in `job` were read as raw bytes. Parse the converted text.
   const kind = text.encoding === 'UTF8' || isAscii(text.bytes) ? undefined : classify(ddl.statement)?.at(0)?.kind;
   const wait = context.ddl.jobs.order(
     context.database,
@@ -70,8 +71,8 @@ export function* runJob(
 }
 
 /**
- * On temporary tables, of which no other node knows. Nobody else uses them, so PostgreSQL ignores CONCURRENTLY for its
- * own kind of them as well.
+ * Runs a job's statement on this node only, because it concerns temporary tables. No other session uses them, so
+ * CONCURRENTLY is dropped, as PostgreSQL does for its native temporary tables.
  */
 function* runAlone(
   context: Context,
@@ -102,7 +103,7 @@ function* runInTransaction(context: Context, style: Style, { bytes }: ClientText
   return yield* error === undefined ? commitImplicit(context, style) : abortWith(context, style, error);
 }
 
-/** PostgreSQL counted from the beginning of the statement. */
+/** Makes an error's position relative to the client's whole text, instead of the start of the statement. */
 function shifted(error: PgError, offset: number): PgError {
   const { sqlstate, message, severity, detail, hint, position, fields } = error;
   if (position === undefined || offset === 0) return error;

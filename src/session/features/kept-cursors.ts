@@ -7,10 +7,10 @@ import type { Context, Procedure } from '../context.ts';
 import { describePortal, type Style } from '../backend/injected.ts';
 import { DescribingSegment } from '../backend/segments.ts';
 
-/** A cursor WITH HOLD whose rows are in a table of the session's. */
+/** A cursor WITH HOLD whose rows are saved in a temporary table across the commit. */
 export interface KeptCursor {
   readonly name: string;
-  /** What makes it a cursor again, at the position that it had. */
+  /** The statements that declare the cursor again, restore its position and drop the table. */
   readonly statements: readonly string[];
 }
 
@@ -24,7 +24,7 @@ const MAY_HAVE_DEFERRED = `SELECT FROM pg_catalog.pg_locks l
 JOIN pg_catalog.pg_trigger t ON t.tgrelid OPERATOR(pg_catalog.=) l.relation
 WHERE l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND l.mode OPERATOR(pg_catalog.=) 'RowExclusiveLock'
   AND t.tgdeferrable LIMIT 1`;
-/** PostgreSQL fires deferred triggers before it runs the cursor's query, which the proxy can run only earlier. */
+/** At COMMIT, PostgreSQL runs a cursor's query after the deferred triggers. The proxy can run it only before them. */
 const AFTER_DEFERRED = refused(
   'a cursor WITH HOLD whose query may write is not supported in a transaction with deferrable triggers or constraints',
   'Close the cursor before COMMIT, or declare it in a separate transaction.',
@@ -35,13 +35,15 @@ export const keepsCursors = ({ backend }: Context): boolean =>
   backend.holdsCursors !== undefined && backend.temporary.isOpen;
 
 /**
- * Before COMMIT. PostgreSQL prepares no transaction with a cursor WITH HOLD, and the probe must see what its query
- * writes. So the query runs to its end now, and the cursor is declared again afterwards. Returns the error, if any.
+ * Saves the rows of the transaction's cursors WITH HOLD before COMMIT. PostgreSQL cannot prepare a transaction with
+ * such a cursor, and the probe must see what the cursor's query writes. So the query runs to completion here, and
+ * `restoreCursors` declares the cursor again after the commit. Returns the saved cursors, or an ErrorResponse.
  */
 export function* keepCursors(context: Context, style: Style): Procedure<readonly KeptCursor[] | Buffer> {
   if (!keepsCursors(context)) return [];
   const { holdsCursors } = context.backend;
-  // The end of a savepoint undoes the read-only mode that keeps other queries from writing.
+  // A transaction without writes commits in read-only mode, which keeps a cursor's query from writing. That fails with
+  // savepoints, because the end of a savepoint undoes the mode.
   const mayWrite = holdsCursors === 'writing' || context.transaction.isMarked('savepoints') || context.doubtsReads;
   const asked = context.injectFixed(style, NEW_CURSORS + (mayWrite ? '' : HAS_WRITTEN));
   yield* answered(asked);
@@ -77,14 +79,14 @@ export function* keepCursors(context: Context, style: Style): Procedure<readonly
   return asked.failed ?? kept;
 }
 
-/** Behind the transaction, which no error can undo any more. */
+/** Declares the saved cursors again. The transaction has already committed, so a failure is only a warning. */
 export function* restoreCursors(context: Context, style: Style, kept: readonly KeptCursor[]): Procedure {
   for (const { name, statements } of kept) {
     const steps = statements.map((sql) => context.inject(style, sql));
     yield* answeredOrLost(context, ...steps);
     const error = steps.find(({ failed }) => failed !== undefined)?.error;
     if (error === undefined) continue;
-    // Better no cursor than one at another position.
+    // Close the cursor, because it may be at the wrong position.
     yield* answeredOrLost(context, context.inject(style, `CLOSE ${quote(name)}`));
     const warning = { severity: 'WARNING', detail: error.message };
     context.client.push(noticeResponse(new PgError(error.sqlstate, `cursor "${name}" could not be held`, warning)));

@@ -9,17 +9,20 @@ import { waitForResult } from '../wait.ts';
 
 const EXPECT_OWN_KIND = 'multimaster.expect_own_kind()';
 
-/** The transaction itself may have made a deferrable trigger, or a temporary table has one. 2620 is pg_trigger. */
+/**
+ * An SQL condition for deferrable triggers that the classifier cannot know: the transaction may have created one, or a
+ * temporary table has one. 2620 is the OID of pg_trigger.
+ */
 const HAS_UNKNOWN_TRIGGERS = `pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.>) 0
   OR pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on'
   OR ${HAS_HAD_TEMPORARY} AND multimaster.has_pending_triggers()`;
 
 /**
- * For the close look at COMMIT: has it repeated behind deferred triggers (catalog/sql/commit/final-check.sql). Its
- * value is null.
+ * Returns the probe's expression that queues the final check, which repeats the probe after the deferred triggers
+ * (catalog/sql/commit/final-check.sql). The expression evaluates to NULL.
  */
 export function lastLookExpression({ classifier, commits, gate }: Context): string {
-  // They have run when a procedure comes to its gate.
+  // At a procedure's gate, the deferred triggers have already run.
   if (gate !== undefined) return 'NULL';
   const defers = classifier.defersTriggers;
   const queue = `multimaster.look_last(${defers !== false && defers !== 'unknown'})`;
@@ -34,7 +37,7 @@ export const mayDeferLocks = ({ classifier, backend, gate, doubtsLocks }: Contex
   gate === undefined &&
   (doubtsLocks || (classifier.hidesAdvisoryLocks && (classifier.defersTriggers !== false || backend.temporary.any)));
 
-/** Fires such triggers before the probe, which then finds their locks. */
+/** Fires the deferred triggers that may take advisory locks ahead of the probe, so that the probe finds their locks. */
 export function fireLockingTriggers(context: Context, style: Style): InjectedSegment | undefined {
   if (!mayDeferLocks(context)) return undefined;
   const names = [...context.classifier.lockingFunctions].map(textOf).join(', ');
@@ -44,7 +47,10 @@ export function fireLockingTriggers(context: Context, style: Style): InjectedSeg
 
 const TAKE_LATE_SEQUENCES = `SELECT pg_catalog.current_setting('${LATE_SEQUENCES}', true), pg_catalog.set_config('${LATE_SEQUENCES}', '', false)`;
 
-/** After a commit: the other nodes must not hand out the values that its deferred triggers have taken. */
+/**
+ * After a commit, allocates to this node the sequence values that deferred triggers have used, so that no other node
+ * hands them out.
+ */
 export function* claimLateSequences(context: Context, style: Style): Procedure {
   const { classifier, database, ddl, gate } = context;
   if (classifier.defersTriggers === false || gate !== undefined || ddl.sequences === undefined) return;

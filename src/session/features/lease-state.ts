@@ -23,7 +23,7 @@ export class TransactionLease {
     return this.#claim;
   }
 
-  /** Finds the scopes of the transaction's statements. */
+  /** The analysis that finds the scopes of the transaction's statements. */
   get analysis(): Analysis | undefined {
     return this.#analysis;
   }
@@ -38,7 +38,7 @@ export class TransactionLease {
     return this.#needsOneTerm;
   }
 
-  /** The term in which `admit` has allowed the commit. */
+  /** The lease term in which `admit` has allowed the commit. */
   get leaseTerm(): LogIndex | undefined {
     return this.#leaseTerm;
   }
@@ -47,7 +47,10 @@ export class TransactionLease {
     return (this.#ticket ?? this.#claim ?? this.#analysis) !== undefined;
   }
 
-  /** A session that does not use the lease still requests it for SERIALIZABLE, but gets no priority. */
+  /**
+   * Called before a request for the lease. A session that has turned the lease off still requests it for SERIALIZABLE,
+   * but gets no conflict priority from it.
+   */
   willRequest(usesLease: boolean): void {
     this.#hasPriority = usesLease;
   }
@@ -64,7 +67,7 @@ export class TransactionLease {
     return (this.#claim = new SessionClaim(claims, request, wake));
   }
 
-  /** All statements of a transaction use the same analysis. */
+  /** Returns the analysis that all statements of the transaction share, and creates it on first use. */
   analyze(...schema: Parameters<typeof Analysis.of>): Analysis {
     return (this.#analysis ??= Analysis.of(...schema));
   }
@@ -77,7 +80,7 @@ export class TransactionLease {
     return undefined;
   }
 
-  /** Idempotent. */
+  /** Releases the whole lease and the scopes. Idempotent. */
   release(): void {
     this.#ticket?.end();
     this.#claim?.end();

@@ -8,16 +8,16 @@ import { waitFor } from '../wait.ts';
 
 const READ_ONLY = /\bread\s+only\b/i;
 
-/** Records the modes that BEGIN or SET TRANSACTION names. */
+/** Records whether a BEGIN or SET TRANSACTION specifies READ ONLY. */
 export function noteModes({ transaction }: Context, sql: string): void {
   if (READ_ONLY.test(sql)) transaction.mark('read only');
 }
 
-/** Asks for what a statement needs of the lease. Returns false if it has to wait. */
+/** Requests the whole lease or the scopes that a statement needs. Returns false if the statement has to wait. */
 export const takeLease = (context: Context, demand: Demand, need: LeaseNeed): boolean =>
   need === 'nothing' || ((need === 'scopes' || takeWhole(context)) && takeScopes(context, demand));
 
-/** Waits for what `takeLease` has asked for. Returns the error that has ended the wait, if any. */
+/** Waits until the request of `takeLease` is granted. Returns the error that has ended the wait, if any. */
 export function* awaitLease(
   context: Context,
   style: Style,
@@ -59,13 +59,16 @@ export function* leaseFor(context: Context, style: Style, demand: Demand): Proce
 
 const COMMIT: Demand = { kind: { type: 'commit', chain: false }, locks: false };
 
-/** The same for the deferred triggers and constraints of a transaction that is about to end. */
+/** Takes the scopes that deferred triggers and constraints need at COMMIT. Returns the error of the wait, if any. */
 export function* leaseForDeferred(context: Context, style: Style): Procedure<PgError | undefined> {
   if (context.transaction.lease.claim === undefined || takeScopes(context, COMMIT)) return undefined;
   return yield* awaitScopes(context, style, COMMIT);
 }
 
-/** Before a SERIALIZABLE transaction that may write takes its snapshot. A cancel request only ends the wait. */
+/**
+ * Takes the whole lease for a SERIALIZABLE transaction that may write, before it takes its snapshot. A cancel request
+ * ends the wait without failing the statement.
+ */
 export function* leaseForSerializable(context: Context): Procedure {
   context.modes.serializableRequested();
   context.transaction.lease.beginSerializable();

@@ -14,8 +14,8 @@ import { waitForResult } from '../wait.ts';
 const ASK = 'SELECT multimaster.due_listening()';
 
 /**
- * LISTEN and UNLISTEN of the transaction in progress, which savepoints may have undone: they are to be run when it ends
- * well. Or the error, which has ended it.
+ * Returns the LISTEN and UNLISTEN statements to run if the current transaction commits, or an ErrorResponse if the
+ * query for them fails. The server keeps the list, because a rollback to a savepoint may have undone some of them.
  */
 export function* dueListening(context: Context, style: Style): Procedure<readonly string[] | Buffer> {
   context.backend.mayListen = true;
@@ -27,7 +27,7 @@ export function* dueListening(context: Context, style: Style): Procedure<readonl
 
 const RESET_ALL: Instead = { sql: perform('multimaster.reset_all_but_listening()'), tag: 'RESET' };
 
-/** What to run in place of a RESET ALL that would make the transaction forget them. */
+/** Returns a replacement for RESET ALL, which would clear the setting that stores pending LISTEN and UNLISTEN. */
 export const keepListening = ({ transaction }: Context, kind: StatementKind): Instead | undefined =>
   transaction.isMarked('listens') && resetsAll(kind) ? RESET_ALL : undefined;
 
@@ -38,8 +38,9 @@ function statementsOf(change: string): string[] {
 }
 
 /**
- * Behind the transaction, which no error can undo any more. Then its client gets what it has notified itself of, before
- * ReadyForQuery as on one server: PostgreSQL hands on what has come for a session whenever that becomes idle.
+ * Runs a committed transaction's LISTEN and UNLISTEN statements, whose errors can no longer undo the commit. Then sends
+ * a Sync, because PostgreSQL delivers notifications whenever a session becomes idle. The client thus receives its own
+ * notifications before ReadyForQuery, as on a single server.
  */
 export function* listenAndHear(context: Context, style: Style, gid: Gid, statements: readonly string[]): Procedure {
   if (statements.length > 0) {
@@ -50,7 +51,7 @@ export function* listenAndHear(context: Context, style: Style, gid: Gid, stateme
   if (context.gate === undefined) yield* answeredOrLost(context, context.link.add(new InjectedSegment(), SYNC));
 }
 
-/** A session whose server is gone listens to nothing. */
+/** Runs the statements and logs their errors. A lost connection is ignored, because it ends all listening anyway. */
 function* listen(context: Context, style: Style, statements: readonly string[]): Procedure {
   for (const sql of statements) {
     const segment = context.inject(style, sql);

@@ -11,12 +11,18 @@ import type { Context, Procedure } from '../context.ts';
 import { leaseFor } from './lease.ts';
 import { endsWait, readTimeout, waitFor, watch } from '../wait.ts';
 
-/** After so many waits for ever new users, a statement runs and queues for its locks, which ends starvation. */
+/**
+ * The maximum number of waits for a table's users. The statement then runs and queues for its locks in PostgreSQL, so
+ * that a steady stream of new users cannot starve it.
+ */
 const ROUNDS = 5;
 
 const SAVEPOINT = 'SAVEPOINT "multimaster lock"';
 
-/** True if a statement has to wait for the users of its tables. A SERIALIZABLE block must not let the lease go. */
+/**
+ * Whether a statement has to wait for the users of its tables. A SERIALIZABLE transaction never does, because the wait
+ * may give up the lease.
+ */
 export const isMigration = ({ commits, transaction }: Context, kind: StatementKind): boolean =>
   kind.tables !== undefined &&
   commits.lease.migrations !== undefined &&
@@ -39,7 +45,7 @@ class TableWait {
   readonly #style: Style;
   readonly #migrations: Migrations;
   readonly #tables: ForeseenLocks;
-  /** Unlike the other statements, LOCK TABLE takes no snapshot. */
+  /** Whether the statement is LOCK TABLE, which unlike other migrations takes no snapshot. */
   readonly #isLockTable: boolean;
   readonly #cancelsSince: number;
 
@@ -102,7 +108,10 @@ class TableWait {
     return error ?? CANCELLED;
   }
 
-  /** Waits in the server's lock queue, within a savepoint so that it can leave the queue for another node's sake. */
+  /**
+   * Waits for the locks in PostgreSQL's lock queue. LOCK TABLE runs in a savepoint, so that it can be canceled without
+   * failing the transaction when the queue keeps another node from getting the lease.
+   */
   *#queue(locks: readonly RelationLock[]): Procedure<MigrationStep | PgError> {
     const context = this.#context;
     const gid = context.transactionName();
@@ -138,7 +147,7 @@ const inAscii = (relation: string): string =>
     return `U&${part.replace(/[^ -[\]-~]/gu, escape)}`;
   });
 
-/** `error` is that of the session's timeout, or undefined for NOWAIT. */
+/** Builds the error for a table lock that was not obtained. `error` is the timeout's error, or undefined for NOWAIT. */
 function timedOut({ relation, pid, node }: NodeUser, error: PgError | undefined): PgError {
   const name = relation.replace(/^(?:(?:"[^"]*")+|[^.]*)\."?|"$/g, '').replaceAll('""', '"');
   const holder = pid === PREPARED_PID ? 'A prepared transaction' : `Process ${pid}`;

@@ -8,8 +8,8 @@ const SAVEPOINT = 'SAVEPOINT "multimaster keys"';
 
 /**
  * Looks up the other unique keys of the rows that a statement waits for, because an application may lock a row by name
- * and write it by ID. The client's own session does that, so its waits tell it nothing about rows that it may not read.
- * Returns the error that ends the wait, if any.
+ * and write it by ID. The lookup runs with the client's privileges, so that waits reveal nothing about rows that the
+ * client may not read. Returns the error that ends the wait, if any.
  */
 export function* findOtherKeys(context: Context, style: Style): Procedure<PgError | undefined> {
   const { claim, analysis } = context.transaction.lease;
@@ -27,7 +27,7 @@ export function* findOtherKeys(context: Context, style: Style): Procedure<PgErro
   yield* answered(...ended);
   const error = [saved, ...queries, ...ended].find(({ failed }) => failed !== undefined)?.error;
   if (context.link.status !== 'T' || (error !== undefined && endsWait(error))) return error;
-  // A client can cause such an error at will, as by a missing privilege.
+  // Log only at debug level, because a client can cause such errors at will, for example by lacking a privilege.
   if (error !== undefined) context.hooks.log.debug({ err: error }, 'could not look up the other keys of a row');
   claim.refine(lookups.flatMap(({ scope, read }, at) => queries[at].rows.map((row) => [scope, read(row)] as const)));
   return undefined;

@@ -6,8 +6,9 @@ import type { Style } from '../backend/injected.ts';
 import { failureOf } from '../commit/rollback.ts';
 
 /**
- * VACUUM (PARALLEL) of named tables, on this server only. PostgreSQL takes no workers for a temporary table and says
- * so, but knows only its own kind of them. Answers the error, if any.
+ * Runs VACUUM (PARALLEL) of named tables, on this server only. PostgreSQL disables parallel workers for a temporary
+ * table, with a warning. It does not recognize the unlogged tables that the proxy creates in their place, so this
+ * function does the same for them. Returns the error, if any.
  */
 export function* vacuumInParallel(
   context: Context,

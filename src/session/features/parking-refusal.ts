@@ -6,7 +6,7 @@ const ADVISORY_LOCKS = refused(
   'cannot PREPARE a transaction that holds advisory locks in a coordinated database',
   'Lock a row instead, or take the advisory lock for the session.',
 );
-/** PostgreSQL's own answer. The hint above would send the client to a lock that it has already. */
+/** PostgreSQL's own error for this case. The hint of ADVISORY_LOCKS would suggest a lock that the client has. */
 const MIXED_LOCKS = new PgError(
   '0A000',
   'cannot PREPARE while holding both session-level and transaction-level locks on the same object',
@@ -24,9 +24,10 @@ const NAMES_IN_USE = new PgError(
 );
 
 /**
- * Why a transaction can't be parked, or can't commit beside those that are. The cluster's advisory locks end with their
- * session; and a node that lacks a parked transaction replays it after its commit, by the names that it was written
- * with.
+ * Returns the reason, if any, why a client cannot prepare this transaction, or cannot commit it while client-prepared
+ * transactions exist.
+ * - The cluster's advisory locks end with their session, which a prepared transaction may outlive.
+ * - Renames are unsafe: a node that lacks a prepared transaction replays it after its commit, using the old names.
  */
 export function parkingRefusal({ transaction, advisory, commits }: Context): PgError | undefined {
   if (transaction.clientPrepared === undefined)

@@ -7,7 +7,7 @@ import { literal } from '../../runtime/sql-text.ts';
 import type { Questions } from '../query/find-questions.ts';
 import { waitForResult } from '../wait.ts';
 
-/** What the SQL functions read their answers from; see catalog/sql/transactions/outcome.sql. */
+/** The setting from which the SQL functions read their results; see catalog/sql/transactions/outcome.sql. */
 const SETTING = 'multimaster.answers';
 
 interface Answers {
@@ -15,15 +15,15 @@ interface Answers {
   readonly token: string;
   readonly outcomes: Record<string, string>;
   readonly inDoubt: readonly object[];
-  /** For the views; see catalog/sql/monitoring/cluster-views.sql. */
+  /** The data of the cluster views; see catalog/sql/monitoring/cluster-views.sql. */
   readonly cluster?: object;
   readonly error?: Pick<PgError, 'sqlstate' | 'message' | 'detail' | 'hint'>;
 }
 
 /**
- * The proxy answers multimaster.outcome(), current_gid(), in_doubt(), token() and the views. Before a statement that
- * names one of them, the answers are looked up and handed to PostgreSQL in a setting of the session. Returns false if
- * the statement has been refused instead.
+ * Supplies the results of multimaster.outcome(), current_gid(), in_doubt(), token() and the cluster views, which only
+ * the proxy knows. Before a statement that names one of them, the results are stored in a setting of the session.
+ * Returns false if the statement has been refused instead.
  */
 export function* answerQuestions(
   context: Context,

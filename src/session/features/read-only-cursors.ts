@@ -15,8 +15,9 @@ const NOT_ANALYZED = new PgError('40001', 'could not determine whether the query
 });
 
 /**
- * A transaction that has written nothing commits read-only, and a function in a cursor's query could catch the error
- * of its write. Returns the refusal unless all of these declarations are known to read.
+ * Returns an error unless the queries of all these cursors WITH HOLD are known to only read. A transaction without
+ * writes commits in read-only mode, but that is not enough: a function in a cursor's query could catch the error that
+ * its write raises.
  */
 export function* cursorRefusal(context: Context, declarations: readonly Buffer[]): Procedure<PgError | undefined> {
   const { classifier, link, backend } = context;
@@ -29,6 +30,6 @@ export function* cursorRefusal(context: Context, declarations: readonly Buffer[]
   }
   if (!context.doubtsReads) return undefined;
   if (backend.temporary.hasViews) return MAY_WRITE;
-  // `keepCursors` leaves a cursor only if the schema was not changing when COMMIT began.
+  // If `keepCursors` has run and has not saved this cursor, the schema was not changing when COMMIT began.
   return keepsCursors(context) && context.gate === undefined ? undefined : NOT_ANALYZED;
 }

@@ -12,30 +12,33 @@ export const LEASE_SETTING = 'multimaster.write_lease';
 type Texts = readonly [level: string, after: string, lease: string];
 
 /**
- * How new the reads of one session must be, as far as the session knows. PostgreSQL knows the settings, with all that
- * ALTER ROLE, SET LOCAL and savepoints do to them, and reports no change of them. So it is asked: at first, and again
- * before the next read once a statement has been run that may have changed them; in a block that holds such a statement
- * before each read, and once after its end. A session that asks for nothing pays one question when it connects. See
- * session/features/reads.ts.
+ * A session's cached settings for how current its reads must be; see session/features/reads.ts.
+ *
+ * The real values are in PostgreSQL, where ALTER ROLE, SET LOCAL and savepoints affect them, and PostgreSQL does not
+ * report their changes. So the session queries them at login, and before the first read after a statement that may have
+ * changed them. If that statement is in a transaction block, the session queries them before each read of the block,
+ * and once after its end. A session that never changes them runs only the query at login.
  */
 export class ReadState {
-  /** The client has been told that this node is outside the cluster. */
+  /** Whether the client has been warned that this node is not a member of the cluster. */
   isWarned = false;
-  /** Something is to be asked or waited for before the next read. */
+  /** Whether the next read must first query the settings, or wait for commits. */
   active = true;
-  /** A statement that may have changed the settings was run, and PostgreSQL has not been asked since. */
+  /** Whether a statement may have changed the settings since they were last queried. */
   changed = true;
-  /** The same, or it has been asked in a transaction that may undo the change yet. */
+  /**
+   * Whether the cache may be stale: `changed` is set, or the transaction that changed a setting may still undo that.
+   */
   unsettled = true;
-  /** Changed only by `told`. */
+  /** The session's read level. Only `applySettings` changes it. */
   level: ReadLevel;
   /** `multimaster.write_lease`, which is read together with the others. Undefined if the session has not set it. */
   usesLease: boolean | undefined;
   #after: LogIndex | undefined;
   #keepsSnapshot: boolean | undefined;
-  /** The highest index that was waited for. */
+  /** The highest log index for which a read has already waited. */
   #reached = 0;
-  /** The values of the settings as PostgreSQL told them last, for putting them back. */
+  /** The last valid values of the settings, which are restored if the client sets an invalid one. */
   #texts: Texts;
 
   constructor(level: ReadLevel) {
@@ -60,27 +63,27 @@ export class ReadState {
     this.#keepsSnapshot = undefined;
   }
 
-  /** A statement that may change the settings is about to run. */
+  /** Called before a statement that may change the settings. */
   touch(): void {
     this.changed = true;
     this.unsettled = true;
     this.active = true;
   }
 
-  /** Transaction control, savepoints included, is about to run: it may undo such a change. */
+  /** Called before a transaction control or savepoint statement, which may undo a change of the settings. */
   control(): void {
     if (this.unsettled) this.changed = true;
   }
 
-  /** What the next read must wait for; undefined for nothing. */
+  /** The conditions for which the next read must wait, or undefined if it can run at once. */
   get needs(): ReadNeeds | undefined {
     const strict = this.level === 'strict';
     return strict || this.#after !== undefined ? { strict, after: this.#after } : undefined;
   }
 
   /**
-   * What PostgreSQL says the settings are; `inBlock`: in a transaction, which may undo them. Answers why they can't be
-   * that.
+   * Validates and caches the settings that PostgreSQL has reported. Returns an error if a value is invalid. `inBlock`
+   * means that they were read in a transaction block, which may still undo them.
    */
   told([level, after, lease]: Texts, inBlock: boolean, reads: Reads): PgError | undefined {
     const known = level === '' ? reads.level : READ_LEVELS.find((one) => one === level.toLowerCase());
@@ -100,7 +103,7 @@ export class ReadState {
     return undefined;
   }
 
-  /** This node has committed what the read waited for. */
+  /** Records that this node has committed the transactions for which the read has waited. */
   satisfied(): void {
     this.#reached = Math.max(this.#reached, this.#after ?? 0);
     this.#after = undefined;

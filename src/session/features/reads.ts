@@ -8,19 +8,22 @@ import type { Style } from '../backend/injected.ts';
 import { AFTER_SETTING, LEASE_SETTING, LEVEL_SETTING } from './read-state.ts';
 import { waitFor } from '../wait.ts';
 
-/** Reported to clients at level `session`, as PostgreSQL reports its own settings. */
+/** The parameter that clients at read level `session` receive in a ParameterStatus message after each commit. */
 const TOKEN = 'multimaster.token';
 
 const SETTINGS = [LEVEL_SETTING, AFTER_SETTING, LEASE_SETTING];
 /**
- * In a block, as unlike SELECT, SHOW takes no snapshot, which under REPEATABLE READ would be the one of the whole
- * transaction.
+ * In a transaction block the settings are read with SHOW. SELECT would take a snapshot, which under REPEATABLE READ
+ * would last for the whole transaction.
  */
 const SHOW = SETTINGS.map((name) => `SHOW ${name}`);
 const CURRENT = `SELECT ${SETTINGS.map((name) => `pg_catalog.current_setting('${name}', true)`).join(', ')}`;
 const SHOW_ISOLATION = 'SHOW transaction_isolation';
 
-/** When the client has logged in: ALTER ROLE, ALTER DATABASE and the connection's options may have set something. */
+/**
+ * Reads the settings after login, because ALTER ROLE, ALTER DATABASE or the connection's options may have set them. An
+ * invalid value causes a warning.
+ */
 export function* beginReads(context: Context): Procedure {
   const error = yield* ask(context, 'simple');
   if (error === undefined) return;
@@ -43,7 +46,10 @@ export function warnOfOldData(context: Context): void {
   context.client.push(noticeResponse(warning));
 }
 
-/** Before something that takes a snapshot: waits until that will show what it must. Answers why it can't. */
+/**
+ * Waits, before a statement takes a snapshot, until this node has committed everything that the session's read level
+ * requires. Returns the error, if any.
+ */
 export function* attendReads(context: Context, style: Style): Procedure<PgError | undefined> {
   yield* settled(context);
   const { reads, link } = context;
@@ -76,14 +82,15 @@ function* learnIsolation(context: Context, style: Style): Procedure {
   context.reads.isolationShown(shown.rows.at(0)?.[0]);
 }
 
-/** A transaction of this session was committed. */
+/** Sends the client the token of its committed transaction, if the read level is `session`. */
 export function reportToken(context: Context, index: LogIndex): void {
   if (context.reads.level !== 'session') return;
   context.client.push(parameterStatus(TOKEN, context.commits.reads.token(index)));
 }
 
 /**
- * Asks PostgreSQL for the settings. What they can't be is put back to what it was; in a block the failure does that.
+ * Queries the settings, and returns an error if one is invalid. Outside a transaction block, the last valid values are
+ * then restored. Inside a block, the rollback after the error restores them.
  */
 function* ask(context: Context, style: Style): Procedure<PgError | undefined> {
   yield* settled(context);
@@ -93,12 +100,12 @@ function* ask(context: Context, style: Style): Procedure<PgError | undefined> {
   yield* answered(...steps);
   const failed = steps.find((step) => step.failed !== undefined)?.error;
   if (failed !== undefined) return failed;
-  // One row of three columns, or three of one.
+  // SELECT returns one row of three columns, and the three SHOW statements return one value each.
   const [level, after, lease] = steps.flatMap(({ rows }) => rows[0]);
   const error = reads.told([level ?? '', after ?? '', lease ?? ''], inBlock, context.commits.reads);
   if (inBlock) return error;
   const [soundLevel, soundAfter, soundLease] = reads.texts;
-  // Given a value where they have none, so that SHOW knows them.
+  // Settings that are unset also get a value, because SHOW fails for an undefined custom setting.
   if (level !== soundLevel || level === '')
     set(context, style, LEVEL_SETTING, soundLevel || context.commits.reads.level);
   if (after !== soundAfter) set(context, style, AFTER_SETTING, soundAfter);
@@ -108,7 +115,7 @@ function* ask(context: Context, style: Style): Procedure<PgError | undefined> {
   return error;
 }
 
-/** By SET rather than set_config(), which may not be everyone's to call. */
+/** Uses SET, because the client's role may lack the privilege to call set_config(). */
 function set(context: Context, style: Style, name: string, value: string): void {
   context.inject(style, `SET ${name} = ${literal(value)}`);
 }

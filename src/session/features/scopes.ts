@@ -8,19 +8,19 @@ import type { Context, Procedure } from '../context.ts';
 import { findOtherKeys } from './other-keys.ts';
 import { isInUsableBlock, waitFor } from '../wait.ts';
 
-/** Names the transaction, with the priority of the lease if its session uses that. */
+/** Builds a request for the lease. This assigns the gid, with the lease's priority if the session uses the lease. */
 export function leaseRequest(context: Context): LeaseRequest {
   context.transaction.lease.willRequest(context.usesLease);
   return { gid: context.transactionName(), database: context.database, backend: context.backend.pid };
 }
 
-/** Returns undefined until the schema has been read. */
+/** Returns the scopes that a statement needs, or undefined while the schema is still being read. */
 function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Demand): readonly Scope[] | undefined {
   const { transaction, classifier, database, link } = context;
   if (kind.tables !== undefined || locksTables(kind)) return [WHOLE_DATABASE];
   if (kind.type === 'read' && !locks) return [TABLE_USE];
   if (kind.type === 'commit' || (kind.type === 'local' && !locks)) return transaction.lease.claim?.deferred ?? [];
-  // The catalog does not show the transaction's own schema changes.
+  // The analysis reads the catalogs on another connection, so it cannot see this transaction's schema changes.
   if (source === undefined || transaction.schema.any) return [WHOLE_DATABASE];
   const analysis = transaction.lease.analyze(classifier, claims, database, context.hooks.log);
   if (!analysis.isReady(context.wake)) return undefined;
@@ -29,11 +29,12 @@ function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Dem
   if (scopes.some(({ isWeak }) => isWeak === true)) analysis.doubt();
   const isParse = source.parameterTypes !== undefined && source.bind === undefined;
   if (!isParse || scopes.length === 0) return scopes;
-  // Two transactions that each asked for the whole database in two steps would wait for each other.
+  // A Parse needs only TABLE_USE. But if the statement will need the whole database, request that at once: two
+  // transactions that each upgraded their scope would wait for each other.
   return [scopes.some(({ mode }) => mode === 'any') ? WHOLE_DATABASE : TABLE_USE];
 }
 
-/** Asks for the scopes of a statement. Returns false if it has to wait for them. */
+/** Requests the scopes of a statement. Returns false if the statement has to wait for them. */
 export function takeScopes(context: Context, demand: Demand): boolean {
   const { transaction, commits } = context;
   const { claims } = commits.lease;
@@ -47,8 +48,8 @@ export function takeScopes(context: Context, demand: Demand): boolean {
 }
 
 /**
- * Waits for them as for a lock. Returns the error that has ended the wait, if any. `cut` ends the batch in progress.
- * The wait also ends, without an error, if an earlier statement has failed.
+ * Waits for a statement's scopes as if for a lock. Returns the error that has ended the wait, if any. The wait also
+ * ends, without an error, if an earlier statement has failed. `cut` ends the extended-protocol batch in progress.
  */
 export function* awaitScopes(
   context: Context,

@@ -4,21 +4,21 @@ import { TokenBucket } from '../../runtime/token-bucket.ts';
 import type { Context, Procedure } from '../context.ts';
 import { waitFor } from '../wait.ts';
 
-/** Statements for one target, at once and then per second, beyond which none of them waits for a handover. */
+/** The rate limit for each target. Statements beyond this rate run without waiting for a sequence handover. */
 const [BURST, PER_SECOND] = [50, 5];
-/** More statements than these at once are the beginning of a high rate. */
+/** The most statements that wait for one target at a time. More indicate a high rate, so they run without waiting. */
 const MOST_WAITING = 3;
 const MOST_KNOWN = 10_000;
 
 interface Target {
   readonly name: string;
   readonly uses: TokenBucket;
-  /** The edition in which it was last fetched. */
+  /** The value of `SequenceMover.edition` when the target's sequences were last fetched. */
   edition: number | undefined;
   waiting: number;
 }
 
-/** By database and name, for all sessions of a process. */
+/** The targets by name and database, shared by all sessions of the process. */
 const KNOWN = new WeakMap<SequenceFronts, Map<string, Target>>();
 
 function targetOf(fronts: SequenceFronts, database: string, name: string): Target {
@@ -33,8 +33,8 @@ function targetOf(fronts: SequenceFronts, database: string, name: string): Targe
 }
 
 /**
- * True if a statement has to wait until its sequences have moved to this node (sequences/handovers.ts). The first call
- * after that wait is for the same statement, and returns false.
+ * Starts moving a statement's sequences to this node if necessary (sequences/handovers.ts), and returns true if the
+ * statement has to wait for that. The first call after the wait is for the same statement, and returns false.
  */
 export function lacksSequences(context: Context, names: readonly string[]): boolean {
   const { transaction, database, link } = context;
@@ -62,7 +62,7 @@ export function lacksSequences(context: Context, names: readonly string[]): bool
   return true;
 }
 
-/** Waits for what `lacksSequences` has begun. Returns the error that has ended the wait, if any. */
+/** Waits for the handover that `lacksSequences` has started. Returns the error that has ended the wait, if any. */
 export function* awaitSequences(context: Context): Procedure<PgError | undefined> {
   const { transaction } = context;
   const isOver = (): boolean => transaction.sequenceFetch.state !== 'in progress';
@@ -71,7 +71,7 @@ export function* awaitSequences(context: Context): Procedure<PgError | undefined
   return error;
 }
 
-/** Both in one, for a statement that is not examined again after the wait. */
+/** Combines `lacksSequences` and `awaitSequences`, for a statement that is not dispatched again after the wait. */
 export function* sequencesFor(context: Context, names: readonly string[]): Procedure<PgError | undefined> {
   if (!lacksSequences(context, names)) return undefined;
   const error = yield* awaitSequences(context);

@@ -3,7 +3,10 @@ interface TableName {
   readonly table: string;
 }
 
-/** A session's signs that a sequence has run into another node's values (sequences.ts). Each is consumed once. */
+/**
+ * A session's failures that suggest that a sequence has run into another node's values (sequences.ts). Reading a
+ * failure with a `take` method clears it.
+ */
 export class SequenceFailures {
   #duplicateIn: TableName | undefined;
   #hasLostValues = false;
@@ -12,12 +15,12 @@ export class SequenceFailures {
     return this.#duplicateIn !== undefined;
   }
 
-  /** A statement has failed with a duplicate key, which a sequence may have caused. */
+  /** Records a unique violation, which a sequence may have caused. */
   duplicateFound(table: TableName): void {
     this.#duplicateIn = table;
   }
 
-  /** A transaction was rolled back because it had used another node's values. */
+  /** Records that a transaction was rolled back because it had used another node's sequence values. */
   valuesLost(): void {
     this.#hasLostValues = true;
   }
@@ -35,7 +38,7 @@ export class SequenceFailures {
   }
 }
 
-/** The move of sequences to this node that a transaction's next statement waits for (sequence-order.ts). */
+/** The state of the sequence handover for which a transaction's next statement waits (sequence-order.ts). */
 export class SequenceFetch {
   #current: { state: 'in progress' | 'done' } | undefined;
 
@@ -43,7 +46,7 @@ export class SequenceFetch {
     return this.#current?.state ?? 'none';
   }
 
-  /** Returns the callback for the end of this fetch, which has no effect on a later fetch. */
+  /** Starts a fetch, and returns the callback that marks it as done. A late callback does not affect a newer fetch. */
   begin(): () => void {
     this.#current = { state: 'in progress' };
     const fetch = this.#current;

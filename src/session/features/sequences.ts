@@ -10,23 +10,29 @@ import { failureOf, abortWith, rollBack } from '../commit/rollback.ts';
 import type { CommitError } from '../commit/rollback.ts';
 import { waitForResult } from '../wait.ts';
 
-/** Milliseconds after which a client gets the result of its commit, although a renewal is still in progress. */
+/** The longest time, in milliseconds, for which the reply to a commit waits for the renewal of sequence blocks. */
 const RENEWAL_WAIT = 2000;
 
-/** The question of the probe; undefined where nobody would tell the others. */
+/**
+ * Returns the probe's expression that allocates the sequence values which the transaction has used. Undefined if the
+ * session has no way to send allocations to other nodes.
+ */
 export function claimExpression({ ddl, transaction }: Context): string | undefined {
   if (ddl.sequences === undefined) return undefined;
   const [nodes, claimed] = [ddl.sequences.nodes.join(), transaction.clientPrepared?.allocatedSequences.join() ?? ''];
   return `multimaster.claim_values('{${nodes}}', '{${claimed}}')`;
 }
 
-/** Acts on the claims that the probe found. Returns the ErrorResponse if the transaction has been rolled back. */
+/**
+ * Completes the sequence allocations that the probe has reported. If that fails, as when the transaction has used
+ * another node's values, rolls the transaction back and returns the ErrorResponse.
+ */
 export function* settleClaims(context: Context, style: Style, claims: SequenceClaims): Procedure<CommitError> {
   const { told, lost, due } = claims.lost === undefined ? yield* claimApart(context, claims) : claims;
   if (lost !== undefined) {
     context.recordLoss();
     yield* rollBack(context, style);
-    // The next attempt needs the new values.
+    // Wait for new sequence blocks, because a retry of the transaction needs them.
     yield* waitForResult(context, 'sequence allocation', extend(context, due));
     context.sequenceFailures.valuesLost();
     return errorResponse(valuesLost(lost));
@@ -36,8 +42,8 @@ export function* settleClaims(context: Context, style: Style, claims: SequenceCl
 }
 
 /**
- * Renews the blocks that are nearly used up, after the transaction has released its locks. The client waits, because
- * its next transactions could otherwise pass the end of a block before the renewal has its turn.
+ * Renews the sequence blocks that are nearly used up, after the transaction has released its locks. The client waits,
+ * because its next transactions could otherwise run past the end of a block before the renewal has happened.
  */
 export function* renewBlocks(context: Context, { due, apart }: SequenceClaims): Procedure {
   const relations = [...due, ...apart.map((claim) => claim.apart)];
@@ -50,7 +56,7 @@ export function* renewBlocks(context: Context, { due, apart }: SequenceClaims): 
   );
 }
 
-/** Has the proxy claim the values that the transaction cannot claim itself. */
+/** Allocates, in separate transactions, the sequence values that the client's transaction cannot allocate itself. */
 function* claimApart(context: Context, claims: SequenceClaims): Procedure<SequenceClaims> {
   const { sequences } = context.ddl;
   for (const { apart, sequence, set } of claims.apart) {
@@ -62,7 +68,7 @@ function* claimApart(context: Context, claims: SequenceClaims): Procedure<Sequen
   return claims;
 }
 
-/** Leaves the claims in the transaction's WAL. Answers the error, if any. */
+/** Writes the allocations to the transaction's WAL as a logical message. Returns the error, if any. */
 function* sendClaims(context: Context, style: Style, claims: string): Procedure<Buffer | undefined> {
   const content = context.ddl.sequences?.carry(context.transactionName(), claims) ?? '';
   const hex = Buffer.from(content).toString('hex');
@@ -74,21 +80,24 @@ function* sendClaims(context: Context, style: Style, claims: string): Procedure<
   return told.failed;
 }
 
-/** Resolves when the sequences have new values, or when that has failed. */
+/** Allocates more values for the sequences. The promise resolves even if the allocation fails. */
 async function extend({ ddl: { sequences }, database }: Context, relations: readonly number[]): Promise<void> {
   if (sequences !== undefined) await Promise.all(relations.map((relation) => sequences.extend(database, relation)));
 }
 
 const UNIQUE_VIOLATION = '23505';
 
-/** To be told of errors for the client. */
+/** Inspects an error for the client, and records the table of a unique violation, which a sequence may have caused. */
 export function noteDuplicate(context: Context, sqlstate: string, message: Buffer): void {
   if (sqlstate !== UNIQUE_VIOLATION || context.ddl.sequences?.inBlocks() !== true) return;
   const { s: schema, t: table } = readErrorFields(message);
   if (schema !== undefined && table !== undefined) context.sequenceFailures.duplicateFound({ schema, table });
 }
 
-/** After a duplicate key, when the transaction is over: whether it came of a sequence, which goes on elsewhere then. */
+/**
+ * Checks, after the transaction has ended, whether a sequence caused the recorded unique violation. If so, moves the
+ * sequence to other values and returns true.
+ */
 export function* leaveDuplicates(context: Context): Procedure<boolean> {
   const { ddl, database } = context;
   const duplicateIn = context.sequenceFailures.takeDuplicate();
@@ -97,7 +106,7 @@ export function* leaveDuplicates(context: Context): Procedure<boolean> {
   return yield* waitForResult(context, 'sequence allocation', hasMoved);
 }
 
-/** Whether a statement that has failed would succeed now, as it had been given values that another node hands out. */
+/** Whether a failed statement is worth a retry, because it used another node's values and the sequence has moved on. */
 export function* valuesMoved(context: Context): Procedure<boolean> {
   return context.sequenceFailures.takeLoss() || (yield* leaveDuplicates(context));
 }

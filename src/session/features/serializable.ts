@@ -6,10 +6,9 @@ import { failureOf } from '../commit/rollback.ts';
 import { leaseForSerializable } from './lease.ts';
 
 /**
- * Runs before a statement that makes the transaction SERIALIZABLE, with nothing in progress.
- * A transaction that has another level so far gets this one only while
- * it has no snapshot: so it can still wait until this node takes such transactions, as one does that says so in its
- * BEGIN. Answers the error, if any.
+ * Takes the lease before a statement that switches the transaction to SERIALIZABLE. PostgreSQL allows that switch only
+ * before the first snapshot, so the transaction can still wait for the lease, as if its BEGIN had named the level. No
+ * statement may be in progress. Returns the error, if any.
  */
 export function* becomeSerializable(context: Context, style: Style): Procedure<Buffer | undefined> {
   if (context.link.status === 'E') return undefined;
@@ -25,7 +24,7 @@ export function* becomeSerializable(context: Context, style: Style): Procedure<B
 
 /** Checks the lease for a SERIALIZABLE transaction that wrote. Returns the reason, if any, why it must not commit. */
 export function admitSerializable({ commits, gate, link, transaction }: Context): PgError | undefined {
-  // In a procedure, multimaster.ready_to_hold() refuses it on every node.
+  // In a committing procedure, multimaster.ready_to_hold() refuses SERIALIZABLE, whichever node holds the lease.
   if (gate !== undefined || transaction.clientPrepared?.onlyReads === true) return undefined;
   return transaction.lease.admit(commits.lease, link.idleAt);
 }

@@ -9,23 +9,25 @@ const tellSession = (names = 'NULL', ofUser = 'NULL'): string =>
   `multimaster.tell_session(${names}, ${ofUser}, pg_catalog.current_schemas(false))`;
 
 /**
- * The transaction itself may have made the first table that has checksums (catalog/sql/replay/generated-columns.sql).
+ * Sends the session's settings if the transaction uses checksums. The server must decide this, because the transaction
+ * itself may have created the first table that has them (catalog/sql/replay/generated-columns.sql).
  */
 const TELL_FOR_CHECKSUMS = `CASE WHEN pg_catalog.current_setting('multimaster.checksums', true)
   OPERATOR(pg_catalog.<>) '' THEN ${tellSession()} END`;
 
-/** The other nodes let rows without a parent pass. */
+/** Reports that foreign key checks may have been skipped, so that the other nodes accept rows without a parent. */
 const TELL_SKIPPED = `CASE WHEN multimaster.emit_message('pgmm:may-skip', '') IS NULL THEN '' END`;
 
-/** For the close look at COMMIT: a list of expressions whose values are null. */
+/** Returns the probe's expressions that send the session's state to the other nodes. Each evaluates to NULL. */
 export function sessionExpression(context: Context): string {
   const session = settingsExpression(context) ?? TELL_FOR_CHECKSUMS;
   return context.transaction.isMarked('may skip checks') ? `${TELL_SKIPPED}, ${session}` : session;
 }
 
 /**
- * Tells the other nodes by which settings, and as whom, the rows were written that the transaction has written so far.
- * Undefined where nothing that is computed with a row depends on it: an ordinary write asks for nothing.
+ * Returns an expression that sends the other nodes the settings and the role under which the transaction has written
+ * its rows so far. Undefined if no value computed for a row depends on them, so that ordinary writes cost nothing
+ * extra.
  */
 function settingsExpression({ classifier }: Context): string | undefined {
   const depends = classifier.dependsOnSession;
@@ -35,26 +37,30 @@ function settingsExpression({ classifier }: Context): string | undefined {
 }
 
 /**
- * What may change settings or the role. SET at the beginning of a line can belong to an UPDATE, which costs a question.
+ * Matches texts that may change settings or the role. It also matches an UPDATE whose SET clause begins a line, which
+ * only costs an extra query.
  */
 const CHANGES_SETTINGS = /(?:^|[;\n]|\*\/)\s*(?:set|reset|discard)\b|set_config/i;
 
-/** Tells the other nodes whether anybody has checked the foreign keys of the rows since it was told last. */
+/** Reports to the other nodes whether foreign keys were checked for the rows written since the previous report. */
 const TELL_CHECKS = `multimaster.emit_message(CASE WHEN pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
   THEN 'pgmm:unchecked' ELSE 'pgmm:checked' END, '')::pg_catalog.text`;
 
-/** Records that a text may skip foreign key checks. It is sent at COMMIT, as a query now would take a snapshot. */
+/**
+ * Records that a statement may skip foreign key checks. The other nodes are informed only at COMMIT, because a query at
+ * this point would take a snapshot.
+ */
 export function noteSkippedChecks({ transaction }: Context): void {
   transaction.mark('may skip checks');
 }
 
-/** Between two parts of a batch. */
+/** Reports the session's state before an Execute that may change it. Called between two parts of a batch. */
 export function tellBeforeExecute(context: Context, { checks }: Prepared): void {
   if (checks === 'may skip') noteSkippedChecks(context);
   else tellOfRows(context, 'extended', checks === 'switches', true);
 }
 
-/** Before a Parse that begins a batch in a block: a query may call set_config(). */
+/** Reports the session's settings before a Parse that mentions set_config(), if it begins a batch inside a block. */
 export function tellBeforeParse(context: Context, message: Buffer): void {
   const { link, classifier, transaction } = context;
   if (link.status !== 'T' || link.open !== undefined || !transaction.hasRun) return;
@@ -63,9 +69,11 @@ export function tellBeforeParse(context: Context, message: Buffer): void {
 }
 
 /**
- * Before a Query of the client's in a transaction block: where its text may change settings, the rows so far were
- * written by the ones before. What a function of the client's changes inside is not seen. Not before anything has run:
- * the question takes a snapshot, behind which PostgreSQL refuses SET TRANSACTION ISOLATION LEVEL.
+ * Reports the session's state before a Query that may change it inside a transaction block, because the rows so far
+ * were written under the old settings. Changes inside the client's functions are not detected.
+ *
+ * Nothing is sent before the transaction's first statement: the report takes a snapshot, after which PostgreSQL refuses
+ * SET TRANSACTION ISOLATION LEVEL.
  */
 export function tellBeforeChange(context: Context, message: Buffer): void {
   const { link } = context;
@@ -78,13 +86,13 @@ export function tellBeforeChange(context: Context, message: Buffer): void {
   tellOfRows(context, 'simple', ofChecks, ofSession);
 }
 
-/** Before a statement of a Query that is not passed on as it is. */
+/** Reports the session's state before a RESET ALL in a Query that runs statement by statement. */
 export function tellBeforeReset(context: Context, kind: StatementKind): void {
   if (resetsAll(kind) && context.link.status === 'T' && context.transaction.hasRun)
     tellOfRows(context, 'simple', true, true);
 }
 
-/** How the rows so far were written. */
+/** Sends the state of foreign key checks, the settings, or both, if the transaction has written anything so far. */
 function tellOfRows(context: Context, style: Style, ofChecks: boolean, ofSession: boolean): void {
   const session = ofSession ? settingsExpression(context) : undefined;
   const told = [...(ofChecks ? [TELL_CHECKS] : []), ...(session === undefined ? [] : [session])];

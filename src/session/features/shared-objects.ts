@@ -12,8 +12,9 @@ const NOT_TOLD = refused(
 );
 
 /**
- * Roles and other objects of the whole server that were changed where no event trigger tells of it: the other nodes are
- * told within the transaction (catalog/sql/roles/shared-objects.sql). Answers the error, if any.
+ * Sends the other nodes the transaction's unannounced changes to roles and other shared objects, for which no event
+ * trigger fires. The changes travel within the transaction (catalog/sql/roles/shared-objects.sql). Returns the error,
+ * if any.
  */
 export function* tellSharedObjects(context: Context, style: Style): Procedure<Buffer | undefined> {
   const before = yield* findCommitted(context);
@@ -30,7 +31,7 @@ export function* tellSharedObjects(context: Context, style: Style): Procedure<Bu
   return told.failed;
 }
 
-/** Undefined where they can't be had. */
+/** Reads the committed state of the shared objects on another connection. Returns undefined if that is not possible. */
 function* findCommitted(context: Context): Procedure<SharedObjects | undefined> {
   const { ddl, database, hooks } = context;
   if (ddl.sharedObjects === undefined) return undefined;

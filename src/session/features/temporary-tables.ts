@@ -15,8 +15,9 @@ import type { InjectedSegment } from '../backend/segments.ts';
 const OPEN = ['BEGIN READ WRITE', 'SELECT multimaster.open_temporary_schema()', 'COMMIT'];
 
 /**
- * Before the first transaction that may make a temporary table: their schema must come about in one that ends before.
- * Nothing but a client's own block may hold such a statement that nobody sees coming.
+ * Creates the session's temporary schema in a separate transaction, because a transaction that creates it cannot be
+ * prepared. This must precede the first transaction that may create a temporary table. Any explicit transaction block
+ * may do so, because its statements are not known in advance.
  */
 export function openTemporarySchema(context: Context, style: Style): void {
   if (context.backend.temporary.isOpen || context.ddl.temporaryTables !== true || context.link.clientReadOnly) return;
@@ -24,12 +25,18 @@ export function openTemporarySchema(context: Context, style: Style): void {
   context.backend.temporary.opened = opened;
 }
 
-/** Before an implicit transaction. The rows of a cursor WITH HOLD may have to be kept in a table. */
+/**
+ * Creates the temporary schema before an implicit transaction that needs it, either for a temporary object or to save
+ * the rows of a cursor WITH HOLD.
+ */
 export function openIfNeeded(context: Context, style: Style, makesTemporary = false): void {
   if (makesTemporary || context.backend.holdsCursors !== undefined) openTemporarySchema(context, style);
 }
 
-/** Before the probe. At a gate the deferred triggers have run. */
+/**
+ * Sends the query that runs the ON COMMIT actions of temporary tables, ahead of the probe. Its argument says whether
+ * the deferred triggers have already run, as they have at a gate.
+ */
 export function sendOnCommit(context: Context, style: Style): InjectedSegment | undefined {
   const { backend, transaction, gate } = context;
   if (!backend.temporary.actsAtCommit || transaction.clientPrepared !== undefined) return undefined;
@@ -48,7 +55,10 @@ const LATE_ON_COMMIT = [
   'COMMIT',
 ];
 
-/** After the commit. A session whose tables keep their rows must not continue. */
+/**
+ * Runs the ON COMMIT actions after the commit. A failure terminates the session, which would otherwise see rows that
+ * should have been removed.
+ */
 export function* applyOnCommit(context: Context, style: Style): Procedure {
   const steps = LATE_ON_COMMIT.map((sql) => context.injectFixed(style, sql));
   yield* answeredOrLost(context, ...steps);
@@ -69,7 +79,7 @@ export function* terminateBeforeOnCommit(context: Context, { sqlstate, message, 
   for (;;) yield;
 }
 
-/** Such a statement comes next, which the end of the transaction has to attend to. */
+/** Records that the next statement is LISTEN or UNLISTEN, or creates a temporary object. Both need work at COMMIT. */
 export function* noteOfSession(
   context: Context,
   kind: Extract<StatementKind, { type: 'write' }>,
@@ -87,8 +97,9 @@ export function* noteOfSession(
 const IS_OWN = 'c.relnamespace OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()';
 
 /**
- * Whether a schema statement is about temporary tables, or makes something from them: then no other node must hear of
- * it as it is written. What it makes that is permanent the event triggers describe to them (catalog/sql/ddl/ddl.sql).
+ * Whether a schema statement changes temporary relations, or creates an object from them. Other nodes lack those
+ * relations, so they must not receive its text. If it creates a permanent object, the event triggers send a description
+ * of that object instead (catalog/sql/ddl/ddl.sql).
  */
 export function* concernsTemporary(context: Context, style: Style, text: ClientText): Procedure<boolean> {
   const relations = concernedRelations(context.decode(text.bytes, 0, text.bytes.length));
@@ -103,7 +114,10 @@ export function* concernsTemporary(context: Context, style: Style, text: ClientT
   return concerns;
 }
 
-/** What a schema statement that names no temporary relation does with their schema all the same. */
+/**
+ * Returns how a schema statement that names no temporary relation still uses the temporary schema: it `creates` an
+ * object there because pg_temp is first in search_path, or it `calls` a temporary function.
+ */
 export function temporarySchemaUse({ statement, settings }: AnnouncedDdl): 'creates' | 'calls' | undefined {
   const isFirst = /^\s*"?pg_temp\b/.test(settings['search_path'] ?? '');
   const only = isFirst || /pg_temp/i.test(statement) ? parse(statement)?.at(0) : undefined;
@@ -112,7 +126,7 @@ export function temporarySchemaUse({ statement, settings }: AnnouncedDdl): 'crea
   return callsTemporary(only.node) ? 'calls' : undefined;
 }
 
-/** Leaves the next statement to the event triggers, which find that it has made something temporary. */
+/** Lets the next statement run unannounced. The event triggers will find that it has created a temporary object. */
 export function* leaveUnannounced(context: Context, style: Style): Procedure<Buffer | undefined> {
   const { temporary } = context.backend;
   temporary.any = temporary.isChanged = true;
@@ -125,8 +139,8 @@ export function* leaveUnannounced(context: Context, style: Style): Procedure<Buf
 const MAY_ADD_SEQUENCE = /\balter\s+table\b[^]*\badd\b[^]*\b((small|big)?serial[248]?|identity)\b/i;
 
 /**
- * Before a statement about temporary tables. A serial or identity column brings an unlogged sequence, which is made as
- * the table was.
+ * Prepares for an ALTER TABLE that may add a serial or identity column to a temporary table. The column's sequence is
+ * unlogged like the table, and can be created in the temporary schema only after enter_temporary_schema().
  */
 export function* enterForSequence(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
   context.backend.temporary.isEntered = MAY_ADD_SEQUENCE.test(text.bytes.toString('latin1'));
@@ -136,7 +150,7 @@ export function* enterForSequence(context: Context, style: Style, text: ClientTe
   return entered.failed && failureOf(context, entered.failed);
 }
 
-/** After it. */
+/** Undoes `enterForSequence` after the statement has run. */
 export function* leaveAfterSequence(context: Context, style: Style): Procedure<Buffer | undefined> {
   if (!context.backend.temporary.isEntered) return undefined;
   const left = context.injectFixed(style, 'SELECT multimaster.leave_temporary_schema()');

@@ -18,11 +18,14 @@ import { waitForResult } from '../wait.ts';
 
 const NO_CLUSTER = refused('two-phase commit is not supported here', 'Run it in a cluster.');
 
-/** The first two columns of a question: only the server knows all encodings. */
+/**
+ * Returns a select list of the client's transaction identifier and the current role, in hex-encoded UTF-8. The server
+ * converts them, because the proxy does not know every encoding.
+ */
 const nameAndRole = (name: string): string =>
   `${inUtf8(plainLiteral(name))}, ${inUtf8('current_user::pg_catalog.text')}`;
 
-/** A client's PREPARE TRANSACTION: the way of a COMMIT, up to a log entry that parks the transaction. */
+/** Runs a client's PREPARE TRANSACTION. It takes the path of a COMMIT, but ends with a PARK entry in the log. */
 export function* prepareTransaction(context: Context, style: Style, name: string): Procedure<CommitError> {
   const { commits, transaction } = context;
   const { twoPhase } = commits;
@@ -35,7 +38,7 @@ export function* prepareTransaction(context: Context, style: Style, name: string
   yield* answered(asked);
   const error = refusing.error ?? asked.error;
   if (error !== undefined) {
-    // Without the CONTEXT of a function that the client has not called.
+    // Rebuild the error without its CONTEXT, which names a function that the client has not called.
     const { sqlstate, message, detail, hint } = error;
     const failed = errorResponse(new PgError(sqlstate, message, { detail, hint }));
     return yield* abortWith(context, style, failureOf(context, failed));
@@ -49,7 +52,11 @@ export function* prepareTransaction(context: Context, style: Style, name: string
   return yield* commitTransaction(context, style, sendProbe(context, style));
 }
 
-/** A claim in the transaction itself would keep this node's other users of the sequence waiting while it is parked. */
+/**
+ * Allocates the used sequence values in separate transactions, and returns the sequences for which that has succeeded.
+ * An allocation in the client's transaction would block this node's other users of the sequence for as long as the
+ * transaction stays prepared.
+ */
 function* claimApart(context: Context, relations: readonly number[]): Procedure<number[]> {
   const { sequences } = context.ddl;
   if (sequences === undefined) return [];
@@ -63,7 +70,7 @@ function* claimApart(context: Context, relations: readonly number[]): Procedure<
 const SESSION_SQL = `(SELECT r.rolsuper FROM pg_catalog.pg_roles r WHERE r.rolname OPERATOR(pg_catalog.=) current_user),
   pg_catalog.current_setting('synchronous_commit')`;
 
-/** COMMIT PREPARED or ROLLBACK PREPARED, outside a transaction block. Answers the error, if any. */
+/** Runs a client's COMMIT PREPARED or ROLLBACK PREPARED, outside a transaction block. Returns the error, if any. */
 export function* finishPrepared(context: Context, style: Style, { name, tag }: FinishPrepared): Procedure<CommitError> {
   const { twoPhase } = context.commits;
   if (twoPhase === undefined) return errorResponse(NO_CLUSTER);
@@ -71,7 +78,8 @@ export function* finishPrepared(context: Context, style: Style, { name, tag }: F
   yield* answered(asked);
   if (asked.failed !== undefined) return asked.failed;
   const [hexName, hexRole, superuser, level] = asked.rows[0];
-  // No transaction is open, so an abort that has missed the query above has nothing to roll back.
+  // A conflict may have aborted the session too late to cancel the query above. No transaction is open, so there is
+  // nothing to roll back.
   yield* uncancelled(context);
   context.phase.abortEnded();
   context.phase.beginCommit();
@@ -90,7 +98,7 @@ export function* finishPrepared(context: Context, style: Style, { name, tag }: F
   return undefined;
 }
 
-/** Gives pg_prepared_xacts its rows, before a statement that names it. Answers why they are not known, if so. */
+/** Supplies the rows of pg_prepared_xacts before a statement that names the view. Returns the error, if any. */
 export function* showPrepared(context: Context, style: Style): Procedure<PgError | undefined> {
   const { twoPhase } = context.commits;
   yield* settled(context);

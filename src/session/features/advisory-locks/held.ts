@@ -1,19 +1,22 @@
 import type { HeldLock } from '../../../ports/locks.ts';
 
-/** One advisory lock `l` of pg_locks, as text. */
+/** An SQL expression that formats an advisory lock, the row `l` of pg_locks, as text. */
 export const LOCK_TEXT = `pg_catalog.concat_ws(' ', l.classid, l.objid, l.objsubid, l.mode)`;
 
-/** This backend's advisory locks in one text, NULL for none. */
+/** Selects the backend's advisory locks as one comma-separated text, or NULL if it holds none. */
 export const HELD_SQL = `SELECT ${heldExpression()}`;
 
-/** The same as an expression. */
+/** Returns the subquery of `HELD_SQL`, for use in other queries. */
 export function heldExpression(): string {
   return `(SELECT pg_catalog.string_agg(${LOCK_TEXT}, ',') FROM pg_catalog.pg_locks l
     WHERE l.locktype OPERATOR(pg_catalog.=) 'advisory' AND l.granted
       AND l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid())`;
 }
 
-/** Reads such texts, with commas between them ("pg_locks": the halves of a bigint key, or two keys). */
+/**
+ * Parses the result of `HELD_SQL`. In pg_locks, classid and objid are the halves of a bigint key if objsubid is 1, and
+ * two integer keys otherwise.
+ */
 export function heldLocks(text: string | null): HeldLock[] {
   return (text ?? '')
     .split(',')

@@ -9,7 +9,7 @@ import type {
   UnforeseenOptions,
 } from '../../../ports/locks.ts';
 
-/** The session ends because others may be given its locks. */
+/** The error that terminates a session whose advisory locks the cluster may grant to other sessions. */
 export const LOCKS_LOST = new PgError(
   '57P01',
   'terminating connection because this node may have left the cluster and lost the advisory locks of this session',
@@ -20,29 +20,29 @@ export const LOCKS_LOST = new PgError(
 );
 
 /**
- * What one session has of the cluster's advisory locks. PostgreSQL counts how often a session took a lock, knows
- * savepoints, and says what it still holds; here stands only what the cluster has granted, so that it can be given back
- * when PostgreSQL holds it no more. A session that never locks pays nothing: all flags stay false.
+ * The advisory locks that the cluster has granted to one session. Lock counts and savepoints are left to PostgreSQL:
+ * the session queries which locks its backend still holds, and releases the others in the cluster. In a session that
+ * takes no advisory locks, all flags stay false and no such query runs.
  */
 export class SessionLocks {
-  /** Something was run that may have let go of locks, and PostgreSQL has not been asked what is left. */
+  /** Whether the backend's locks may differ from the granted ones, so that `reconcileLocks` must query them. */
   dirty = false;
-  /** Some of them end with the transaction in progress. */
+  /** Whether some of the locks may be released when the current transaction ends. */
   #untilEnd = false;
   #postponed = false;
   readonly #held = new Map<string, HeldLock>();
-  /** By key: whether the first call for a lock that is held was for the transaction only. */
+  /** For each held key, whether it was first locked at transaction level (true) or at session level (false). */
   readonly #kinds = new Map<string, boolean>();
   readonly #open: () => LockSession | undefined;
   #session: LockSession | undefined;
-  /** Of the statement in progress, or the transaction, that takes locks of its own accord. */
+  /** Tracks the current statement or transaction, if it may take locks that its text does not show (unforeseen.ts). */
   #unforeseen: UnforeseenLocks | undefined;
-  /** Taken by a statement that was undone; PostgreSQL may hold them still. */
+  /** The locks of a rolled-back statement. PostgreSQL still holds those at session level, until they are unlocked. */
   #disowned: readonly HeldLock[] = [];
-  /** A statement was undone for want of a lock, and may be run again. */
+  /** Whether a statement was rolled back because of an advisory lock, and may be retried. */
   #undone = false;
   #excused: string | undefined;
-  /** True if the cluster has granted all locks that the followed statements have taken. */
+  /** Whether the cluster has granted all locks that the tracked statements have taken. */
   #isClaimed = false;
 
   constructor(cluster: ClusterLocks | undefined, database: string, lost: (error: PgError) => void) {
@@ -61,7 +61,7 @@ export class SessionLocks {
     return this.any && this.#untilEnd;
   }
 
-  /** False when others may have been given what this session believes to hold. */
+  /** False if the cluster may have granted this session's locks to other sessions. */
   get isSure(): boolean {
     return this.#held.size === 0 || this.#session?.isSure === true;
   }
@@ -70,7 +70,10 @@ export class SessionLocks {
     return this.#held.has(nameOf(key, shared));
   }
 
-  /** A call is about to take a key. Answers whether the session has it then both for itself and for its transaction. */
+  /**
+   * Records the level at which a key is about to be locked. Returns true if the session will then hold the key at both
+   * session level and transaction level.
+   */
   mixesKinds(key: string, transaction: boolean): boolean {
     const isHeld = (one: string): boolean => this.#held.has(nameOf(one, true)) || this.#held.has(nameOf(one, false));
     if (isHeld(key)) return this.#kinds.get(key) === !transaction;
@@ -86,7 +89,7 @@ export class SessionLocks {
     return this.#session.acquire(lock.key, lock.shared, options, wake);
   }
 
-  /** Before a statement that may take locks of its own accord; see unforeseen.ts. */
+  /** Starts to track a statement that may take locks which its text does not show; see unforeseen.ts. */
   follow(options: Omit<UnforeseenOptions, 'took'>): void {
     this.#session ??= this.#open();
     this.#undone = this.#isClaimed = false;
@@ -95,7 +98,7 @@ export class SessionLocks {
       took: (lock) => {
         this.granted(lock);
         this.endWithTransaction();
-        // The statement may end without it.
+        // The statement may end without holding the granted lock, which must then be released in the cluster.
         this.dirty = true;
       },
     });
@@ -109,7 +112,7 @@ export class SessionLocks {
     return this.#unforeseen?.ready !== false;
   }
 
-  /** Undefined where nobody has followed the statement. */
+  /** Asks the cluster to confirm a lock that PostgreSQL has granted. Returns undefined if no statement is tracked. */
   claim(lock: HeldLock, wake: () => void): LockWait | undefined {
     return this.#unforeseen?.claim(lock, wake);
   }
@@ -118,7 +121,10 @@ export class SessionLocks {
     this.#isClaimed = true;
   }
 
-  /** Whether a failure may come of a lock that another node had at the same time. Never the same one twice in a row. */
+  /**
+   * Whether a statement may have failed because another node held one of its locks at the same time. If so, it is
+   * marked for a retry. Returns false for the same failure twice in a row, so that a real error reaches the client.
+   */
   excuses(failure: string): boolean {
     if (this.#isClaimed || failure === this.#excused || this.#unforeseen?.isContested() !== true) return false;
     this.#excused = failure;
@@ -153,7 +159,7 @@ export class SessionLocks {
     this.#held.set(nameOf(lock.key, lock.shared), lock);
   }
 
-  /** Undefined where nothing is to be released. */
+  /** Releases locks in the cluster. Returns the wait for the release, or undefined if there is nothing to release. */
   release(locks: readonly HeldLock[], wake: () => void): LockWait | undefined {
     for (const { key, shared } of locks) this.#held.delete(nameOf(key, shared));
     if (locks.length === 0) return undefined;
@@ -163,19 +169,19 @@ export class SessionLocks {
     );
   }
 
-  /** PostgreSQL could not be asked: again when the client says something. */
+  /** Records that the query for the backend's locks has failed. It is repeated after the client's next message. */
   postpone(): void {
     this.#postponed = true;
   }
 
-  /** The client has said something. */
+  /** Called on input from the client, to schedule the query that `postpone` has put off. */
   resume(): void {
     if (!this.#postponed) return;
     this.#postponed = false;
     this.dirty = true;
   }
 
-  /** A lock was taken that ends with the transaction, or a savepoint of it. */
+  /** Records that a lock may be released by the end of the transaction, or by a rollback to a savepoint. */
   endWithTransaction(): void {
     this.#untilEnd = true;
   }
@@ -190,7 +196,7 @@ export class SessionLocks {
     if (this.#untilEnd) this.dirty = true;
   }
 
-  /** A statement that may release locks is about to run, such as DISCARD ALL. */
+  /** Called before a statement that may release locks, such as DISCARD ALL. */
   expectRelease(): void {
     if (this.#held.size > 0) this.dirty = true;
   }

@@ -16,12 +16,12 @@ import { heldLocks, HELD_SQL } from './held.ts';
 import { beginUnforeseen, giveBackDisowned } from './unforeseen.ts';
 import { waitFor } from '../../wait.ts';
 
-/** Numbers of try_ calls that the cluster denies, or the ErrorResponse. */
+/** The indexes of the statement's pg_try_advisory_* calls that the cluster has denied, or an ErrorResponse. */
 export type Taken = { readonly denied: ReadonlySet<number> } | { readonly error: Buffer };
 
 /**
- * Asks PostgreSQL what keys a statement names; see keysSql. With parameters, `bind` is the client's Bind, `types` what
- * its Parse says of their types.
+ * Sends a query that evaluates the keys of a statement's lock calls; see `keysSql`. If the keys use parameters,
+ * `client` supplies the Bind message and the parameter types from the Parse message.
  */
 export function askForKeys(
   context: Context,
@@ -32,7 +32,7 @@ export function askForKeys(
   const sql = keysSql(locks);
   if (client === undefined || locks.parameters.length === 0) return context.inject(style, sql);
   const types = readParameterTypes(client.types);
-  // Of a malformed message the server says so when it gets it: until then nothing is locked.
+  // A malformed Bind yields NULL parameters, which lock nothing. The server reports the error when it gets the Bind.
   const values = readParameters(client.bind) ?? [];
   const numbers = locks.parameters.map((number) => number - 1);
   const message = statementWith(
@@ -44,13 +44,13 @@ export function askForKeys(
 }
 
 /**
- * Before a statement that locks: takes from the cluster what it is about to take from PostgreSQL, call after call.
- * Where the wait ends with an error, nothing of the statement is run.
+ * Acquires a statement's advisory locks from the cluster, in the order of its calls, before the statement takes them in
+ * PostgreSQL. If the result is an error, the statement must not run.
  */
 export function* takeLocks(context: Context, locks: LockStatement, asked: InjectedSegment): Procedure<Taken> {
   yield* answered(asked);
   const row = asked.rows.at(0);
-  // Most often a key that is out of range, which the statement itself would have failed with.
+  // The query for the keys has failed, usually because a key is out of range. The statement would fail likewise.
   if (row === undefined)
     return { error: failureOf(context, asked.failed ?? errorResponse(new PgError('XX000', 'no keys to lock'))) };
   const refusal = locks.calls.some(isTaking) ? context.commits.refusal() : undefined;
@@ -62,7 +62,7 @@ export function* takeLocks(context: Context, locks: LockStatement, asked: Inject
   let column = 0;
   for (const [number, call] of locks.calls.entries()) {
     const values = row.slice(column, (column += call.key.length));
-    // NULL: a strict function, which does nothing.
+    // The lock functions are strict, so a call with a NULL key locks nothing.
     if (!isTaking(call) || values.includes(null)) continue;
     if (call.transaction) context.advisory.endWithTransaction();
     if (context.advisory.mixesKinds(values.join(), call.transaction)) {
@@ -88,7 +88,7 @@ function* take(
   if (advisory.has(lock)) return undefined;
   const wait = advisory.acquire(lock, { wait: effect === 'lock', ...limits }, context.wake);
   const counts = wait.result === undefined && idleTimeout !== '0' && context.link.status === 'T';
-  // To PostgreSQL the transaction is idle while it waits here.
+  // PostgreSQL sees an idle transaction during this wait, so suspend idle_in_transaction_session_timeout.
   if (counts) setIdleTimeout(context, '0');
   const conflict = yield* waitFor(context, 'advisory lock', {
     isOver: () => wait.result !== undefined,
@@ -103,14 +103,14 @@ function* take(
   }
   if (wait.result === 'granted') {
     advisory.granted(lock);
-    // Until the statement has run PostgreSQL does not hold it.
+    // PostgreSQL holds the lock only if the statement gets as far as the call, so check afterwards.
     advisory.dirty = true;
     return undefined;
   }
   return wait.result === 'denied' || wait.result instanceof PgError ? wait.result : undefined;
 }
 
-/** For the rest of the transaction. */
+/** Sets idle_in_transaction_session_timeout for the rest of the transaction. */
 function setIdleTimeout(context: Context, value: string): void {
   const name = 'idle_in_transaction_session_timeout';
   context.inject('extended', `SELECT pg_catalog.set_config('${name}', ${literal(value)}, true)`);
@@ -123,7 +123,10 @@ function notMember({ detail, hint }: PgError): PgError {
   });
 }
 
-/** Tells the statement which of its calls answer false; to be undone when it has run. */
+/**
+ * Stores in a setting which pg_try_advisory_* calls of the next statement must return false. The caller clears the
+ * setting afterwards, by passing an empty set.
+ */
 export function* setDenied(context: Context, denied: ReadonlySet<number>): Procedure {
   const value = denied.size === 0 ? '' : `,${[...denied].join()},`;
   const sql = `SELECT pg_catalog.set_config('${DENIED_SETTING}', ${literal(value)}, false)`;
@@ -131,8 +134,9 @@ export function* setDenied(context: Context, denied: ReadonlySet<number>): Proce
 }
 
 /**
- * Gives back to the cluster what PostgreSQL does not hold any more, and waits until that stands in the log: whoever
- * hears of it can have the lock. Puts it off while the transaction is a failed one, which can't be asked.
+ * Releases in the cluster the locks that the backend no longer holds. Waits until the release is in the decision log,
+ * so that the lock is available on every node once the client has its reply. Does nothing yet in a failed transaction,
+ * where no query can run.
  */
 export function* settleLocks(context: Context, style: Style): Procedure {
   const { advisory } = context;
@@ -143,7 +147,7 @@ export function* settleLocks(context: Context, style: Style): Procedure {
   const asked = context.injectFixed(style, HELD_SQL);
   yield* answered(asked);
   advisory.dirty = false;
-  // By statement_timeout, for one.
+  // The query can fail, for example because of statement_timeout.
   if (asked.failed !== undefined) {
     advisory.postpone();
     return;
@@ -151,7 +155,7 @@ export function* settleLocks(context: Context, style: Style): Procedure {
   const held = heldLocks(asked.rows.at(0)?.[0] ?? null);
   const isHeld = (lock: { key: string; shared: boolean }): boolean =>
     held.some(({ key, shared }) => key === lock.key && shared === lock.shared);
-  // Of a statement that failed, which does not undo those of the session.
+  // A failed statement can leave session-level locks behind that the cluster has not granted yet.
   for (const lock of held.filter((one) => !advisory.has(one))) yield* keep(context, style, lock);
   const release = advisory.release(
     advisory.held.filter((lock) => !isHeld(lock)),

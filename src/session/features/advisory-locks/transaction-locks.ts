@@ -1,4 +1,4 @@
-/** What one transaction has done that concerns advisory locks. The locks themselves are in `SessionLocks`. */
+/** One transaction's state concerning advisory locks. The locks themselves are in `SessionLocks`. */
 export class TransactionLocks {
   #mixesLocks = false;
   #definesLocks = false;
@@ -32,7 +32,7 @@ export class TransactionLocks {
     (this.#releasing ??= new Set()).add(name);
   }
 
-  /** The server has yet to check whether this function releases locks (unchecked-calls.ts). */
+  /** Records a called function, for the server to check whether it releases locks (unchecked-calls.ts). */
   calledUnchecked(name: string): void {
     (this.#uncheckedCalls ??= new Set()).add(name);
   }

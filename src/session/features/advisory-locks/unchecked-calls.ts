@@ -1,13 +1,14 @@
-// A lock that a function takes and releases leaves no trace, so such a call must be refused by the function's source.
-// The classifier cannot do that if the function is temporary, or newer than its analysis or than a prepared statement.
-// The server then checks the called functions, with the next query for the session's locks.
+// A lock that a function both takes and releases leaves no trace in pg_locks, so calls of such a function must be
+// recognized from its source, and refused. The classifier cannot do that if the function is temporary, or was defined
+// after the last analysis or after the statement was prepared. In those cases the server checks the called functions,
+// as part of the next query for the session's locks.
 
 import { textOf } from '../../../runtime/sql-text.ts';
 import { mayCall, type StatementKind } from '../../../sql/kinds.ts';
 import { calledNames } from '../../../sql/releasing-routines.ts';
 import type { Context } from '../../context.ts';
 
-/** Records the functions that a statement is about to call, unless the analysis has cleared them. */
+/** Records the functions that a statement is about to call, except those known to release no advisory locks. */
 export function recordCalls(context: Context, kind: StatementKind, sql: Buffer | undefined): void {
   const { classifier, doubtsLocks, link, transaction } = context;
   if (sql === undefined || !(doubtsLocks || classifier.hidesAdvisoryLocks) || link.status === 'E') return;
@@ -19,7 +20,7 @@ export function recordCalls(context: Context, kind: StatementKind, sql: Buffer |
     if (!isAnalyzed || releasingFunctions.has(name)) transaction.advisory.calledUnchecked(name);
 }
 
-/** Returns the expression that checks the recorded calls, if there are any, and forgets them. Its value is null. */
+/** Returns an SQL expression that checks the recorded calls, if any, and clears them. It evaluates to NULL or fails. */
 export function takeCallCheck({ transaction }: Context): string | undefined {
   const calls = transaction.advisory.takeUncheckedCalls();
   if (calls === undefined) return undefined;

@@ -10,17 +10,19 @@ import { takeCallCheck } from './unchecked-calls.ts';
 import { waitFor } from '../../wait.ts';
 
 /**
- * Advisory locks that a statement takes where its text does not show which: in a function or a trigger, in a WHERE
- * clause, for each row. PostgreSQL gives them to it, and they are claimed from the cluster before the client is
- * answered. Where another node has one, the transaction is undone as after any other conflict. That is rare: what
- * others had when the statement began this PostgreSQL knows to be taken (cluster/advisory-locks/lock-stand-in.ts).
+ * Prepares for a statement that may take unforeseen advisory locks, whose keys its text does not show: in a function, a
+ * trigger or a WHERE clause, or once for each row.
+ *
+ * PostgreSQL grants such locks first, and the cluster confirms them before the client gets its reply. If another node
+ * holds one of them, the transaction is rolled back as after any other conflict. That is rare, because the locks that
+ * other nodes held when the statement began are also held on this server (cluster/advisory-locks/lock-stand-in.ts).
  */
 export function* beginUnforeseen(context: Context): Procedure {
   const { advisory, backend, wake } = context;
   advisory.follow({
     backend: backend.pid,
     wake,
-    // A deadlock: the statement waits in PostgreSQL, which sees but a part of the circle.
+    // The cluster reports a deadlock here. PostgreSQL, where the statement waits, sees only part of the cycle.
     failed: (error) => context.fail(error),
   });
   if (!advisory.isReady) yield* waitFor(context, 'advisory stand-ins', { isOver: () => advisory.isReady });
@@ -29,8 +31,8 @@ export function* beginUnforeseen(context: Context): Procedure {
 const DEFINES_ROUTINE = /\b(?:create|replace)\s+(?:function|procedure)\b/i;
 
 /**
- * Before a statement that defines an object. Side-effect analysis sees neither uncommitted nor temporary objects, so
- * the session itself records that one may take advisory locks, for as long as `scope` lasts.
+ * Called before a statement that defines an object. Side-effect analysis sees neither uncommitted nor temporary
+ * objects, so the session itself records, until the end of `scope`, that the object may take advisory locks.
  */
 export function* noteDefinition(context: Context, sql: Buffer, scope: 'transaction' | 'session'): Procedure {
   const { advisoryIfUsed, classifier, commits, transaction } = context;
@@ -52,20 +54,26 @@ export function* noteDefinition(context: Context, sql: Buffer, scope: 'transacti
   if (!context.advisory.isFollowed) yield* beginUnforeseen(context);
 }
 
-/** After the statement. Answers why it must not have happened. */
+/**
+ * Queries the backend's locks after a statement, and has the cluster confirm the new ones. Returns an error if the
+ * statement must be rolled back.
+ */
 export function* claimUnforeseen(context: Context, style: Style, byOid: boolean): Procedure<PgError | undefined> {
   const check = takeCallCheck(context);
   const asked =
     check === undefined ? context.injectFixed(style, HELD_SQL) : context.inject(style, `${HELD_SQL}, ${check}`);
   yield* answered(asked);
   if (asked.error?.sqlstate === '0A000') return asked.error;
-  // It can't be asked about a transaction that has lost a conflict, which is dealt with elsewhere.
+  // The query fails if the transaction has lost a conflict, which is handled elsewhere.
   return asked.failed === undefined
     ? yield* claimLocks(context, style, heldLocks(asked.rows.at(0)?.[0] ?? null), byOid)
     : undefined;
 }
 
-/** The same where it is known what PostgreSQL holds. `byOid`: the keys may be made of object ids. */
+/**
+ * Has the cluster confirm the new locks among `held`, the locks of the backend. Returns an error if the statement must
+ * be rolled back. If `byOid` is set, keys that are OIDs are refused, because OIDs differ between nodes.
+ */
 export function* claimLocks(
   context: Context,
   style: Style,
@@ -106,7 +114,7 @@ function* namedByOid(context: Context, style: Style, locks: readonly HeldLock[])
   return asked.rows.at(0)?.[0] === 't' ? BY_OID : undefined;
 }
 
-/** Of objects that are not PostgreSQL's own (FirstNormalObjectId). */
+/** The lowest OID of a user-defined object (FirstNormalObjectId in PostgreSQL). */
 const FIRST_OID = 16_384;
 const CATALOGS = ['pg_class', 'pg_proc', 'pg_type', 'pg_namespace'];
 
@@ -121,15 +129,16 @@ function* claim(context: Context, lock: HeldLock): Procedure<PgError | undefined
   const { result } = wait;
   if (result === 'granted' || result === 'doubtful') advisory.granted(lock);
   if (result === 'granted') return undefined;
-  // A session of this node has it by the log, and waits for this one in PostgreSQL.
+  // 40P01 is reported as a conflict. It means that the log has granted the lock to another session of this node, which
+  // waits for this session in PostgreSQL.
   if (result instanceof PgError && result.sqlstate !== '40P01') return result;
   return conflict(lock);
 }
 
 /**
- * A statement that fails claims nothing, so nobody knows whether its lock was its own. A duplicate key, which such
- * locks are there to prevent, may be the row of another node that had the lock: the conflict to tell in its place, if
- * so.
+ * Returns a serialization failure to report in place of a unique violation, if another node may have held the
+ * statement's advisory lock at the same time. Applications take such locks to prevent duplicates, so the existing row
+ * may be that node's. This cannot be known for sure, because the locks of a failed statement are not confirmed.
  */
 export function duplicateUnderLock(context: Context, sqlstate: string, message: Buffer): PgError | undefined {
   if (sqlstate !== '23505' || context.classifier.changingSince !== undefined) return undefined;
@@ -148,8 +157,9 @@ const conflict = (lock?: HeldLock): PgError =>
   });
 
 /**
- * Outside a transaction that has failed: lets PostgreSQL take back the locks of the session, which ROLLBACK leaves it,
- * that came with a statement that was undone. Counted there, so asked for again until it is gone.
+ * Unlocks the session-level locks of a rolled-back statement, which ROLLBACK does not release. PostgreSQL counts how
+ * often a lock was taken, so each is unlocked until pg_locks no longer shows it. Must not be called in a failed
+ * transaction.
  */
 export function* giveBackDisowned(context: Context, style: Style): Procedure {
   const { advisory } = context;
@@ -166,7 +176,7 @@ function* holds(context: Context, style: Style, lock: HeldLock): Procedure<boole
   return heldLocks(asked.rows.at(0)?.[0] ?? null).some((one) => one.key === lock.key && one.shared === lock.shared);
 }
 
-/** With their types: an integer alone would do as well for a bigint, but not the smallest. */
+/** Formats a key as typed SQL arguments. Quoted literals also work for the most negative value of each type. */
 function argumentsOf({ key }: Pick<HeldLock, 'key'>): string {
   const parts = key.split(',');
   const type = parts.length === 1 ? 'int8' : 'int4';

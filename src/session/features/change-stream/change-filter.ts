@@ -3,7 +3,7 @@ import type { Verdict } from '../../../wire/message-filter.ts';
 import type { StreamPlan } from './command.ts';
 import type { PluginReader } from './plugins.ts';
 
-/** Where the plugin's message begins in a CopyData with XLogData. */
+/** The offset of the output plugin's message in a CopyData message that contains XLogData. */
 const PAYLOAD = 30;
 const XLOG_DATA = 0x77;
 
@@ -11,7 +11,7 @@ const XLOG_DATA = 0x77;
 export class ChangeFilter {
   readonly #read: PluginReader;
   readonly #wants: ReadonlySet<NonNullable<StreamPlan['wants']>[number]>;
-  /** The beginning of a transaction of which nothing has passed yet. */
+  /** The current transaction's begin message. It is buffered until a change passes, to omit empty transactions. */
   #begin: Buffer | undefined;
   #isSubscribed = false;
 
@@ -20,7 +20,7 @@ export class ChangeFilter {
     this.#wants = new Set(wants);
   }
 
-  /** `head` is the beginning of a CopyData, and all of one that begins a transaction. */
+  /** Decides whether to forward a CopyData message. `head` is its first bytes, enough for a whole begin message. */
   judge(head: Buffer): Verdict {
     if (head[5] !== XLOG_DATA) return true;
     const change = this.#read(head.subarray(PAYLOAD));

@@ -3,9 +3,9 @@ import { plainLiteral, quote } from '../../../runtime/sql-text.ts';
 /** A START_REPLICATION for a logical slot ("Streaming Replication Protocol"). */
 export interface StartCommand {
   readonly slot: string;
-  /** The text up to the options. */
+  /** The command's text before the option list. */
   readonly head: string;
-  /** Names and values in turn. A name without a value is followed by null. */
+  /** Alternating option names and values. An option without a value is followed by null. */
   readonly options: readonly (string | null)[];
 }
 
@@ -16,7 +16,7 @@ const OPTION = new RegExp(String.raw`\s*[(,]\s*(${NAME})\s*(?:'((?:[^']|'')*)')?
 const identifier = (name: string): string =>
   name.startsWith('"') ? name.slice(1, -1).replaceAll('""', '"') : name.toLowerCase();
 
-/** Undefined for any other command, and for one that PostgreSQL will refuse. */
+/** Parses a logical START_REPLICATION. Returns undefined for other commands, and for invalid syntax. */
 export function readStartCommand(sql: string): StartCommand | undefined {
   const found = START.exec(sql);
   if (found === null) return undefined;
@@ -28,14 +28,14 @@ export function readStartCommand(sql: string): StartCommand | undefined {
   return { slot: identifier(found[1]), head: found[0], options };
 }
 
-/** The answer of multimaster.plan_stream(). */
+/** The result of multimaster.plan_stream(). */
 export interface StreamPlan {
   readonly plugin: string | null;
   readonly options: StartCommand['options'];
   readonly wants: readonly ('messages' | 'empty' | 'subscribed')[] | null;
 }
 
-/** Its only column is a StreamPlan in JSON. */
+/** Returns a query whose only column is the command's `StreamPlan` as JSON. */
 export function planSql({ slot, options }: StartCommand): string {
   const list = options.map((one) => (one === null ? 'NULL' : plainLiteral(one))).join(', ');
   return `SELECT pg_catalog.to_json(multimaster.plan_stream(${plainLiteral(slot)}, ARRAY[${list}]::pg_catalog.text[]))`;

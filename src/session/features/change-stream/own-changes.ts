@@ -6,27 +6,27 @@ import { ChangeFilter } from './change-filter.ts';
 import { planSql, readStartCommand, withOptions, type StartCommand, type StreamPlan } from './command.ts';
 import { readerFor } from './plugins.ts';
 
-/** What the answer up to one ReadyForQuery is. */
+/** A request to the server. Its type determines how the reply is filtered, up to the next ReadyForQuery. */
 type Asked =
   | { readonly type: 'tables' | 'other' }
-  /** The proxy's own question, in place of the command. */
+  /** The proxy's call of plan_stream(), which is sent before the client's START_REPLICATION. */
   | { readonly type: 'plan'; readonly command: StartCommand; plan: StreamPlan | undefined }
   | { readonly type: 'changes'; readonly filter: ChangeFilter | undefined };
 
 const ASKS_FOR_TABLES = /\bpg_(get_)?publication_tables\b/;
 
-/** Bytes that are read of a command or a plan, and of any other answer. */
+/** The number of bytes that the filters inspect of a command or plan (COMMAND_BYTES) and of other replies. */
 const COMMAND_BYTES = 1024 * 1024;
 const ANSWER_BYTES = 110;
 
 const FIRST_COLUMN = 7;
 const OWN_SCHEMA_COLUMN = Buffer.from('\0\0\0\x0bmultimaster');
-/** A database outside the cluster has no schema multimaster. */
+/** The SQLSTATE of plan_stream() in a database outside the cluster, which has no schema `multimaster`. */
 const UNDEFINED_SCHEMA = '3F000';
 
 /**
- * Keeps the tables of schema `multimaster` and the proxies' logical messages from one consumer of changes. A
- * publication FOR ALL TABLES holds those tables, and PostgreSQL has no way to leave them out.
+ * Hides the tables of schema `multimaster` and the proxies' logical messages from one logical replication client. A
+ * publication FOR ALL TABLES includes those tables, and PostgreSQL has no way to exclude them.
  */
 export class OwnChanges {
   readonly fromClient = new MessageFilter(
@@ -37,7 +37,7 @@ export class OwnChanges {
     () => (this.#asked.at(0)?.type === 'plan' ? 2 * COMMAND_BYTES : ANSWER_BYTES),
     (head) => this.#onAnswer(head),
   );
-  /** One for each ReadyForQuery that is to come; the first one ends the startup. */
+  /** The pending requests, one for each expected ReadyForQuery. The initial entry is the connection's startup. */
   readonly #asked: Asked[] = [{ type: 'other' }];
 
   #onRequest(head: Buffer): Verdict {
@@ -70,7 +70,10 @@ export class OwnChanges {
     }
   }
 
-  /** An error and its ReadyForQuery are the answer to the client's command. Otherwise the command follows. */
+  /**
+   * Handles the reply to plan_stream(). An error is forwarded with its ReadyForQuery, as the reply to the client's
+   * START_REPLICATION. On success, that command is sent with the planned options.
+   */
   #onPlan(asked: Extract<Asked, { type: 'plan' }>, message: Buffer): Verdict {
     const { command, plan } = asked;
     switch (message[0]) {
@@ -94,5 +97,5 @@ export class OwnChanges {
   }
 }
 
-/** Texts are read and written byte by byte, whatever client_encoding is. */
+/** Builds a Query message. Texts are read and written as latin1, which preserves the bytes of any client_encoding. */
 const query = (sql: string): Buffer => queryMessage(Buffer.from(sql, 'latin1'));

@@ -1,11 +1,11 @@
 import { Message } from '../../../replication/pgoutput/messages.ts';
 
-/** What a message of an output plugin is to the filter. */
+/** The kind of an output plugin's message. `own` concerns the proxy's own tables or replication origins. */
 type Change =
   | { readonly type: 'begin' | 'commit' | 'row' | 'own' | 'other' }
   | { readonly type: 'message'; readonly prefix: string };
 
-/** Reads the first bytes of each message of one stream. */
+/** Classifies each message of one stream by its first bytes. */
 export type PluginReader = (head: Buffer) => Change;
 
 const OWN_SCHEMA = 'multimaster\0';
@@ -29,7 +29,7 @@ function pgoutput(): PluginReader {
       case Message.streamStop:
         isStreamed = head[0] === Message.streamStart;
         return { type: 'other' };
-      // Behind the position.
+      // The origin's name follows the LSN.
       case Message.origin:
         return { type: has(head, 9, 'pgmm_') ? 'own' : 'other' };
       case Message.relation:
@@ -40,10 +40,10 @@ function pgoutput(): PluginReader {
       case Message.update:
       case Message.delete:
         return row(0);
-      // Behind the number of relations and the options.
+      // The first relation's OID follows the number of relations and the options.
       case Message.truncate:
         return row(5);
-      // Behind the flags and the position.
+      // The prefix follows the flags and the LSN.
       case Message.message:
         return { type: 'message', prefix: body.toString('latin1', 9).split('\0')[0] };
       default:
@@ -61,7 +61,7 @@ function testDecoding(head: Buffer): Change {
   return { type: /^COMMIT(?! PREPARED)/.test(line) ? 'commit' : 'other' };
 }
 
-/** Undefined for a plugin whose options make it leave out the proxy's changes. */
+/** Returns the reader for an output plugin. Plugins without one omit the proxy's changes through their options. */
 export function readerFor(plugin: string | null): PluginReader | undefined {
   if (plugin === 'pgoutput') return pgoutput();
   return plugin === 'test_decoding' ? testDecoding : undefined;
