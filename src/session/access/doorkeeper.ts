@@ -140,7 +140,7 @@ export class HbaDoorkeeper implements Doorkeeper {
       if (this.#closed) connection.end();
       return connection;
     };
-    const made = (this.#connection ?? Promise.reject(new Error('none yet'))).then(
+    const made = (this.#connection ?? Promise.reject(new Error('not connected yet'))).then(
       (connection) => (connection.closed === undefined ? connection : open()),
       open,
     );

@@ -8,7 +8,7 @@ import type { Style } from '../backend/injected.ts';
 import type { HeldTransaction, LentOrigin, PendingCommit } from '../../ports/commits.ts';
 import { waitFor } from '../wait.ts';
 
-const SESSION_GONE = new PgError('57P01', 'the session that held a transaction is gone');
+const SESSION_GONE = new PgError('57P01', 'the session of an unprepared transaction has ended');
 
 interface Asked {
   /** The replication origin under which to commit, or undefined for a rollback. */

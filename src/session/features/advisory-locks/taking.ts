@@ -52,7 +52,9 @@ export function* takeLocks(context: Context, locks: LockStatement, asked: Inject
   const row = asked.rows.at(0);
   // The query for the keys has failed, usually because a key is out of range. The statement would fail likewise.
   if (row === undefined)
-    return { error: failureOf(context, asked.failed ?? errorResponse(new PgError('XX000', 'no keys to lock'))) };
+    return {
+      error: failureOf(context, asked.failed ?? errorResponse(new PgError('XX000', 'could not read lock keys'))),
+    };
   const refusal = locks.calls.some(isTaking) ? context.commits.refusal() : undefined;
   if (refusal !== undefined) return { error: errorResponse(notMember(refusal)) };
   const [lockTimeout, statementTimeout, deadlockTimeout, backend] = row.slice(-4).map(Number);
