@@ -1,5 +1,8 @@
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
+import { examineSurvivor } from '../../src/cli/force-quorum/survivor.ts';
 import { parseConfig } from '../../src/config/load.ts';
 import { leave } from '../../src/proxy/operations/leave.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
@@ -54,5 +57,34 @@ nodes: [{ id: 1, peer: { host: 127.0.0.1, port: 1 } }]`,
     expect((await client.query(LEFT)).rows).toEqual([]);
     expect((await client.query('TABLE keyless')).rows).toEqual([{ x: 1 }]);
     expect(await leave(config())).toEqual([expect.stringContaining('no database contains objects of pgmm'), ...rest]);
+  });
+
+  it('does not count an aborted unprepared transaction as committed, in any database', async () => {
+    const first = await server.connect();
+    await first.query('CREATE DATABASE other');
+    const [committer, session] = [
+      await server.connect({ database: 'other' }),
+      await server.connect({ database: 'other' }),
+    ];
+    for (const client of [first, committer]) await installCatalog(client, { nodeId: 1, stride: 16 });
+    await first.query(`INSERT INTO multimaster.membership (cluster, node, log) VALUES ('dev', 1, 'log')`);
+    const identity = { cluster: 'dev', node: 1, log: 'log', postgres: null, decided: 0 };
+    writeFileSync(join(dir, 'identity.json'), JSON.stringify(identity));
+    mkdirSync(join(dir, 'raft'));
+    const value = async (client: typeof first, sql: string) =>
+      (await client.query<[string]>({ text: `SELECT ${sql}`, rowMode: 'array' })).rows[0][0];
+    const origin = `pgmm_commit_${await value(first, `oid FROM pg_database WHERE datname = 'other'`)}_0`;
+    await value(committer, `pg_replication_origin_create('${origin}')`);
+
+    for (const [place, end] of Object.entries({ '0/4': 'COMMIT', '0/5': 'ROLLBACK' })) {
+      await committer.query('DELETE FROM multimaster.lent_origin');
+      await value(committer, `pg_replication_origin_session_setup('${origin}')`);
+      await session.query('BEGIN');
+      const xid = await value(session, 'pg_current_xact_id()');
+      const seal = await value(committer, `multimaster.lend_origin('${origin}', '${xid}', '${place}')`);
+      await value(session, `multimaster.take_origin('${origin}', '${place}', 0, '${seal}')`);
+      await session.query(`${end}; SELECT pg_replication_origin_session_reset()`);
+      expect((await examineSurvivor(config(), [], false)).committed, end).toBe(4);
+    }
   });
 });

@@ -1,6 +1,5 @@
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 import { SUPERSEDED } from '../../cluster/identity/peer-logs.ts';
-import { CommitProgress } from '../../commit/core/commit-progress.ts';
 import { planSalvage, type Resolution } from '../../commit/core/salvage.ts';
 import type { LogEntry } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
@@ -8,10 +7,10 @@ import { homeDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { findPrepared } from '../../proxy/operations/prepared.ts';
-import { readCommitPositions, furthest } from '../../replication/commit/commit-origins.ts';
 import { readPostgresIdentity } from '../../replication/postgres-identity.ts';
 import { logIndex, type Gid, type LogIndex } from '../../runtime/ids.ts';
 import { readStoredLog } from '../stored-log.ts';
+import { readStoredProgress } from '../stored-progress.ts';
 
 /** The state of the surviving node, and the plan for its unfinished transactions. */
 export interface Salvage {
@@ -47,14 +46,11 @@ export async function examineSurvivor(
   isAtTarget: boolean,
 ): Promise<Salvage> {
   const identity = new IdentityFile(config.dataDir).current;
-  const { mark, positions } = await inDatabase(config, homeDatabase(config), async (client) => ({
-    mark: (await readPostgresIdentity(client)).mark,
-    positions: await readCommitPositions(client),
-  }));
+  const { mark } = await inDatabase(config, homeDatabase(config), readPostgresIdentity);
   if (identity === undefined || mark?.log !== identity.log)
     throw new Error(`PostgreSQL does not belong to a decision log in ${config.dataDir}: this node has no usable data`);
   const { snapshot: state, entries, lastIndex } = await readStoredLog(config.dataDir);
-  const progress = new CommitProgress(furthest([positions]));
+  const progress = await readStoredProgress(config);
   const prepared = await findPrepared(config, config.cluster.name);
   const isFenced = identity.decided === SUPERSEDED;
   const planned = planSalvage({

@@ -1,12 +1,11 @@
 import { IdentityFile } from '../../cluster/identity/identity.ts';
-import { CommitProgress } from '../../commit/core/commit-progress.ts';
+import type { CommitProgress } from '../../commit/core/commit-progress.ts';
 import { LogState } from '../../commit/core/log-state.ts';
 import { homeDatabase } from '../../config/databases.ts';
 import type { Config, NodeConfig } from '../../config/schema.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { findPrepared } from '../../proxy/operations/prepared.ts';
 import { dataNodes, minimumMembers } from '../../proxy/parts.ts';
-import { furthest, readCommitPositions } from '../../replication/commit/commit-origins.ts';
 import { findDatabases } from '../../replication/databases/known-databases.ts';
 import { readPostgresIdentity } from '../../replication/postgres-identity.ts';
 import { commandText } from '../../runtime/command-text.ts';
@@ -14,6 +13,7 @@ import type { LogIndex } from '../../runtime/ids.ts';
 import type { Print } from '../progress.ts';
 import { majorityOf, runningOthers, type ForceOptions } from '../quorum.ts';
 import { readStoredLog, type StoredLog } from '../stored-log.ts';
+import { readStoredProgress } from '../stored-progress.ts';
 
 /**
  * Throws if this node's PostgreSQL may lack acknowledged commits. Prints a warning instead with `--force`, or if the
@@ -42,9 +42,8 @@ export async function refuseMissingCommits(
 
 async function findProblem(config: Config, isClusterRunning: boolean, print: Print): Promise<string | undefined> {
   const { node, dataDir } = config;
-  const { mark, progress, databases } = await inDatabase(config, homeDatabase(config), async (client) => ({
+  const { mark, databases } = await inDatabase(config, homeDatabase(config), async (client) => ({
     mark: (await readPostgresIdentity(client)).mark,
-    progress: new CommitProgress(furthest([await readCommitPositions(client)])),
     databases: await findDatabases(client),
   }));
   // An earlier `leave`, `restore` or `force-quorum` has removed the mark that ties the server to a decision log.
@@ -52,6 +51,7 @@ async function findProblem(config: Config, isClusterRunning: boolean, print: Pri
   const identity = new IdentityFile(dataDir).current;
   if (identity?.log !== mark.log) return `node ${node} may be behind: ${dataDir} does not contain its decision log`;
   const log = await readStoredLog(dataDir);
+  const progress = await readStoredProgress(config);
   const lacking = firstMissingEntry(log, progress);
   if (lacking !== undefined)
     return `node ${node} is behind: PostgreSQL lacks commits from log entry ${lacking} to entry ${log.lastCommit}`;

@@ -28,6 +28,27 @@ export async function reclaimOrigin(committer: ServerConnection, origin: string)
   );
 }
 
+/** A replication origin that was lent at position `before`, to commit the log entry at position `place`. */
+export interface LentOrigin {
+  readonly origin: string;
+  readonly before: string;
+  readonly place: string;
+}
+
+/** Lists this database's replication origins that were lent to transactions which have not committed. */
+export async function readUncommittedOrigins(control: ControlClient): Promise<LentOrigin[]> {
+  // After `pgmm leave` has dropped the table, an ordinary role could create a view of the same name.
+  const { rowCount } = await control.ask(
+    `SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_roles r ON r.oid = c.relowner
+     WHERE c.oid = pg_catalog.to_regclass('multimaster.lent_origin') AND r.rolsuper`,
+  );
+  if (rowCount === 0) return [];
+  const { rows } = await control.ask<LentOrigin>(
+    `SELECT origin, before, place FROM multimaster.lent_origin WHERE pg_catalog.pg_xact_status(xid) <> 'committed'`,
+  );
+  return rows;
+}
+
 const SETTLE = `
 DO $do$
 DECLARE
