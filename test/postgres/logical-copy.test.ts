@@ -195,6 +195,18 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     await asOwner('DROP TABLE folded');
   });
 
+  it('does not restore the default privileges of an object that has none', async () => {
+    await client.query('REVOKE ALL ON DATABASE app FROM PUBLIC, postgres; REVOKE ALL ON LARGE OBJECT 99 FROM postgres');
+    await load();
+    const copy = await target.connect({ database: copyName('app') });
+    const { rows } = await copy.query(`SELECT datacl::text, lomacl::text FROM pg_database, pg_largeobject_metadata
+      WHERE datname = current_database()`);
+    await copy.end();
+    await dropCopies(server());
+    await client.query('GRANT CONNECT, TEMP ON DATABASE app TO PUBLIC; GRANT ALL ON DATABASE app TO postgres');
+    expect(rows).toEqual([{ datacl: '{}', lomacl: '{}' }]);
+  });
+
   it('takes the place of what was there, as often as it is tried', async () => {
     const header = await load();
     expect(header.index).toBe(INDEX);

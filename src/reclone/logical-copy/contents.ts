@@ -241,8 +241,10 @@ export const LARGE_OBJECT_PAGES: SourceTable = {
 
 /** Returns an SQL expression for an ACL column as JSON. It is null if the object has the default privileges. */
 const aclOf = (column: string): string =>
-  `(SELECT pg_catalog.json_agg(pg_catalog.json_build_object('grantee', CASE x.grantee WHEN 0 THEN NULL ELSE pg_catalog.pg_get_userbyid(x.grantee) END,
-    'privilege', x.privilege_type, 'grantable', x.is_grantable)) FROM pg_catalog.aclexplode(${column}) x)`;
+  `CASE WHEN pg_catalog.cardinality(${column}) = 0 THEN '[]' ELSE (
+    SELECT pg_catalog.json_agg(pg_catalog.json_build_object(
+      'grantee', CASE x.grantee WHEN 0 THEN NULL ELSE pg_catalog.pg_get_userbyid(x.grantee) END,
+      'privilege', x.privilege_type, 'grantable', x.is_grantable)) FROM pg_catalog.aclexplode(${column}) x) END`;
 
 /** Reads the definition of the connection's current database. */
 export async function readDatabase(connection: ServerConnection, name: string): Promise<DatabaseDefinition> {
