@@ -1,4 +1,4 @@
-import { mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { readProc } from './proc.ts';
 
@@ -27,7 +27,10 @@ const FILE = 'pgmm.lock';
 
 /**
  * Locks a directory for this process, and returns a function that releases the lock. A stale lock file of a dead
- * process is replaced. Throws DirectoryInUse if a live process holds the lock.
+ * process is replaced. Throws DirectoryInUse if a live process holds the lock, or is acquiring it.
+ *
+ * Checking and replacing the lock file is not atomic. Each process therefore writes a candidate file first, and then
+ * checks the other candidates. Of two concurrent processes, at least one finds the other; both may be refused.
  */
 export function lockDirectory(directory: string, { reloads = false } = {}): () => void {
   mkdirSync(directory, { recursive: true });
@@ -38,13 +41,17 @@ export function lockDirectory(directory: string, { reloads = false } = {}): () =
     boot: bootId(),
     reloads,
   } satisfies Holder);
-  const holder = readHolder(path);
-  if (holder !== undefined && holder.pid !== process.pid && isAlive(holder, path)) {
-    throw new DirectoryInUse(`${directory} is in use by process ${holder.pid} (${path})`);
+  const candidate = `${path}.${process.pid}`;
+  rmSync(candidate, { force: true });
+  try {
+    writeFileSync(candidate, own, { flag: 'wx', mode: 0o600 });
+    const candidates = readdirSync(directory).filter((name) => name.startsWith(`${FILE}.`));
+    // Check the lock file last, because a candidate may be renamed to it meanwhile.
+    for (const name of [...candidates, FILE]) refuseOtherHolder(directory, name);
+    renameSync(candidate, path);
+  } finally {
+    rmSync(candidate, { force: true });
   }
-  rmSync(path, { force: true });
-  // The `wx` flag makes this write fail if a concurrent process has just created the lock file.
-  writeFileSync(path, own, { flag: 'wx', mode: 0o600 });
   return () => {
     if (readFileSync(path, 'utf8') === own) rmSync(path);
   };
@@ -55,6 +62,13 @@ export function lockHolder(directory: string): Holder | undefined {
   const path = join(directory, FILE);
   const holder = readHolder(path);
   return holder !== undefined && isAlive(holder, path) ? holder : undefined;
+}
+
+function refuseOtherHolder(directory: string, name: string): void {
+  const path = join(directory, name);
+  const holder = readHolder(path);
+  if (holder !== undefined && holder.pid !== process.pid && isAlive(holder, path))
+    throw new DirectoryInUse(`${directory} is in use by process ${holder.pid} (${path})`);
 }
 
 function readHolder(path: string): Holder | undefined {

@@ -1,7 +1,7 @@
 import { spawn, spawnSync } from 'node:child_process';
-import { chownSync, readFileSync, writeFileSync } from 'node:fs';
+import { chownSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { DirectoryInUse, lockDirectory, lockHolder } from '../../../src/runtime/directory-lock.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
@@ -60,5 +60,21 @@ describe('the lock of a directory', () => {
     writeFileSync(file(), '{"pid"');
     lockDirectory(dir);
     expect(lockHolder(dir)).toMatchObject({ pid: process.pid });
+  });
+
+  it('is refused while another process is replacing a stale lock file', () => {
+    writeFileSync(file(), JSON.stringify({ pid: 2 ** 30, began: null }));
+    const second = vi.fn(() => lockDirectory(dir));
+    // The second process starts while the first one checks whether the former holder is alive.
+    vi.spyOn(process, 'kill').mockImplementationOnce(() => {
+      const pid = vi.spyOn(process, 'pid', 'get').mockReturnValue(process.ppid);
+      expect.soft(second).toThrow(DirectoryInUse);
+      pid.mockRestore();
+      throw Object.assign(new Error('no such process'), { code: 'ESRCH' });
+    });
+    lockDirectory(dir);
+    expect(second).toHaveBeenCalledOnce();
+    expect(lockHolder(dir)).toMatchObject({ pid: process.pid });
+    expect(readdirSync(dir)).toEqual(['pgmm.lock']);
   });
 });
