@@ -267,6 +267,7 @@ export function databaseOptions(row: Row): [name: string, value: string][] {
   const provider = { c: 'libc', i: 'icu', b: 'builtin' }[all['datlocprovider'] ?? 'c'];
   // PostgreSQL 17 renamed daticulocale to datlocale.
   const locale = all['datlocale'] ?? all['daticulocale'] ?? null;
+  const rules = all['daticurules'] ?? null;
   return [
     ['OWNER', quote(String(row['owner']))],
     ['ENCODING', text(row['encoding'])],
@@ -274,6 +275,7 @@ export function databaseOptions(row: Row): [name: string, value: string][] {
     ['LC_CTYPE', text(all['datctype'])],
     ['LOCALE_PROVIDER', provider ?? 'libc'],
     ...(provider === 'icu' && locale !== null ? [['ICU_LOCALE', text(locale)] as [string, string]] : []),
+    ...(rules !== null ? [['ICU_RULES', text(rules)] as [string, string]] : []),
     ...(provider === 'builtin' && locale !== null ? [['BUILTIN_LOCALE', text(locale)] as [string, string]] : []),
     ['CONNECTION LIMIT', String(all['datconnlimit'])],
     ...(String(all['datistemplate']) === 'true' ? [['IS_TEMPLATE', 'true'] as [string, string]] : []),

@@ -170,4 +170,9 @@ describe('a database', () => {
     expect(options({ datlocprovider: 'i', datlocale: 'de' }).get('ICU_LOCALE')).toBe("'de'");
     expect(options({ datlocprovider: 'b', datlocale: 'C.UTF-8' }).get('BUILTIN_LOCALE')).toBe("'C.UTF-8'");
   });
+
+  it('keeps its ICU rules', () => {
+    expect(options({ datlocprovider: 'i', daticurules: '&b < a' }).get('ICU_RULES')).toBe("'&b < a'");
+    expect(options({ datlocprovider: 'i', daticurules: null }).has('ICU_RULES')).toBe(false);
+  });
 });
