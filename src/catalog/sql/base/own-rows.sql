@@ -33,8 +33,9 @@ DECLARE
   segment_size bigint := pg_size_bytes(current_setting('segment_size'));
   start bigint := (place::text::point)[0]::bigint * block_size;
   item integer := 20 + 4 * (place::text::point)[1];
-  page bytea := pg_read_binary_file(concat_ws('.', pg_relation_filepath(catalog), nullif(start / segment_size, 0)),
-    start % segment_size, block_size, true);
+  -- Null for a relation without a file.
+  path text := pg_relation_filepath(catalog) || coalesce('.' || nullif(start / segment_size, 0), '');
+  page bytea := pg_read_binary_file(path, start % segment_size, block_size, true);
   tuple integer;
 BEGIN
   IF length(page) IS DISTINCT FROM block_size OR item + 4 > block_size THEN RETURN false; END IF;
