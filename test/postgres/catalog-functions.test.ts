@@ -23,4 +23,11 @@ describe.each(BOTH_VERSIONS)('the functions in schema multimaster, on $name', ({
     mkdirSync(join(String(await value('SHOW data_directory')), '1'));
     expect(await value(`SELECT multimaster.is_frozen_row('3', 'pg_shadow'::regclass, '(131072,1)')`)).toBe(false);
   });
+
+  it('define_large_object() applies an empty ACL', async () => {
+    for (const acl of ['{}', '{=r/postgres}', '{}', null]) {
+      await client.query(`SELECT multimaster.define_large_object(99, 'postgres', $1, NULL)`, [acl]);
+      expect(await value('SELECT lomacl::text FROM pg_largeobject_metadata')).toBe(acl);
+    }
+  });
 });

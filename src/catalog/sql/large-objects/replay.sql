@@ -94,11 +94,13 @@ BEGIN
         multimaster.grantee_name(x.grantee)) FROM aclexplode(known.acl) x
       UNION ALL SELECT format('GRANT %s ON LARGE OBJECT %s TO %s', x.privilege_type, object,
         multimaster.grantee_name(x.grantee))
-        FROM aclexplode(acl::aclitem[]) x
+        FROM aclexplode(nullif(acl, '{}')::aclitem[]) x
+      UNION ALL SELECT format('REVOKE ALL ON LARGE OBJECT %s FROM %I', object, owner) WHERE acl = '{}'
     LOOP
       PERFORM multimaster.execute_quietly(command);
     END LOOP;
-    UPDATE pg_largeobject_metadata m SET lomacl = acl::aclitem[] WHERE m.oid = object;
+    -- Only REVOKE can produce an empty ACL. The literal has no dimension, so PostgreSQL rejects it as an ACL.
+    UPDATE pg_largeobject_metadata m SET lomacl = acl::aclitem[] WHERE m.oid = object AND acl IS DISTINCT FROM '{}';
   END IF;
   IF known.comment IS DISTINCT FROM comment THEN
     PERFORM multimaster.execute_quietly(format('COMMENT ON LARGE OBJECT %s IS %L', object, comment));
