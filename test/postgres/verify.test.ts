@@ -100,6 +100,12 @@ describe('pgmm verify', () => {
     expect(report.databases[0].rows).toBe(508);
   });
 
+  it("ignores the order of a policy's roles", async () => {
+    await a.query('ALTER POLICY pol ON t TO postgres, pg_monitor');
+    await b.query('ALTER POLICY pol ON t TO pg_monitor, postgres');
+    expect(await differing()).toEqual([]);
+  });
+
   it.each([
     [`INSERT INTO nokey VALUES (1, 'a')`, 'data: table public.nokey'],
     [`UPDATE t SET f = f + 1e-12 WHERE p = 7`, 'data: table public.t'],

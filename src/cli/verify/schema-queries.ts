@@ -97,7 +97,8 @@ UNION ALL
 SELECT 'policy ' || quote_ident(p.polname) || ' on ' || p.polrelid::regclass, ${all(
   'p.polcmd',
   'p.polpermissive',
-  `(SELECT string_agg(CASE r WHEN 0 THEN 'public' ELSE ${owner('r')}::text END, ',' ORDER BY 1) FROM unnest(p.polroles) r)`,
+  `(SELECT string_agg(name, ',' ORDER BY name COLLATE "C")
+    FROM (SELECT CASE r WHEN 0 THEN 'public' ELSE ${owner('r')}::text END FROM unnest(p.polroles) r) roles (name))`,
   named('using', 'pg_get_expr(p.polqual, p.polrelid)'),
   named('check', 'pg_get_expr(p.polwithcheck, p.polrelid)'),
 )} FROM pg_policy p
