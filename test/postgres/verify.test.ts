@@ -123,6 +123,7 @@ describe('pgmm verify', () => {
     ],
     ['CREATE OR REPLACE VIEW v AS SELECT id FROM t WHERE id > 0', 'schema: view public.v'],
     [`ALTER TYPE mood ADD VALUE 'happy'`, 'schema: type public.mood'],
+    ['REVOKE ALL ON FUNCTION f FROM PUBLIC, postgres', 'schema: function public.f(integer)'],
     ['REVOKE SELECT ON t FROM PUBLIC', 'schema: table public.t'],
     [`COMMENT ON COLUMN t.f IS 'another'`, 'schema: comment on table column public.t.f'],
     ['ALTER SEQUENCE q CACHE 6', 'schema: sequence definition public.q'],

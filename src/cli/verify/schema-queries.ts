@@ -8,7 +8,8 @@ const USER_SCHEMA = `n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_t
   AND n.nspname NOT LIKE 'pg\\_temp\\_%' AND n.nspname NOT LIKE 'pg\\_toast\\_temp\\_%'`;
 
 /** Returns SQL for an ACL with its entries sorted, because their stored order only reflects when they were granted. */
-const acl = (column: string): string => `(SELECT string_agg(x::text, ',' ORDER BY x::text) FROM unnest(${column}) x)`;
+const acl = (column: string): string => `CASE WHEN cardinality(${column}) = 0 THEN 'none'
+  ELSE (SELECT string_agg(x::text, ',' ORDER BY x::text) FROM unnest(${column}) x) END`;
 const owner = (column: string): string => `pg_get_userbyid(${column})`;
 /** Returns SQL that joins the parts with spaces, omitting nulls. */
 const all = (...parts: string[]): string => `concat_ws(' ', ${parts.join(', ')})`;
