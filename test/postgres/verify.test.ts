@@ -106,6 +106,17 @@ describe('pgmm verify', () => {
     expect(await differing()).toEqual([]);
   });
 
+  it('compares databases without schema multimaster', async () => {
+    for (const client of [a, b]) await client.query('CREATE DATABASE bare TEMPLATE template0');
+    for (const [at, server] of [first, second].entries()) {
+      const client = await server.connect({ database: 'bare' });
+      await client.query(`CREATE SEQUENCE q INCREMENT ${at + 1}`);
+      await client.end();
+    }
+    uris = [first.uri('bare'), second.uri('bare')];
+    expect(await differing()).toEqual(['schema: sequence definition public.q']);
+  });
+
   it.each([
     [`INSERT INTO nokey VALUES (1, 'a')`, 'data: table public.nokey'],
     [`UPDATE t SET f = f + 1e-12 WHERE p = 7`, 'data: table public.t'],

@@ -45,7 +45,7 @@ SELECT pg_get_userbyid(c.relowner) AS owner, pg_has_role(c.relowner, current_use
 FROM pg_class c WHERE c.oid = $1::regclass`;
 
 /** Returns a row if the proxy's table $1 exists and the current role has privilege $2 on it. */
-const OWN_TABLE = `
+export const OWN_TABLE = `
 SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_roles r ON r.oid = c.relowner
 WHERE n.nspname = 'multimaster' AND c.relname = $1 AND r.rolsuper AND has_table_privilege(c.oid, $2)`;
 

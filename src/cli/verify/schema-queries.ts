@@ -134,19 +134,21 @@ SELECT 'type ' || t.oid::regtype AS object, ${all(
 FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace
 WHERE t.typtype IN ('e', 'd', 'r', 'b') AND t.typcategory <> 'A' AND ${USER_SCHEMA}`;
 
+const IS_UNMANAGED = 'NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = s.seqrelid)';
+
 /**
  * The definitions of sequences, without the current value, which differs on every node. A sequence in
  * multimaster.sequence has node-specific steps, so its INCREMENT and START are omitted too, as are its bounds if it has
  * CYCLE.
  */
-const sequences = `
+export const sequences = (hasSequenceTable: boolean): string => `
 SELECT 'sequence definition ' || s.seqrelid::regclass AS object, ${all(
   's.seqtypid::regtype',
   named('descending', 'CASE WHEN s.seqincrement < 0 THEN 1 END'),
   named('bounds', "CASE WHEN NOT s.seqcycle THEN concat(s.seqmin, ' to ', s.seqmax) END"),
   named(
     'counts',
-    `CASE WHEN NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = s.seqrelid)
+    `CASE WHEN ${hasSequenceTable ? IS_UNMANAGED : 'true'}
      THEN concat('from ', s.seqstart, ' by ', s.seqincrement, ' within ', s.seqmin, ' and ', s.seqmax) END`,
   ),
   named('cache', 's.seqcache'),
@@ -235,8 +237,9 @@ UNION ALL
 SELECT 'database', ${all(named('owner', owner('d.datdba')), named('acl', acl('d.datacl')), named('encoding', 'pg_encoding_to_char(d.encoding)'), named('collate', 'd.datcollate'), named('ctype', 'd.datctype'))}
 FROM pg_database d WHERE d.datname = current_database()`;
 
+/** The queries that are the same for every server. */
 export const SCHEMA_QUERIES: readonly string[] = [
-  ...[schemas, relations, columns, indexes, constraints, triggers, functions, types, sequences],
+  ...[schemas, relations, columns, indexes, constraints, triggers, functions, types],
   ...others,
   ...[comments, globals],
 ];

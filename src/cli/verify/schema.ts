@@ -1,5 +1,6 @@
+import { OWN_TABLE } from './read-table.ts';
 import type { Difference } from './report.ts';
-import { SCHEMA_QUERIES } from './schema-queries.ts';
+import { SCHEMA_QUERIES, sequences } from './schema-queries.ts';
 import type { Snapshot } from './snapshot.ts';
 import { byNode } from './tables.ts';
 
@@ -33,7 +34,8 @@ export async function compareSchemas(
 async function readSchema({ client }: Snapshot, mixed: boolean): Promise<Map<string, string>> {
   const schema = new Map<string, string>();
   const isOfExtension = mixed ? await extensionMembers(client) : (): boolean => false;
-  for (const query of SCHEMA_QUERIES) {
+  const hasSequenceTable = (await client.query(OWN_TABLE, ['sequence', 'SELECT'])).rowCount === 1;
+  for (const query of [...SCHEMA_QUERIES, sequences(hasSequenceTable)]) {
     const { rows } = await client.query<{ object: string; definition: string | null }>(query);
     for (const { object, definition: text } of rows) {
       if (isOfExtension(object)) continue;
