@@ -21,11 +21,15 @@ async function find(session: WorkSession, name: string): Promise<Tablespace | un
   return rows.at(0);
 }
 
+const STRING_START = /^(?:(?:e|u&)?'|\$)/i;
+
 /** Replaces the LOCATION of a CREATE TABLESPACE with the directory that is configured for this node. */
 function elsewhere(statement: string, location: string): string {
   const tokens = scan(statement);
-  const word = tokens.findIndex(({ text }) => text.toLowerCase() === 'location');
-  const { start, end } = tokens[word + 1];
+  // The tablespace or its owner may be named "location" too, but only the keyword precedes a string constant.
+  const [{ start, end }] = tokens.filter(
+    ({ text }, at) => STRING_START.test(text) && tokens[at - 1].text.toLowerCase() === 'location',
+  );
   return `${statement.slice(0, start)}${literal(location)}${statement.slice(end)}`;
 }
 
