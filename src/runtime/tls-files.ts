@@ -80,8 +80,13 @@ export class TlsFiles {
 const ignore = (): void => undefined;
 
 function stampOf(path: string): string {
-  const found = statSync(path, { bigint: true, throwIfNoEntry: false });
-  return found === undefined ? 'none' : `${found.ino}/${found.size}/${found.mtimeNs}/${found.ctimeNs}`;
+  try {
+    const { ino, size, mtimeNs, ctimeNs } = statSync(path, { bigint: true });
+    return `${ino}/${size}/${mtimeNs}/${ctimeNs}`;
+  } catch (error) {
+    // The changed stamp causes one attempt to read the file, which reports the problem.
+    return (error as Error).message;
+  }
 }
 
 /** Reads and validates the files. Throws UnusableFile if a file is unreadable or invalid. */

@@ -1,4 +1,4 @@
-import { copyFileSync } from 'node:fs';
+import { copyFileSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import pino from 'pino';
@@ -154,6 +154,18 @@ describe('links between two nodes', () => {
 });
 
 describe('the files of a certificate', () => {
+  it('remain in use when stat() fails', async () => {
+    const files = await authority.issue('one.test', { file: 'looping' });
+    const problems: string[] = [];
+    const tls = new TlsFiles(filesOf(files), LINK_TLS, (problem) => problems.push(problem));
+    const before = tls.current;
+    rmSync(files.key);
+    symlinkSync(files.key, files.key);
+    expect(tls.current).toBe(before);
+    expect(tls.current).toBe(before);
+    expect(problems).toEqual([expect.stringContaining(`${files.key} cannot be read`)]);
+  });
+
   it('are read anew when they have changed, and kept while they are of no use', async () => {
     const files = await authority.issue('one.test', { file: 'changing' });
     const problems: string[] = [];
