@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { Command, InvalidArgumentError } from 'commander';
 import { parse } from 'yaml';
 import { changesBetween } from '../config/changes.ts';
+import { readText } from '../config/file-text.ts';
 import { loadConfig, parseConfig } from '../config/load.ts';
 import type { Config } from '../config/schema.ts';
 import type { ReloadAnswer } from '../proxy/operations/reload.ts';
@@ -57,7 +58,7 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
   if (id === config.node) throw new Error(`${file} belongs to node ${id} itself: run this command on each other node`);
   if (lockHolder(config.dataDir) === undefined)
     throw new Error(`the proxy of node ${config.node} must be running to check whether the other nodes are ready`);
-  const before = readFileSync(file, 'utf8');
+  const before = readText(readFileSync(file));
   const text = withNode(file, id, entry);
   const next = parseConfig(text, file);
   const differs = changesBetween(config, next).length > 0;

@@ -3,6 +3,7 @@ import { chmod, chown, rename, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { isMap, parseDocument, type Document, type YAMLSeq } from 'yaml';
 import { sync } from '../../reclone/files.ts';
+import { readText } from '../../config/file-text.ts';
 import { parseConfig } from '../../config/load.ts';
 
 /**
@@ -18,7 +19,7 @@ export function editedConfig(file: string, edit: (document: Document) => void): 
       cause: error,
     });
   }
-  const document = parseDocument(readFileSync(path, 'utf8'));
+  const document = parseDocument(readText(readFileSync(path)));
   edit(document);
   const text = document.toString({ lineWidth: 0 });
   parseConfig(text, file);

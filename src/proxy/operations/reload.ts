@@ -2,6 +2,7 @@ import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { NeedsOperator } from '../../admin/invitation.ts';
 import { changesBetween, type Change } from '../../config/changes.ts';
+import { readText } from '../../config/file-text.ts';
 import { loadConfig } from '../../config/load.ts';
 import type { Config } from '../../config/schema.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
@@ -86,7 +87,7 @@ export class Reloader {
     if (reason !== undefined) throw new Error(reason);
     this.#isAdding = true;
     try {
-      const before = readFileSync(file, 'utf8');
+      const before = readText(readFileSync(file));
       await this.#writeNode(entry);
       const { problems } = this.#reload();
       if (problems.length > 0) {

@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { ConfigError, loadConfig, parseConfig } from '../../../src/config/load.ts';
+import { editedConfig } from '../../../src/proxy/operations/config-file.ts';
 
 const MINIMAL = `node: 2
 cluster: { name: dev, secret: 0123456789abcdef }
@@ -57,6 +58,8 @@ describe('a configuration that is right', () => {
       const config = loadConfig(join(folder, 'pgmm.yaml'));
       expect(config.nodes).toEqual(parseConfig(MINIMAL, 'f').nodes);
       expect(config.postgres.user).toMatch(/^r[öo]t$/);
+      const edited = editedConfig(join(folder, 'pgmm.yaml'), (document) => document.set('node', 1));
+      expect(parseConfig(edited, 'f')).toMatchObject({ node: 1, postgres: { user: config.postgres.user } });
     } finally {
       rmSync(folder, { recursive: true });
     }
