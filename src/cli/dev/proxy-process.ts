@@ -61,7 +61,7 @@ async function fetchText(url: string): Promise<{ status: number; body: string }>
       response.on('end', () => resolve({ status: response.statusCode ?? 0, body }));
       response.on('error', reject);
     });
-    request.on('timeout', () => request.destroy(new Error('/healthz does not answer')));
+    request.on('timeout', () => request.destroy(new Error(`${request.path} does not answer`)));
     request.on('error', reject);
   });
 }
