@@ -3,7 +3,6 @@ import { CloneServer } from '../reclone/clone-server.ts';
 import type { CopyTarget } from '../reclone/copy-target.ts';
 import { DataDirectory } from '../reclone/data-directory.ts';
 import { donorsAmong } from '../reclone/donors.ts';
-import type { TargetServer } from '../reclone/logical-copy/target-server.ts';
 import { LogicalTarget } from '../reclone/logical-target.ts';
 import { PhysicalTarget } from '../reclone/physical-target.ts';
 import { foreignSlots } from '../reclone/foreign-slots.ts';
@@ -13,7 +12,6 @@ import type { BypassRecord } from '../cluster/bypass-record.ts';
 import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
-import { clientConfig } from '../postgres/client-config.ts';
 import { startupOptions } from '../postgres/own-session.ts';
 import { namedDatabases } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
@@ -29,6 +27,7 @@ import type { RaftNode } from '../consensus/raft-node.ts';
 import type { Logger } from '../runtime/log.ts';
 import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
 import type { Databases } from './databases.ts';
+import { localServer } from './job-parts.ts';
 import { otherNodes } from './parts.ts';
 import { commandText } from '../runtime/command-text.ts';
 
@@ -47,7 +46,7 @@ export interface RecloneParts {
 
 /** Creates the server that sends physical or logical copies of this node's data to other nodes. */
 export function createCloneServer(config: Config, replica: LocalReplica, databases: Databases): CloneServer {
-  const server = serverOptions(config);
+  const server = localServer(config);
   const { node, reclone } = config;
   return new CloneServer(async ({ method = 'physical', major, architecture, databases: wanted = [], all }) => {
     if (method === 'physical') {
@@ -75,19 +74,7 @@ export function createCloneServer(config: Config, replica: LocalReplica, databas
 }
 
 export function ownServer(config: Config): ConnectionOptions {
-  return { ...serverOptions(config), database: config.databases[0], applicationName: 'pgmm copy' };
-}
-
-function serverOptions({ postgres, keepalive }: Config): TargetServer['server'] {
-  const { host, port, user, password, ssl } = clientConfig(postgres);
-  return {
-    host: host ?? postgres.host,
-    port: port ?? postgres.port,
-    user: user ?? postgres.user,
-    password: typeof password === 'string' ? password : undefined,
-    ssl,
-    keepalive,
-  };
+  return { ...localServer(config), database: config.databases[0], applicationName: 'pgmm copy' };
 }
 
 /**
@@ -135,10 +122,7 @@ export function createLogicalTarget(config: Config): LogicalTarget {
   const maintenance = maintenanceDatabase(config.databases, postgres.database);
   const databases = namedDatabases(config);
   const target = { databases, maintenance, node, cluster: cluster.name, stride: sequences.stride };
-  return new LogicalTarget(
-    { server: serverOptions(config), ...target, trustsRoles: config.reclone.trustRoles },
-    dataDir,
-  );
+  return new LogicalTarget({ server: localServer(config), ...target, trustsRoles: config.reclone.trustRoles }, dataDir);
 }
 
 /**
