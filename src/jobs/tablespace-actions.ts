@@ -64,6 +64,11 @@ export const dropTablespace: Action = {
     await session.run(
       `CREATE TABLESPACE ${quote(name)} OWNER ${quote(owner)} LOCATION ${literal(location)}${settings}`,
     );
+    // Only REVOKE can produce an empty ACL. The literal has no dimension, so PostgreSQL rejects it as an ACL.
+    if (acl === '{}') {
+      await session.run(`REVOKE ALL ON TABLESPACE ${quote(name)} FROM ${quote(owner)}`);
+      return;
+    }
     await session.run('UPDATE pg_catalog.pg_tablespace SET spcacl = $2::pg_catalog.aclitem[] WHERE spcname = $1', [
       name,
       acl,
