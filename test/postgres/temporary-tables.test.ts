@@ -64,6 +64,18 @@ describe('temporary tables', () => {
     await client.end();
   });
 
+  it('have views that only their owner can replace', async () => {
+    await cluster.run('CREATE ROLE replacer', 'GRANT CREATE ON SCHEMA public TO replacer');
+    const { run, client } = await session();
+    await run('CREATE TEMP TABLE viewed (a int)');
+    await run('CREATE VIEW of_superuser AS TABLE viewed');
+    await run('SET ROLE replacer');
+    await run('CREATE VIEW of_replacer AS TABLE viewed');
+    await run('CREATE OR REPLACE VIEW of_replacer AS TABLE viewed');
+    await expect(run('CREATE OR REPLACE VIEW of_superuser AS TABLE viewed')).rejects.toThrow('must be owner of view');
+    await client.end();
+  });
+
   it('take a serial or an identity column later', async () => {
     const { run, client } = await session();
     await run('CREATE TEMP TABLE numbered AS SELECT generate_series(41, 42) AS a');

@@ -137,6 +137,13 @@ BEGIN
   END IF;
   place := multimaster.enter_temporary_schema();
   IF current_query() ~* '\mor\s+replace\M' THEN
+    -- The DROP runs as a superuser. The new view's owner is the role that ran the statement.
+    IF EXISTS (
+      SELECT FROM pg_class c WHERE c.oid = to_regclass(format('%I.%I', place, found_view.relname))
+        AND NOT pg_has_role(found_view.relowner, c.relowner, 'USAGE')
+    ) THEN
+      RAISE EXCEPTION 'must be owner of view %', found_view.relname USING ERRCODE = 'insufficient_privilege';
+    END IF;
     PERFORM multimaster.execute_quietly(format('DROP VIEW IF EXISTS %I.%I', place, found_view.relname));
   END IF;
   PERFORM multimaster.execute_quietly(format('ALTER VIEW %s SET SCHEMA %I', made::regclass, place));
