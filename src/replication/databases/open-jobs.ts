@@ -6,11 +6,9 @@ export class OpenJobs {
   readonly #control: ControlClient;
   /** The uncommitted transactions that may update the job queue. */
   readonly #transactions = new Set<Gid>();
-  /**
-   * `#open` has the IDs of the jobs whose end is not yet committed locally. `#ends` maps a transaction to the job that
-   * it ends.
-   */
-  readonly #open = new Set<string>();
+  /** The IDs of the jobs whose end is not committed here, each with the replayed transaction that ordered it. */
+  readonly #open = new Map<string, Gid | undefined>();
+  /** The transactions that end a job, each with that job's ID. */
   readonly #ends = new Map<Gid, string>();
 
   constructor(control: ControlClient) {
@@ -24,7 +22,7 @@ export class OpenJobs {
   async read(): Promise<void> {
     const { rows } = await this.#control.ask<{ id: string }>('SELECT id FROM multimaster.job WHERE NOT ended');
     this.#open.clear();
-    for (const { id } of rows) this.#open.add(id);
+    for (const { id } of rows) this.#open.set(id, undefined);
   }
 
   /** Whether there is a job whose end is not yet committed locally. */
@@ -45,7 +43,7 @@ export class OpenJobs {
   onStatement(gid: Gid, statement: string): void {
     this.add(gid);
     const [, verb, id] = /^SELECT multimaster\.(order|end)_job\('([^']+)'/.exec(statement) ?? [];
-    if (verb === 'order') this.#open.add(id);
+    if (verb === 'order') this.#open.set(id, gid);
     else if (verb === 'end') this.#ends.set(gid, id);
   }
 
@@ -61,6 +59,8 @@ export class OpenJobs {
 
   /** Unregisters a transaction that will not be committed. */
   forget(gid: Gid): void {
-    this.#transactions.delete(gid);
+    if (!this.#transactions.delete(gid)) return;
+    this.#ends.delete(gid);
+    for (const [id, orderedBy] of this.#open) if (orderedBy === gid) this.#open.delete(id);
   }
 }
