@@ -27,8 +27,8 @@ import { checkDetail, showsRow } from './violation.ts';
 import { readTimeout, waitFor, watch, waitForResult } from '../wait.ts';
 
 /**
- * Ends the open transaction: by COMMIT if it wrote nothing, else by PREPARE TRANSACTION and the coordinator's decision.
- * The backend is idle afterwards, whatever the outcome.
+ * Commits the open transaction, for which `probe` has already been sent. A transaction that wrote nothing gets a plain
+ * COMMIT. Any other is prepared, and the coordinator decides its outcome. The backend is idle afterwards in every case.
  */
 export function* commitTransaction(context: Context, style: Style, probe: Probe): Procedure<CommitError> {
   yield* answered(probe);
@@ -54,7 +54,10 @@ function refuse(context: Context, style: Style, refusal: PgError): Procedure<Com
   return abortWith(context, style, errorResponse(refusal));
 }
 
-/** Commits a transaction that wrote, on all nodes. */
+/**
+ * Commits a transaction that wrote, on all nodes: registers it with the coordinator, runs PREPARE TRANSACTION, and
+ * waits for the outcome. COMMIT PREPARED is run by the node's committer, not by this session.
+ */
 function* commitWrite(context: Context, style: Style, written: Written): Procedure<CommitError> {
   const features = usesFeatures(context, written) ? yield* readyFeatures(context, style, written) : NO_FEATURES;
   if (Buffer.isBuffer(features)) return yield* abortWith(context, style, features);
@@ -140,7 +143,10 @@ function writeRefusal(context: Context, written: Written): PgError | undefined {
   return (written.isSerializable ? admitSerializable(context) : undefined) ?? context.commits.refusal();
 }
 
-/** If the connection broke before the answer, the transaction may be prepared. Class 08 says so to the coordinator. */
+/**
+ * Returns the error of PREPARE TRANSACTION, if any. If the connection broke before the reply, the transaction may still
+ * have been prepared. The coordinator recognizes that case by SQLSTATE class 08.
+ */
 function prepareError(context: Context, prepare: InjectedSegment): PgError | undefined {
   if (!prepare.done) return new PgError('08006', 'connection to the server was lost during PREPARE TRANSACTION');
   if (prepare.failed !== undefined) return prepare.error;
@@ -170,9 +176,9 @@ function* endUnprepared(
   return editError(failed, () => undefined, { H: PREPARE_HINT });
 }
 
-// ---- the steps of features, none of which a plain write takes
+// ---- extra steps for features; a plain write needs none of them
 
-/** Does what the probe's result asks for, and continues with a full probe. */
+/** Does the work that a probe has found to be necessary first, and then restarts the commit with a full probe. */
 function* probeAgain(
   context: Context,
   style: Style,
@@ -191,12 +197,18 @@ function* probeAgain(
   return failure;
 }
 
-/** PREPARE ends SET LOCAL. So the timeouts are read before it if the session uses that, or the replay locks tables. */
+/**
+ * Whether lock_timeout and statement_timeout must be read before PREPARE TRANSACTION, which discards the values of SET
+ * LOCAL. That is the case if the session uses SET LOCAL for them, or if the replay will lock tables.
+ */
 const readsTimeoutEarly = ({ transaction, gate, backend }: Context): boolean =>
   (backend.usesLocalTimeouts || (transaction.lease.hasPriority && transaction.hasConflictPriority)) &&
   gate === undefined;
 
-/** The replay waits for a table lock. Whatever would end that wait on one server rolls the transaction back. */
+/**
+ * Waits while the transaction's replay is blocked by a table lock on another node. A timeout or cancel request rolls
+ * the transaction back, just as it would end a lock wait on a single server.
+ */
 function* awaitReplay(context: Context, style: Style, pending: PendingCommit, isOver: () => boolean): Procedure {
   if (context.backend.isLost) return;
   const timeout = readsTimeoutEarly(context) ? undefined : yield* readTimeout(context, style);
@@ -208,7 +220,7 @@ function* awaitReplay(context: Context, style: Style, pending: PendingCommit, is
   if (error !== undefined) pending.interrupt(error);
 }
 
-/** What features add to the commit of a write. */
+/** The state that optional features add to the commit of a write. */
 interface Features {
   /** Set if the transaction stays open and unprepared until the outcome is known. */
   readonly held: HeldBySession | undefined;
@@ -223,7 +235,10 @@ function usesFeatures({ gate, transaction }: Context, written: Written): boolean
   return transaction.isMarked('unpreparable') || transaction.isMarked('listens') || written.mayNotPrepare;
 }
 
-/** Runs before the coordinator learns of the transaction. Returns the ErrorResponse if it must be rolled back. */
+/**
+ * Sets up the features that the commit needs, before the transaction is registered with the coordinator. Returns an
+ * ErrorResponse if the transaction must be rolled back.
+ */
 function* readyFeatures(context: Context, style: Style, written: Written): Procedure<Features | Buffer> {
   const refusal = parkingRefusal(context);
   if (refusal !== undefined) return errorResponse(refusal);
@@ -233,7 +248,7 @@ function* readyFeatures(context: Context, style: Style, written: Written): Proce
   return Buffer.isBuffer(listening) ? failureOf(context, listening) : { held, listening };
 }
 
-/** Runs when PREPARE TRANSACTION, or the statement in its place, has failed. */
+/** Cleans up after PREPARE TRANSACTION, or its substitute for an unprepared transaction, has failed. */
 function abandonFeatures(context: Context, gid: Gid, { held, listening }: Features): void {
   held?.lose();
   if (listening.length > 0) void context.commits.releaseNotifications?.(context.database, gid);
@@ -242,7 +257,7 @@ function abandonFeatures(context: Context, gid: Gid, { held, listening }: Featur
 const hasStepsAfterCommit = ({ reads, backend, classifier }: Context): boolean =>
   reads.level === 'session' || backend.mayListen || classifier.defersTriggers !== false;
 
-/** Runs after the commit, before the client learns of it. */
+/** Runs the features' steps that follow a successful commit, before the client gets its reply. */
 function* afterCommit(
   context: Context,
   style: Style,

@@ -17,7 +17,9 @@ import { failureOf, abortWith } from './rollback.ts';
 import type { CommitError } from './rollback.ts';
 import type { Modes } from '../modes.ts';
 
-/** Ends the client's own transaction block. With `chain`, a commit also returns the modes for the next one. */
+/**
+ * Commits the client's transaction block. With `chain` (AND CHAIN), also returns the modes for the next transaction.
+ */
 export function* commitExplicit(
   context: Context,
   style: Style,
@@ -35,13 +37,13 @@ export function* commitExplicit(
   return chain ? { error, modes: readModes(probe) } : { error };
 }
 
-/** Ends an implicit transaction in the same way. `probe` is the result of `sendProbeAhead`, if that was called. */
+/** Commits an implicit transaction. `probe` is the result of `sendProbeAhead`, if that was called. */
 export function* commitImplicit(context: Context, style: Style, probe?: Probe): Procedure<CommitError> {
   if (probe !== undefined) return yield* commitTransaction(context, style, probe);
   return (yield* commitExplicit(context, style, false)).error;
 }
 
-/** The new transaction of COMMIT AND CHAIN. */
+/** Begins the transaction that follows COMMIT AND CHAIN. */
 export function* beginChained(context: Context, style: Style, modes: Modes): Procedure {
   yield* answered(context.inject(style, `BEGIN ${modesSql(modes)}`));
   context.modes.beginChain(modes);
@@ -51,22 +53,24 @@ const modesSql = ({ isolation, readOnly, deferrable }: Modes): string =>
   `ISOLATION LEVEL ${isolation}, ${readOnly ? 'READ ONLY' : 'READ WRITE'}, ${deferrable ? '' : 'NOT '}DEFERRABLE`;
 
 /**
- * After a failed transaction, the server's AND CHAIN begins one with the default modes, as the failure has undone those
- * that came with BEGIN. One that was itself begun by AND CHAIN hands on what it was given, which only the session
- * knows; any other is as the client's defaults say, where the server's own is read-only. `before`: the status when the
- * statement was sent.
+ * Corrects the modes of a transaction that the server has begun for AND CHAIN. `before` is the transaction status at
+ * the time that statement was sent.
+ *
+ * A failure undoes the modes that BEGIN specified, so after a failed transaction the server uses its defaults. If the
+ * failed transaction was itself chained, the new one must inherit its modes, which only the proxy still knows.
+ * Otherwise the client's default must apply, not the backend's, which is read-only.
  */
 export function* keepModes(context: Context, style: Style, before: TransactionStatus): Procedure {
   const { link } = context;
   if (link.status !== 'T') return;
-  // The server hands on the modes itself, from here on through failures too.
+  // Without a failure the server has carried the modes over itself, and will also do so after later failures.
   if (before !== 'E') context.modes.endChain();
   else if (context.modes.chained !== undefined)
     yield* answered(context.inject(style, `SET TRANSACTION ${modesSql(context.modes.chained)}`));
   else if (!link.clientReadOnly) yield* answered(context.injectFixed(style, 'SET TRANSACTION READ WRITE'));
 }
 
-/** A Query that is COMMIT without AND CHAIN alone, in a transaction block. */
+/** Handles a Query in a transaction block that consists of a single COMMIT, without AND CHAIN. */
 export function* commitQuery(context: Context, sql: Buffer): Procedure {
   yield* settled(context);
   const { link } = context;
@@ -75,7 +79,7 @@ export function* commitQuery(context: Context, sql: Buffer): Procedure {
     context.sendReady();
     return;
   }
-  // Failed meanwhile: PostgreSQL answers ROLLBACK.
+  // The transaction has failed in the meantime. Forward the COMMIT, which PostgreSQL answers with ROLLBACK.
   if (link.status !== 'T') {
     const segment = new PassSegment(false);
     segment.closed = true;
@@ -91,7 +95,10 @@ export function* commitQuery(context: Context, sql: Buffer): Procedure {
   context.sendReady();
 }
 
-/** COMMIT of a transaction that was rolled back under the client: it must not look like a COMMIT that did nothing. */
+/**
+ * Handles the COMMIT of a transaction that the proxy has already rolled back after a conflict. Returns the conflict's
+ * error, because the client could overlook a mere ROLLBACK tag.
+ */
 export function* endDoomed(context: Context, style: Style, error: PgError): Procedure<Buffer> {
   yield* answered(context.injectFixed(style, 'ROLLBACK'));
   return errorResponse(error);

@@ -1,8 +1,11 @@
 import type { HashedReach, Words } from '../../sql/reach.ts';
 
-/** Whether all statements of a transaction are confined (sql/reach.ts), by one and the same knowledge of the schema. */
+/**
+ * Tracks whether a transaction qualifies for the fast path. All its statements must pass side-effect analysis
+ * (sql/reach.ts) under the same version of the schema.
+ */
 export class Confinement {
-  /** Object ids of those that it may have taken values of. */
+  /** The OIDs of the sequences from which the transaction may have taken values. */
   readonly sequences: number[] = [];
   #reach: HashedReach | undefined;
   #isBroken = false;
@@ -13,13 +16,15 @@ export class Confinement {
     return this.#isReliedOn;
   }
 
-  /** The short probe is about to take the fast path. Returns the sequences that it must check, as an SQL array. */
+  /**
+   * Records that the short probe takes the fast path. Returns the sequences that the probe must check, as an SQL array.
+   */
   relyOn(): string {
     this.#isReliedOn = true;
     return `{${this.sequences.join(',')}}`;
   }
 
-  /** A statement is about to be sent; `words` is undefined where they are not known. */
+  /** Analyzes a statement that is about to be sent. A statement whose `words` are unknown rules out the fast path. */
   add(reach: HashedReach | undefined, words: Words | undefined): void {
     if (this.#isBroken) return;
     this.#reach ??= reach;
@@ -31,7 +36,10 @@ export class Confinement {
       if (!this.sequences.includes(sequence)) this.sequences.push(sequence);
   }
 
-  /** To be asked again when the statements have run: one may have waited for a trigger to be made. */
+  /**
+   * Whether the transaction still qualifies. Check this again after the statements have run, because a statement may
+   * have waited for a concurrent CREATE TRIGGER and then fired the new trigger.
+   */
   holds(reach: HashedReach | undefined): boolean {
     return !this.#isBroken && reach !== undefined && reach === this.#reach;
   }

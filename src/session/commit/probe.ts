@@ -19,23 +19,27 @@ import { sendOnCommit } from '../features/temporary-tables.ts';
 import type { Modes } from '../modes.ts';
 
 /**
- * The statement that checks, before a commit, whether the transaction wrote. If it did, the probe leaves the gid in the
- * WAL, since a prepared transaction may otherwise decode to nothing. If not, the probe makes it read-only, since COMMIT
- * runs the query of a cursor WITH HOLD. Most transactions need only the short probe (catalog/sql/commit/probe.sql); the
- * full probe has the features' expressions as well. Only this file reads the row.
+ * The statement that checks, before a commit, whether the transaction wrote.
+ *
+ * If it wrote, the probe writes the gid to the WAL, because logical decoding might otherwise produce nothing for the
+ * prepared transaction. If it did not, the probe makes it read-only, because COMMIT runs the queries of cursors WITH
+ * HOLD, which could still write.
+ *
+ * Most transactions need only the short probe (catalog/sql/commit/probe.sql). The full probe adds the checks of
+ * optional features. Only this file knows the format of the result row.
  */
 export type Probe = Pick<InjectedSegment, 'done' | 'failed' | 'rows'>;
 
-/** The transaction wrote. */
+/** The probe's result for a transaction that wrote. */
 export interface Written {
   readonly type: 'written';
   readonly level: CommitLevel;
-  /** True if side-effect analysis (sql/reach.ts) spared the probe its scan of the catalogs. */
+  /** True if the probe skipped its scan of the catalogs, because side-effect analysis (sql/reach.ts) allowed that. */
   readonly isFastPath: boolean;
   readonly isSerializable: boolean;
   /** True if there are signs that PREPARE TRANSACTION would fail (catalog/sql/transactions/unprepared.sql). */
   readonly mayNotPrepare: boolean;
-  /** True if it has savepoints and a cursor WITH HOLD, whose query could write at COMMIT. */
+  /** True if the transaction has savepoints and a cursor WITH HOLD, whose query could write at COMMIT. */
   readonly hasHoldableCursor: boolean;
   /** The backend's advisory locks, if a trigger or function may have taken some. */
   readonly advisoryLocks: readonly HeldLock[] | undefined;
@@ -45,22 +49,25 @@ export type ProbeResult =
   | Written
   /** The transaction wrote nothing, or only temporary tables. */
   | { readonly type: 'read-only'; readonly advisoryLocks: readonly HeldLock[] | undefined }
-  /** The short probe does not suffice. */
+  /** The short probe could not decide, so the full probe must run. */
   | { readonly type: 'inconclusive' }
-  /** The sequences that the transaction used need attention before it is probed again. */
+  /** Values of the transaction's sequences must be allocated to this node before the transaction is probed again. */
   | { readonly type: 'sequences'; readonly claims: SequenceClaims }
   /** Changes of roles or databases must be sent to the other nodes before the transaction is probed again. */
   | { readonly type: 'shared-objects' }
   | { readonly type: 'failed'; readonly error: Buffer | undefined };
 
-/** Sends the probe that the open transaction needs. With `chain`, `readModes` can read the answer. */
+/** Sends the short or the full probe, as the transaction requires. With `chain`, the result also serves `readModes`. */
 export function sendProbe(context: Context, style: Style, chain = false): Probe {
   const earlyTriggers = fireLockingTriggers(context, style);
   context.transaction.willProbe({ earlyTriggers, onCommit: sendOnCommit(context, style) });
   return chain || needsFullProbe(context) ? sendFullProbe(context, style, { chain }) : sendShortProbe(context, style);
 }
 
-/** Sends it along with the client's statement, unless cursors must be attended to in between. */
+/**
+ * Sends the probe right after the client's statement, which saves a round trip. Sends nothing if the backend may have
+ * cursors WITH HOLD, because those must be handled before the probe.
+ */
 export const sendProbeAhead = (context: Context, style: Style): Probe | undefined =>
   context.backend.holdsCursors === undefined ? sendProbe(context, style) : undefined;
 
@@ -77,10 +84,10 @@ const mayHoldHiddenLocks = ({ advisoryIfUsed, classifier, commits, doubtsLocks, 
   advisoryIfUsed?.isFollowed === true ||
   classifier.hidesAdvisoryLocks ||
   doubtsLocks ||
-  // The deferred triggers of a procedure have fired before its probe.
+  // At a COMMIT inside a stored procedure, deferred triggers fire before the probe and may have taken locks.
   (gate !== undefined && classifier.defersTriggers !== false && commits.advisoryLocks !== undefined);
 
-/** Side-effect analysis does not cover temporary tables. */
+/** Whether the commit may take the fast path. Temporary tables rule it out, because side-effect analysis omits them. */
 const isFastPath = ({ transaction, classifier, backend }: Context): boolean =>
   !backend.temporary.any && transaction.confinement.holds(classifier.reach);
 
@@ -99,13 +106,15 @@ function sendShortProbe(context: Context, style: Style): Probe {
     return link.add(new CallSegment(), writer.functionCall(backend.probeOid, [gid, checksSequences, sequences]).take());
   const array = sequences === null ? 'NULL' : literal(sequences);
   const call = `SELECT multimaster.probe(${literal(gid)}, ${checksSequences}, ${array})`;
-  // A procedure that waits at a gate can run only statements.
+  // A stored procedure that waits at a gate can run SQL statements, but not a FunctionCall.
   if (context.gate !== undefined) return context.inject(style, call);
   const sql = `${call}, 'multimaster.probe'::pg_catalog.regproc::pg_catalog.oid`;
   return link.add(new OidSegment(backend), statement(style, sql));
 }
 
-/** Takes the OID off the row. */
+/**
+ * A backend's first short probe. Removes the probe function's OID from the result row, and stores it for later calls.
+ */
 class OidSegment extends InjectedSegment {
   readonly #backend: Context['backend'];
 
@@ -121,10 +130,10 @@ class OidSegment extends InjectedSegment {
   }
 }
 
-/** The offset of the value in a FunctionCallResponse, behind its length. */
+/** The offset of the result in a FunctionCallResponse. The four bytes before it are the result's length. */
 const RESULT = 9;
 
-/** Turns the FunctionCallResponse into a row. */
+/** A short probe sent as a FunctionCall. Stores the result as a row, so that it is read like that of a statement. */
 class CallSegment extends InjectedSegment {
   override wants(type: number): boolean {
     return type === Backend.functionCallResponse;
@@ -140,14 +149,17 @@ class CallSegment extends InjectedSegment {
 const SHARED_OBJECTS = 'shared objects';
 const TEMPORARY_TABLES = 'temporary tables';
 const HOLDABLE_CURSOR = 'holdable cursor';
-/** A part of the second column. */
+/** Appears in the full probe's second column if the transaction has created a temporary view. */
 const VIEW_MARK = 'view ';
-/** Another part, with the result of multimaster.pending_cursors(). */
+/** Extracts the result of multimaster.pending_cursors() from the full probe's second column. */
 const CURSORS = /cursors=(\S+)/;
-/** The prefix of the optional last column. */
+/** The prefix of the full probe's optional last column, which lists the backend's advisory locks. */
 const LOCKS_MARK = 'advisory locks: ';
 
-/** Savepoints end before the query of such a cursor runs, and restore the mode that the transaction had before. */
+/**
+ * Tests whether the transaction has declared a cursor WITH HOLD. With savepoints, the probe cannot keep the cursor's
+ * query from writing: COMMIT first ends the savepoints, which undoes the read-only mode that the probe has set.
+ */
 const HAS_HOLDABLE_CURSOR =
   'EXISTS (SELECT FROM pg_catalog.pg_cursors ' +
   'WHERE is_holdable AND creation_time >= pg_catalog.transaction_timestamp())';
@@ -156,7 +168,10 @@ const SET_READ_ONLY = `CASE WHEN ${XID} IS NULL THEN pg_catalog.set_config('tran
 
 const setting = (name: string): string => `pg_catalog.current_setting('${name}')`;
 
-/** Every name is qualified, whatever the search_path. `claimed`: an earlier probe has checked the sequences. */
+/**
+ * Sends the full probe. All names in it are schema-qualified, because the client controls search_path.
+ * `sequencesChecked` is true if an earlier probe of this transaction has already checked the sequences.
+ */
 export function sendFullProbe(
   context: Context,
   style: Style,
@@ -183,7 +198,7 @@ export function sendFullProbe(
     SET_READ_ONLY,
     ...(mayHoldHiddenLocks(context) ? [`pg_catalog.concat(${locks})`] : []),
   ];
-  // The columns change the mode.
+  // Read transaction_read_only in the FROM clause, before SET_READ_ONLY in the select list changes it.
   const mode = chain ? `, ${setting('transaction_read_only')} AS was_read_only` : '';
   const from = ` FROM multimaster.pending_cursors() AS cursors${mode}`;
   return context.inject(style, `${PROXY_MARK}SELECT ${columns.join(', ')}${from}`);
@@ -191,7 +206,7 @@ export function sendFullProbe(
 
 const READ_ONLY: ProbeResult = { type: 'read-only', advisoryLocks: undefined };
 
-/** Reads a probe that is done. */
+/** Parses the result of a probe that the server has answered. */
 export function readProbe(context: Context, probe: Probe): ProbeResult {
   const row = probe.rows.at(0);
   const { beforeProbe } = context.transaction;
@@ -206,7 +221,7 @@ export function readProbe(context: Context, probe: Probe): ProbeResult {
 function readShort(context: Context, commit: string | null): ProbeResult {
   if (commit === '') return READ_ONLY;
   const isProbedOnFastPath = context.transaction.confinement.isReliedOn;
-  // A statement may have waited for a trigger to be created.
+  // Check the fast path again, because a statement may have waited for a concurrent CREATE TRIGGER.
   if (commit === null || (isProbedOnFastPath && !isFastPath(context))) return { type: 'inconclusive' };
   return {
     type: 'written',
@@ -239,12 +254,14 @@ function readFull(context: Context, row: readonly (string | null)[]): ProbeResul
   };
 }
 
-/** `commit` is the result of multimaster.held_mark(), followed by synchronous_commit. */
+/**
+ * Returns the commit level for the value of synchronous_commit, which is the last word of the probe's column `commit`.
+ */
 const levelOf = ({ commits }: Context, commit: string | null): CommitLevel =>
   commitLevel(commit?.slice(commit.lastIndexOf(' ') + 1), commits.usualLevel);
 const isMarkedHeld = (commit: string | null): boolean => commit?.startsWith('held ') === true;
 
-/** The statements that have declared cursors WITH HOLD, if the probe may have made their transaction read-only. */
+/** Returns the statements that declared cursors WITH HOLD, if the probe may have made their transaction read-only. */
 export function readCursors(probe: Probe): Buffer[] | undefined {
   const commit = probe.rows[0].at(1);
   const found = typeof commit === 'string' ? CURSORS.exec(commit) : null;

@@ -4,7 +4,7 @@ import type { Style } from '../backend/injected.ts';
 import { answered, settled, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 
-/** The end of a transaction: undefined if it is committed, else the ErrorResponse for the client. */
+/** The result of a commit: undefined on success, and otherwise the ErrorResponse for the client. */
 export type CommitError = Buffer | undefined;
 
 /** Rolls back the open transaction and returns the error. */
@@ -13,6 +13,7 @@ export function* abortWith(context: Context, style: Style, error: CommitError): 
   return error ?? errorResponse(new PgError('XX000', 'could not determine whether the transaction wrote'));
 }
 
+/** Rolls back the open transaction, if any, after all outstanding replies and cancel requests. */
 export function* rollBack(context: Context, style: Style): Procedure {
   const lost = context.phase.aborted?.isReported === true;
   if (lost) {
@@ -26,25 +27,31 @@ export function* rollBack(context: Context, style: Style): Procedure {
     // A transaction can lose a conflict at any time, so a cancel request can hit even the ROLLBACK.
     yield* uncancelled(context);
   }
-  // Until the transaction is rolled back it blocks the other one, and would be aborted again.
+  // End the abort only after the rollback. Until then the transaction blocks the winner, and would be aborted again.
   if (lost) context.phase.abortEnded();
-  // No rollback undoes what a function has done to the session's advisory locks.
+  // A function may have taken or released session-level advisory locks, which a rollback does not undo.
   if (context.advisoryIfUsed?.isFollowed === true && !context.backend.isLost) context.advisory.dirty = true;
   context.forgetTransaction();
 }
 
-/** Returns the error of a lost conflict, if any, and records that the client is sent it. Precedes the rollback. */
+/** Returns the error of a lost conflict, if any, and marks it as reported. Call this before the rollback. */
 export function takeAbort(context: Context): Buffer | undefined {
   const error = context.phase.reportAbort();
   return error && errorResponse(error);
 }
 
-/** The client's error for a failed statement of the session's own. A lost conflict may be the real cause. */
+/**
+ * Returns the error to report when an injected statement has failed. If the transaction has lost a conflict, that is
+ * the likely cause, and its error is returned instead of `failed`.
+ */
 export function failureOf(context: Context, failed: Buffer): Buffer {
   return takeAbort(context) ?? failed;
 }
 
-/** Returns the error to send in place of 25P02, if a statement of the session's own has failed the transaction. */
+/**
+ * Returns the error to send in place of 25P02 ("current transaction is aborted"), if the transaction failed in an
+ * injected statement, whose error the client has not seen.
+ */
 export function takeOwnFailure(context: Context): Buffer | undefined {
   const ownFailure = context.link.takeOwnFailure();
   return ownFailure && failureOf(context, ownFailure);

@@ -8,8 +8,9 @@ import type { Context, Procedure } from '../context.ts';
 export const showsRow = ({ sqlstate, detail }: PgError): boolean => sqlstate.startsWith('23') && detail !== undefined;
 
 /**
- * Removes the DETAIL of a violation that another node has found, unless the client can read every row and column of the
- * table. PostgreSQL applies the same rule, but also accepts privileges on the key's columns. The transaction has ended.
+ * Removes the DETAIL from a constraint violation that another node has found, unless the client can read every row and
+ * column of the table. PostgreSQL applies the same rule, but also accepts privileges on just the key's columns. Call
+ * this after the transaction has ended.
  */
 export function* checkDetail(context: Context, style: Style, error: PgError): Procedure<PgError> {
   const { sqlstate, message, hint, fields } = error;
