@@ -6,7 +6,7 @@ import type { ServerAddress } from './connect.ts';
 
 /** Milliseconds between cancel requests for one statement. */
 const CANCEL_INTERVAL = 20;
-/** Milliseconds after which cancel requests without effect are reported. */
+/** Milliseconds of unsuccessful cancel requests after which `BackendEvents.stalled` is called. */
 const STALLED = 1000;
 
 /** The process ID and the secret key of BackendKeyData. */
@@ -16,24 +16,24 @@ export interface CancelKey {
 }
 
 export interface BackendEvents {
-  /** The bytes are overwritten as soon as the call returns. */
+  /** Receives bytes from the backend. The buffer is reused as soon as the call returns. */
   readonly data: (chunk: Buffer) => void;
   readonly drain: () => void;
   readonly close: () => void;
-  /** Cancel requests have no effect, as happens while the backend waits for its output to be read. */
+  /** Called when cancel requests have no effect, as happens while the backend is blocked on sending its output. */
   readonly stalled: () => void;
 }
 
 /** The socket to one backend, and the connections that carry cancel requests for it. */
 export class BackendSocket {
-  /** True while the backend has not taken all that was written. */
+  /** True while the socket's write buffer is full (backpressure). */
   isFull = false;
   readonly #socket: Socket;
   readonly #direct: DirectSocket;
   readonly #address: ServerAddress;
   #events: BackendEvents | undefined;
 
-  /** The socket is connected to `address`. */
+  /** `socket` must already be connected to `address`. */
   constructor(socket: Socket, address: ServerAddress) {
     this.#socket = socket;
     this.#direct = new DirectSocket(socket);
@@ -50,7 +50,7 @@ export class BackendSocket {
       this.isFull = false;
       events.drain();
     });
-    // 'close' follows every error.
+    // A 'close' event follows every error, and its handler reports the lost connection.
     socket.on('error', () => undefined);
     socket.on('close', events.close);
     socket.resume();
@@ -78,8 +78,8 @@ export class BackendSocket {
   }
 
   /**
-   * Repeats a cancel request while it is `needed`, because the server ignores one that arrives before its statement.
-   * Calls `done` when no request is in flight any more.
+   * Sends cancel requests for as long as `needed` returns true. A single request is not enough, because the server
+   * ignores a request that arrives before the statement starts. Calls `done` when no request is in flight any more.
    */
   cancelWhile(key: CancelKey | undefined, needed: () => boolean, done: () => void): void {
     const began = performance.now();

@@ -2,26 +2,29 @@ import type { BackendSocket, CancelKey } from './backend-socket.ts';
 import type { InjectedSegment } from './segments.ts';
 import { Statements } from './statements.ts';
 
-/** What procedures may do to the socket. Only `Session` reads and writes it. */
+/** The socket methods that procedures may call. Only `Session` reads from the socket and writes to it. */
 export type BackendControl = Pick<BackendSocket, 'destroy' | 'cancelWhile'>;
 
-/** 'writing': the query of one of them may write. */
+/** The kind of a backend's cursors WITH HOLD: 'writing' if the query of any of them may write. */
 export type HoldableCursors = 'reading' | 'writing';
 
 /** The temporary tables of a backend; see session/features/temporary-tables.ts. */
 class TemporaryState {
-  /** The statement that opened their schema. */
+  /** The injected statement that set up the backend's temporary schema. */
   opened: InjectedSegment | undefined;
   any = false;
-  /** True if the session has made a temporary view, whose functions no other session knows. */
+  /** True if the session has created a temporary view. The shared classifier does not know which functions it calls. */
   hasViews = false;
-  /** True if the session has made a temporary object that may take advisory locks. */
+  /** True if the session has created a temporary object that may take advisory locks. */
   definesLocks = false;
-  /** True if some are dropped or emptied at COMMIT. */
+  /** True if some temporary table has ON COMMIT DROP or ON COMMIT DELETE ROWS. */
   actsAtCommit = false;
-  /** True if the schema statement in progress concerns one. */
+  /** True if the schema statement in progress changes a temporary object. */
   isChanged = false;
-  /** True if that statement may create a sequence there, so that the schema has its other name meanwhile. */
+  /**
+   * True if multimaster.enter_temporary_schema() has renamed the temporary schema for the statement in progress,
+   * because that statement may create a sequence in it.
+   */
   isEntered = false;
 
   get isOpen(): boolean {
@@ -30,8 +33,8 @@ class TemporaryState {
 }
 
 /**
- * One connection to the local PostgreSQL server, and the state that ends with it. What belongs to the client is in
- * `Context`; `ServerLink` follows the messages between the two.
+ * One connection to the local PostgreSQL server, and the state that ends with that connection. The client's state is in
+ * `Context`, and `ServerLink` tracks the messages between client and server.
  */
 export class Backend<Socket extends BackendControl = BackendControl> {
   readonly socket: Socket;
@@ -41,17 +44,21 @@ export class Backend<Socket extends BackendControl = BackendControl> {
   key: CancelKey | undefined;
   /** The OID of multimaster.probe(), once the first probe has returned it. */
   probeOid: number | undefined;
-  /** A text has set a timeout with SET LOCAL. This stays true, because the text may be a prepared statement. */
+  /**
+   * True if any statement has set a timeout with SET LOCAL. Never reset, because a prepared statement can run again.
+   */
   usesLocalTimeouts = false;
-  /** Set if a cursor WITH HOLD was ever declared, or a statement prepared that declares one. */
+  /** Set if the client has ever run or prepared a statement that declares a cursor WITH HOLD. */
   holdsCursors: HoldableCursors | undefined;
   /** True if LISTEN or UNLISTEN was ever run. */
   mayListen = false;
-  /** The session's own cancel requests, which may hit whatever runs until they are done. */
+  /**
+   * Set when the proxy itself sends cancel requests. Until `done`, they may cancel any statement that the backend runs.
+   */
   ownCancel: { readonly done: boolean } | undefined;
   /** The number of the client's cancel requests in flight. */
   clientCancels = 0;
-  /** True if the server sent a FATAL error during a commit, and the client was not sent it. */
+  /** True if the server sent a FATAL error during a commit, and the proxy did not forward it to the client. */
   isFatalWithheld = false;
   /** True if the connection is closed. */
   isLost = false;
@@ -69,7 +76,9 @@ export class Backend<Socket extends BackendControl = BackendControl> {
     if (this.holdsCursors !== 'writing') this.holdsCursors = cursors ?? this.holdsCursors;
   }
 
-  /** Cancels what the backend runs for as long as `needed`, and calls `wake` when `ownCancel` is done. */
+  /**
+   * Sends cancel requests to the backend while `needed` returns true, and calls `wake` when none is in flight any more.
+   */
   interrupt(needed: () => boolean, wake: () => void): void {
     const cancel = { done: this.key === undefined };
     this.ownCancel = cancel;

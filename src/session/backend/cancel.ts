@@ -3,8 +3,9 @@ import { connectToServer } from './connect.ts';
 import type { ServerAddress } from './connect.ts';
 
 /**
- * Sends a CancelRequest ("Canceling Requests in Progress") and waits until the server closes the connection: by then it
- * has signalled the backend, so nothing that is sent to it later is hit. Never rejects: a cancel is a wish.
+ * Sends a CancelRequest, and waits until the server closes the connection. By then the backend has been signalled, so
+ * the request cannot cancel a statement that is sent later. Never rejects, because cancellation is best effort (see
+ * "Canceling Requests in Progress" in PostgreSQL's manual).
  */
 export async function cancelOnServer(server: ServerAddress, pid: number, key: Buffer): Promise<void> {
   try {
@@ -16,6 +17,6 @@ export async function cancelOnServer(server: ServerAddress, pid: number, key: Bu
       socket.write(cancelRequest(pid, key));
     });
   } catch {
-    // The server is down: so is what was to be cancelled.
+    // The server is down, so there is no statement left to cancel.
   }
 }

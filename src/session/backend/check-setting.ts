@@ -2,21 +2,21 @@ import { Needle } from '../../runtime/needle.ts';
 import { switchesChecks } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 
-/** What the name has in common however its words begin. */
+/** Fragments that find "session_replication_role" in lower case, in upper case and with capitalized words. */
 const PARTS = ['eplication_', 'EPLICATION_'].map((part) => new Needle(part));
 
 /**
- * Whether the bytes name session_replication_role, which switches off triggers, and with them the checks of foreign
- * keys. Asked of every message, so most are not made a text.
+ * Whether the bytes mention session_replication_role, which can disable triggers and with them foreign key checks. This
+ * runs for every message, so a byte search rules most messages out before they are converted to a string.
  */
 export const namesCheckSetting = (bytes: Buffer, start = 0, end = bytes.length): boolean =>
   PARTS.some((part) => part.find(bytes, start, end) >= 0) &&
   /session_replication_role/i.test(bytes.toString('latin1', start, end));
 
-/** What can change a setting twice within one text. */
+/** Matches DO and set_config(), with which a single statement can change a setting twice. */
 const SETS_WITHIN = /(?:^|[;\n]|\*\/)\s*do\b|set_config/i;
 
-/** Whether a text may switch off the checks of foreign keys, and on again before anybody asks. */
+/** Whether a statement may disable foreign key checks and enable them again before the proxy reads the setting. */
 export const maySkipChecks = (message: Buffer): boolean =>
   namesCheckSetting(message) && SETS_WITHIN.test(message.toString('latin1'));
 
@@ -25,8 +25,10 @@ export const resetsAll = (kind: StatementKind): boolean => kind.type === 'set-re
 const SETS_BY_PARAMETER = /set_config\s*\(\s*\$/i;
 
 /**
- * What a prepared statement may do to the checks of foreign keys: switch them off or on; switch them off and on again,
- * with rows in between; or change the setting that its Bind names.
+ * The effect that a prepared statement may have on foreign key checks, through session_replication_role.
+ * - `switches`: it may disable or enable the checks.
+ * - `may skip`: it may disable the checks, write rows, and enable the checks again.
+ * - `by parameter`: it passes a parameter as the name to set_config(), so the effect depends on the Bind.
  */
 export type Checks = 'switches' | 'may skip' | 'by parameter';
 

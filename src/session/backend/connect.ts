@@ -5,7 +5,8 @@ import { secureServer } from './server-tls.ts';
 import type { ServerTls } from './server-tls.ts';
 
 /**
- * Where the local PostgreSQL listens; a host that begins with a slash is a directory with its unix socket, as in libpq.
+ * The address of the local PostgreSQL server. As in libpq, a host that begins with a slash is the directory of its
+ * Unix-domain socket.
  */
 export interface ServerAddress {
   readonly host: string;
@@ -18,7 +19,7 @@ export async function connectToServer(server: ServerAddress): Promise<Socket> {
   return server.tls === undefined ? socket : await secureServer(socket, server.host, server.tls);
 }
 
-/** Where libpq looks for a server's Unix-domain socket. */
+/** Returns the path of a server's Unix-domain socket, as libpq builds it. */
 export const socketPath = (directory: string, port: number): string => join(directory, `.s.PGSQL.${port}`);
 
 function options({ host, port }: ServerAddress): NetConnectOpts {

@@ -2,15 +2,17 @@ import { FrontendWriter, parameterTypes, parameterValues } from '../../wire/fron
 import type { FormattedParameter, Text } from '../../wire/frontend.ts';
 
 /**
- * The protocol in which the session sends a statement of its own. In answer to a client's Query it sends a Query.
- * Between extended-protocol messages it must not, because a Query destroys the client's unnamed statement ("Extended
- * Query"). There it uses one reserved name, which it closes before and after, so that neither a DISCARD ALL of the
- * client nor an error that left the name behind matters.
+ * The protocol in which the proxy injects a statement into a client's session.
+ *
+ * 'simple' sends a Query, and is used while the client's own message is a Query. Between extended-protocol messages
+ * 'extended' is required, because a Query would destroy the client's unnamed statement. That style uses one reserved
+ * name for statement and portal, and closes both before and after each use. It therefore still works after the client's
+ * DISCARD ALL, or after an error that left the statement behind.
  */
 export type Style = 'simple' | 'extended';
 
 const NAME = '_pgmm';
-/** Room for the messages around a text, in bytes. */
+/** Bytes to reserve for the message headers around a statement's text. */
 const FRAMING = 128;
 
 /** Each call has its own writer, so that an exception cannot leave a partial message to another session. */
@@ -24,17 +26,19 @@ export function queryMessage(sql: Text): Buffer {
   return writerFor(sql).query(sql).take();
 }
 
-/** A Query in pieces, so that a large text is not copied. */
+/** Builds a Query as several buffers, so that a large text is not copied. */
 export function queryParts(sql: Text): readonly Buffer[] {
   return writerFor(sql).query(sql).takeParts();
 }
 
-/** A Parse of the client with another text. `types` is what followed the client's text. */
+/** Rebuilds a client's Parse with a different text. `types` is the parameter type list of the original message. */
 export function parseMessage(name: Buffer, sql: Buffer, types: Buffer): Buffer {
   return writerFor(sql).parse(name, sql, types).take();
 }
 
-/** Closes a statement of the client. The name is encoded as it was read. */
+/**
+ * Builds a Close for a client's prepared statement. Names are decoded as Latin-1, so this restores the original bytes.
+ */
 export function closeStatement(name: string): Buffer {
   return writerFor(name).closeStatement(Buffer.from(name, 'latin1')).take();
 }
@@ -44,12 +48,12 @@ function extended(sql: Text, types?: Buffer, values?: Buffer): Buffer {
   return closeReserved(writer).sync().take();
 }
 
-/** The server answers with exactly one ReadyForQuery in both styles. */
+/** Builds the messages that run `sql`. The server answers with exactly one ReadyForQuery in both styles. */
 export function statement(style: Style, sql: Text): Buffer {
   return style === 'simple' ? queryMessage(sql) : extended(sql);
 }
 
-/** A statement with parameters, in the extended protocol. */
+/** Builds the extended-protocol messages that run a statement with parameters. */
 export function statementWith(
   sql: Buffer,
   types: readonly number[],
@@ -58,7 +62,10 @@ export function statementWith(
   return extended(sql, parameterTypes(types), parameterValues(parameters));
 }
 
-/** A statement that the client has prepared and bound, with another text. `types` follows the text in its Parse. */
+/**
+ * Builds the messages that run `sql` in place of a client's statement, with the parameters of the client's `bind`
+ * message. `types` is the parameter type list of the client's Parse.
+ */
 export function boundStatement(sql: Buffer, types: Buffer, bind: Buffer): Buffer {
   return extended(sql, types, bind.subarray(bind.indexOf(0, bind.indexOf(0, 5) + 1) + 1));
 }
@@ -78,7 +85,7 @@ export function fixedStatement(style: Style, sql: string): Buffer {
   return bytes;
 }
 
-/** Has the server check a text that must not be run. No statement or portal of the client is affected. */
+/** Builds the messages that parse a text without running it. No statement or portal of the client is affected. */
 export function parseOnly(sql: Buffer): Buffer {
   return closeReserved(closeReserved(writerFor(sql)).parse(NAME, sql))
     .sync()
@@ -86,7 +93,7 @@ export function parseOnly(sql: Buffer): Buffer {
 }
 
 /**
- * Fails wherever it is run, without a snapshot and without any object: PostgreSQL logs it with this name. Puts a
- * transaction into the failed state.
+ * A statement that always fails, used to put a transaction into the failed state. It takes no snapshot and needs no
+ * database object. The savepoint's name explains the error in PostgreSQL's log.
  */
 export const FAIL = 'ROLLBACK TO SAVEPOINT "refused by multimaster"';

@@ -2,15 +2,17 @@ import type { Instead } from '../../sql/kinds.ts';
 import { charactersOf } from '../../sql/source.ts';
 import { editError, readErrorFields } from '../../wire/backend-messages.ts';
 
-/** The client's statement as it runs: what stands before its own text is ours. */
+/** Matches an internal query that consists of a prefix from the proxy, followed by the client's own text. */
 const RUN_AS = /^CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|^\/\* pgmm \*\//;
-/** Where a call stack leaves what is the client's, innermost first. */
+/**
+ * Matches the first line of an error's CONTEXT that belongs to the proxy. The lines before it are the client's calls.
+ */
 const INSIDE = /^.*(?:"CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|"\/\* pgmm \*\/|\bmultimaster\.)/m;
 
 /**
- * An error of what ran in the place of the client's statement, as the statement itself would have had it: with its
- * position there, and without the calls that the client has not made. `offset`: the characters of the Query before the
- * statement.
+ * Translates the error of a rewritten statement into the error that the client's original would have raised. The
+ * position then refers to the client's text, and CONTEXT omits the proxy's calls. `offset` is the number of characters
+ * that precede the statement in its Query.
  */
 export function insteadError(message: Buffer, { own }: Instead, offset: number): Buffer {
   const { q: query = '', p: position } = readErrorFields(message);
@@ -34,8 +36,8 @@ function clientsPart(stack: string): string | null {
 }
 
 /**
- * A function has run what takes no transaction. The block that PostgreSQL blames is the session's, unknown to the
- * client.
+ * Rewords "cannot run inside a transaction block" if a function ran the statement. The block is one that the proxy
+ * opened, so the client gets the message that PostgreSQL would have given without it.
  */
 export function withoutOwnBlock(message: Buffer): Buffer {
   if (readErrorFields(message)['W'] === undefined) return message;

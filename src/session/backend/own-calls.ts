@@ -3,12 +3,12 @@ import { editError, readErrorFields } from '../../wire/backend-messages.ts';
 /** The proxy's functions, including its wrappers of built-in functions (catalog/sql/base/built-ins.sql). */
 const OWN = /\bmultimaster\.\w+\(|\bpg_notify\(text,text\)|\bsetval\(regclass,bigint/;
 const OWN_NAMES = ['multimaster.', 'pg_notify(text,text)', 'setval(regclass,'];
-/** Where the next call begins: a statement of several lines may come before it. */
+/** Matches a CONTEXT line that begins a stack frame, as opposed to one that continues a multi-line statement. */
 const CALL = /^\S.*(?:"|\bfunction )/;
 
 /**
- * An error as one server would have it: without the calls in its CONTEXT that the client has not made, such as those of
- * event triggers.
+ * Removes the proxy's functions, such as its event triggers, from the CONTEXT of an error. The client then sees the
+ * same error as on a single server.
  */
 export function withoutOwnCalls(message: Buffer): Buffer {
   if (!OWN_NAMES.some((name) => message.includes(name))) return message;
@@ -16,17 +16,17 @@ export function withoutOwnCalls(message: Buffer): Buffer {
 }
 
 /**
- * In PostgreSQL's source: what tells of each event trigger that fires, and of caches that the proxy's queries have
- * filled.
+ * The routines in PostgreSQL's source whose DEBUG messages the proxy causes. They report each event trigger that fires,
+ * and the growth of catalog caches that the proxy's queries fill.
  */
 const TELLS_OF_OWN = /^(?:EventTriggerInvoke|RehashCatCache)/;
-/** The same of PL/pgSQL's RAISE. */
+/** The routine in PostgreSQL's source that implements PL/pgSQL's RAISE. */
 const RAISE = 'exec_stmt_raise';
 
 /**
- * Whether a notice is one of PostgreSQL's DEBUG messages about what the proxy does in the session: of those there are a
- * dozen for each schema statement. What its functions EXECUTE is the client's. `isInjected`: no statement of the
- * client's runs.
+ * Whether a notice is a DEBUG message of PostgreSQL about the proxy's work in the session. Each schema statement causes
+ * about a dozen of them. A statement that the proxy's functions run with EXECUTE counts as the client's. `isInjected`
+ * is true if the running statement was sent by the proxy.
  */
 export function isOwnDebugging(notice: Buffer, isInjected: boolean): boolean {
   if (!notice.includes('VDEBUG\0')) return false;

@@ -8,31 +8,34 @@ import type { Prepared } from './statements.ts';
 import { isAsynchronous } from '../../wire/server-stream.ts';
 
 /**
- * A piece of what is sent to the server that it answers with exactly one ReadyForQuery: a Query, a FunctionCall, or
- * messages up to a Sync. Answers come in the order of the segments, so the first one not done says what becomes of what
- * arrives.
+ * A run of messages that the server answers with exactly one ReadyForQuery: a Query, a FunctionCall, or the messages up
+ * to a Sync. Replies arrive in order, so the oldest unfinished segment handles each message from the server.
  */
 export abstract class Segment {
-  /** The message that makes the server answer ReadyForQuery has been sent. */
+  /** True once the segment's last message (Query, FunctionCall or Sync) has been sent. */
   declare closed: boolean;
   declare done: boolean;
-  /** From its ReadyForQuery. */
+  /** The transaction status in the segment's ReadyForQuery. */
   declare status: TransactionStatus | undefined;
-  /** Its first ErrorResponse, as the server sent it. */
+  /** The first ErrorResponse that the server sent for this segment. */
   declare failed: Buffer | undefined;
-  /** Holds transaction control: until it is done nobody knows whether a transaction is open. */
+  /** True if the segment may contain transaction control. The transaction status is then unknown until it is done. */
   declare control: boolean;
-  /** Parse and Close messages in it, in order, to be matched with ParseComplete and CloseComplete. */
+  /** The segment's Parse and Close messages in order, to be matched with ParseComplete and CloseComplete. */
   declare readonly parses: Prepared[];
   declare readonly closes: (string | undefined)[];
   declare parsed: number;
   declare closedNames: number;
-  /** Takes effect when the segment succeeds. */
+  /** The effects of the segment's DEALLOCATE and DISCARD statements, which are applied if the segment succeeds. */
   declare forgets: Forgets[];
-  /** The client's own statement, whose errors it is told; false for what the session injects. */
+  /**
+   * True for the client's statements, whose errors the client receives. False for statements that the proxy injects.
+   */
   abstract readonly ofClient: boolean;
 
-  /** Assigns the fields: V8 defines those of a class with more than four subclasses in its slowest way. */
+  /**
+   * Fields are assigned here, because V8 runs field initializers very slowly in a class with more than four subclasses.
+   */
   constructor() {
     this.closed = this.done = this.control = false;
     this.status = this.failed = undefined;
@@ -42,31 +45,34 @@ export abstract class Segment {
     this.forgets = [];
   }
 
-  /** Whether a message is to be had whole; errors, ReadyForQuery and parameters always are. */
+  /**
+   * Whether a message of this type is collected and passed to `whole`, instead of being streamed. `ServerLink` always
+   * collects ErrorResponse, ReadyForQuery and ParameterStatus.
+   */
   abstract wants(type: number): boolean;
-  /** Whether a message that streams by goes to the client. */
+  /** Handles a message that is streamed without being collected. Returns true to forward it to the client. */
   abstract stream(type: number): boolean;
-  /** Whether a whole message goes to the client as it is. */
+  /** Handles a complete message. Returns true to forward it to the client unchanged. */
   abstract whole(type: number, message: Buffer): boolean;
 }
 
-/** Passed on straight, both ways. */
+/** A segment whose messages and replies are forwarded unchanged. */
 export class PassSegment extends Segment {
   readonly ofClient = true;
-  /** Of an implicit transaction: read-only by default. */
+  /** True if the segment runs in an implicit transaction, which the backend's default makes read-only. */
   readonly implicit: boolean;
-  /** The client's messages, while they are kept for a second try as a write. */
+  /** The client's messages, kept so that they can be run again if the read turns out to write. */
   retained: Buffer | undefined;
-  /** Prepared statements that it executes. */
+  /** The prepared statements that the segment executes. */
   readonly executes: Prepared[] = [];
-  /** Messages forwarded so far, without asynchronous ones. */
+  /** The number of replies forwarded to the client so far, not counting asynchronous messages. */
   forwarded = 0;
   notices = 0;
   rows = false;
   retry = false;
-  /** A statement in it may change how new the session's reads must be. */
+  /** True if a statement in the segment may change the session's read level. */
   setsReads = false;
-  /** False when its ReadyForQuery answers a Sync that was injected. */
+  /** False if the proxy injects the segment's Sync, so that the client does not expect the ReadyForQuery. */
   tellsReady = true;
 
   constructor(implicit: boolean, retained?: Buffer) {
@@ -91,7 +97,7 @@ export class PassSegment extends Segment {
   }
 }
 
-/** Sent by the session itself: the client sees nothing of it but notices. */
+/** A statement that the proxy injects. Only asynchronous messages, such as notices, are forwarded to the client. */
 export class InjectedSegment extends Segment {
   readonly ofClient = false;
   readonly rows: (string | null)[][] = [];
@@ -121,7 +127,7 @@ export class InjectedSegment extends Segment {
   }
 }
 
-/** The session's own Describe. */
+/** An injected Describe, whose RowDescription is kept. */
 export class DescribingSegment extends InjectedSegment {
   description = Buffer.alloc(0);
 
@@ -135,44 +141,45 @@ export class DescribingSegment extends InjectedSegment {
   }
 }
 
-/** Messages of an answer that a repeated statement must not send again. */
+/** The numbers of messages and notices that a retry must drop, because the client got them from an earlier attempt. */
 export interface Skip {
   left: number;
   notices?: number;
 }
 
 /**
- * The client's statement inside a transaction of the session's making. The end of the answer, from the last
- * CommandComplete on, is held back until the outcome is known, because only then is it true.
+ * A client's statement in a transaction that the proxy manages. The end of the reply, from the last CommandComplete on,
+ * is buffered until the outcome is known. The client therefore never sees success for a statement whose commit fails.
  */
 export class ClientSegment extends Segment {
   readonly ofClient = true;
-  /** Nothing of it reaches the client when this segment, its BEGIN, failed. */
+  /** The injected BEGIN that precedes this segment. If the BEGIN fails, this segment's reply is dropped. */
   readonly after: InjectedSegment | undefined;
-  /** Characters before this part of a query string: the server counts positions from the part's beginning. */
+  /** The number of characters that precede this statement in the client's Query. It is added to error positions. */
   readonly offset: number;
-  /** The client is not told when it loses a conflict: it is run again. */
+  /** True if the statement is retried after a lost conflict, so that the client must not get that error. */
   readonly repeatable: boolean;
-  /** It has lost one, and the client was not told. */
+  /** True if the statement has lost a conflict, and the error was withheld from the client. */
   withheld = false;
   readonly #skip: Skip;
   readonly #release: (held: Buffer[]) => void;
-  /** A Flush was the last message of the client: it waits for all there is. */
+  /** True if the client's last message was a Flush. The client then waits for the replies, so none may be buffered. */
   flushing = false;
   /**
-   * Execute messages that were sent, and how many of them before a Flush: the client may wait for the ends of those.
+   * `executes` counts the Execute messages sent, and `flushed` those that preceded a Flush. The client may be waiting
+   * for the completion of the latter.
    */
   executes = 0;
   flushed = 0;
   #ended = 0;
-  /** SQLSTATE of a notice that is true only of the session's own BEGIN. */
+  /** The SQLSTATE of a notice to drop, because only the proxy's injected BEGIN causes it. */
   suppressed: string | undefined;
   held: Buffer[] = [];
-  /** That the client has been given. */
+  /** The number of notices forwarded to the client. */
   notices = 0;
-  /** What runs in the place of the client's statement, where it is another one. */
+  /** The statement that runs in place of the client's, if the proxy has rewritten it. */
   instead: Instead | undefined;
-  /** The server waits for CopyData. */
+  /** True while the server waits for CopyData. */
   copying = false;
   commands = 0;
 
@@ -246,7 +253,9 @@ export class ClientSegment extends Segment {
     this.held = [];
   }
 
-  /** The first try has brought it already. */
+  /**
+   * Counts a notice. Returns true if it must be dropped, because an earlier attempt has already sent it to the client.
+   */
   #noticed(): boolean {
     if ((this.#skip.notices ?? 0) <= 0) {
       this.notices++;

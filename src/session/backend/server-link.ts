@@ -22,51 +22,54 @@ import { Senders } from '../features/notifications.ts';
 import type { Statements } from './statements.ts';
 
 const READ_ONLY_SETTING = 'default_transaction_read_only';
-/** Of the RowDescription that a rule's NOTIFY leaves in the answer to a Query: no other one has to be looked at. */
+/**
+ * The length of the RowDescription that a rule's rewritten NOTIFY adds to a reply, and that the client must not see.
+ * Only RowDescriptions of this length have to be inspected.
+ */
 const RULE_RESULT_LENGTH = textRow(RULE_COLUMN, '').description.length;
 
 export interface LinkEvents {
   /**
-   * What an error of the client's statement becomes: other bytes, the same (undefined), or nothing. Without one: what
-   * ends the session.
+   * Decides what the client gets for an ErrorResponse. Returns a replacement, 'drop', or undefined to forward the
+   * error. `segment` is undefined if no statement is running, as for a FATAL error in an idle session.
    */
   error(segment: Segment | undefined, sqlstate: string, message: Buffer): Buffer | 'drop' | undefined;
-  /** What the client gets for an Authentication message; undefined: it is not let in, and the session is over. */
+  /** Returns the Authentication message to forward, or undefined if the client is refused and the session ends. */
   authentication(message: Buffer): Buffer | undefined;
-  /** Asked at login. */
+  /** Whether this node refuses writes. Called at login, to choose the value of in_hot_standby that the client sees. */
   refusesWrites(): boolean;
-  /** The server's process id and cancel key, during startup. */
+  /** Called during startup with the backend's process ID and cancel key. */
   key(pid: number, key: Buffer): void;
   segmentDone(segment: Segment): void;
 }
 
 /**
- * The server side of a session: what has been sent and not yet been answered, the state that the server reports, and
- * what of its answers goes on to the client.
+ * The protocol state of a session's connection to PostgreSQL. Tracks the unanswered segments and the status that the
+ * server reports, and decides which replies are forwarded to the client.
  */
 export class ServerLink implements ServerSink {
   readonly toClient: ClientOutbox;
   readonly toServer = new Outbox();
   readonly queue: Segment[] = [];
   status: TransactionStatus = 'I';
-  /** The server has default_transaction_read_only on: a read that is passed on can't write. */
+  /** True while the backend has default_transaction_read_only on, so that a forwarded read cannot write. */
   netArmed = true;
-  /** What the client believes default_transaction_read_only to be. */
+  /** The value of default_transaction_read_only that the client sees. */
   clientReadOnly: boolean;
   #startupReadOnly: boolean;
-  /** What it was before the transaction in progress changed it. */
+  /** The value of `clientReadOnly` before the current transaction changed it, to be restored on rollback. */
   #readOnlyBefore: boolean | undefined;
   encoding = 'UTF8';
   standardStrings = true;
   /** The session user. */
   user = '';
-  /** Segments not done that hold transaction control. */
+  /** The number of unfinished segments that may contain transaction control. */
   controlInFlight = 0;
-  /** When no transaction was open last, in monotonic milliseconds: the one in progress began later. */
+  /** The last time at which no transaction was open, in monotonic milliseconds. The current transaction began later. */
   idleAt = performance.now();
-  /** The server waits for CopyData of a segment that is passed on. */
+  /** True while the server waits for the client's CopyData. */
   copying = false;
-  /** A FATAL error has been seen: the connection is about to close. */
+  /** True once the server has sent a FATAL error, and is about to close the connection. */
   fatal = false;
 
   readonly #stream = new ServerStream(this);
@@ -88,7 +91,7 @@ export class ServerLink implements ServerSink {
     this.#stream.push(chunk);
   }
 
-  /** The rest of a message that goes to the client is still to come. */
+  /** True if only part of a message has been forwarded to the client so far. */
   get midMessage(): boolean {
     return this.#stream.midMessage;
   }
@@ -100,7 +103,7 @@ export class ServerLink implements ServerSink {
     return segment;
   }
 
-  /** Marks transaction control in a segment that was added without knowing. */
+  /** Marks a segment that is already queued as transaction control, so that later messages wait for its reply. */
   markControl(segment: Segment): void {
     if (segment.control) return;
     segment.control = true;
@@ -113,7 +116,7 @@ export class ServerLink implements ServerSink {
     return last?.closed === false ? last : undefined;
   }
 
-  /** Returns and forgets the error with which a statement of the session's own has failed the transaction. */
+  /** Returns and clears the error of an injected statement that has put the transaction into the failed state. */
   takeOwnFailure(): Buffer | undefined {
     const failure = this.#ownFailure;
     this.#ownFailure = undefined;
@@ -182,7 +185,7 @@ export class ServerLink implements ServerSink {
     }
   }
 
-  /** A message that was looked at goes the way that it would have gone otherwise. */
+  /** Passes a message that the link has inspected to the current segment, whole or streamed as the segment prefers. */
   #toSegment(type: number, message: Buffer): boolean {
     const segment = this.queue.at(0);
     return segment?.wants(type) === true ? segment.whole(type, message) : this.stream(type);
@@ -192,19 +195,19 @@ export class ServerLink implements ServerSink {
     this.toClient.range(bytes, start, end);
   }
 
-  /** `inTransaction`: undone if the transaction in progress is. */
+  /** Sets the client's value of default_transaction_read_only. With `inTransaction`, a rollback undoes the change. */
   setReadOnly(value: boolean | 'reset', inTransaction: boolean): void {
     if (inTransaction) this.#readOnlyBefore ??= this.clientReadOnly;
     this.clientReadOnly = value === 'reset' ? this.#startupReadOnly : value;
     this.reportReadOnly();
   }
 
-  /** The transaction in progress is committed. */
+  /** Makes the transaction's change of `clientReadOnly` permanent. Called when the transaction commits. */
   keepReadOnly(): void {
     this.#readOnlyBefore = undefined;
   }
 
-  /** It is over. */
+  /** Undoes an uncommitted change of `clientReadOnly`. Called when the transaction ends. */
   undoReadOnly(): void {
     if (this.#readOnlyBefore === undefined) return;
     this.clientReadOnly = this.#readOnlyBefore;
@@ -212,7 +215,7 @@ export class ServerLink implements ServerSink {
     this.reportReadOnly();
   }
 
-  /** Tells the client a new value of the setting that the session keeps for it. */
+  /** Sends the client a ParameterStatus if its value of default_transaction_read_only has changed. */
   reportReadOnly(): void {
     if (this.#reportedReadOnly === this.clientReadOnly) return;
     this.#reportedReadOnly = this.clientReadOnly;
@@ -222,7 +225,7 @@ export class ServerLink implements ServerSink {
   #ready(message: Buffer): boolean {
     this.status = readReady(message);
     const segment = this.queue.shift();
-    // PostgreSQL sends no ReadyForQuery unasked.
+    // PostgreSQL sends ReadyForQuery only after it has received the last message of a segment.
     if (segment?.closed !== true) throw new ProtocolViolation('unexpected ReadyForQuery from the server');
     if (segment.control) this.controlInFlight--;
     segment.done = true;
@@ -232,9 +235,10 @@ export class ServerLink implements ServerSink {
     if (segment.failed === undefined) for (const forgets of segment.forgets) this.#forget(forgets);
     if (this.status === 'I') {
       this.idleAt = performance.now();
-      // A portal that was bound behind a transaction of the proxy's own belongs to the next transaction.
+      // If an injected transaction ends while later segments are queued, their portals belong to the next transaction
+      // and must be kept.
       if (segment.ofClient || this.queue.length === 0) this.#statements.endTransaction();
-      // What is passed on ends a block by rolling it back, if at all.
+      // A COMMIT that can succeed is never simply forwarded, so a block that ends here was rolled back.
       if (segment instanceof PassSegment) this.undoReadOnly();
     }
     if (segment.ofClient || this.status !== 'E') this.#ownFailure = undefined;
@@ -272,14 +276,15 @@ export class ServerLink implements ServerSink {
     switch (name) {
       case READ_ONLY_SETTING: {
         this.netArmed = value === 'on';
-        // Switched off by the client's side, in a function for example. Switched on: by the session, or undone by a
-        // rollback.
+        // Only the client turns the setting off, for example in a function. A change to "on" comes from the proxy or
+        // from a rollback, and does not affect the client's value.
         if (!this.netArmed) this.clientReadOnly = false;
         this.reportReadOnly();
         return false;
       }
       case 'in_hot_standby':
-        // With target_session_attrs=read-write, libpq then tries its next host.
+        // A node that refuses writes reports itself as a standby, so that libpq with target_session_attrs=read-write
+        // tries its next host.
         if (!this.#events.refusesWrites()) return true;
         this.toClient.push(parameterStatus(name, 'on'));
         return false;

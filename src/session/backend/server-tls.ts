@@ -4,24 +4,24 @@ import { connect } from 'node:tls';
 import type { SecureContext, TLSSocket } from 'node:tls';
 import { serialize } from 'pg-protocol';
 
-/** How the connections of clients' sessions to PostgreSQL are encrypted. */
+/** The TLS settings for the connections that client sessions open to PostgreSQL. */
 export interface ServerTls {
   /** Whether the certificate must come from a known authority and name the host. */
   readonly verifies: boolean;
-  /** Asked for each connection, as the file of authorities may change. */
+  /** Called for each connection, because the CA file may change. */
   readonly context: () => SecureContext;
 }
 
-/** Milliseconds; as long as the proxy's own connections may take. */
+/** In milliseconds. The proxy's own connections have the same limit. */
 const HANDSHAKE_TIMEOUT = 10_000;
 
-/** Turns a new connection to PostgreSQL into one under TLS, or closes it: there is no falling back to clear text. */
+/** Upgrades a new connection to PostgreSQL to TLS. On failure it closes the connection, and never uses clear text. */
 export async function secureServer(socket: Socket, host: string, { verifies, context }: ServerTls): Promise<TLSSocket> {
   const timer = setTimeout(() => socket.destroy(new Error('the handshake timed out')), HANDSHAKE_TIMEOUT);
   try {
     socket.write(serialize.requestSsl());
     const answer = await nextEvent<Buffer>(socket, 'data');
-    // Bytes behind the S would be unencrypted ones that anybody could have put there (CVE-2021-23222).
+    // The reply must be exactly "S". Further bytes are unencrypted, and may come from an attacker (CVE-2021-23222).
     if (answer.toString('latin1') !== 'S') throw new Error('the server does not offer TLS: it needs ssl = on');
     const secured = connect({
       socket,

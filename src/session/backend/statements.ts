@@ -11,47 +11,52 @@ export interface ClientText {
   readonly encoding: string;
 }
 
-/** What the write lease has to know of a statement. */
+/** The properties of a statement that determine what it needs from the write lease. */
 export interface Demand {
   readonly kind: StatementKind;
-  /** Its text may lock rows or tables. */
+  /** True if the statement's text shows that it may lock rows or tables. */
   readonly locks: boolean;
-  /** Without it, the statement may lock anything. */
+  /**
+   * The text and parameters from which scopes are computed. Without them, the statement is assumed to lock anything.
+   */
   readonly source?: StatementSource | undefined;
 }
 
-/** The demand of a prepared statement with the parameters of a Bind message. */
+/** Returns the demand of a prepared statement with the parameters of a Bind message added. */
 export function boundDemand({ kind, locks, source }: Demand, bind: Buffer): Demand {
   return { kind, locks, source: source && { text: source.text, parameterTypes: source.parameterTypes, bind } };
 }
 
-/** A statement that the client prepared, as far as the session must know it. */
+/** The proxy's record of a statement that the client has prepared with a Parse message. */
 export interface Prepared extends Demand {
   readonly name: string;
-  /** Becomes a write when what looked like a read turns out to write. */
+  /** Changes from read to write if the statement turns out to write. */
   kind: StatementKind;
-  /** The edition of the unsafe names by which `kind` was last judged; see sql/unsafe-since.ts. */
+  /** The version of the list of unsafe names against which `kind` was last checked; see sql/unsafe-since.ts. */
   edition?: number;
-  /** May lock rows or tables. */
+  /** True if the statement may lock rows or tables. */
   locks: boolean;
-  /** Only where the text itself is needed later: schema statements, temporary objects, jobs and calls. */
+  /** The statement's text. Kept only for schema statements, temporary objects, jobs and calls, which need it later. */
   readonly text: ClientText | undefined;
-  /** The text of a read, whose functions may be replaced; see advisory-locks/unchecked-calls.ts. */
+  /**
+   * The text of a read. It is kept because the functions that it calls may be replaced later; see
+   * advisory-locks/unchecked-calls.ts.
+   */
   readonly readText?: Buffer | undefined;
-  /** Of a query that the lexer understands; none of BEGIN and COMMIT. */
+  /** The hashes of the statement's words, if it is a query that the lexer understands. Empty for BEGIN and COMMIT. */
   readonly words?: Words | undefined;
-  /** See sql/sequence-targets.ts. */
+  /** The tables that the statement inserts into, and the sequences that it names; see sql/sequence-targets.ts. */
   readonly targets?: readonly string[];
-  /** It calls a function that the proxy has to answer; see questions.ts. */
+  /** True if the statement uses a function or view whose result the proxy supplies; see features/questions.ts. */
   readonly asks: boolean;
-  /** Its text names pg_prepared_xacts. */
+  /** True if the text mentions pg_prepared_xacts. */
   readonly asksPrepared?: boolean;
-  /** It may change how new the session's reads must be. */
+  /** True if the statement may change the session's read level. */
   readonly setsReads: boolean;
   readonly checks?: Checks | undefined;
-  /** Of a statement that locks or calls: the types of its parameters, as in its Parse. */
+  /** The parameter type list of the Parse message. Kept only for advisory lock statements, CALL and DO. */
   readonly parameterTypes?: Buffer | undefined;
-  /** As the whole of an implicit transaction it may be run again; see repeatable.ts. */
+  /** True if the statement may be retried when it is alone in an implicit transaction; see query/repeatable.ts. */
   readonly repeatable: boolean;
 }
 
@@ -66,15 +71,17 @@ export const UNKNOWN: Prepared = {
 };
 
 /**
- * Prepared statements and portals by name ("Extended Query"). A Parse counts at once for the messages that follow it,
- * but for good only when the server acknowledges it: PostgreSQL refuses a Parse under a name that is taken, and skips
- * messages after an error, and a name must never stand for a COMMIT that is remembered as a SELECT.
+ * A backend's prepared statements and portals, by name.
+ *
+ * A Parse applies at once to the messages that follow it, but stays pending until the server acknowledges it.
+ * PostgreSQL refuses a Parse whose name is in use, and skips messages after an error. If such a Parse were recorded for
+ * good, the proxy could take a name for a SELECT while the server has a COMMIT under it.
  */
 export class Statements {
   readonly #confirmed = new Map<string, Prepared>();
   readonly #pending = new Map<string, Prepared>();
   readonly #portals = new Map<string, Prepared>();
-  /** The Bind messages of portals that write, lock or call. */
+  /** The Bind message of each portal whose statement may write, take locks or call a procedure. */
   readonly #binds = new Map<string, Buffer>();
 
   announce(prepared: Prepared): void {
@@ -86,7 +93,7 @@ export class Statements {
     if (this.#pending.get(prepared.name) === prepared) this.#pending.delete(prepared.name);
   }
 
-  /** The server did not take it. */
+  /** Removes a pending statement whose Parse failed, was skipped, or was never sent. */
   withdraw(prepared: Prepared): void {
     if (this.#pending.get(prepared.name) === prepared) this.#pending.delete(prepared.name);
   }
@@ -95,12 +102,12 @@ export class Statements {
     this.#confirmed.delete(name);
   }
 
-  /** A statement made by SQL's PREPARE is unknown here: it can only be a query, and may write. */
+  /** Returns `UNKNOWN` for a statement created with the SQL command PREPARE. It can only be a query, but may write. */
   find(name: string): Prepared {
     return this.#pending.get(name) ?? this.#confirmed.get(name) ?? UNKNOWN;
   }
 
-  /** Of the message only that of a portal that writes, locks or calls is kept. */
+  /** Records a portal. The Bind message is kept only if the statement may write, take locks or call a procedure. */
   bind(portal: string, prepared: Prepared, bytes: Buffer, start: number, end: number): void {
     const switches = prepared.checks === 'by parameter' && namesCheckSetting(bytes, start, end);
     this.#portals.set(portal, switches ? { ...prepared, checks: 'switches' } : prepared);
@@ -108,7 +115,7 @@ export class Statements {
     else if (prepared.source !== undefined) this.#binds.set(portal, bytes.subarray(start, end));
   }
 
-  /** The Bind message of such a portal. */
+  /** Returns the Bind message of a portal, or an empty buffer if the message was not kept. */
   boundBy(portal: string): Buffer {
     return this.#binds.get(portal) ?? Buffer.alloc(0);
   }
