@@ -48,7 +48,7 @@ export class BatchExecutor {
   readonly #block: Block;
   /** Sends the client an ErrorResponse, and skips the rest of the batch. */
   readonly #fail: (error: Buffer) => void;
-  /** Something has run in the implicit transaction. */
+  /** True if a statement has already run in the implicit transaction. */
   #hasExecuted = false;
   /** True if the last statement left PostgreSQL's implicit transaction open, in which no job can run. */
   #followsLocal = false;
@@ -133,7 +133,7 @@ export class BatchExecutor {
     forward();
   }
 
-  /** False where the batch has failed. */
+  /** Gets the lease for a transaction that is about to become SERIALIZABLE. Returns false if the batch has failed. */
   *#becomeSerializable(): Procedure<boolean> {
     if (!(yield* this.#sender.cut())) return false;
     const error = yield* becomeSerializable(this.#context, 'extended');
@@ -144,7 +144,9 @@ export class BatchExecutor {
   }
 
   /**
-   * A CALL or DO that ends transactions runs outside the block that it was bound in. Answers whether it is dealt with.
+   * Runs a CALL or DO that commits or rolls back internally. It cannot do so in the proxy's block, in which it was
+   * bound, so that block is rolled back first. Returns false if the caller must execute the statement in the ordinary
+   * way.
    */
   *#committingCall(prepared: Prepared, portal: string): Procedure<boolean> {
     const context = this.#context;
@@ -152,7 +154,8 @@ export class BatchExecutor {
     const bind = context.backend.statements.boundBy(portal);
     if (!(yield* this.#sender.cut())) return true;
     const call = yield* examineCall(context, 'extended', { sql: textOf(prepared).bytes, kind: prepared.kind });
-    // PostgreSQL ends the procedure's last transaction with the pipeline, and a gate can end it only with the call.
+    // A gate cannot be used if more statements follow in the pipeline. PostgreSQL would keep the procedure's last
+    // transaction open for them, but a gate must end that transaction with the call.
     if (call === undefined || (yield* continuesPipeline(context))) return false;
     this.#sender.releaseHeld();
     yield* rollBack(context, 'extended');
@@ -166,7 +169,7 @@ export class BatchExecutor {
     return true;
   }
 
-  /** Opens the implicit transaction and takes the write lease, as far as the statement needs them. */
+  /** Opens the implicit transaction and takes the write lease, if the statement needs them. */
   *ready(prepared: Prepared, demand: Demand = prepared): Procedure {
     const context = this.#context;
     yield* this.#ensureBlock(prepared.kind);
@@ -188,7 +191,7 @@ export class BatchExecutor {
     const refusal = kind.type === 'write' && kind.certain ? context.commits.refusal() : undefined;
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
     context.hooks.count('wrapped');
-    // The later statements of a pipeline are not known yet.
+    // The later statements of a pipeline are not known yet, so assume that they create a temporary table.
     openIfNeeded(context, 'extended', isTemporary(kind) || !executesOnce(context));
     if (mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
     this.#sender.begin = context.injectBegin('extended');
@@ -197,7 +200,10 @@ export class BatchExecutor {
     yield* this.attendReads();
   }
 
-  /** A Sync in between would end the portal of BEGIN once it is there. */
+  /**
+   * Sets up the temporary schema before the client's BEGIN is bound. This takes a Sync, which would destroy the portal
+   * if it came between Bind and Execute.
+   */
   *beforeBlock(): Procedure {
     const context = this.#context;
     if (this.#block.state !== 'none' || context.backend.temporary.isOpen || context.ddl.temporaryTables !== true)
@@ -206,7 +212,7 @@ export class BatchExecutor {
     if (!this.#sender.failed) openTemporarySchema(context, 'extended');
   }
 
-  /** Behind a statement of this batch that changed how new the session's reads must be. */
+  /** Waits for the read barrier if an earlier statement of this batch has changed the session's read level. */
   *attendReads(): Procedure {
     if (!this.#context.reads.changed || this.#block.state === 'none') return;
     yield* this.#sender.cut();
@@ -220,7 +226,8 @@ export class BatchExecutor {
     const bare = kind.unchanged === 'BEGIN' || kind.unchanged === 'START TRANSACTION';
     if (this.#block.state !== 'none' && bare) {
       if (!(yield* this.#sender.cut())) return;
-      // It was prepared with READ WRITE, which would be an error in a block in which a query has run.
+      // The proxy prepared this BEGIN with READ WRITE added, which can fail in a block that has already run a query.
+      // Emulate the statement instead of running it.
       if (context.link.status === 'T') {
         this.#beginInBlock(kind.unchanged);
         return;
@@ -237,15 +244,13 @@ export class BatchExecutor {
       if (!(yield* this.#sender.cut())) return;
     }
     this.#block.state = 'explicit';
-    // The text says nothing; the client's default does.
+    // If the proxy added READ WRITE although the client's default is read-only, restore that default.
     if (!opens || !context.link.clientReadOnly || !addsMode) return;
     yield* this.#sender.cut();
     if (!this.#sender.failed) yield* answered(context.injectFixed('extended', 'SET TRANSACTION READ ONLY'));
   }
 
-  /**
-   * What BEGIN does inside a block: nothing but a warning in a block of the client's; an implicit block becomes one.
-   */
+  /** Emulates BEGIN inside a block. An explicit block gets only a warning, and an implicit block becomes explicit. */
   #beginInBlock(sql: string): void {
     this.#sender.releaseHeld();
     if (this.#block.state === 'explicit') this.#context.client.push(noticeResponse(ALREADY_IN_TRANSACTION));
@@ -254,14 +259,19 @@ export class BatchExecutor {
     this.#sender.begin = undefined;
   }
 
-  /** Where anything stands in the same transaction, PostgreSQL has an error of its own for most of them. */
+  /**
+   * Runs a job statement. Most are not allowed inside a transaction, and are forwarded there for PostgreSQL to refuse.
+   */
   *#job(prepared: Prepared, job: JobStatement, forward: Forward): Procedure {
     if (this.#block.state === 'none') yield* this.#jobOutsideBlock(job, textOf(prepared));
     else if (job.inBlocks) yield* this.#block.ddl(textOf(prepared), forward, job.prelude);
     else forward();
   }
 
-  /** A statement that commits on its way leaves its last transaction open for the rest of the pipeline. */
+  /**
+   * Runs a job on every node. If the statement commits internally, PostgreSQL would leave its last transaction open for
+   * the rest of the pipeline, so an implicit block is opened afterwards.
+   */
   *#jobOutsideBlock(job: JobStatement, text: ClientText): Procedure {
     const context = this.#context;
     yield* this.#block.job(job, text, 0);
@@ -282,7 +292,10 @@ export class BatchExecutor {
     });
   }
 
-  /** The text is prepared already: it finds in a setting which of its calls the cluster has denied. */
+  /**
+   * Runs the statement so that the advisory lock calls in `denied` return false. Its text is already prepared and
+   * cannot change, so it reads the list of denied calls from a setting.
+   */
   *#runWithout(denied: ReadonlySet<number>, forward: Forward): Procedure {
     if (denied.size > 0) yield* setDenied(this.#context, denied);
     forward();
@@ -317,14 +330,17 @@ export class BatchExecutor {
     else forward();
   }
 
-  /** In a segment of its own. */
+  /** Runs the statement in a segment of its own. */
   *#alone(forward: Forward): Procedure {
     if (!(yield* this.#sender.cut())) return;
     forward();
     yield* this.#sender.cut();
   }
 
-  /** While the server takes CopyData it ignores Sync and Flush ("COPY Operations"); so they are left out. */
+  /**
+   * Runs COPY FROM STDIN, and forwards the client's data. Sync and Flush are dropped, because the server ignores them
+   * in copy-in mode (see "COPY Operations" in PostgreSQL's manual).
+   */
   *#copyIn(forward: Forward): Procedure {
     if (this.#sender.segment instanceof PassSegment) yield* this.#sender.cut();
     if (this.#sender.failed) return;
@@ -345,7 +361,7 @@ export class BatchExecutor {
   }
 }
 
-/** Other nodes are told it. */
+/** Returns the text of a statement whose kind requires it to be kept, for example to be sent to other nodes. */
 function textOf({ kind, text }: Prepared): ClientText {
   if (text === undefined) throw new Error(`the text of a statement of type "${kind.type}" was not kept`);
   return text;

@@ -7,25 +7,27 @@ import { ClientSegment, PassSegment } from '../backend/segments.ts';
 import type { InjectedSegment, Segment, Skip } from '../backend/segments.ts';
 import { failureOf } from '../commit/rollback.ts';
 
-/** A batch that was passed on as a read and is repeated as a write. */
+/** The state for running a batch again as a write, after it was forwarded as a read and failed. */
 export interface Repetition {
   readonly skip: Skip;
-  /** Named statements that the server has already, until they are closed: to be left out. */
+  /**
+   * The named statements that the first attempt prepared. Their Parse is skipped, unless the batch closes them first.
+   */
   readonly acknowledged: Set<string>;
 }
 
 /**
- * The way of one batch to the server: the segment that is open, what is held back of its answers, and whether it
- * failed.
+ * Sends the messages of one batch to the server. Tracks the open segment, the buffered replies, and whether the batch
+ * has failed.
  */
 export class BatchSender {
   readonly #context: Context;
   readonly #skip: Skip | undefined;
-  /** What the client's messages are being sent in. */
+  /** The open segment, to which the client's messages are added. */
   segment: Segment | undefined;
-  /** The BEGIN before it, if it is the session's own. */
+  /** The BEGIN that the proxy injected for the current implicit transaction, if any. */
   begin: InjectedSegment | undefined;
-  /** Ends of answers that are held back while the batch goes on. */
+  /** The final replies of the last finished segment, which the client has not been sent yet. */
   held: Buffer[] = [];
   failed = false;
   #flushing = false;
@@ -37,7 +39,10 @@ export class BatchSender {
     if (open instanceof PassSegment) open.tellsReady = false;
   }
 
-  /** Notices an error that has come in the meantime. The client knows its own; that of the BEGIN it must be told. */
+  /**
+   * Sets `failed` if an error has arrived. Errors of the client's statements have already been forwarded, but an error
+   * of the injected BEGIN is sent to the client here.
+   */
   look(): void {
     if (this.failed) return;
     if (this.begin?.failed !== undefined) this.#context.client.push(failureOf(this.#context, this.begin.failed));
@@ -54,7 +59,10 @@ export class BatchSender {
     return this.segment;
   }
 
-  /** `instead`: of an Execute between two cuts, whose Parse was given another text. */
+  /**
+   * Adds a client's message to the open segment. `rewrite` is given for an Execute whose statement was rewritten at
+   * Parse time. Such an Execute must be alone in its segment.
+   */
   forward(bytes: Buffer, start: number, end: number, instead?: Instead): void {
     const segment = this.open();
     if (segment instanceof ClientSegment) {
@@ -64,7 +72,7 @@ export class BatchSender {
     this.#context.link.toServer.range(bytes, start, end);
   }
 
-  /** The client waits for all there is so far: nothing is held back until it sends more. */
+  /** Records whether the client's last message was a Flush. If so, replies are not buffered until it sends more. */
   setFlushing(flushing: boolean): void {
     this.#flushing = flushing;
     if (!(this.segment instanceof ClientSegment)) return;
@@ -79,7 +87,7 @@ export class BatchSender {
     this.held = [];
   }
 
-  /** Ends what was sent so far by a Sync and waits for the answers. False where the batch has failed. */
+  /** Ends the open segment with an injected Sync, and waits for its replies. Returns false if the batch has failed. */
   *cut(): Procedure<boolean> {
     const segment = this.close();
     if (segment !== undefined) {

@@ -20,10 +20,12 @@ import { executesOnce, isPreparatory, runsSomething } from './look-ahead.ts';
 import { BatchExecutor } from './batch-executor.ts';
 
 /**
- * Extended-protocol messages up to a Sync, taken one by one ("Extended Query", "Pipelining"). Outside a block they form
- * one implicit transaction: the session's BEGIN goes before the first that may need one, the probe after the client's
- * Sync. Where something must be done between two messages, a Sync of the session's own cuts the batch there: inside a
- * block that ends nothing. After an error the rest is skipped here, as the server would.
+ * Handles the extended-protocol messages up to a Sync one by one (see "Pipelining" in PostgreSQL's manual).
+ *
+ * Outside a block, the messages form one implicit transaction. The proxy injects BEGIN before the first message that
+ * may need it, and the probe after the client's Sync. To do other work between two messages it injects a Sync, which
+ * does not end the transaction inside a block. After an error, the rest of the batch is skipped, as the server would
+ * skip it.
  */
 export class Batch {
   readonly #context: Context;
@@ -36,7 +38,10 @@ export class Batch {
   /** True while the batch has only prepared, described and closed statements. */
   #hasOnlyPrepared: boolean;
 
-  /** `open`: messages of this batch that were passed on before it needed attention. `kept`: what is told of each. */
+  /**
+   * `open` is the segment with the messages of this batch that the dispatcher has already forwarded. `recorded`
+   * receives every message, so that the batch can be retried.
+   */
   constructor(context: Context, open: Segment | undefined, repetition?: Repetition, kept?: KeptBatch) {
     this.#context = context;
     this.#sender = new BatchSender(context, open, repetition?.skip);
@@ -63,7 +68,7 @@ export class Batch {
     this.#block.followServer();
   }
 
-  /** `current`: the message that the stream exposes is the first. */
+  /** Runs the batch. With `current`, its first message is the one that the caller has already read from the stream. */
   *run(current: boolean): Procedure {
     const { stream } = this.#context;
     if (this.#sender.segment === undefined) yield* settled(this.#context);
@@ -93,7 +98,7 @@ export class Batch {
         return;
       case Frontend.query:
       case Frontend.functionCall:
-        // Out of turn; PostgreSQL takes it as the end of the batch, or skips it after an error.
+        // In PostgreSQL, a Query or FunctionCall before the Sync ends the batch, or is skipped after an error.
         if (this.#sender.failed) return;
         this.#context.stream.unshift(Buffer.from(bytes.subarray(start, end)));
         yield* this.#conclude();
@@ -136,7 +141,7 @@ export class Batch {
     this.#sender.setFlushing(type === Frontend.flush);
   }
 
-  /** Asked anew after each step: the compiler takes the property for what it was before. */
+  /** Reads `failed` again after a `yield`, across which TypeScript assumes that the property keeps its value. */
   get #hasFailed(): boolean {
     return this.#sender.failed;
   }
@@ -167,11 +172,11 @@ export class Batch {
     this.#over = true;
   }
 
-  /** The end of the batch, except ReadyForQuery. */
+  /** Ends the batch, and commits or rolls back its implicit transaction. Does not send ReadyForQuery. */
   *#conclude(): Procedure {
     const context = this.#context;
     const segment = this.#sender.close();
-    // Sent along with the client's Sync: answered by an error when the batch failed.
+    // The probe is sent together with the client's Sync. If the batch turns out to have failed, the probe fails too.
     const commits = this.#block.state === 'implicit' && !this.#sender.failed;
     const probe = commits ? sendProbeAhead(context, 'extended') : undefined;
     if (segment !== undefined) {
@@ -185,25 +190,27 @@ export class Batch {
     }
     if (commits) {
       const error = yield* commitImplicit(context, 'extended', probe);
-      // PostgreSQL has completed the statements when a deferred constraint fails at the Sync.
+      // When a deferred constraint fails at Sync, PostgreSQL sends CommandComplete before the error. Do the same.
       if (error !== undefined && isViolation(error)) this.#sender.releaseHeld();
       if (error !== undefined) this.#sender.held = [error];
     }
     this.#sender.releaseHeld();
   }
 
-  /** Another node's transaction needs what this one holds. */
+  /** Rolls back a transaction that has lost a conflict in the middle of the batch. */
   *#loseConflict(): Procedure {
     const context = this.#context;
     const lost = context.phase.aborted;
     if (this.#block.state === 'none' || lost === undefined) {
-      // First, as the requests go on until then, and what was sent may wait for the client's Sync.
+      // End the abort before waiting. Cancel requests otherwise continue until the open segment is answered, which may
+      // need a Sync that the client has not sent yet.
       context.phase.abortEnded();
       yield* uncancelled(context);
       return;
     }
     const isSound = (yield* this.#sender.cut()) && this.#block.state === 'explicit';
-    // The client gets the error when it next runs something; see `doomed` in phase.ts.
+    // A batch that only prepares statements must succeed. The client gets the error when it next executes a statement;
+    // see `doomed` in phase.ts.
     if (isSound && this.#hasOnlyPrepared && !runsSomething(context, Frontend.parse))
       return yield* loseConflict(context);
     if (!lost.isReported) {
@@ -226,11 +233,12 @@ export class Batch {
 }
 
 /**
- * Of the client's own constraints or triggers. After other errors no completion is told, which a client might believe.
+ * Whether a commit's error comes from the client's own constraints or triggers. Before any other error the buffered
+ * CommandComplete is dropped, because a client might take it for success.
  */
 const isViolation = (error: Buffer): boolean => /^(2[23]|42|P0)/.test(readSqlState(error));
 
-/** A batch outside a block, again where it loses a conflict, if it can be run again. */
+/** Runs a batch outside a block, and retries it after a lost conflict if its messages allow that. */
 export function repeatableBatch(context: Context): Procedure {
   const kept = new KeptBatch(context);
   const attempt = (again: boolean): Procedure => {

@@ -21,44 +21,49 @@ const NO_TRANSACTION = new PgError('25P01', 'there is no transaction in progress
 export const ALREADY_IN_TRANSACTION = new PgError('25001', 'there is already a transaction in progress', {
   severity: 'WARNING',
 });
-/** PostgreSQL refuses some commands in an implicit block; in the session's real one it would not. */
+/**
+ * Returns PostgreSQL's error for a command that is not allowed in an implicit transaction. The proxy must raise it,
+ * because the server sees the proxy's explicit block and would accept the command.
+ */
 export const onlyInBlock = (command: string): PgError =>
   new PgError('25P01', `${command} can only be used in transaction blocks`);
-/** Raised by BEGIN inside a block, also inside one of the session's making. */
+/** The SQLSTATE of the warning that BEGIN raises inside a block, including a block that the proxy has opened. */
 export const IN_TRANSACTION = '25001';
 
-/** How a Query (`Script`) or the messages up to a Sync (`Batch`) wait for the server and tell their client. */
+/** The operations that `Block` needs from the simple protocol (`Script`) and from the extended protocol (`Batch`). */
 export interface Protocol {
   readonly style: Style;
-  /** Waits for the answers to all that was forwarded. False where something has failed: the rest is skipped. */
+  /**
+   * Waits for the replies to all forwarded statements. Returns false if one has failed, so that the rest is skipped.
+   */
   cut(): Procedure<boolean>;
-  /** Tells the client the completion that was held back. */
+  /** Sends the client the buffered CommandComplete of the last statement. */
   release(): void;
-  /** Drops that completion, which has not come true. */
+  /** Drops the buffered CommandComplete, because the statement has failed after all. */
   discard(): void;
-  /** Tells the client an ErrorResponse, and skips the rest. */
+  /** Sends the client an ErrorResponse, and skips the remaining statements. */
   fail(error: Buffer): void;
-  /** The transaction is over, and with it a BEGIN of the session's own. */
+  /** Called when the transaction has ended, so that a BEGIN that the proxy injected no longer applies. */
   ended?(): void;
 }
 
 /** Sends the client's statement to the server, without waiting. */
 export type Forward = () => void;
 
-/** A statement that takes advisory locks, as its protocol sends it. */
+/** The protocol-specific steps for running a statement that takes advisory locks. */
 export interface LockSteps {
   readonly forward: Forward;
   readonly askForKeys: () => InjectedSegment;
-  /** Runs it so that the calls with these numbers answer false. */
+  /** Runs the statement so that the lock calls whose numbers are in `denied` return false. */
   readonly runWithout: (denied: ReadonlySet<number>) => Procedure;
 }
 
 /**
- * The transaction block that a client's statements stand in, and what COMMIT, ROLLBACK, schema statements and advisory
- * locks do in it, whichever protocol brought them. In a failed block they are forwarded: PostgreSQL has the answer.
+ * The transaction block in which a client's statements run. Implements COMMIT, ROLLBACK, schema statements and advisory
+ * locks for both protocols. In a failed block these statements are simply forwarded, and PostgreSQL answers them.
  */
 export class Block {
-  /** 'implicit': begun by the session, where PostgreSQL would run an implicit transaction. */
+  /** 'implicit' is a block that the proxy has opened where PostgreSQL would run an implicit transaction. */
   state: 'none' | 'implicit' | 'explicit' = 'none';
   readonly #context: Context;
   readonly #protocol: Protocol;
@@ -68,7 +73,9 @@ export class Block {
     this.#protocol = protocol;
   }
 
-  /** Takes the state from the server, which stands in no block of the session's making. */
+  /**
+   * Sets `state` from the server's transaction status. The backend must not be in a block that the proxy has opened.
+   */
   followServer(): void {
     this.#protocol.ended?.();
     this.state = this.#context.link.status === 'I' ? 'none' : 'explicit';
@@ -78,16 +85,16 @@ export class Block {
     return this.#end(forward, () => this.#commit(chain, 'COMMIT'));
   }
 
-  /** PREPARE TRANSACTION. */
+  /** Runs the client's PREPARE TRANSACTION. */
   prepare(name: string, forward: Forward): Procedure {
     return this.#end(forward, () => this.#prepare(name));
   }
 
-  /** Ends the block by `end`, if there is one and it has not failed. */
+  /** Calls `end` to end an open block. Outside a block or in a failed one, the server handles the statement. */
   *#end(forward: Forward, end: () => Procedure): Procedure {
     const context = this.#context;
     const protocol = this.#protocol;
-    // A cut outside a block would end the statement's portal.
+    // Do not call `awaitReplies` first: outside a block, its Sync would destroy the statement's portal.
     if (this.state === 'none') return yield* this.#leaveToServer(forward);
     if (!(yield* protocol.cut())) return;
     protocol.release();
@@ -121,7 +128,8 @@ export class Block {
   *#prepare(name: string): Procedure {
     const { style } = this.#protocol;
     if (this.state === 'implicit') {
-      // PostgreSQL prepares the implicit block of a Query; that of a batch it commits, with this tag.
+      // PostgreSQL prepares the implicit transaction of a Query. In the extended protocol it commits the transaction
+      // instead, and reports the tag ROLLBACK.
       if (style === 'extended') return yield* this.#commit(false, 'ROLLBACK');
       this.#context.client.push(noticeResponse(NO_TRANSACTION));
     }
@@ -131,7 +139,9 @@ export class Block {
     this.followServer();
   }
 
-  /** COMMIT PREPARED or ROLLBACK PREPARED, where there is no block. In one, PostgreSQL has the error. */
+  /**
+   * Runs COMMIT PREPARED or ROLLBACK PREPARED outside a block. Inside one, callers forward it for PostgreSQL to refuse.
+   */
   *finish(statement: FinishPrepared): Procedure {
     const protocol = this.#protocol;
     if (!(yield* protocol.cut())) return;
@@ -145,7 +155,7 @@ export class Block {
     const context = this.#context;
     const protocol = this.#protocol;
     if (this.state !== 'implicit') {
-      // What AND CHAIN begins depends on the status, which must be known.
+      // Wait for earlier statements, because the chained transaction's modes depend on whether any has failed.
       if (chain && this.state === 'explicit' && !(yield* protocol.cut())) return;
       return yield* this.#leaveToServer(forward);
     }
@@ -158,14 +168,17 @@ export class Block {
     this.followServer();
   }
 
-  /** A Query's implicit block is rolled back at once; that of a batch lasts until its Sync, and has to fail. */
+  /**
+   * Refuses AND CHAIN in an implicit block. A Query's block is rolled back right afterwards. A batch's block lasts
+   * until the Sync, and so must be put into the failed state.
+   */
   *#refuseChain(command: string): Procedure {
     const error = onlyInBlock(`${command} AND CHAIN`);
     if (this.#protocol.style === 'simple') this.#protocol.fail(errorResponse(error));
     else yield* this.refuse(error);
   }
 
-  /** Lets the server run transaction control, and looks where that leaves it. */
+  /** Forwards a transaction control statement, and updates `state` from the resulting transaction status. */
   *#leaveToServer(forward: Forward): Procedure {
     const context = this.#context;
     const before = context.link.status;
@@ -175,7 +188,7 @@ export class Block {
     this.followServer();
   }
 
-  /** Waits for the users of the tables that a statement will lock. False where the statement is not to follow. */
+  /** Waits for the transactions that use the tables that a migration will lock. Returns false if it must not run. */
   *tables(kind: StatementKind): Procedure<boolean> {
     const context = this.#context;
     if (this.state === 'none' || !isMigration(context, kind)) return true;
@@ -187,7 +200,7 @@ export class Block {
     return false;
   }
 
-  /** A schema statement, which the other nodes are told. */
+  /** Runs a schema statement, and announces it so that the other nodes replay it. */
   *ddl(text: ClientText, forward: Forward, prelude?: string): Procedure {
     const context = this.#context;
     const protocol = this.#protocol;
@@ -207,7 +220,7 @@ export class Block {
     protocol.fail(late);
   }
 
-  /** A statement that takes no transaction, and stands in none. `offset`: characters of the Query before it. */
+  /** Runs a job statement outside a transaction. `offset` is the number of characters that precede it in its Query. */
   *job(job: JobStatement, text: ClientText, offset: number): Procedure {
     const protocol = this.#protocol;
     if (!(yield* protocol.cut())) return;
@@ -217,7 +230,7 @@ export class Block {
     else protocol.fail(error);
   }
 
-  /** Advisory locks that the text shows are taken from the cluster before the statement runs. */
+  /** Runs a statement whose text names its advisory locks. The locks are acquired from the cluster first. */
   *lock(statement: LockStatement, steps: LockSteps): Procedure {
     const context = this.#context;
     const protocol = this.#protocol;
@@ -238,7 +251,10 @@ export class Block {
     if (yield* protocol.cut()) advisory.dirty = wasDirty || !statement.onlyTakes;
   }
 
-  /** Other advisory locks show when the statement has run: its client must not hear of it before the cluster agrees. */
+  /**
+   * Runs a statement whose advisory locks are known only after it has run. Its CommandComplete stays buffered until the
+   * cluster has confirmed those locks.
+   */
   *locking(byOid: boolean, run: Procedure): Procedure {
     const context = this.#context;
     const protocol = this.#protocol;
@@ -256,7 +272,10 @@ export class Block {
     protocol.fail(errorResponse(error));
   }
 
-  /** Lets a query see the client's default_transaction_read_only. SET LOCAL can't reach a read that is passed on. */
+  /**
+   * Runs a query that reads default_transaction_read_only, with the client's value in effect. The value is set with SET
+   * LOCAL, so reads that are forwarded outside a block remain read-only.
+   */
   *withClientsDefault(run: Procedure): Procedure {
     const { link } = this.#context;
     if (!(yield* this.#protocol.cut())) return;
@@ -271,7 +290,9 @@ export class Block {
     return this.#succeeds(this.#context.injectFixed(this.#protocol.style, sql));
   }
 
-  /** Runs what a statement needs before it, if anything. False where the statement is not to follow. */
+  /**
+   * Injects `sql`, if given, in preparation for the client's statement. Returns false if that statement must not run.
+   */
   *prelude(sql: string | undefined): Procedure<boolean> {
     if (sql === undefined) return true;
     if (!(yield* this.#protocol.cut())) return false;
@@ -288,7 +309,7 @@ export class Block {
     return false;
   }
 
-  /** An error of the session's own, with the effect that one of the server's has. */
+  /** Refuses a statement with an error from the proxy. Like an error from the server, it fails the open transaction. */
   *refuse(error: PgError): Procedure {
     const protocol = this.#protocol;
     if (!(yield* protocol.cut())) return;

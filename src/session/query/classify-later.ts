@@ -4,8 +4,8 @@ import type { Classified, ClassifyState } from './classify.ts';
 import { waitFor, watch } from '../wait.ts';
 
 /**
- * Waits for another thread to classify a text for which `classify` returned 'later'. Meanwhile nothing of the client's
- * runs, unless it is in the same batch. A cancel request ends the wait.
+ * Waits for the parser thread to classify a text for which `classify` returned 'later'. Meanwhile the server runs none
+ * of the client's statements, except earlier ones of the same batch. A cancel request ends the wait.
  */
 export function* classifyLater(
   context: Context,

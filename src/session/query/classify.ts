@@ -26,18 +26,20 @@ import type { HoldableCursors } from '../backend/backend.ts';
 import type { Statements } from '../backend/statements.ts';
 import { refused } from '../context.ts';
 
-/** What a query text is to the session. */
+/** A summary of a query text, from which route.ts decides how to run it. */
 export type Classification = Outline & {
-  /** Set if one of its statements declares a cursor WITH HOLD. */
+  /** Set if a statement in the text declares a cursor WITH HOLD. */
   readonly holdsCursor?: HoldableCursors;
 };
 
 type Outline =
   | { readonly type: 'read' }
   /**
-   * Statements that need no attention of their own, some of which may write. `locks`: they may lock rows or tables.
-   * `query`: each is an INSERT, UPDATE, DELETE, MERGE or SELECT. `setsReads`: it is one statement that calls
-   * set_config() for a setting of reads.
+   * Statements that may write, but need no individual handling.
+   * - `certain`: at least one of them is known to be a write.
+   * - `locks`: they may lock rows or tables.
+   * - `query`: each is an INSERT, UPDATE, DELETE, MERGE or SELECT.
+   * - `setsReads`: the text is one statement that may change the read level with set_config().
    */
   | {
       readonly type: 'plain';
@@ -47,17 +49,20 @@ type Outline =
       readonly query: boolean;
       readonly setsReads?: boolean;
     }
-  /** Statements that concern this session or server only. */
+  /** A statement that affects only this session or this server. */
   | { readonly type: 'local'; readonly statement: Statement }
   | { readonly type: 'single'; readonly statement: Statement; readonly text: Buffer }
   | { readonly type: 'several'; readonly statements: readonly Statement[]; readonly text: Buffer }
-  /** The parser may be older than the server. `mayControl`: the text may hold transaction control, and must not run. */
+  /**
+   * The proxy's parser rejected the text, which a newer server may still accept. With `mayControl`, the text may
+   * contain transaction control, and must not run.
+   */
   | { readonly type: 'syntax-error'; readonly mayControl: boolean }
   | { readonly type: 'refused'; readonly error: PgError }
-  /** Parsing it here would delay other sessions; see classify-later.ts. */
+  /** The text must be parsed in another thread, so as not to delay other sessions; see classify-later.ts. */
   | { readonly type: 'later' };
 
-/** A classification that is complete. */
+/** A classification that no longer waits for the parser thread. */
 export type Classified = Exclude<Classification, { type: 'later' }>;
 
 export type Plain = Extract<Classification, { type: 'plain' }>;
@@ -74,7 +79,7 @@ const LOCKING_WRITE: Plain = { ...PLAIN_WRITE, locks: true };
 
 const FIRST_WORD = /^\s*(insert|update|delete|merge)\b/i;
 
-/** What a classification depends on. `Context` provides it; no function in this file changes it. */
+/** The state on which a classification depends. `Context` provides it; no function in this file changes it. */
 export interface ClassifyState {
   readonly classifier: Pick<Classifier, 'examine' | 'classify'>;
   readonly link: Reading;
@@ -94,7 +99,10 @@ export function classify(state: ClassifyState, bytes: Buffer, start: number, end
   return classifyReadable(state, asBuffer(changed), 0, changed.length, text);
 }
 
-/** `own`: the client's text, which is what is sent on, where the readable one differs. */
+/**
+ * Classifies a text that the lexer can read. If `readable` had to mask some of its bytes, `original` is the client's
+ * unmasked text, which the server must get.
+ */
 function classifyReadable(
   state: ClassifyState,
   bytes: Buffer,
@@ -119,10 +127,10 @@ function classifyReadable(
 
 const asBuffer = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 
-/** First words of what begins and ends transactions; PREPARE may be PREPARE TRANSACTION. */
+/** Matches the first word of a transaction control statement. PREPARE is included for PREPARE TRANSACTION. */
 const CONTROL = /^(?:begin|start|commit|end|rollback|abort|savepoint|release|prepare)\b/i;
 
-/** A later version of PostgreSQL may understand it. */
+/** Classifies a text that the proxy's parser rejects, but that a later version of PostgreSQL may accept. */
 export function notUnderstood(text: Buffer): Classified {
   const pieces = split(text, 0, text.length);
   const first = pieces.next();
@@ -156,7 +164,10 @@ export function releasesUnseen(
   return callsReleasing(asBuffer(readable(text.subarray(start, end), link)), charsetOf(link), releasing);
 }
 
-/** The lexer judges the names of a COPY, or of a cursor that COMMIT will run, as it would those of a SELECT. */
+/**
+ * Refines a statement's kind by the functions and relations that it may use. A COPY TO, or a cursor WITH HOLD whose
+ * query runs at COMMIT, is checked by the lexer as if it were a SELECT.
+ */
 function judgedByNames(state: ClassifyState, statement: Statement, text: Buffer): Statement {
   const { kind, start, end } = statement;
   if (releasesUnseen(state, statement, text)) return { ...statement, kind: RELEASED };
@@ -165,7 +176,7 @@ function judgedByNames(state: ClassifyState, statement: Statement, text: Buffer)
   const isCursor = holdsCursor(kind);
   if (!isCursor && (kind.type !== 'read' || kind.runsQuery !== true)) return statement;
   const sql = asBuffer(readable(text.subarray(start, end), state.link)).toString('latin1');
-  // FOR would begin a locking clause.
+  // Remove the FOR of DECLARE ... CURSOR FOR, which the lexer would take for a locking clause.
   const query = Buffer.from(`SELECT ${isCursor ? sql.replace(/\bfor\b/i, ' ') : sql}`, 'latin1');
   const isRead = state.classifier.examine(query, 0, query.length) === 'read';
   return isRead && !(isCursor && state.doubtsReads === true) ? statement : { ...statement, kind: MAYBE };
@@ -177,7 +188,8 @@ const MISREAD = refused(
 );
 
 /**
- * The text that would run in its place was made of the readable one, in which some of the client's bytes are blanked.
+ * Whether the proxy would run a corrupted version of the statement. Rewritten statements and two-phase names are taken
+ * from the result of `readable`, in which some of the client's bytes may be masked.
  */
 function isMisread({ link }: ClassifyState, { kind, start, end }: Statement, text: Buffer): boolean {
   if (insteadOf(kind) === undefined && kind.type !== 'prepare-transaction' && kind.type !== 'finish-prepared')
@@ -187,8 +199,8 @@ function isMisread({ link }: ClassifyState, { kind, start, end }: Statement, tex
 }
 
 /**
- * EXECUTE can name what was prepared through the protocol, and PostgreSQL lets that be anything. A statement that
- * needs the session's attention must not run this way.
+ * Returns false for an EXECUTE of a statement that needs special handling by the proxy. EXECUTE can name a statement
+ * that was prepared with a Parse message, and PostgreSQL allows any statement there, even COMMIT.
  */
 function isExecutable(state: ClassifyState, { executes }: Statement): boolean {
   if (executes === undefined) return true;
@@ -200,7 +212,7 @@ function isExecutable(state: ClassifyState, { executes }: Statement): boolean {
 function summarise(statements: readonly Statement[], text: Buffer): Classified {
   if (statements.length === 0) return READING;
   if (statements.length > 1) {
-    // One by one, so that those behind it are read at the new level.
+    // If a statement changes the read level, run the statements one by one, so that later ones use the new level.
     if (statements.some(({ kind, setsReads }) => changesReads(kind) || setsReads))
       return { type: 'several', statements, text };
     const locks = statements.some((statement) => statement.locks);
@@ -230,11 +242,14 @@ function summarise(statements: readonly Statement[], text: Buffer): Classified {
   return { type: 'single', statement, text };
 }
 
-/** Whether a statement may call set_config() for a setting of reads. Lower case only; the parser recognizes SET. */
+/**
+ * Whether a text may call set_config() for multimaster.read_* or multimaster.write_lease. Only lower-case names are
+ * found here. SET statements are recognized by the parser.
+ */
 const namesReadSetting = (text: Buffer): boolean =>
   text.includes('multimaster.') && (text.includes('multimaster.read_') || text.includes('multimaster.write_lease'));
 
-/** Whether a Query shows data. */
+/** Whether a Query may read data, so that the session's read level applies to it. */
 export function showsData(classification: Classification): boolean {
   switch (classification.type) {
     case 'read':
@@ -245,7 +260,7 @@ export function showsData(classification: Classification): boolean {
       return takesSnapshot(classification.statement.kind);
     case 'several':
       return classification.statements.some(({ kind }) => takesSnapshot(kind));
-    // Whatever it turns out to be.
+    // The text has not been parsed yet, so assume that it reads.
     case 'later':
       return true;
     case 'syntax-error':
@@ -254,18 +269,21 @@ export function showsData(classification: Classification): boolean {
   }
 }
 
-/** Looks for the first word beyond white space only: behind a comment a write is found out a little later. */
+/**
+ * Whether the text begins with INSERT, UPDATE, DELETE or MERGE. Only white space is skipped, so a write that follows a
+ * comment is detected later, by the probe.
+ */
 function isCertain(bytes: Buffer, start: number, end: number): boolean {
   return FIRST_WORD.test(bytes.toString('latin1', start, Math.min(end, start + 64)));
 }
 
-/** What the text of a Parse is: one statement. */
+/** The classification of a Parse message, which contains a single statement. */
 export interface ParsedText {
   readonly kind: StatementKind;
-  /** Of a statement that is more than a query. */
+  /** The statement's text, if the statement needs individual handling. */
   readonly text: Buffer | undefined;
   readonly locks: boolean;
-  /** See Classification. */
+  /** True for INSERT, UPDATE, DELETE, MERGE and SELECT. */
   readonly query: boolean;
   readonly setsReads?: boolean | undefined;
 }
@@ -298,7 +316,7 @@ export function asParsed(classification: Classified): ParsedText {
       const kind: StatementKind = { type: 'unsupported', reason: message, hint, sqlstate };
       return { kind, text: undefined, locks: false, query: false };
     }
-    // PostgreSQL refuses several, with an error of its own.
+    // PostgreSQL itself refuses a Parse that contains several statements.
     case 'several':
       return { kind: MAYBE, text: undefined, locks: true, query: false };
     case 'syntax-error':
@@ -308,7 +326,10 @@ export function asParsed(classification: Classified): ParsedText {
 
 const PARSED_READ: ParsedText = { kind: READ, text: undefined, locks: false, query: true };
 
-/** Where PostgreSQL refuses the text as well, it does so at its Parse. */
+/**
+ * Refuses an unparsable text at Execute. If PostgreSQL rejects the text too, the client gets that error first, at
+ * Parse.
+ */
 const NOT_UNDERSTOOD = unsupported('the proxy could not parse the query', 'Send its statements one by one.');
 
 const about = ({ kind, locks }: Statement) => ({ kind, locks, query: false });

@@ -42,28 +42,31 @@ import { sequenceDumpQuery } from '../../sql/sequence-dump.ts';
 import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
 import type { PgError } from '../../runtime/errors.ts';
 
-/** Returns the error that has ended it, if any. */
+/** A procedure that waits, and returns the error that has ended the wait, if any. */
 type Wait = Procedure<PgError | undefined>;
 
 const DOUBTFUL_READ = { style: 'simple', certain: false, copyIn: false, locks: false, isRead: true } as const;
 
 const ANY_CALL: Demand = { kind: MAYBE, locks: false };
 
-/** pg_proc.dat: built-in oids never change. */
+/** A function OID from pg_proc.dat; the OIDs of built-in functions never change. */
 const SET_CONFIG = 2077;
 
-/** What became of the client's next message: passed on, nothing to take or not now, or a procedure for it. */
+/**
+ * The result of dispatching the client's next message: 'passed' if it was forwarded, 'wait' if no message can be
+ * handled yet, or the procedure that will handle it.
+ */
 export type Dispatched = 'passed' | 'wait' | Procedure;
 
 /** Takes the client's messages while no procedure is running, and carries out the route of each (route.ts). */
 export class Dispatcher {
   readonly #context: Context;
   readonly #retryBytes: number;
-  /** True if the proxy has supplied the answers that the client's next messages ask for. */
+  /** True if the results of the proxy's functions and views have been supplied for the client's next Query or batch. */
   #answered = false;
-  /** The client's next message, or the batch that it begins, has waited for what it must show. */
+  /** True if the client's next Query or batch has already waited for the read barrier. */
   #attended = false;
-  /** The classification of the next Query, if another thread made it, with the message's number in the stream. */
+  /** The cached classification of a Query that was put back to wait, with the message's number in the stream. */
   #classified: { readonly message: number; readonly query: Classified } | undefined;
 
   constructor(context: Context, retryBytes: number) {
@@ -73,7 +76,7 @@ export class Dispatcher {
 
   next(): Dispatched {
     const { stream, link } = this.#context;
-    // While transaction control is in progress it is unknown whether what follows is in a block.
+    // Until transaction control is answered, it is unknown whether the next message runs inside a block.
     if (link.controlInFlight > 0) return 'wait';
     const type = stream.peek();
     if (type === undefined) return 'wait';
@@ -88,7 +91,7 @@ export class Dispatcher {
     }
     if (link.status === 'I' && link.open === undefined && isExtended(type)) return this.#implicitBatch();
     if (!stream.next()) return 'wait';
-    // Out of turn, before the Sync of a batch that was passed on so far.
+    // A Query or FunctionCall has arrived before the Sync of a partly forwarded batch. `Batch` handles that case.
     if (link.open !== undefined && (type === Frontend.query || type === Frontend.functionCall)) {
       return new Batch(this.#context, link.open).run(true);
     }
@@ -114,7 +117,10 @@ export class Dispatcher {
     }
   }
 
-  /** What must be done so that the next message, or the batch that it begins, shows what it must. */
+  /**
+   * Returns a procedure that waits for the read barrier, if the next Query or batch needs that for the session's read
+   * level. Returns 'wait' if more input is needed to decide.
+   */
   #attendReads(): Procedure | 'wait' | undefined {
     const context = this.#context;
     if (!context.reads.active || this.#attended || context.link.status === 'E') return undefined;
@@ -131,7 +137,10 @@ export class Dispatcher {
     else yield* refuseNext(context, error);
   }
 
-  /** What must be done before messages that ask something of the proxy. */
+  /**
+   * Returns a procedure that supplies the results of the proxy's functions and views, if the next Query or batch uses
+   * any. Returns 'wait' if the rest of the batch has yet to arrive.
+   */
   #attendQuestions(): Procedure | 'wait' | undefined {
     const context = this.#context;
     const questions = this.#answered || context.link.status === 'E' ? undefined : findQuestions(context);
@@ -144,7 +153,7 @@ export class Dispatcher {
     this.#answered = yield* answerQuestions(this.#context, questions);
   }
 
-  /** A read that turned out to write: once more, in a transaction. */
+  /** Runs a segment again in a read-write transaction, after it was forwarded as a read and tried to write. */
   repeat(segment: PassSegment): Procedure {
     const context = this.#context;
     const message = segment.retained ?? Buffer.alloc(0);
@@ -164,6 +173,7 @@ export class Dispatcher {
     return refuseNext(this.#context, error);
   }
 
+  /** Reclassifies the statements of a segment as writes, after it has failed in read-only mode. */
   learn(segment: PassSegment): void {
     const { retained } = segment;
     for (const prepared of segment.executes) {
@@ -174,7 +184,7 @@ export class Dispatcher {
     if (retained !== undefined) survey.learn(this.#context, retained);
   }
 
-  /** Sends the exposed message on, in the open segment or in none. */
+  /** Forwards the current message to the server, without starting a segment for it. */
   #pass(): Dispatched {
     const { stream, link } = this.#context;
     if (stream.type === Frontend.copyDone || stream.type === Frontend.copyFail) link.copying = false;
@@ -215,7 +225,7 @@ export class Dispatcher {
       context.stream.putBack();
       return this.#classifyFirst(taken, bytes.subarray(start + 5, end - 1));
     }
-    // PostgreSQL refuses a message that is not exactly one terminated text, so the proxy must not act on its content.
+    // PostgreSQL refuses a Query that is not exactly one null-terminated string, so the proxy must not act on its text.
     if (query.type !== 'read' && query.type !== 'plain' && bytes.indexOf(0, start + 5) !== end - 1) {
       this.#passQuery({});
       return 'passed';
@@ -234,12 +244,17 @@ export class Dispatcher {
     return this.#follow(route);
   }
 
-  /** True if a statement in a transaction block has to wait for the write lease. */
+  /**
+   * Requests what a statement in a block needs of the write lease. Returns true if the statement has to wait for it.
+   */
   #lacksLease(demand: Demand): boolean {
     return !takeLease(this.#context, demand, routeLease(this.#context, demand));
   }
 
-  /** What the exposed Query has to wait for in a transaction block. A `Script` waits before each of its statements. */
+  /**
+   * Returns the wait for the lease or for sequences that the current Query needs in a transaction block, if any. A
+   * Query that runs as a `Script` of several statements waits before each of them instead.
+   */
   #waitInBlock(query: Classified): Wait | undefined {
     const context = this.#context;
     if (query.type === 'several') return undefined;
@@ -252,7 +267,7 @@ export class Dispatcher {
     return lacksSequences(context, targets) ? awaitSequences(context) : undefined;
   }
 
-  /** The exposed message is taken again after the wait. */
+  /** Puts the current message back, so that it is dispatched again after the wait. */
   #after(wait: Wait): Procedure {
     this.#context.stream.putBack();
     return this.#waitOrRefuse(wait);
@@ -265,7 +280,7 @@ export class Dispatcher {
     else this.#attended = this.#answered = true;
   }
 
-  /** Carries out the route of the exposed Query. */
+  /** Carries out the route of the current Query. */
   #follow(route: Route): Dispatched {
     const context = this.#context;
     switch (route.type) {
@@ -319,7 +334,7 @@ export class Dispatcher {
     context.sendReady();
   }
 
-  /** Classifies the text in another thread. The message is then taken again. */
+  /** Classifies the text in the parser thread. The message is then dispatched again. */
   *#classifyFirst(message: number, text: Buffer): Procedure {
     yield* settled(this.#context);
     this.#classified = { message, query: yield* classifyLater(this.#context, text, 0, text.length) };
@@ -368,8 +383,7 @@ export class Dispatcher {
     this.#begin(kind);
   }
 
-  /** Triggers and the like may take advisory locks. */
-  /** Runs the exposed Query as a script of one statement. */
+  /** Runs the current Query as a `Script` of one statement of the given kind. */
   #wholeQuery(
     kind: StatementKind,
     { locks, query, setsReads = false }: Pick<Plain, 'locks' | 'query' | 'setsReads'>,
@@ -410,8 +424,8 @@ export class Dispatcher {
   }
 
   /**
-   * A batch outside a block, of which nothing has been sent: passed on only when it is known to be a read up to its
-   * Sync.
+   * Dispatches a new batch outside a block. The batch is forwarded only if all its messages up to the Sync are known to
+   * be reads. Otherwise `Batch` handles it.
    */
   #implicitBatch(): Dispatched {
     const context = this.#context;
@@ -430,13 +444,15 @@ export class Dispatcher {
     return 'passed';
   }
 
-  /** A message of a batch in a block: passed on, unless something must be done before it. */
+  /**
+   * Forwards an extended-protocol message in a block. If the proxy must act first, `Batch` takes over until the Sync.
+   */
   #extended(type: number): Dispatched {
     const context = this.#context;
     const { stream } = context;
     const { statements } = context.backend;
     const { bytes, start, end } = stream;
-    // Behind a statement of the same batch that changed how new reads must be.
+    // An earlier statement of this batch has changed the read level, so this message may need the read barrier.
     if (context.reads.changed && context.link.open !== undefined)
       return new Batch(context, context.link.open).run(true);
     switch (type) {

@@ -8,7 +8,10 @@ import { setsLocalTimeout } from '../features/timeouts.ts';
 
 const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
 
-/** Records what the text of a Query or Parse means for a later commit. */
+/**
+ * Records the properties of a Query's or Parse's text that matter at commit: exported snapshots, local timeouts and
+ * cursors WITH HOLD.
+ */
 export function recordText(context: Context, query: Classification, bytes: Buffer, start: number, end: number): void {
   if (context.link.status === 'T' && EXPORTS_SNAPSHOT.find(bytes, start, end) >= 0)
     context.transaction.mark('unpreparable');
@@ -16,7 +19,10 @@ export function recordText(context: Context, query: Classification, bytes: Buffe
   context.backend.noteCursors(query.holdsCursor);
 }
 
-/** Records the settings that a Query may change. A `Script` does so for the read level statement by statement. */
+/**
+ * Records that a Query may change the read level or the default isolation level. For a Query of several statements,
+ * `Script` tracks the read level itself.
+ */
 export function recordSettings(context: Context, query: Classified): void {
   if (query.type === 'plain' ? query.setsReads === true : query.type === 'local' && changesReads(query.statement.kind))
     context.reads.touch();
@@ -29,7 +35,7 @@ export function recordDefaultLevel(context: Context, kind: StatementKind): void 
   if (serializesOf(kind) === 'session') context.modes.serializableRequested();
 }
 
-/** Records that the exposed Query is about to run in the open transaction block. */
+/** Records that the current Query is about to run in the open transaction block. */
 export function recordInBlock(context: Context, query: Classified): void {
   const { bytes, start, end } = context.stream;
   const sets = query.type === 'local' && isSetting(query.statement.kind);
@@ -39,7 +45,7 @@ export function recordInBlock(context: Context, query: Classified): void {
   context.willRun(mayLock(query), sets, words);
 }
 
-/** A `Script` checks each of several statements itself. */
+/** Whether a Query may lock rows or tables. False for type 'several', because `Script` checks each statement itself. */
 function mayLock(query: Classified): boolean {
   switch (query.type) {
     case 'plain':

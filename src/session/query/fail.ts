@@ -6,7 +6,7 @@ import { giveBackDisowned } from '../features/advisory-locks/unforeseen.ts';
 import { FAIL } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 
-/** Answers a Query with an error of the session's own, with the effect an error has: an open transaction fails. */
+/** Answers a Query with an error from the proxy. Like an error from the server, it fails an open transaction. */
 export function* refuseQuery(context: Context, error: PgError): Procedure {
   yield* settled(context);
   context.hooks.count('refused');
@@ -39,15 +39,18 @@ export function* failTransaction(context: Context, style: Style): Procedure {
   if (context.link.status === 'T') yield* failBlock(context, style);
 }
 
-/** The caller has the error for the client. */
+/**
+ * Fails the block with an injected statement, and discards that error. The caller reports the real one to the client.
+ */
 function* failBlock(context: Context, style: Style): Procedure {
   yield* answered(context.injectFixed(style, FAIL));
   context.link.takeOwnFailure();
 }
 
 /**
- * Rolls back the transaction that lost a conflict, and leaves the server in a failed block of a new one: its locks are
- * gone, savepoints or not, and the client finds the block it believes to be in.
+ * Rolls back a transaction that has lost a conflict, and leaves the backend in a new, failed block. The rollback
+ * releases all locks, which a mere error would not do after a savepoint. The new block keeps the transaction status
+ * that the client expects.
  */
 export function* poison(context: Context): Procedure {
   yield* replaceBlock(context);
@@ -55,15 +58,15 @@ export function* poison(context: Context): Procedure {
 }
 
 /**
- * The same where the session itself finds that the transaction must not have come so far; its client is about to be
- * told.
+ * Aborts the client's block as after a lost conflict, when the session itself finds that a completed statement must be
+ * undone. The caller must send `error` to the client.
  */
 export function* undo(context: Context, error: PgError): Procedure {
   context.phase.abort(error, { isReported: true });
   yield* poison(context);
 }
 
-/** Lets the block fail that stands in the place of a transaction that lost a conflict. */
+/** Fails the empty block that has replaced a transaction after a lost conflict. */
 export function* failDoomed(context: Context): Procedure {
   if (!context.phase.mustFailBlock) return;
   context.phase.blockFailed();
@@ -85,15 +88,17 @@ function* replaceBlock(context: Context): Procedure {
   context.phase.blockReplaced();
 }
 
-/** A client's own transaction that lost a conflict while no procedure was at work. */
+/**
+ * Rolls back a client's block that has lost a conflict, and replaces it with an empty block that has not failed yet.
+ */
 export function* loseConflict(context: Context): Procedure {
   yield* settled(context);
   yield* replaceBlock(context);
 }
 
 /**
- * Switches default_transaction_read_only on again after the client's side switched it off. Tried again where it fails,
- * by statement_timeout for one.
+ * Turns the backend's default_transaction_read_only on again after the client has turned it off. If the SET fails, for
+ * example by statement_timeout, the engine calls this again.
  */
 export function* rearm(context: Context): Procedure {
   const step = context.injectFixed('extended', 'SET default_transaction_read_only = on');

@@ -10,22 +10,22 @@ const FUNCTION =
 /** The views that need the overview of the cluster. */
 const VIEW = /\bmultimaster"?\s*\.\s*"?(nodes|lease|table_waits|conflicts|events|settings)\b/;
 const NAME = /pgmm:[a-z0-9_-]+:\d+:[0-9a-z]+:[0-9a-z]+:[0-9a-z]+/g;
-/** Bytes of one message that are searched for names: nobody asks about a transaction in a megabyte of data. */
+/** The bytes at the start of each message that are searched. A longer message is assumed to be bulk data. */
 export const SEARCHED = 64 * 1024;
 
-/** What the client's next Query or batch asks that only the proxy can answer; see features/questions.ts. */
+/** The information that the client's next Query or batch needs from the proxy; see features/questions.ts. */
 export interface Questions {
-  /** The gids in its texts and parameters; undefined if it names no function or view of schema multimaster. */
+  /** The gids in the messages' texts and parameters. Undefined if they use none of the proxy's functions and views. */
   readonly names: ReadonlySet<string> | undefined;
   readonly asksViews: boolean;
-  /** True if it names pg_prepared_xacts. */
+  /** True if a statement mentions pg_prepared_xacts. */
   readonly prepared: boolean;
   readonly extended: boolean;
   /** True if the messages have arrived up to the end of the batch. */
   readonly whole: boolean;
 }
 
-/** Scans the client's next messages up to the end of a batch. Returns undefined if they ask nothing. */
+/** Scans the client's next Query or batch. Returns undefined if it needs no information from the proxy. */
 export function findQuestions({ stream, backend }: Context): Questions | undefined {
   let prepared = false;
   let names: Set<string> | undefined;
@@ -51,11 +51,12 @@ export function findQuestions({ stream, backend }: Context): Questions | undefin
         if (asks(bytes, start, end)) scan(bytes, start, end);
         return false;
       case Frontend.bind:
-        // Of a statement prepared just now, or long ago: then it is not known what it asks.
+        // The statement may have been prepared in an earlier batch. Its text is not available then, so if it needs any
+        // information from the proxy, assume that it needs the views too.
         if (names === undefined) {
           const name = readBind(bytes, start, end)?.statement ?? '';
           const statement = backend.statements.find(name);
-          // The unnamed statement is mostly about to be replaced.
+          // Ignore the old unnamed statement if this batch has a Parse, which usually replaces it.
           if (name !== '' || !hasParse) prepared ||= statement.asksPrepared === true;
           if (!statement.asks) return false;
           asksViews = true;
@@ -74,7 +75,7 @@ export function findQuestions({ stream, backend }: Context): Questions | undefin
   return found.names === undefined && !found.prepared ? undefined : found;
 }
 
-/** Whether a statement's text names a function or view that the proxy answers. */
+/** Whether a statement's text names a function or view whose result the proxy supplies. */
 export function asks(bytes: Buffer, start: number, end: number): boolean {
   const at = MARK.find(bytes, start, Math.min(end, start + SEARCHED));
   return at >= 0 && FUNCTION.test(bytes.toString('latin1', at, Math.min(end, start + SEARCHED)));

@@ -5,11 +5,11 @@ import { closeStatement, SYNC } from '../backend/injected.ts';
 import { isPersistent } from './repeatable.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 
-const STATEMENT = 0x53; // S
+const STATEMENT = 0x53; // 'S': a Close of a statement, not of a portal
 
 /**
- * The messages of an extended-protocol batch, as long as it may be run again: with one Execute, of a query, and without
- * a Flush, after which the client waits for what there is.
+ * Records the messages of an extended-protocol batch for a retry. A batch can be retried only if it has a single
+ * Execute, of a repeatable statement. It must also have no Flush, after which the client waits for the replies so far.
  */
 export class KeptBatch {
   readonly #context: Context;
@@ -18,9 +18,9 @@ export class KeptBatch {
   #executed = false;
   #bound = false;
   #over = false;
-  /** What it executes is run again until it succeeds; see `isPersistent`. */
+  /** True if the batch's statement is retried regardless of the session's retry limit; see `isAlwaysRetried`. */
   persists = false;
-  /** Statements that the server keeps under a name, although the transaction was rolled back. */
+  /** The named statements that the batch has prepared. They survive the rollback, and must be closed before a retry. */
   readonly #named = new Set<string>();
 
   constructor(context: Context) {
@@ -32,7 +32,7 @@ export class KeptBatch {
     if (this.#over) return;
     this.#messages.push(bytes.subarray(start, end));
     this.#length += end - start;
-    // The portal of a skipped Execute is not bound, and the next attempt judges it.
+    // A skipped Execute may have no bound portal to check. Allow it here, and let the next attempt check it.
     const isAllowed =
       (isSkipped && type === Frontend.execute && !this.#executed) || this.#allows(type, bytes, start, end);
     if (this.#length <= this.#context.retryBytes && isAllowed) return;
@@ -41,7 +41,7 @@ export class KeptBatch {
     this.#context.client.release();
   }
 
-  /** Puts the messages before what the client has sent meanwhile. */
+  /** Puts the recorded messages back into the stream for a retry, ahead of anything that the client has sent since. */
   again(): void {
     const { link, stream } = this.#context;
     if (this.#named.size > 0) {
@@ -74,7 +74,7 @@ export class KeptBatch {
         return first && repeatable;
       }
       case Frontend.close:
-        // A statement that was bound may be gone now.
+        // After a Bind, a Close may remove the very statement that a retry would have to bind again.
         return !this.#bound || bytes[start + 5] !== STATEMENT;
       case Frontend.describe:
       case Frontend.sync:

@@ -6,7 +6,8 @@ import type { Context, Procedure } from '../context.ts';
 import { asParsed, classify, showsData } from './classify.ts';
 
 /**
- * What the client's next message is, or the batch that it begins. `whole`: up to its end, or to where the client waits.
+ * Scans the client's next Query or batch without consuming it, to find whether it reads data. `whole` is true if it has
+ * arrived up to its end, or up to a Flush.
  */
 export function lookAhead(context: Context): { whole: boolean; extended: boolean; showsData: boolean } {
   const found = { whole: false, extended: true, showsData: false };
@@ -27,7 +28,7 @@ export function lookAhead(context: Context): { whole: boolean; extended: boolean
         const query = classify(context, bytes, fields.textStart, fields.textEnd);
         const kind = query.type === 'later' ? MAYBE : asParsed(query).kind;
         kinds.set(fields.name, kind);
-        // Under REPEATABLE READ even that may take the snapshot of the transaction.
+        // Under REPEATABLE READ, even a Parse may take the transaction's snapshot.
         if (inBlock && takesSnapshot(kind)) found.showsData = true;
         return false;
       }
@@ -72,7 +73,10 @@ export function executesOnce({ stream }: Context): boolean {
   return found.last === Frontend.sync;
 }
 
-/** So many bytes behind an Execute must belong to another statement. The proxy reads more than that ahead. */
+/**
+ * If more bytes than this follow an Execute without a Sync, they are assumed to belong to another statement. The value
+ * must be below the amount of input at which the engine pauses the client's socket.
+ */
 const MOST_BEFORE_SYNC = 32 * 1024;
 
 /** Waits for the client's next Execute, Sync or Flush. Returns true if it is an Execute. */
@@ -89,7 +93,7 @@ export function* continuesPipeline(context: Context): Procedure<boolean> {
   return next.type === Frontend.execute;
 }
 
-/** Begins something that the server answers. */
+/** Whether a message of this type begins a request to the server: a Query, a FunctionCall or a batch. */
 export function isStatement(type: number): boolean {
   return type === Frontend.query || type === Frontend.functionCall || isExtended(type);
 }

@@ -19,14 +19,14 @@ import { asks } from './find-questions.ts';
 
 export interface Announced {
   readonly prepared: Prepared;
-  /** To be sent instead of the client's message. */
+  /** The Parse message to send instead of the client's, if the statement was rewritten. */
   readonly replacement: Buffer | undefined;
 }
 
 /**
- * Classifies a Parse and records the statement under its name. BEGIN is prepared as READ WRITE, since the server's
- * default is read-only; SHOW of that setting is prepared as a query for the client's value. Returns undefined if
- * parsing would delay other sessions; see `announceLater`.
+ * Classifies a Parse, and records the statement under its name. BEGIN is rewritten with READ WRITE, because the
+ * backend's default is read-only. SHOW default_transaction_read_only is rewritten to return the client's value. Returns
+ * undefined if the text needs the parser thread; see `registerParseOrWait`.
  */
 export function announceParse(context: Context, bytes: Buffer, start: number, end: number): Announced | undefined {
   const fields = readParse(bytes, start, end);
@@ -37,7 +37,7 @@ export function announceParse(context: Context, bytes: Buffer, start: number, en
   return query.type === 'later' ? undefined : announce(context, bytes, { start, end, fields }, asParsed(query));
 }
 
-/** The same of any Parse. */
+/** Like `registerParse`, but waits for the parser thread if the text needs it. */
 export function* announceLater(context: Context, bytes: Buffer, start: number, end: number): Procedure<Announced> {
   const known = announceParse(context, bytes, start, end);
   const fields = readParse(bytes, start, end);
@@ -53,10 +53,10 @@ function announce(
   { kind, text, locks, query, setsReads }: ParsedText,
 ): Announced {
   const { name, nameEnd, textStart, textEnd } = fields;
-  // The other nodes run what this one does.
+  // Keep the rewritten text of a schema statement, because the other nodes must run the same text as this one.
   const kept = kind.type === 'ddl' ? (kind.instead?.sql ?? text) : text;
   const needsText = kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) || concernsSession(kind);
-  // Without spreads, which would make a class of its own for each object: some clients parse every statement.
+  // Avoid spread syntax here: V8 would create a hidden class per object, and some clients send a Parse for every query.
   const prepared: Prepared = {
     name,
     kind,
@@ -87,7 +87,9 @@ function announce(
   return { prepared, replacement };
 }
 
-/** A named statement lasts, so it must not keep the bytes around its message. */
+/**
+ * Copies part of a named statement's Parse, so that the long-lived statement does not retain the whole input buffer.
+ */
 const keep = (name: string, part: Buffer): Buffer => (name === '' ? part : Buffer.from(part));
 
 function sourceOf(bytes: Buffer, { name, textStart, textEnd }: ParseFields, end: number): Prepared['source'] {

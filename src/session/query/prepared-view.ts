@@ -1,15 +1,15 @@
-/** Letters of both cases become the same byte. */
+/** Maps an upper-case ASCII letter to lower case. */
 const fold = (byte: number): number => byte | 0x20;
 
-/** Bytes of a text that are searched: what is longer is data. */
+/** The bytes at the start of each text that are searched. A longer text is assumed to be bulk data. */
 const SEARCHED = 64 * 1024;
 const NAME = Uint8Array.from(Buffer.from('pg_prepared_xacts'), fold);
 const LAST = NAME.length - 1;
-/** How far the name can move on when this byte stands under its last one (Horspool's search). */
+/** The shift table of the Boyer-Moore-Horspool search: how far to advance, by the last byte of the current window. */
 const SHIFTS = new Uint8Array(256).fill(NAME.length);
 for (let i = 0; i < LAST; i++) SHIFTS[NAME[i]] = LAST - i;
 
-/** Whether a text names pg_prepared_xacts. Every statement is asked, so this skips most bytes and allocates nothing. */
+/** Whether a text mentions pg_prepared_xacts. Runs for every statement, so it skips most bytes and never allocates. */
 export function asksPrepared(bytes: Uint8Array, start: number, end: number): boolean {
   const until = Math.min(end, start + SEARCHED);
   for (let at = start; at + LAST < until; at += SHIFTS[fold(bytes[at + LAST])]) {

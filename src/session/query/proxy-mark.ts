@@ -3,8 +3,9 @@ import { PROXY_MARK } from '../../catalog/sql/constants.ts';
 const MARK = Buffer.from(PROXY_MARK);
 
 /**
- * Overwrites the proxy's mark at the beginning of a client's text, in the buffer that is sent to the server. The mark
- * is an empty statement and a comment, so the meaning of the text and the positions in it do not change.
+ * Erases the proxy's mark from the start of a client's text, so that a client cannot call functions reserved for the
+ * proxy. The buffer is changed in place. The mark is an empty statement and a comment, so the text keeps its meaning
+ * and its positions.
  */
 export function eraseProxyMark(bytes: Buffer, start: number, end: number): void {
   if (bytes[start] !== MARK[0] || end - start < MARK.length) return;

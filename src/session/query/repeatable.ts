@@ -3,32 +3,36 @@ import type { StatementKind } from '../../sql/kinds.ts';
 import type { Context } from '../context.ts';
 
 /**
- * Names of functions whose effects outlive the rollback of a prepared transaction: advisory locks of the session,
- * settings of the session (PREPARE TRANSACTION makes them final), and what is done over another connection.
+ * Matches functions whose effects survive the rollback of a prepared transaction: session-level advisory locks, session
+ * settings (which PREPARE TRANSACTION makes permanent), and work done over another connection.
  */
 const OUTLIVES_ROLLBACK = /advisory|set_config|dblink/i;
 
 const USES_SEQUENCE = /insert|merge|nextval/i;
 
-/** After a conflict, if the session wants that; or where a sequence has run into another node's values. */
+/**
+ * Whether the session may retry statements at all: after a conflict if retries are enabled, or after a sequence has run
+ * into another node's block.
+ */
 export const mayRepeat = ({ statementRetries, ddl }: Context): boolean =>
   statementRetries > 0 || ddl.sequences?.inBlocks() === true;
 
 const OTHER_CONNECTION = /dblink/i;
 
 /**
- * Statements that are run again however few retries the session wants: one that locks whole tables would lose to steady
- * writes for ever, and one that takes advisory locks which nobody could foresee finds those taken that it lost.
+ * Whether a statement is retried regardless of the session's retry limit. A statement that locks whole tables would
+ * otherwise always lose against steady writes. A statement whose advisory locks could not be foreseen can succeed on a
+ * retry, because the locks that it lost are then held on this server too, and it waits for them.
  */
 export const isPersistent = (kind: StatementKind): boolean => kind.type === 'locking' || locksTables(kind);
 
-/** Whether such a statement can be. */
+/** Whether the text of an `isAlwaysRetried` statement permits a retry: it must fit the buffer and not use dblink. */
 export const isPersistentText = (context: Context, bytes: Buffer, start: number, end: number): boolean =>
   end - start <= context.retryBytes && !OTHER_CONNECTION.test(bytes.toString('latin1', start, end));
 
 /**
- * Whether a text, which is a single query, may be run again after a conflict. What a function hides can't be seen here:
- * it happens once in each attempt, as it would if the client tried again.
+ * Whether a single query may be retried after a conflict. Side effects inside functions are not visible in the text.
+ * They happen once per attempt, as they would if the client retried.
  */
 export function isRepeatable(context: Context, bytes: Buffer, start: number, end: number): boolean {
   if (!mayRepeat(context) || end - start > context.retryBytes) return false;

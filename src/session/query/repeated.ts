@@ -5,22 +5,24 @@ import { valuesMoved } from '../features/sequences.ts';
 import { retry, type Retryable } from './retry.ts';
 
 /**
- * Errors after which a transaction may succeed as it is, whether another node's transaction overruled it or PostgreSQL
- * rolled it back. 08007, an unknown outcome, is not among them: it may have been committed.
+ * The errors after which a retry may succeed, whether another node's transaction or PostgreSQL caused the rollback.
+ * 08007 (outcome unknown) is excluded, because the transaction may have committed.
  */
 const MAY_SUCCEED = new Set(['40001', '40P01']);
 /**
- * How often it is run again for want of values of a sequence, whatever the session's setting: the next ones are as many
- * as it wanted.
+ * The maximum number of retries after a sequence has run out of this node's values, regardless of the session's limit.
+ * Few are needed, because the next allocation is as large as the failed attempt required.
  */
 const SEQUENCE_MOVES = 3;
-/** The same for want of an advisory lock, and where it `persists`. */
+/**
+ * The maximum number of retries for a statement that has lost an advisory lock, or for which `isAlwaysRetried` is true.
+ */
 const LOCK_TRIES = 10;
 
 /**
- * Runs a statement that is a whole implicit transaction, and buffers its reply so that it can be retried. `run` ends
- * the transaction and sends everything up to ReadyForQuery. An attempt is the last one if it releases the buffer, or if
- * its reply does not fit. `persists`: the statement is retried whatever the session's setting; see repeatable.ts.
+ * Runs a statement that is alone in an implicit transaction, and buffers its reply so that it can be retried. `run`
+ * must end the transaction and send everything up to ReadyForQuery. No retry follows an attempt that releases or
+ * overflows the buffer. If `alwaysRetries` returns true, the session's retry limit does not apply; see repeatable.ts.
  */
 export function* repeated(
   context: Context,
@@ -45,7 +47,7 @@ class BufferedStatement implements Retryable {
   #conflictRetries: number;
   #sequenceRetries = SEQUENCE_MOVES;
   #lockRetries = LOCK_TRIES;
-  /** After a lost conflict, further attempts take the write lease. */
+  /** True once an attempt has lost a conflict. Further attempts then take the write lease. */
   #hasLost = false;
   #hasDeadlocked = false;
 
@@ -67,7 +69,8 @@ class BufferedStatement implements Retryable {
     retries.requireLease();
     this.#notices.endAttempt();
     const { sqlstate = '', reports } = client.heldAnswer;
-    // PREPARE TRANSACTION makes changed settings final, so a retry would start with different ones.
+    // Do not retry if the reply reports a changed setting. PREPARE TRANSACTION has made the change permanent, so the
+    // retry would start with different settings.
     return !reports && sqlstate !== '' && (yield* this.#takeRetry(sqlstate));
   }
 
@@ -79,7 +82,7 @@ class BufferedStatement implements Retryable {
   /** Counts a retry against the limit for this kind of failure. Returns false if none is left. */
   *#takeRetry(sqlstate: string): Procedure<boolean> {
     const advisory = this.#context.advisoryIfUsed;
-    // The session's advisory locks outlast the rollback, so the next attempt may close the same cycle.
+    // Session-level advisory locks survive the rollback, so a further attempt may run into the same deadlock.
     if (sqlstate === '40P01' && this.#hasDeadlocked && advisory?.any === true) return false;
     this.#hasDeadlocked ||= sqlstate === '40P01';
     const lostLock = advisory?.takeUndone() === true || this.#persists();

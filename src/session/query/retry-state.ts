@@ -2,7 +2,7 @@ import type { Turn, TurnEnd } from '../../commit/turns.ts';
 import type { Commits } from '../../ports/commits.ts';
 import type { Gid } from '../../runtime/ids.ts';
 
-/** What a session keeps between the attempts of a transaction, whether the proxy or the client retries it. */
+/** The state that a session keeps between the attempts of a transaction, whether the proxy or the client retries it. */
 export class RetryState {
   #firstLost: Gid | undefined;
   #place: Turn | undefined;
@@ -36,7 +36,7 @@ export class RetryState {
     this.leaveQueue('committed');
   }
 
-  /** Returns a new place in the node's retry queue, unless the session has one or its loss is too old to count. */
+  /** Returns a new slot in the node's retry queue, unless the session has one or has lost no conflict recently. */
   joinQueue(commits: Commits, wake: () => void): Turn | undefined {
     if (this.#firstLost === undefined || this.#place !== undefined) return undefined;
     this.#place = commits.turn(this.#firstLost, wake);

@@ -3,7 +3,7 @@ import { uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { waitFor } from '../wait.ts';
 
-/** A statement that is a whole implicit transaction, and whose failed attempts the client does not see. */
+/** A statement that is alone in an implicit transaction, and whose failed attempts the client does not see. */
 export interface Retryable {
   /** False if the statement bypasses the node's retry queue. */
   readonly queues: boolean;
@@ -12,8 +12,9 @@ export interface Retryable {
 }
 
 /**
- * The session's one retry loop. Afterwards the caller sends the client 57014 if the result is `cancelled`, and
- * otherwise what it has withheld of the last attempt.
+ * Runs a statement until it succeeds or may not be retried. This is the session's only retry loop. If the result is
+ * 'cancelled', the caller must send the client error 57014. Otherwise it must send the withheld reply of the last
+ * attempt.
  */
 export function* retry(context: Context, statement: Retryable): Procedure<'ended' | 'cancelled'> {
   const cancelsSince = context.activity.cancelRequests;

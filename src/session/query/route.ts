@@ -26,26 +26,32 @@ export interface RouteState {
 
 export type Begin = Extract<StatementKind, { type: 'begin' }>;
 
-/** What a Query needs before it runs. */
+/** The way in which the dispatcher runs a Query. */
 export type Route =
-  /** Nothing: outside a block it runs read-only, and is repeated as a write if it turns out to be one. */
+  /** Forward a read outside a block. It runs read-only, and is run again as a write if it tries to write. */
   | { readonly type: 'read' }
-  /** A transaction block and a check for advisory locks at its end, but not the write lease: it will hardly write. */
+  /**
+   * Run an apparent read that may call functions unknown to the classifier. It gets a transaction block and a check for
+   * advisory locks, but not the write lease, because it is unlikely to write.
+   */
   | { readonly type: 'doubtful read' }
-  /** Nothing. With `control`, later messages wait for its answer, which may change the transaction status. */
+  /** Forward the Query. With `control`, later messages wait for its reply, which may change the transaction status. */
   | { readonly type: 'pass'; readonly control: boolean; readonly forgets?: Forgets }
-  /** A transaction block of the session's own, so that the commit can be coordinated. */
+  /** Wrap the Query in a transaction block, so that its commit can be coordinated. */
   | { readonly type: 'wrap'; readonly write: Plain }
   | { readonly type: 'begin'; readonly kind: Begin; readonly needsLease: boolean }
   | { readonly type: 'savepoint' }
   | { readonly type: 'commit' }
-  /** Its statements are run one by one. `repeat`: whether it may be run again after a conflict. */
+  /** Run the statements one by one. `repeat` says whether the Query may be retried after a conflict. */
   | { readonly type: 'script'; readonly statements: readonly Statement[]; readonly repeat: Repeat }
-  /** The same, once this node has the lease for SERIALIZABLE transactions. */
+  /** Move the lease to this node for a SERIALIZABLE transaction, and then run the statements one by one. */
   | { readonly type: 'serializable'; readonly statements: readonly Statement[] }
-  /** A check for advisory locks that triggers take. */
+  /** Run the write, and then check for advisory locks that its triggers have taken. */
   | { readonly type: 'locking'; readonly write: Plain }
-  /** The server only parses it, because it may contain transaction control that the proxy does not understand. */
+  /**
+   * Let the server parse the text but not run it, because it may contain transaction control that the proxy cannot
+   * parse.
+   */
   | { readonly type: 'check' }
   | { readonly type: 'refuse'; readonly error: PgError };
 
@@ -67,6 +73,7 @@ const script = (statements: readonly Statement[], repeat: Repeat = 'never'): Rou
   repeat,
 });
 
+/** Chooses how to run a Query, from its classification and the transaction status. */
 export function routeQuery(state: RouteState, query: Classified): Route {
   const inBlock = state.link.status !== 'I';
   switch (query.type) {
@@ -81,7 +88,8 @@ export function routeQuery(state: RouteState, query: Classified): Route {
     case 'several': {
       const { statements } = query;
       if (statements.some(makesSerializable)) return { type: 'serializable', statements };
-      // Migrations that run on two nodes at once send their schema statements like this.
+      // Schema statements are retried too, because migration tools send several in one Query, and may run on two nodes
+      // at once.
       const isTransaction = statements.every((one) => !one.setsReads && (one.query || one.kind.type === 'ddl'));
       return script(statements, !inBlock && isTransaction ? 'if repeatable' : 'never');
     }
@@ -130,7 +138,8 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
     case 'begin':
       return PASS;
     case 'rollback':
-      // Other sessions must be able to take its advisory locks by the time the client is answered.
+      // `Script` releases the transaction's advisory locks in the cluster before it answers the client, so that other
+      // sessions can take them by then.
       return kind.chain || state.advisoryIfUsed?.any === true ? script([statement]) : PASS_CONTROL;
     case 'commit':
       return kind.chain ? script([statement]) : COMMIT;
@@ -143,14 +152,17 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
 }
 
 /**
- * What of the write lease a statement waits for. `whole`: the lease must be on this node; the scopes follow. Then it
- * waits for the users of `kind.tables`, and for the sequences that it names. Its read level comes before all of these.
+ * The part of the write lease that a statement waits for. With 'whole', the lease must first move to this node, and the
+ * scopes are requested afterwards.
+ *
+ * A statement waits in this order: for the read barrier, the lease, the users of `kind.tables`, and its sequences.
  */
 export type LeaseNeed = 'nothing' | 'scopes' | 'whole';
 
 /**
- * `runsAhead`: the session can run the statement again if it loses a conflict. `inBlock`: further statements may follow
- * in its transaction.
+ * Returns what a statement needs of the write lease. `isOptimistic` is true if the session can retry the statement
+ * after a conflict, so that it may run without the lease. `inBlock` is true if more statements may follow in its
+ * transaction.
  */
 export function routeLease(
   context: Context,
@@ -162,14 +174,16 @@ export function routeLease(
   const { kind } = demand;
   if (link.status === 'E') return 'nothing';
   const writes = mayWrite(context, demand);
-  // Once the lease has moved, a SERIALIZABLE transaction cannot commit a write. Taking it back would fail others too.
+  // A SERIALIZABLE transaction that has started does not request the lease again. Once the lease has moved away, the
+  // transaction cannot commit a write anyway, and moving the lease back would fail other transactions too.
   const mayAsk =
     transaction.lease.ticket?.state !== 'granted' && !(transaction.lease.needsOneTerm && transaction.hasRun);
   if (mayAsk && isSerializable && !transaction.hasRun && (writes || (usesLease && locksTables(kind)))) return 'whole';
   if (!usesLease) return 'nothing';
   const need = commits.lease.claims !== undefined ? 'scopes' : mayAsk ? 'whole' : 'nothing';
   if (locksTables(kind)) return need;
-  // A statement cannot be run again once a part of its result has been sent. One that takes jobs may return much.
+  // A statement cannot be retried once part of its result has been sent, so it needs its scopes if the result may be
+  // large. A locking statement, such as one that fetches work from a queue table, may return many rows.
   const mayReturnMuch = need === 'scopes' && (demand.locks || context.client.hasOverflowed);
   if (runsAhead && !isSerializable && kind.tables === undefined && !mayReturnMuch) return 'nothing';
   return writes || (inBlock && (readsBeforeMigration(context, kind) || locksLate(context, kind))) ? need : 'nothing';
@@ -182,24 +196,27 @@ function mayWrite({ transaction, link }: Context, { kind, locks }: Demand): bool
   return kind.type === 'locking' || (locks && takesSnapshot(kind) && !isSetting(kind) && kind.type !== 'lock');
 }
 
-/** A block that has read a table cannot write it once another node's migration has locked it there. */
+/**
+ * Whether a read in a block needs the lease because of a migration in this database. A block that has read a table
+ * could not write to it later, once the migration has locked the table on another node.
+ */
 function readsBeforeMigration({ commits, database, transaction, link }: Context, kind: StatementKind): boolean {
   if (commits.lease.migrations?.databases.includes(database) !== true) return false;
   return kind.type === 'read' && !transaction.isMarked('read only') && !link.clientReadOnly;
 }
 
-/** FETCH and SET CONSTRAINTS may take the locks of earlier statements. */
+/** Whether a statement, such as FETCH or SET CONSTRAINTS, may take locks that earlier statements have deferred. */
 const locksLate = ({ transaction: { lease } }: Context, kind: StatementKind): boolean =>
   kind.type === 'local' && takesSnapshot(kind) && lease.claim !== undefined && lease.claim.deferred.length > 0;
 
-/** What a FunctionCall needs before it runs. */
+/** The way in which the dispatcher runs a FunctionCall. */
 export type CallRoute =
   | { readonly type: 'pass' }
   | { readonly type: 'wrap'; readonly takesLocks: boolean }
   | { readonly type: 'locking' }
   | { readonly type: 'refuse'; readonly error: PgError };
 
-/** From pg_proc.dat; the OIDs of built-in functions never change. */
+/** The OID of pg_notify(), from pg_proc.dat. The OIDs of built-in functions never change. */
 const PG_NOTIFY = 3036;
 
 export function routeFunctionCall({ link, commits }: RouteState, oid: number): CallRoute {
@@ -211,7 +228,7 @@ export function routeFunctionCall({ link, commits }: RouteState, oid: number): C
   return takesLocks && link.status === 'T' ? { type: 'locking' } : PASS;
 }
 
-/** Whether an Execute in a block is passed on, or the rest of its batch is taken message by message. */
+/** Decides whether an Execute in a block is simply forwarded, or `Batch` must handle the rest of its batch. */
 export function routeExecute(state: RouteState, prepared: Prepared): 'pass' | 'batch' {
   if (prepared.kind.type === 'read' && mayLockUnseen(state, prepared)) return 'batch';
   return needsAttention(state, prepared.kind) || needsSettingsReport(state, prepared) ? 'batch' : 'pass';

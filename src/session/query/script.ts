@@ -47,25 +47,26 @@ const IN_FAILED_TRANSACTION = new PgError(
 
 /** A run of statements that go to the server as one Query. */
 interface Part {
-  /** Of the first statement. */
+  /** The kind of the part's first statement. */
   readonly kind: StatementKind;
-  /** Of a statement that may write, if there is one. */
+  /** The kind of a statement in the part that may write. Equal to `kind` if there is none. */
   writer: StatementKind;
   readonly setsReads: boolean;
-  /** Characters of the Query before it, where they are known. */
+  /** The number of characters that precede the part in the Query, if known. */
   readonly before: number | undefined;
   readonly start: number;
   end: number;
   locks: boolean;
-  /** Nothing but SET and RESET. */
+  /** True if the part contains only SET and RESET. */
   onlySets: boolean;
 }
 
 /**
- * A Query whose statements must be taken one by one: it holds transaction control, schema statements or something the
- * session answers itself. Follows PostgreSQL's rules for several statements in one Query ("Multiple Statements in a
- * Simple Query"): statements outside a block form an implicit one; BEGIN turns that into a real block; COMMIT and
- * ROLLBACK end either; after an error the rest is skipped.
+ * Runs a Query statement by statement, because it contains transaction control, schema statements, or statements that
+ * the proxy answers itself. Follows "Multiple Statements in a Simple Query" in PostgreSQL's manual:
+ * - Statements outside a block form an implicit block, which BEGIN turns into an explicit one.
+ * - COMMIT and ROLLBACK end either kind of block.
+ * - After an error, the remaining statements are skipped.
  */
 export class Script {
   readonly #context: Context;
@@ -75,7 +76,7 @@ export class Script {
   readonly #block: Block;
   /** The statement that was forwarded and has not been waited for. */
   #running: ClientSegment | undefined;
-  /** The statement whose completion the client has not been told. */
+  /** The last finished statement, whose CommandComplete is still buffered. */
   #last: ClientSegment | undefined;
   #failed = false;
 
@@ -115,7 +116,10 @@ export class Script {
     context.sendReady();
   }
 
-  /** Answers whether the Query was a CALL or DO that ends transactions, as it may where it stands alone. */
+  /**
+   * Runs the Query if it is a CALL or DO that commits or rolls back internally, which is allowed only for a single
+   * statement outside a block. Returns false for any other Query.
+   */
   *#committingCall(): Procedure<boolean> {
     const [part] = this.#parts;
     if (this.#block.state !== 'none' || !this.#isSingle || !mayCommit(part.kind)) return false;
@@ -127,8 +131,8 @@ export class Script {
   }
 
   /**
-   * One statement that locks whole tables, and nothing else. In a read-only session PostgreSQL's own error is the
-   * answer.
+   * True if the Query is a single statement outside a block that locks whole tables. False in a read-only session,
+   * where the statement is left for PostgreSQL to refuse.
    */
   get #isExclusive(): boolean {
     return (
@@ -170,7 +174,7 @@ export class Script {
   *#part(part: Part): Procedure {
     const kind = releasesUnseen(this.#context, part, this.#text) ? RELEASED : part.kind;
     const { reads } = this.#context;
-    // Behind a statement of this Query that changed how new the session's reads must be.
+    // An earlier statement of this Query has changed the read level, so wait for the read barrier again.
     if (reads.changed && takesSnapshot(kind)) {
       const error = yield* attendReads(this.#context, 'simple');
       if (error !== undefined) {
@@ -232,7 +236,7 @@ export class Script {
     }
   }
 
-  /** Returns false if the wait for the write lease has failed. */
+  /** Takes the write lease if the part needs it. Returns false if the wait has failed. */
   *#lease(part: Part): Procedure<boolean> {
     const demand = { kind: part.writer, locks: part.locks, source: { text: this.#sql(part) } };
     if (routeLease(this.#context, demand, this.#context.retries.runsAhead) === 'nothing') return true;
@@ -251,12 +255,12 @@ export class Script {
     return instead === undefined ? this.#sql(part) : this.#context.encode(instead.sql);
   }
 
-  /** The server counts positions from the beginning of what it is given. */
+  /** Returns the number of characters before a part. Error positions need it, because the server sees only the part. */
   #before({ before, start }: Part): number {
     return before ?? countCharacters(this.#text, 0, start, this.#context.link.encoding);
   }
 
-  /** Sends a part as it is, in a block. */
+  /** Runs a part that needs no special handling, after opening an implicit block if necessary. */
   *#plain(part: Part): Procedure {
     this.#ensureBlock();
     if (switchesChecks(part.kind)) tellBeforeChange(this.#context, this.#sql(part));
@@ -335,7 +339,7 @@ export class Script {
   *#begin(readWrite: string, unchanged: string): Procedure {
     const segment = this.#context.clientSegment();
     if (this.#block.state === 'implicit') segment.suppressed = IN_TRANSACTION;
-    // Inside a block READ WRITE would be an error once a query has run.
+    // Do not add READ WRITE inside a block, where it can fail once a query has run.
     yield* this.#send(
       segment,
       this.#context.link.clientReadOnly || this.#block.state !== 'none' ? unchanged : readWrite,
@@ -350,7 +354,10 @@ export class Script {
     yield* this.#block.ddl(this.#context.clientText(sql), () => this.#forward(this.#segment(part), sql), prelude);
   }
 
-  /** In a block, and beside other statements in one Query, PostgreSQL has an error of its own for most of them. */
+  /**
+   * Runs a job statement. Most are not allowed in a block or with other statements in one Query, and are then forwarded
+   * for PostgreSQL to refuse.
+   */
   *#job(part: Part, job: JobStatement): Procedure {
     const context = this.#context;
     if (this.#block.state !== 'none' || this.#parts.length > 1)
@@ -392,12 +399,12 @@ export class Script {
   }
 }
 
-/** Neighbours that need no attention stay one Query, with whatever stands between them. */
+/** Joins adjacent statements that need no special handling into one part, including the text between them. */
 function joinPlain(statements: readonly Statement[]): Part[] {
   const parts: Part[] = [];
   for (const { kind, setsReads, before, start, end, locks } of statements) {
     const last = parts.at(-1);
-    // What follows a statement that changes how new reads must be is read at the new level.
+    // A statement that changes the read level ends its part, so that the following statements use the new level.
     if (last !== undefined && isPlain(kind) && isPlain(last.kind) && !changesReads(last.kind) && !last.setsReads) {
       last.end = end;
       if (kind.type === 'write') last.writer = kind;

@@ -6,7 +6,7 @@ import { PassSegment } from '../backend/segments.ts';
 import type { Prepared } from '../backend/statements.ts';
 import { recordDefaultLevel } from './effects.ts';
 
-/** A batch that can be passed on whole: a range of the client's stream, and the segment it makes. */
+/** A batch that can be forwarded in one piece: its range in the client's stream, and its segment. */
 interface Whole {
   readonly segment: PassSegment;
   readonly bytes: Buffer;
@@ -15,9 +15,10 @@ interface Whole {
 }
 
 /**
- * Looks at an extended-protocol batch outside a block before anything of it is sent. It can be passed on when it is
- * there up to its Sync and runs nothing but reads and statements that concern this session only. Without a Sync it may
- * still come, up to `limit` bytes; a Flush means that the client waits.
+ * Scans an extended-protocol batch outside a block, before any of it is sent. Returns:
+ * - the batch, if it has arrived up to its Sync and runs only reads and session-local statements;
+ * - 'wait', if the Sync has yet to arrive and fewer than `limit` bytes are buffered;
+ * - 'attend', if `Batch` must handle it. That includes a Flush, after which the client waits for replies.
  */
 function batch(context: Context, limit: number): Whole | 'wait' | 'attend' {
   const { stream, link } = context;
@@ -37,7 +38,7 @@ function batch(context: Context, limit: number): Whole | 'wait' | 'attend' {
     return found.harm === true;
   });
   if (found.whole !== undefined) return found.whole;
-  // What was announced on the way is announced again by whoever takes the batch message by message.
+  // Withdraw the statements that the scan has registered. The next scan, or `Batch`, registers them again.
   for (const prepared of segment.parses) context.backend.statements.withdraw(prepared);
   return found.harm === undefined && stream.buffered < limit ? 'wait' : 'attend';
 }
@@ -51,7 +52,7 @@ function isHarmless(
   end: number,
 ): boolean {
   const { statements } = context.backend;
-  // What comes behind such a statement is read at the new level.
+  // Messages that follow a change of the read level may need the read barrier, so they cannot simply be forwarded.
   if (segment.setsReads && type !== Frontend.close) return false;
   switch (type) {
     case Frontend.parse: {
@@ -82,7 +83,7 @@ function isHarmless(
   }
 }
 
-/** A function that the statement calls may have been replaced since it was prepared. */
+/** Whether a prepared read is still a read. A function that it calls may have been replaced since it was prepared. */
 function isStillRead({ classifier: { unsafeSince } }: Context, prepared: Prepared): boolean {
   if (unsafeSince.affects(prepared.edition ?? 0, prepared.words)) return false;
   prepared.edition = unsafeSince.edition;
@@ -101,7 +102,9 @@ function isPassable(context: Context, prepared: Prepared): boolean {
   }
 }
 
-/** Remembers the texts of a batch, or of a Query, that was refused by read-only mode. */
+/**
+ * Records the texts of a Query or batch that failed in read-only mode, so that they are classified as writes next time.
+ */
 function learn(context: Context, retained: Buffer): void {
   if (retained[0] === Frontend.query) {
     context.classifier.learnWriting(retained, 5, retained.length - 1);

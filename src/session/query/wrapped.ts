@@ -25,22 +25,23 @@ export interface WrappedMessage {
   /** A Query or a FunctionCall, unchanged. */
   readonly message: Buffer;
   readonly style: Style;
-  /** It changes data if it runs: refused before it runs when writes can't be coordinated now. */
+  /** True if the statement is known to be a write. It is then refused in advance while this node accepts no writes. */
   readonly certain: boolean;
-  /** It was classified as a read. */
+  /** True if the statement was classified as a read. */
   readonly isRead?: boolean;
-  /** The client will send CopyData. */
+  /** True if the client will send CopyData. */
   readonly copyIn: boolean;
-  /** It may lock rows or tables. */
+  /** True if the statement may lock rows or tables. */
   readonly locks: boolean;
-  /** It takes advisory locks of its own accord. */
+  /** True if the message calls an advisory lock function directly. */
   readonly takesLocks?: boolean;
   readonly skip?: Skip;
 }
 
 /**
- * An implicit transaction of the client's that may write, as one transaction of the session's: BEGIN, the client's
- * message as it is, and the probe go out in one piece. The last CommandComplete waits for the outcome.
+ * Runs an autocommit statement that may write, inside a transaction block that the proxy opens. BEGIN, the client's
+ * unchanged message and the probe are sent in one write. The last CommandComplete is buffered until the commit's
+ * outcome is known.
  */
 export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   const { message, style, certain, copyIn, skip } = parts;
@@ -75,7 +76,7 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   const statement = context.clientSegment({ after: begin, skip });
   statement.closed = true;
   context.link.add(statement, message);
-  // While it waits for CopyData the server would take the probe for a protocol violation.
+  // The probe cannot be sent ahead during COPY: a server that waits for CopyData would report a protocol violation.
   const probe = copyIn ? undefined : sendProbeAhead(context, style);
   yield* withCopyData(context, statement);
   yield* concludeImplicit(context, style, { begin, statement, probe });
@@ -83,7 +84,7 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   context.sendReady();
 }
 
-/** A FunctionCall in a transaction block that takes an advisory lock. */
+/** Runs a FunctionCall of an advisory lock function inside a transaction block. */
 export function* lockingCall(context: Context, message: Buffer): Procedure {
   yield* settled(context);
   yield* beginUnforeseen(context);
@@ -103,7 +104,7 @@ export function* lockingCall(context: Context, message: Buffer): Procedure {
   context.sendReady();
 }
 
-/** Ends the transaction that `statement` ran in, and tells the client everything but ReadyForQuery. */
+/** Commits or rolls back the transaction of `statement`, and sends the client the result, without ReadyForQuery. */
 function* concludeImplicit(
   context: Context,
   style: Style,
@@ -118,7 +119,7 @@ function* concludeImplicit(
     return;
   }
   if (context.link.status === 'I') {
-    // Nothing that is wrapped can end a transaction block; if something does, it must not go unnoticed.
+    // This should be impossible, because statements that can end a transaction block are never wrapped.
     context.hooks.log.error({ database: context.database }, 'a statement ended the transaction it was wrapped in');
   }
   const error = yield* commitImplicit(context, style, probe);
@@ -126,12 +127,13 @@ function* concludeImplicit(
   else context.client.push(error);
 }
 
-/** Lets the client's CopyData through until the statement is done. */
+/** Waits until the statement is done, and forwards the client's CopyData meanwhile. */
 export function* withCopyData(context: Context, statement: ClientSegment): Procedure {
   const { stream, link } = context;
   while (!statement.done) {
     while (statement.copying && stream.next()) {
-      // As in a batch. Anything else that does not belong here the server refuses, and ends the connection.
+      // The server ignores Sync and Flush during COPY, so drop them. Any other unexpected message is forwarded, and
+      // makes the server close the connection.
       if (stream.type === Frontend.sync || stream.type === Frontend.flush) continue;
       link.toServer.range(stream.bytes, stream.start, stream.end);
       if (stream.type === Frontend.copyDone || stream.type === Frontend.copyFail) statement.copying = false;
@@ -141,9 +143,9 @@ export function* withCopyData(context: Context, statement: ClientSegment): Proce
 }
 
 /**
- * For several statements in one Query that the parser here does not understand: PostgreSQL may, in a later version, and
- * one of them may be COMMIT. As a Parse the text is checked and never run: a syntax error is reported as it would have
- * been.
+ * Answers a Query that the proxy cannot parse and that may contain a COMMIT. A later version of PostgreSQL might accept
+ * the text, so it must not run. It is sent as a Parse only, so that a real syntax error still gets PostgreSQL's
+ * message.
  */
 export function* checkOnly(context: Context, check: Buffer): Procedure {
   yield* settled(context);
