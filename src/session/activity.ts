@@ -2,9 +2,9 @@ import type { WaitReason } from './wait-reasons.ts';
 
 type Steps = Iterator<void, void, void>;
 
-/** How events from outside the procedure reach the request that it waits for. */
+/** Callbacks by which a waiting procedure passes session events on to its pending request to the cluster. */
 export interface WaitCallbacks {
-  /** Passes on a cancel request. */
+  /** Called when the client sends a cancel request during the wait. */
   readonly cancel?: () => void;
   /** Called if the session ends during the wait. */
   readonly onClose?: () => void;
@@ -26,9 +26,11 @@ interface Waiting {
  * ```
  */
 type State =
-  /** Only password messages are passed on. */
+  /** The client is logging in. Only its password messages are forwarded to the server. */
   | { readonly type: 'authenticating'; readonly procedure: Steps }
-  /** The dispatcher takes the client's messages. Statements that it has passed on may be running. */
+  /**
+   * No procedure is running, and the dispatcher reads the client's messages. Forwarded statements may still be running.
+   */
   | { readonly type: 'dispatching' }
   /** A procedure is exchanging messages with the server or the client. Later statements queue behind it. */
   | { readonly type: 'running'; readonly procedure: Steps }
@@ -38,7 +40,7 @@ type State =
 
 const DISPATCHING: State = { type: 'dispatching' };
 
-/** What a session is doing, and whether its client still wants the result. */
+/** A session's state machine: the procedure that it runs, and whether its client has cancelled or disconnected. */
 export class Activity {
   #state = DISPATCHING;
   #cancelRequests = 0;
@@ -52,7 +54,10 @@ export class Activity {
     return this.#state.type === 'waiting' ? this.#state : undefined;
   }
 
-  /** Never reset. Work that can be cancelled reads the count when it begins, for `isCancelledSince`. */
+  /**
+   * The number of cancel requests that the client has ever sent. Cancellable work reads this count when it begins, and
+   * passes it to `isCancelledSince` later.
+   */
   get cancelRequests(): number {
     return this.#cancelRequests;
   }
@@ -86,7 +91,9 @@ export class Activity {
     if (this.#state.type === 'dispatching') this.#state = { type: 'running', procedure };
   }
 
-  /** Runs the procedure up to its next `yield`. Returns true if it has returned, so that dispatching continues. */
+  /**
+   * Runs the procedure up to its next `yield`. Returns true if the procedure has finished and dispatching continues.
+   */
   resume(): boolean {
     const state = this.#state;
     if (state.type === 'dispatching' || state.type === 'closed') return false;

@@ -3,17 +3,17 @@ import type { Logger } from '../runtime/log.ts';
 import type { Classifier } from '../sql/classifier.ts';
 import { ScopeAnalyzer } from '../sql/scopes/analyzer.ts';
 
-/** Milliseconds that sessions wait for the catalog after a schema change. They then go on with what was known. */
+/** Milliseconds that sessions wait for the schema to be reloaded. After that they use the previous analyzer. */
 const LONGEST_LOAD = 2000;
-/** Milliseconds after which `doubt` has an effect. */
+/** The age, in milliseconds, that an analysis must have before `invalidateIfOld` discards it. */
 const TRUSTED = 10_000;
 
-/** For all sessions of a process that use one database. */
+/** The latest analysis of each database, shared by the sessions of this process. A database has one classifier. */
 const LATEST = new WeakMap<Classifier, Analysis>();
 
-/** The analyzer for one state of a database's schema, which it has to read first. */
+/** Loads one version of a database's schema in the background, and provides the `ScopeAnalyzer` for that version. */
 export class Analysis {
-  /** Undefined if nothing is known of the schema. */
+  /** Undefined if the schema has not been loaded, and there is no previous analyzer to fall back on. */
   analyzer: ScopeAnalyzer | undefined;
   readonly #readAt = performance.now();
   #edition: object | undefined;
@@ -27,7 +27,8 @@ export class Analysis {
   static of(classifier: Classifier, claims: Claims, database: string, log: Logger): Analysis {
     const latest = LATEST.get(classifier);
     const { edition, changingSince } = classifier;
-    // While a schema change commits, the edition does not tell whether the catalog shows it.
+    // While a schema change commits, the catalog can change although the edition stays the same. During that time an
+    // analysis is shared only if it is still loading.
     const isUsable = (one: Analysis): boolean =>
       one.#edition === edition && (changingSince === undefined || one.#waiting !== undefined);
     if (latest !== undefined && isUsable(latest)) return latest;
@@ -46,12 +47,15 @@ export class Analysis {
     return analysis;
   }
 
-  /** If it is not ready, it calls `wake` when it is. */
+  /** Whether the wait for the schema is over. If it is not, `wake` is called when it ends. */
   isReady(wake: () => void): boolean {
     return this.#waiting?.add(wake) === undefined;
   }
 
-  /** A role seems to lack a privilege. It may have been created or changed in another database meanwhile. */
+  /**
+   * Forces a reload, unless the analysis is recent. Called when a role seems to lack a privilege, because the role may
+   * have been created or altered from another database since the schema was loaded.
+   */
   doubt(): void {
     if (performance.now() - this.#readAt > TRUSTED) this.#edition = undefined;
   }

@@ -6,7 +6,10 @@ const joined = (scopes: readonly Scope[], added: readonly Scope[]): readonly Sco
 
 const rowOf = ({ table, equalities }: Scope): string => JSON.stringify([table, equalities]);
 
-/** A session's end of its transaction's claim to scopes of the write lease (docs/internals/lease.md). */
+/**
+ * The session's side of a claim: the scopes of the write lease that its transaction has or waits for. See
+ * docs/internals/lease.md.
+ */
 export class SessionClaim {
   /** The scopes in which FETCH or COMMIT may take locks. */
   deferred: readonly Scope[] = [];
@@ -14,11 +17,13 @@ export class SessionClaim {
   refusedIn: string | undefined;
   readonly #handle: ClaimHandle;
   readonly #wake: () => void;
-  /** What its statements may lock without asking. */
+  /** The granted scopes, in which statements may take locks without a new request. */
   #held: readonly Scope[] = [];
   #wanted: readonly Scope[] | undefined;
   #running: readonly Scope[] = [];
-  /** The result of the last lookup. The next statements often name the same rows. */
+  /**
+   * The other unique keys of rows, from the last lookup. Cached because the next statements often use the same rows.
+   */
   #otherKeys: ReadonlyMap<string, readonly Equality[]> | undefined;
   #requests = 0;
   #granted = 0;
@@ -34,7 +39,7 @@ export class SessionClaim {
     return this.#wanted !== undefined;
   }
 
-  /** True if none of its requests has been granted yet. */
+  /** True if no request of this claim has been granted yet. */
   get isNew(): boolean {
     return this.#granted === 0;
   }
@@ -43,7 +48,10 @@ export class SessionClaim {
     return this.#isRecalled;
   }
 
-  /** Returns true if a statement with these scopes may run now. Otherwise the session is woken to try again. */
+  /**
+   * Returns true if a statement with these scopes may run now. Otherwise requests the missing scopes, and wakes the
+   * session when the answer arrives.
+   */
   take(scopes: readonly Scope[]): boolean {
     while (!this.isWaiting && this.refusedIn === undefined) {
       const missing = missingScopes(this.#held, scopes);
@@ -69,19 +77,19 @@ export class SessionClaim {
     this.#isAsking = false;
   }
 
-  /** The scopes that it waits for, and whose other keys it does not know. */
+  /** The scopes of the pending request for whose rows the other unique keys have not been looked up. */
   get unexplored(): readonly Scope[] {
     return this.#wanted?.filter(({ otherKeys }) => otherKeys === undefined) ?? [];
   }
 
-  /** Replaces the waiting request by one with the other keys of these scopes. */
+  /** Sends the pending request again, with the other unique keys that were found for its rows. */
   refine(found: readonly (readonly [Scope, readonly Equality[]])[]): void {
     if (found.length === 0) return;
     this.#otherKeys = new Map(found.map(([scope, keys]) => [rowOf(scope), keys]));
     if (this.#wanted !== undefined) this.#ask(this.#wanted);
   }
 
-  /** The statements that it has let run are over. */
+  /** Records that the running statements have finished. A recalled claim reports this to the arbiter. */
   settle(): void {
     if (this.#running.length === 0) return;
     this.#running = [];
@@ -92,7 +100,7 @@ export class SessionClaim {
     this.#handle.step({ type: 'hurry' });
   }
 
-  /** The statement that has waited will not run. */
+  /** Withdraws the pending request, because the waiting statement will not run. */
   withdraw(): void {
     const { isWaiting } = this;
     this.#wanted = this.refusedIn = undefined;
@@ -100,7 +108,7 @@ export class SessionClaim {
   }
 
   end(): void {
-    // A later step would open the claim again.
+    // Prevent further reports and withdrawals, because any later `step` would reopen the claim.
     this.#isRecalled = false;
     this.#wanted = undefined;
     this.#handle.end();

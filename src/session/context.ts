@@ -26,7 +26,10 @@ import { SequenceFailures } from './features/sequence-state.ts';
 import { Activity } from './activity.ts';
 import { TransactionPhase } from './phase.ts';
 
-/** What happens in sessions, for metrics. */
+/**
+ * The session events that metrics count. 'confined' is a commit on the fast path, and 'victim' a rollback after a lost
+ * conflict. 'retried' is a read that is run again as a write, and 'repeated' a retry of a failed statement.
+ */
 export type SessionEvent =
   | 'read'
   | 'read_only'
@@ -54,8 +57,9 @@ export interface SessionHooks {
 }
 
 /**
- * A sequence of steps that the session takes while the client waits. It runs inside the data handlers: each `yield`
- * means "until something has happened", and the step looks for itself whether it was what it waits for.
+ * A generator for work of several steps, which the session runs while the client waits. It is resumed synchronously
+ * from the event handlers. `yield` suspends it until the next event of any kind, so it must wait in a loop over its
+ * condition.
  */
 export type Procedure<Result = void> = Generator<void, Result, void>;
 
@@ -69,19 +73,23 @@ export interface ContextParts {
   readonly locks: LockCarrier;
   readonly database: string;
   readonly hooks: SessionHooks;
-  /** How often a statement that is the whole of an implicit transaction is run again after a conflict. */
+  /** The maximum number of retries after a conflict, for a statement that is alone in an implicit transaction. */
   readonly statementRetries: number;
-  /** How many bytes of such a statement, and of its answer, are kept for that. */
+  /** The maximum bytes of a statement, and of its reply, that are buffered so that the statement can be retried. */
   readonly retryBytes: number;
-  /** Runs the session's steps when something happens outside both sockets. */
+  /** Resumes the session after an event that came from neither socket, such as a timer or a reply from the cluster. */
   readonly wake: () => void;
-  /** The session must end at once: others may be given the locks that it holds. */
+  /**
+   * Terminates the session with this error, for example because its advisory locks may be granted to other sessions.
+   */
   readonly onLost: (error: PgError) => void;
-  /** Rolls back the transaction in progress, which finds this error. */
+  /** Aborts the current transaction, and reports this error to the client. */
   readonly fail: (error: PgError) => void;
 }
 
-/** The client's side of a session, which its procedures share. The server's side is `backend`. */
+/**
+ * The state of a client's session, shared by all its procedures. The state of the server connection is in `backend`.
+ */
 export class Context implements ContextParts {
   readonly link: ServerLink;
   readonly stream: ClientStream;
@@ -129,7 +137,7 @@ export class Context implements ContextParts {
     return this.#transaction;
   }
 
-  /** Set while a CALL or DO runs that ends transactions itself. */
+  /** Set during a CALL or DO that commits or rolls back internally. Injected statements then run through the gate. */
   get gate(): Gate | undefined {
     return this.call.gate;
   }
@@ -138,7 +146,10 @@ export class Context implements ContextParts {
     return this.modes.expectsSerializable;
   }
 
-  /** Undefined until `advisory` is first used. The plain path reads only this. */
+  /**
+   * The session's advisory locks, or undefined until `advisory` is first used. Ordinary statements read only this
+   * getter, so most sessions never create the object.
+   */
   get advisoryIfUsed(): SessionLocks | undefined {
     return this.#advisory;
   }
@@ -158,7 +169,10 @@ export class Context implements ContextParts {
     return definesLocks || this.transaction.advisory.definesLocks || (hasViews && this.classifier.hidesAdvisoryLocks);
   }
 
-  /** True if the classifier may not know all unsafe names, so that even a read needs a transaction that can write. */
+  /**
+   * True if the classifier may not know all functions and views that write, so that an apparent read needs a read-write
+   * transaction.
+   */
   get doubtsReads(): boolean {
     return this.classifier.changingSince !== undefined || this.backend.temporary.hasViews;
   }
@@ -172,27 +186,29 @@ export class Context implements ContextParts {
     return this.link.toClient;
   }
 
-  /** Adds a statement of the session's own, in which parts of the client's may stand. */
+  /**
+   * Sends a statement of the proxy to the backend. It is encoded like the client's texts, because it may quote them.
+   */
   inject(style: Style, sql: string): InjectedSegment {
     return this.gate?.inject(sql) ?? this.link.add(new InjectedSegment(), statement(style, this.encode(sql)));
   }
 
-  /** The same for one of the few texts that never change. */
+  /** Like `inject`, for a constant text, whose encoded messages are cached. */
   injectFixed(style: Style, sql: string): InjectedSegment {
     return this.gate?.inject(sql) ?? this.link.add(new InjectedSegment(), fixedStatement(style, sql));
   }
 
-  /** The server has nothing to do. */
+  /** True if the server has answered everything that was sent. */
   get isSettled(): boolean {
     return this.gate?.isSettled ?? this.link.queue.length === 0;
   }
 
-  /** The procedure has ended: the session's own statements go straight to the server again. */
+  /** Called when a CALL or DO with a gate has returned. Sends the statements still queued at the gate to the server. */
   leaveGate(): void {
     for (const { segment, sql } of this.call.returned()) this.link.add(segment, statement('extended', sql));
   }
 
-  /** BEGIN for an implicit transaction of the client's. */
+  /** Opens the transaction block in which the proxy wraps a client's implicit transaction. */
   injectBegin(style: Style): InjectedSegment {
     this.forgetTransaction();
     return this.injectFixed(style, this.link.clientReadOnly ? 'BEGIN READ ONLY' : 'BEGIN READ WRITE');
@@ -215,6 +231,7 @@ export class Context implements ContextParts {
     });
   }
 
+  /** Releases the lease and the other resources of the finished transaction, and resets its state. */
   forgetTransaction(): void {
     const { gid } = this.transaction;
     this.transaction.lease.release();
@@ -224,13 +241,15 @@ export class Context implements ContextParts {
     this.reads.transactionEnded();
     this.#transaction = new Transaction();
     if (this.link.status !== 'T') this.modes.endChain();
-    // What comes next can lose a conflict of its own, also where it follows in the same batch, or AND CHAIN.
+    // Return to the normal phase at once, so that the next transaction can lose a conflict too. It may begin without an
+    // idle moment, in the same batch or through AND CHAIN.
     if (this.link.status !== 'E') this.phase.blockEnded();
   }
 
   /**
-   * To be called before a statement of a transaction is sent. `byText`: it looks as if it locked rows or tables.
-   * `sets`: it is a SET or RESET. Without its `words` it may reach anything.
+   * Records a statement of the transaction, and must be called before the statement is sent. `mayLock` is true if its
+   * text may lock rows or tables, and `isSet` if it is SET or RESET. Without `words`, it is assumed to have any side
+   * effect.
    */
   willRun(byText: boolean, sets = false, words?: Words): void {
     if (!sets) this.transaction.willRun(this.classifier.reach, words);
@@ -239,10 +258,14 @@ export class Context implements ContextParts {
   }
 
   /**
-   * Since when in the WAL the transaction in progress may have locked something; undefined: it has not, as far as is
-   * known. A function that locks may have been made while the transaction ran: then a statement may have found it that
-   * was sent before anybody knew. Since its beginning, as only that tells to whom a lock belongs that was taken after a
-   * write: the first record of a savepoint, and the former place of an updated row.
+   * The WAL position from which to scan for the transaction's locks, or undefined if it is not known to have taken any.
+   *
+   * The classifier is consulted again here, because a function that locks may have been created during the transaction.
+   * A statement may have called it before the classifier knew of it.
+   *
+   * The position is the start of the transaction, not that of the first locking statement. Earlier records are needed
+   * to attribute a lock that follows a write: the first record of a subtransaction, and the old location of an updated
+   * row.
    */
   get locksSince(): Lsn | undefined {
     const { hidesLocks, changingSince } = this.classifier;
@@ -250,33 +273,37 @@ export class Context implements ContextParts {
     return mayHaveLocked || hidesLocks || changingSince !== undefined ? this.transaction.runsSince : undefined;
   }
 
-  /** SAVEPOINT and its relatives come next. */
+  /** Called before SAVEPOINT, RELEASE or ROLLBACK TO SAVEPOINT is sent. */
   savepoint(): void {
     this.transaction.mark('savepoints');
     this.advisoryIfUsed?.rolledBackToSavepoint();
   }
 
   /**
-   * A statement that locks whole tables comes next: the transaction has its name, and with it its priority, from here
-   * on.
+   * Called before a statement that locks whole tables. Assigns the gid early, so that the transaction has its conflict
+   * priority from this point on.
    */
   takeConflictPriority(): void {
     this.transactionName();
     this.transaction.willLockTables();
   }
 
+  /** Returns the gid of the current transaction, and allocates it on first use. */
   transactionName(): Gid {
     const { gid, lease } = this.transaction;
     if (gid !== undefined) return gid;
     return this.transaction.assignGid(this.commits.allocate(this.database, this.retries.firstLost, lease.hasPriority));
   }
 
-  /** The transaction in progress has lost a conflict. The session's next transactions inherit its priority. */
+  /** Records that the current transaction has lost a conflict. The session's next transactions inherit its priority. */
   recordLoss(): void {
     this.retries.lost(this.retries.firstLost ?? this.transactionName());
   }
 
-  /** Precedes a transaction. Returns the place to wait for, if the session lost a conflict and uses no lease. */
+  /**
+   * Joins the node's retry queue before a transaction begins, if the session has lost a conflict and does not use the
+   * lease. Returns the slot to wait for, if any.
+   */
   joinRetryQueue(): Turn | undefined {
     if (this.retries.firstLost === undefined || this.usesLease) return undefined;
     return this.retries.joinQueue(this.commits, this.wake);
@@ -296,7 +323,8 @@ export class Context implements ContextParts {
   }
 
   /**
-   * The text of a query as a string, and back, without loss: positions count characters where the encoding is UTF-8.
+   * Converts query text to a string, from which `encode` restores the same bytes. UTF-8 is decoded, so that positions
+   * count characters. Any other encoding is read as Latin-1.
    */
   decode(bytes: Buffer, start: number, end: number): string {
     return bytes.toString(this.#charset, start, end);
@@ -306,7 +334,7 @@ export class Context implements ContextParts {
     return Buffer.from(text, this.#charset);
   }
 
-  /** The same with its encoding, for what has to be read elsewhere. */
+  /** Pairs a text's bytes with the current client_encoding, so that the text can be decoded outside this session. */
   clientText(text: string | Buffer): ClientText {
     return { bytes: typeof text === 'string' ? this.encode(text) : text, encoding: this.link.encoding };
   }
@@ -316,28 +344,32 @@ export class Context implements ContextParts {
   }
 }
 
-/** Until the server has answered. */
+/** Waits until the server has answered all these segments. */
 export function* answered(...segments: readonly { readonly done: boolean }[]): Procedure {
   while (segments.some((segment) => !segment.done)) yield;
 }
 
-/** The same where the client has to be told an outcome, even if the server is gone. */
+/**
+ * Like `answered`, but also returns if the server connection is lost. Use it when the client must still get an outcome.
+ */
 export function* answeredOrLost(context: Context, ...segments: readonly { readonly done: boolean }[]): Procedure {
   while (segments.some((segment) => !segment.done) && !context.backend.isLost) yield;
 }
 
-/** Until a cancel request of the session's own can't hit anything any more. */
+/** Waits until the proxy's own cancel requests are complete, so that they cannot cancel the next statement. */
 export function* uncancelled(context: Context): Procedure {
   while (context.backend.ownCancel?.done === false) yield;
   context.backend.ownCancel = undefined;
 }
 
-/** Until nothing that was sent is unanswered. */
+/** Waits until the server has answered everything that was sent. */
 export function* settled(context: Context): Procedure {
   while (!context.isSettled) yield;
 }
 
-/** Before a block begins: whether it is SERIALIZABLE and may write, as far as that can be foreseen. */
+/**
+ * Whether a BEGIN is expected to start a SERIALIZABLE transaction that may write, and so needs the lease on this node.
+ */
 export function needsHome(
   { isSerializable }: Pick<Context, 'isSerializable'>,
   begin: { readonly serializable: boolean | undefined },

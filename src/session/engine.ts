@@ -33,25 +33,27 @@ import type { Segment } from './backend/segments.ts';
 import { ServerLink } from './backend/server-link.ts';
 import { handleCancel, refusesAbort, waitFor } from './wait.ts';
 
-/** Bytes that may wait while the session is busy, before the client's socket is paused. */
+/** The bytes of input that may be buffered while the session is busy. Beyond that, the client's socket is paused. */
 const HIGH_WATER = 64 * 1024;
-/** The same of a client that has not been let in, of whatever message: PostgreSQL takes up to 64 kB in one. */
-export const AUTHENTICATION_BYTES = 2 * HIGH_WATER;
 /**
- * Milliseconds for which a transaction block that locks whole tables keeps its precedence while its client sends
- * nothing.
+ * The bytes of input that may be buffered before the client is authenticated, whatever the message. PostgreSQL accepts
+ * authentication messages of up to 64 kB.
  */
+export const AUTHENTICATION_BYTES = 2 * HIGH_WATER;
+/** Milliseconds for which a transaction block that locks whole tables keeps its conflict priority while it is idle. */
 const STANDS_IDLE = 1000;
-/** What stands in for the rest of a CopyData message. */
+/** Zero bytes that complete a partly forwarded CopyData message when the proxy aborts a COPY. */
 const PADDING = Buffer.alloc(64 * 1024);
 
 export interface EngineOptions {
   readonly database: string;
-  /** The client's default_transaction_read_only: the server's session has another one, so it can't tell. */
+  /**
+   * The client's initial default_transaction_read_only. The backend cannot supply it, because the proxy overrides it.
+   */
   readonly readOnly: boolean;
-  /** Its transactions are SERIALIZABLE by default, as far as is known. */
+  /** True if the session's default isolation level is known to be SERIALIZABLE. */
   readonly serializable?: boolean | undefined;
-  /** What the client has to show before it is let in. */
+  /** Checks the authentication exchange between the client and PostgreSQL. */
   readonly authentication: Authentication;
   readonly commits: Commits;
   readonly ddl: DdlAnnouncer;
@@ -61,19 +63,23 @@ export interface EngineOptions {
   readonly backend: Backend;
   /** Called during startup, when `backend.key` has been set. */
   readonly onKey: (key: CancelKey) => void;
-  /** Takes a step that no socket event caused, and then sends what there is to send. */
+  /** Runs a step that no socket event caused, and then writes the resulting output to both sockets. */
   readonly run: (step: () => void) => void;
   readonly retryBytes: number;
-  /** Bytes of the client's that may wait here. */
+  /** The maximum bytes of buffered client input. A session that exceeds it is terminated. */
   readonly maxInput?: number | undefined;
-  /** The session must end at once, or when what it commits is decided: others may be given the locks that it holds. */
+  /**
+   * Terminates the session with this error, for example because its advisory locks may be granted to other sessions. A
+   * commit in progress gets its outcome first.
+   */
   readonly onLost: (error: PgError) => void;
   readonly statementRetries: number;
 }
 
 /**
- * One session between its two connections, without any: bytes in, bytes out. The client's messages are either passed on
- * as they are, or handled by one procedure at a time while those behind them wait.
+ * The protocol logic of one session, without sockets: it takes bytes from client and server, and produces the bytes to
+ * send. A client's message is either forwarded unchanged or handled by a procedure. Only one procedure runs at a time,
+ * and later messages wait for it.
  */
 export class Engine implements ConflictVictim {
   readonly isClient = true;
@@ -84,14 +90,14 @@ export class Engine implements ConflictVictim {
   readonly #stream = new ClientStream();
   readonly #dispatcher: Dispatcher;
   #retry: PassSegment | undefined;
-  /** Of those who lost a conflict, it is this client's turn, and its message has not been taken yet. */
+  /** True if the retry queue has granted this session its slot, and the client's message has yet to be dispatched. */
   #hasTurn = false;
   #pumping = false;
-  /** When the server last answered a transaction that has precedence, in monotonic milliseconds. */
+  /** The time of the server's last reply in a transaction that has conflict priority, in monotonic milliseconds. */
   #answeredAt = 0;
   /**
-   * Got something else for the rest of a CopyData message: whatever the server finds wrong with that, the client must
-   * not hear of it.
+   * The segment of an aborted COPY whose last CopyData message was completed with padding. The server may report the
+   * padding as invalid data, and the client must not see that error.
    */
   #padded: Segment | undefined;
 
@@ -126,7 +132,7 @@ export class Engine implements ConflictVictim {
     return this.#link.toServer;
   }
 
-  /** The client should not be read from: what it has sent waits already. */
+  /** True if so much input is buffered that the client's socket should be paused. */
   get congested(): boolean {
     if (this.#context.activity.state === 'authenticating') return this.#stream.buffered > AUTHENTICATION_BYTES;
     return this.#stream.buffered > HIGH_WATER && (this.#hasTooMuch || this.#stream.peek() !== undefined);
@@ -136,7 +142,7 @@ export class Engine implements ConflictVictim {
     return this.#stream.buffered > (this.#options.maxInput ?? Infinity);
   }
 
-  /** Neither a transaction nor an answer is outstanding. */
+  /** True if no transaction is open and no reply is outstanding. */
   get idle(): boolean {
     return !this.#isBusy && this.#link.status === 'I';
   }
@@ -145,33 +151,33 @@ export class Engine implements ConflictVictim {
     return this.#context.activity.state !== 'dispatching' || this.#link.queue.length > 0;
   }
 
-  /** From PREPARE TRANSACTION on until the outcome is known. */
+  /** True from PREPARE TRANSACTION until the outcome is known. */
   get committing(): boolean {
     return this.#context.phase.isCommitting;
   }
 
-  /** The conflict that the transaction in progress has lost, until it is rolled back. */
+  /** The error of the conflict that the current transaction has lost. Undefined again after the rollback. */
   get conflict(): PgError | undefined {
     return this.#context.phase.aborted?.error;
   }
 
-  /** The client has said that it leaves. */
+  /** True if the client has sent Terminate, or has disconnected. */
   get terminated(): boolean {
     return this.#context.activity.hasClientLeft;
   }
 
-  /** The client has been told, in the server's words, why the connection is about to close. */
+  /** True if the client has received the server's FATAL error, and so knows why the connection closes. */
   get serverSaidGoodbye(): boolean {
     return this.#link.fatal && !this.#context.backend.isFatalWithheld;
   }
 
-  /** In the middle of a message to the client. */
+  /** True if only part of a message has been sent to the client, so that no other message can be inserted. */
   get midMessage(): boolean {
     return this.#link.midMessage;
   }
 
   fromClient(chunk: Buffer): void {
-    // After a pause, before anyone could say so.
+    // If this process was stalled, the session's advisory locks may have expired before any event has reported it.
     const advisory = this.#context.advisoryIfUsed;
     if (advisory?.isSure === false) return this.#options.onLost(LOCKS_LOST);
     advisory?.resume();
@@ -192,14 +198,15 @@ export class Engine implements ConflictVictim {
     else this.toClient.release();
   }
 
-  /** The client has closed its connection. */
   clientClosed(): void {
     this.#context.activity.clientLeft();
   }
 
-  /** Both connections are gone. What is being committed is the coordinator's already. */
+  /**
+   * Releases the session's resources after both connections have closed. The coordinator finishes a commit in progress.
+   */
   closed(): void {
-    // What is still unanswered never will be: nobody must wait for that.
+    // Outstanding replies will never arrive, so an abort must stop waiting for them.
     this.#context.phase.abortEnded();
     this.#context.activity.close();
     this.#context.retries.leaveQueue();
@@ -209,8 +216,8 @@ export class Engine implements ConflictVictim {
   }
 
   /**
-   * To be called when a cancel request of the client's is sent to the server; what it answers, when that has come
-   * there.
+   * Records that a client's cancel request is being sent to the server. Call the returned function when the server has
+   * received it.
    */
   cancelling(): () => void {
     const context = this.#context;
@@ -221,7 +228,10 @@ export class Engine implements ConflictVictim {
     };
   }
 
-  /** A cancel request has come; true when the server must not be told: it was for something else, or comes too late. */
+  /**
+   * Handles a client's cancel request. Returns true if it must not be forwarded to the server, because the statement
+   * waits inside the proxy or is already committing.
+   */
   cancel(): boolean {
     return handleCancel(this.#context);
   }
@@ -243,7 +253,7 @@ export class Engine implements ConflictVictim {
 
   abort(error: PgError): boolean {
     const { lease, hasRun } = this.#context.transaction;
-    // A transaction that waits before its first statement has no locks, so the request was meant for an earlier one.
+    // A transaction that waits before its first statement has no locks, so the abort was meant for an earlier one.
     const hasNoLocks = !hasRun && (lease.ticket?.state === 'waiting' || lease.claim?.isNew === true);
     return (!hasNoLocks || error.sqlstate === '40P01') && this.#abort(error);
   }
@@ -270,7 +280,8 @@ export class Engine implements ConflictVictim {
     const [segment] = this.#link.queue;
     this.#link.copying = false;
     if (segment instanceof ClientSegment) segment.copying = false;
-    // The client may take its time with a message that it has begun: it is ended without it.
+    // CopyFail cannot be sent in the middle of a CopyData message, and the client may be slow to send the rest.
+    // Complete the message with padding instead.
     for (let rest = this.#stream.rest; rest > 0; rest -= PADDING.length)
       this.#link.toServer.push(PADDING.subarray(0, Math.min(rest, PADDING.length)));
     if (this.#stream.rest > 0) this.#padded = segment;
@@ -292,9 +303,9 @@ export class Engine implements ConflictVictim {
     }
   }
 
-  /** One step forward; false when there is nothing to do before something happens. */
+  /** Takes one step. Returns false if nothing more can be done until the next event. */
   #step(): boolean {
-    // In the middle of a message the server can't be told anything else.
+    // A partly forwarded message must be completed before anything else is sent to the server.
     if (this.#stream.rest > 0) return this.#restOfCopyData();
     const { activity } = this.#context;
     if (activity.state !== 'dispatching') return activity.resume();
@@ -303,10 +314,10 @@ export class Engine implements ConflictVictim {
     return next !== 'wait';
   }
 
-  /** The session's own work comes before the client's next message. */
+  /** Chooses what to do next. The session's own pending work comes before the client's next message. */
   #next(): Dispatched {
     const context = this.#context;
-    // The session's cancel request could hit any statement that is sent now.
+    // A cancel request from the proxy is in flight, and could cancel any statement that is sent now.
     if (context.backend.ownCancel?.done === false) return 'wait';
     const own = this.#link.queue.length === 0 ? this.#ownBusiness() : undefined;
     if (own !== undefined) return own;
@@ -324,7 +335,7 @@ export class Engine implements ConflictVictim {
     else yield* this.#dispatcher.refuse(error);
   }
 
-  /** The client's next message begins a transaction, implicit or not. */
+  /** True if the client's next message begins a transaction, implicit or explicit. */
   get #beginsSomething(): boolean {
     const { queue, open, status } = this.#link;
     if (status !== 'I' || queue.length > 0 || open !== undefined) return false;
@@ -332,7 +343,7 @@ export class Engine implements ConflictVictim {
     return type !== undefined && isStatement(type);
   }
 
-  /** What comes of a CopyData message that was passed on in part, whatever has happened meanwhile. */
+  /** Forwards the next piece of a partly forwarded CopyData message, whatever state the session is in. */
   #restOfCopyData(): boolean {
     if (!this.#stream.next()) return false;
     this.toServer.range(this.#stream.bytes, this.#stream.start, this.#stream.end);
@@ -345,10 +356,10 @@ export class Engine implements ConflictVictim {
     return open === undefined ? loseConflict(this.#context) : new Batch(this.#context, open).run(false);
   }
 
-  /** What comes before the client's next message, when nothing is under way. */
+  /** Cleans up while no reply is outstanding. Returns a procedure if one must run before the client's next message. */
   #ownBusiness(): Procedure | undefined {
     const context = this.#context;
-    // Nothing is left of it.
+    // An idle session has no transaction left to roll back.
     if (this.idle) context.phase.abortEnded();
     if (this.#link.status === 'I') {
       context.phase.blockEnded();
@@ -369,7 +380,7 @@ export class Engine implements ConflictVictim {
     return !this.#link.netArmed && this.#link.status === 'I' ? rearm(context) : undefined;
   }
 
-  /** Until the first ReadyForQuery the client's password messages go through, and nothing else. */
+  /** Forwards the client's password messages, and nothing else, until the server's first ReadyForQuery. */
   *#authenticate(startup: PassSegment): Procedure {
     while (!startup.done) {
       while (this.#stream.peek() === Frontend.password && this.#stream.next()) {
@@ -399,15 +410,15 @@ export class Engine implements ConflictVictim {
   #onError(segment: Segment | undefined, sqlstate: string, message: Buffer): Buffer | 'drop' | undefined {
     const context = this.#context;
     if (this.#link.fatal) {
-      // The server's end says nothing of the transaction that it holds prepared: its client must hear the outcome
-      // first.
+      // A prepared transaction outlives its backend and may still commit. During a commit, withhold the FATAL error so
+      // that the client gets the real outcome first.
       context.backend.isFatalWithheld = context.phase.isCommitting;
       return context.phase.isCommitting ? 'drop' : undefined;
     }
     if (segment === undefined) return undefined;
     if (segment === context.gate) {
       noteDuplicate(context, sqlstate, message);
-      // The session may have a better reason to tell.
+      // The code that runs the CALL reports the error later, and may replace it with a more precise cause.
       return 'drop';
     }
     const cause = sqlstate === '25P02' && segment.ofClient ? takeOwnFailure(context) : undefined;
@@ -434,14 +445,17 @@ export class Engine implements ConflictVictim {
     return undefined;
   }
 
-  /** What was passed on as a read tried to write. */
+  /**
+   * Handles error 25006 from a statement that was forwarded as a read but tried to write. If possible, drops the error
+   * so that the statement is run again as a write.
+   */
   #wroteAfterAll(segment: PassSegment, message: Buffer): Buffer | 'drop' | undefined {
     if (this.#link.clientReadOnly) return undefined;
     this.#dispatcher.learn(segment);
     const repeatable = segment.retained !== undefined && !segment.rows && this.#link.queue.length === 1;
     if (repeatable) {
       segment.retry = true;
-      // Nothing may overtake it.
+      // Make later messages wait, so that none runs before the retry.
       this.#link.markControl(segment);
       return 'drop';
     }
@@ -455,13 +469,13 @@ function* leftDuplicates(context: Context): Procedure {
   yield* leaveDuplicates(context);
 }
 
-/** The server counted from the beginning of the part it was given. */
+/** Makes an error's position relative to the client's whole Query, of which the server saw only one part. */
 function shiftPosition(message: Buffer, characters: number): Buffer {
   if (readError(message).position === undefined) return message;
   return editError(message, (code, value) => (code === 'P' ? String(Number(value) + characters) : undefined));
 }
 
-/** For a client whose server went away without a word, as PostgreSQL's own words would be. */
+/** The error for a client whose backend closed the connection without sending a FATAL error itself. */
 export const SERVER_GONE = new PgError('57P01', 'the connection to the local PostgreSQL server was lost', {
   severity: 'FATAL',
 });

@@ -10,7 +10,10 @@ export class SessionModes {
   #expectsSerializable = false;
   #chained: Modes | undefined;
 
-  /** True if the last transaction that wrote was SERIALIZABLE, or the next one will be. It needs the whole lease. */
+  /**
+   * True if the next transaction is expected to be SERIALIZABLE, and so to need the lease on this node. Either the
+   * client has requested that level, or the last transaction that wrote had it.
+   */
   get expectsSerializable(): boolean {
     return this.#expectsSerializable;
   }
@@ -24,7 +27,7 @@ export class SessionModes {
     this.#expectsSerializable = true;
   }
 
-  /** The probe has reported the real isolation level of a transaction that wrote. */
+  /** Records the actual isolation level of a transaction that wrote, as reported by the probe. */
   writeProbed({ isSerializable }: { readonly isSerializable: boolean }): void {
     this.#expectsSerializable = isSerializable;
   }

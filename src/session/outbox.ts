@@ -1,14 +1,14 @@
-/** Parts of one output below this are joined: one small copy is cheaper than several writes. */
+/** Output of up to this many bytes is joined into one buffer, because a small copy is cheaper than several writes. */
 const JOIN_BELOW = 16 * 1024;
 
 export interface Writer {
-  /** False when it asks for a pause. */
+  /** Returns false if the caller should stop writing (backpressure). */
   write(bytes: Buffer, start: number, end: number): boolean;
 }
 
 /**
- * Bytes on their way to one socket, in order. What came in one chunk and goes out in one piece stays one range: nothing
- * is copied, and one event of input causes one write.
+ * The pending output for one socket. Adjacent ranges of the same buffer are merged, so that a chunk that is forwarded
+ * whole needs no copy and only one write.
  */
 export class Outbox {
   #parts: Buffer[] = [];
@@ -35,7 +35,7 @@ export class Outbox {
     return this.#bytes === undefined && this.#parts.length === 0;
   }
 
-  /** Everything so far, and begins anew. */
+  /** Returns the pending output, and empties the outbox. */
   take(): Buffer[] {
     this.#seal();
     const parts = this.#parts;
@@ -43,7 +43,7 @@ export class Outbox {
     return parts;
   }
 
-  /** Writes everything so far, and begins anew. False when the writer asks for a pause. */
+  /** Writes the pending output, and empties the outbox. Returns false if the writer signals backpressure. */
   writeTo(writer: Writer): boolean {
     const bytes = this.#bytes;
     if (this.#parts.length === 0) {

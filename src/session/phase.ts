@@ -17,18 +17,21 @@ interface Loss {
  * ```
  */
 type Phase =
-  /** PostgreSQL's transaction status is the whole truth. Only in this phase can a conflict abort the transaction. */
+  /** The proxy is neither committing nor aborting the transaction. Only in this phase can a conflict abort it. */
   | { readonly type: 'normal' }
   /** The transaction has lost a conflict, and holds its locks until the session has rolled it back. */
   | { readonly type: 'aborted'; readonly loss: Loss }
-  /** The session is rolling it back and beginning an empty block, because the client still expects to be in one. */
+  /**
+   * The session is rolling the transaction back and opening an empty block, because the client expects to be in one.
+   */
   | { readonly type: 'replacing'; readonly loss: Loss }
   /**
-   * The backend is in that empty block. The block fails only when the client runs a statement: on one server a Parse
-   * loses no conflict, and some drivers treat its failure as final.
+   * The backend is in the empty block that replaced the aborted transaction. The block is put into the failed state
+   * only when the client executes a statement. A Parse must still succeed, because it never loses a conflict on a
+   * single server, and some drivers treat its failure as permanent.
    */
   | { readonly type: 'doomed'; readonly loss: Loss; hasFailed: boolean }
-  /** Only the coordinator decides the outcome, and the session must not end before it is known. */
+  /** The commit has begun. Only the coordinator can decide the outcome, and the session must stay open until it has. */
   | { readonly type: 'committing'; pending: PendingCommit | undefined; unprepared: Gid | undefined };
 
 const NORMAL: Phase = { type: 'normal' };
@@ -44,17 +47,17 @@ export class TransactionPhase {
     return this.#phase.type === 'normal';
   }
 
-  /** A method, because the compiler would assume that a property keeps its value across `yield`. */
+  /** This is a method and not a getter, because TypeScript assumes that a property keeps its value across `yield`. */
   isAborted(): boolean {
     return this.#phase.type === 'aborted';
   }
 
-  /** The lost conflict, until its rollback. */
+  /** The conflict that the transaction has lost, if the transaction has yet to be rolled back. */
   get aborted(): Readonly<Loss> | undefined {
     return this.#phase.type === 'aborted' ? this.#phase.loss : undefined;
   }
 
-  /** The lost conflict, after its rollback. */
+  /** The conflict that the transaction has lost, if an empty block has already replaced the transaction. */
   get doomed(): Readonly<Loss> | undefined {
     return this.#phase.type === 'doomed' ? this.#phase.loss : undefined;
   }
@@ -84,7 +87,7 @@ export class TransactionPhase {
     return this.#phase.loss.error;
   }
 
-  /** Nothing is left to roll back. */
+  /** Returns from `aborted` to `normal`. Called when no transaction is left to roll back. */
   abortEnded(): void {
     if (this.isAborted()) this.#phase = NORMAL;
   }
@@ -101,7 +104,11 @@ export class TransactionPhase {
     if (this.#phase.type === 'doomed') this.#phase.hasFailed = true;
   }
 
-  /** Returns the conflict's error, if the client must get it in place of this error of a doomed block. */
+  /**
+   * Returns the conflict's error, if the client must get it in place of the server's error `sqlstate`. In the empty
+   * block that replaced the transaction, the server knows only that the block has failed (25P02) or lacks a savepoint
+   * (3B001).
+   */
   reportDoomed(sqlstate: string): PgError | undefined {
     if (this.#phase.type !== 'doomed') return undefined;
     const { loss } = this.#phase;
@@ -116,7 +123,9 @@ export class TransactionPhase {
     if (this.#phase.type === 'doomed') this.#phase = NORMAL;
   }
 
-  /** Only procedures call this, so the exception ends the session and not the process. */
+  /**
+   * Throws unless the phase is `normal`. Only procedures call this, so the exception ends the session, not the process.
+   */
   beginCommit(): void {
     if (!this.isNormal) throw new Error(`cannot commit a transaction in phase "${this.#phase.type}"`);
     this.#phase = { type: 'committing', pending: undefined, unprepared: undefined };
@@ -130,7 +139,7 @@ export class TransactionPhase {
     if (this.#phase.type === 'committing') this.#phase.pending = pending;
   }
 
-  /** The coordinator rolls the transaction back only if its replay waits for a table lock. */
+  /** Asks the coordinator to abort the commit with this error. It does so only if the replay waits for a table lock. */
   interruptCommit(error: PgError): void {
     if (this.#phase.type === 'committing') this.#phase.pending?.interrupt(error);
   }

@@ -12,16 +12,13 @@ import type { Reader } from './frontend/input-rounds.ts';
 export interface SessionOptions extends Omit<EngineOptions, 'run'> {
   readonly backend: Backend<BackendSocket>;
   readonly onClose: () => void;
-  /** Some input is about to be dealt with. */
+  /** Called before the session handles an event. */
   readonly onWork?: (() => void) | undefined;
-  /** Some input was dealt with. */
+  /** Called after the session has handled an event. */
   readonly onWorked: () => void;
 }
 
-/**
- * One client's connection and one to the local server, with the engine between them: sockets, backpressure and their
- * ends.
- */
+/** Connects an `Engine` to the sockets of client and backend. Handles backpressure and disconnects. */
 export class Session implements Reader {
   readonly engine: Engine;
   readonly #client: Socket;
@@ -30,15 +27,15 @@ export class Session implements Reader {
   readonly #options: SessionOptions;
   #clientGone = false;
   #closed = false;
-  /** True while the client has not taken all that was written. */
+  /** True while the write buffer of the client's socket is full (backpressure). */
   #clientFull = false;
   #isClientPaused = true;
-  /** Nobody is read from now. */
+  /** True between `hold` and `release`, while neither socket is read. */
   #isHeld = false;
   #draining: PgError | undefined;
   #lost: PgError | undefined;
 
-  /** Both sockets are connected, and the client's is paused. */
+  /** Both sockets must be connected, and the client's socket must be paused. */
   constructor(client: Socket, options: SessionOptions) {
     this.#client = client;
     this.#backend = options.backend;
@@ -47,7 +44,9 @@ export class Session implements Reader {
     this.engine = new Engine({ ...options, run: (step) => this.#guard(step) });
   }
 
-  /** `startup` goes to the server first; `rest` is what the client sent behind its own. */
+  /**
+   * Sends `startup` to the server and begins to read. `rest` is the input that followed the client's StartupMessage.
+   */
   start(startup: Buffer, rest: Buffer): void {
     this.#listenToClient();
     this.#backend.socket.start(startup, {
@@ -65,23 +64,28 @@ export class Session implements Reader {
     this.#endIfDrained();
   }
 
-  /** Ends it now with an error; first the client is told what became of a transaction that is being committed. */
+  /** Ends the session with an error. If a commit is in progress, the client gets its outcome first. */
   lose(error: PgError): void {
     this.#lost ??= error;
     this.#endIfLost();
   }
 
-  /** Ends the session if its client reads nothing: its statement blocks another node and cannot be canceled. */
+  /**
+   * Ends the session if it has lost a conflict while its client is not reading. The backend is then blocked on output
+   * and ignores cancel requests, so its locks would keep blocking the other node's transaction.
+   */
   #loseIfStalled(): void {
     const { conflict } = this.engine;
     if (this.#clientFull && conflict !== undefined) this.lose(conflict);
   }
 
-  /** Ends it now; a transaction that is not being prepared is rolled back by PostgreSQL. */
+  /**
+   * Closes both connections at once. PostgreSQL rolls back an open transaction, unless it is already being prepared.
+   */
   destroy(): void {
     if (this.#closed) return;
     this.#closed = true;
-    // A transaction that is being prepared must be reported to its coordinator as lost.
+    // If PREPARE TRANSACTION is in progress, the coordinator must learn that the connection is lost.
     this.engine.serverClosed();
     this.#client.destroy();
     this.#backend.socket.destroy();
@@ -108,7 +112,7 @@ export class Session implements Reader {
       this.#clientFull = false;
       this.#regulateServer();
     });
-    // After an error 'close' follows: one place deals with the end of each side.
+    // A 'close' event follows every error, and its handler ends the session.
     client.on('error', () => undefined);
     client.on('end', () => this.#onClientGone());
     client.on('close', () => this.#onClientGone());
@@ -171,7 +175,8 @@ export class Session implements Reader {
   }
 
   #regulateServer(): void {
-    // All later commits of the node wait for a transaction that the session holds, whether or not its client reads.
+    // Keep reading from the server while an unprepared transaction commits, even if the client is not reading. All
+    // later commits on this node wait for that transaction.
     const isRead = this.#clientGone || !this.#clientFull || this.engine.held !== undefined;
     if (!this.#isHeld && isRead) this.#backend.socket.resume();
   }
@@ -190,7 +195,7 @@ export class Session implements Reader {
     this.#guard(() => this.engine.serverClosed());
   }
 
-  /** One side is gone: the other follows, unless the outcome of a transaction is still to come. */
+  /** If one connection has closed, closes the other too, unless the outcome of a commit is still pending. */
   #endWhenPossible(): void {
     if (this.#closed || this.engine.committing) return;
     if (this.#clientGone) {

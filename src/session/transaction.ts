@@ -34,7 +34,7 @@ interface ClientPrepared {
   readonly allocatedSequences: readonly number[];
 }
 
-/** The session's own statements that directly precede the probe. */
+/** The injected statements that directly precede the probe. */
 interface BeforeProbe {
   /** Fires the deferred triggers that may take advisory locks. */
   readonly earlyTriggers: InjectedSegment | undefined;
@@ -42,7 +42,7 @@ interface BeforeProbe {
   readonly onCommit: InjectedSegment | undefined;
 }
 
-/** What the transaction in progress has done. Replaced whole at its end, so nothing carries over to the next one. */
+/** The state of the current transaction. The object is replaced when the transaction ends, so nothing carries over. */
 export class Transaction {
   readonly lease = new TransactionLease();
   readonly schema = new SchemaChanges();
@@ -57,7 +57,7 @@ export class Transaction {
   #clientPrepared: ClientPrepared | undefined;
   #beforeProbe: BeforeProbe | undefined;
 
-  /** Undefined until the transaction needs one. */
+  /** Undefined until the transaction first needs a gid. */
   get gid(): Gid | undefined {
     return this.#gid;
   }
@@ -100,7 +100,7 @@ export class Transaction {
     (this.#marks ??= new Set()).add(mark);
   }
 
-  /** Returns the gid, which never changes once it is assigned. */
+  /** Assigns the gid, unless the transaction already has one. Returns the gid in effect. */
   assignGid(gid: Gid): Gid {
     return (this.#gid ??= gid);
   }
@@ -109,7 +109,7 @@ export class Transaction {
     this.#runsSince ??= position;
   }
 
-  /** A statement other than SET is about to be sent. */
+  /** Records that a statement other than SET is about to be sent. */
   willRun(sideEffects: HashedReach | undefined, words: Words | undefined): void {
     this.#hasRun = true;
     this.confinement.add(sideEffects, words);

@@ -1,4 +1,4 @@
-/** What can end a wait early. wait.ts applies these rules. */
+/** The rules for the events that can end a wait early. wait.ts applies them. */
 interface WaitRules {
   /**
    * The effect of a cancel request.
@@ -16,11 +16,11 @@ interface WaitRules {
    */
   readonly timeout: 'fails' | 'delegated' | 'ignored';
   /**
-   * The effect of a conflict that the transaction loses meanwhile.
+   * The effect of a conflict that the transaction loses during the wait.
    * - `fails`: the wait ends with the conflict's error.
    * - `ends`: the wait ends without an error, and a later step finds the transaction aborted.
-   * - `ignored`: the same, but the wait runs to its end.
-   * - `refused`: the session cannot be aborted.
+   * - `ignored`: the wait continues, and a later step finds the transaction aborted.
+   * - `refused`: the transaction cannot be aborted during this wait.
    */
   readonly conflict: 'fails' | 'ends' | 'ignored' | 'refused';
 }
@@ -29,7 +29,7 @@ const UNINTERRUPTED = { cancel: 'ignored', timeout: 'ignored', conflict: 'ignore
 
 /** Every reason for which a statement waits inside the proxy. Search for a name to find where it waits. */
 export const WAIT_REASONS = {
-  // Before the statement runs.
+  // Waits before the statement runs.
 
   /** The session has lost a conflict, and earlier losers retry first. Limited by `conflicts.retry_patience`. */
   'retry queue': { cancel: 'fails', timeout: 'ignored', conflict: 'ignored' },
@@ -49,15 +49,21 @@ export const WAIT_REASONS = {
   'sequence handover': { cancel: 'fails', timeout: 'ignored', conflict: 'ends' },
   /** The cluster has yet to grant an advisory lock that the statement names. */
   'advisory lock': { cancel: 'delegated', timeout: 'delegated', conflict: 'fails' },
-  /** The statement may take advisory locks that it does not name, so this server first takes those of other nodes. */
+  /**
+   * The statement may take advisory locks that its text does not show. The locks that other nodes hold are first taken
+   * on this server too, so that the statement waits for them.
+   */
   'advisory stand-ins': { cancel: 'ignored', timeout: 'ignored', conflict: 'ends' },
 
-  // In place of the statement.
+  // Waits in place of running the statement.
 
-  /** Every node runs a statement such as CREATE INDEX CONCURRENTLY. The session has at most a brief snapshot. */
+  /**
+   * Every node runs a job, such as CREATE INDEX CONCURRENTLY. The waiting session holds a snapshot only briefly, if at
+   * all.
+   */
   'cluster job': { cancel: 'delegated', timeout: 'delegated', conflict: 'refused' },
 
-  // After the statement, and at COMMIT.
+  // Waits after the statement, and at COMMIT.
 
   /** The cluster has yet to confirm an advisory lock that PostgreSQL has granted. */
   'advisory confirmation': { cancel: 'ignored', timeout: 'ignored', conflict: 'ends' },
@@ -77,7 +83,7 @@ export const WAIT_REASONS = {
 
 export type WaitReason = keyof typeof WAIT_REASONS;
 
-/** The reasons that have these rules. */
+/** The wait reasons whose rules match `Rules`. */
 export type ReasonWith<Rules extends Partial<WaitRules>> = {
   [Reason in WaitReason]: (typeof WAIT_REASONS)[Reason] extends Rules ? Reason : never;
 }[WaitReason];

@@ -1,6 +1,6 @@
-// The one way for a statement to wait inside the proxy. PostgreSQL knows nothing of such a wait, so this file does for
-// it what the server would: it handles cancel requests, lock_timeout and statement_timeout. wait-reasons.ts lists the
-// waits and their rules. A procedure that only waits for a message from the server or the client needs none of this.
+// Every wait of a statement inside the proxy goes through this file. PostgreSQL does not know of such a wait, so cancel
+// requests, lock_timeout and statement_timeout are handled here. wait-reasons.ts lists the waits and their rules. A
+// procedure that only waits for a message from the server or the client needs none of this.
 
 import { LEASE_TIMES } from '../commit/core/lease-times.ts';
 import type { Timeout } from '../ports/commits.ts';
@@ -12,49 +12,64 @@ import { answeredOrLost, CANCELLED } from './context.ts';
 import type { Context, Procedure } from './context.ts';
 import { WAIT_REASONS, type ReasonWith, type WaitReason } from './wait-reasons.ts';
 
-/** A timer keeps a closed session in memory, so longer delays are divided. */
+/**
+ * The longest delay of one timer, in milliseconds. Longer waits use several, because a timer keeps a closed session in
+ * memory.
+ */
 const LONGEST_TIMER = 10_000;
 
 interface Wait extends WaitCallbacks {
-  /** Checked after every event. An event from the cluster must call `Context.wake`. */
+  /**
+   * The condition that ends the wait, checked after every event. An event from the cluster must call `Context.wake`.
+   */
   readonly isOver: () => boolean;
   /** An earlier value of `Activity.cancelRequests`, if requests from before the wait also count. */
   readonly cancelsSince?: number;
-  /** The session's own statements, sent at the beginning of the wait. */
+  /** A procedure that injects statements at the beginning of the wait. */
   readonly meanwhile?: Procedure | undefined;
   readonly keepActive?: ActiveBackend;
   readonly timed?: TimedWait;
 }
 
-/** A wait that the timeouts end, like a wait for a lock in PostgreSQL. It also ends if an earlier statement fails. */
+/**
+ * The options of a wait that is subject to lock_timeout and statement_timeout, like a lock wait in PostgreSQL. Such a
+ * wait also ends if an earlier statement fails.
+ */
 interface TimedWait {
   readonly style: Style;
   /** False if the backend must run nothing but SHOW, because SET TRANSACTION may follow. */
   readonly mayQuery: boolean;
-  /** Makes the request urgent. */
+  /** Marks the lease request as urgent. Called if the session's timeout is short. */
   readonly hurry: () => void;
-  /** Ends the batch in progress, so that the session can send its own statements. */
+  /** Ends the open segment of a batch and waits for its replies, so that the proxy can inject statements. */
   readonly cut?: (() => Procedure<boolean>) | undefined;
-  /** Runs once, when the wait is not brief and earlier statements have ended. An error ends the wait. */
+  /**
+   * Runs once, after `LEASE_TIMES.briefWait` and when earlier statements have ended. If it returns an error, the wait
+   * ends.
+   */
   readonly onIdle?: () => Procedure<PgError | undefined>;
 }
 
+/** The options of `keepActive`, which runs statements in the backend during a wait. */
 interface ActiveBackend {
   readonly style: Style;
-  /** What pg_stat_activity shows meanwhile. It must not be able to end a comment. */
+  /** The text that pg_stat_activity shows during the wait. It is put into an SQL comment unescaped. */
   readonly comment: string;
-  /** For so long the backend only gets a short statement now and then, against the idle timeouts. */
+  /** Milliseconds before pg_sleep() is used. Until then, an occasional SHOW keeps the idle timeouts from expiring. */
   readonly idlesFor?: number;
-  /** True if the transaction must not get its snapshot from this wait. */
+  /** True if the statements that keep the backend active must not take the transaction's snapshot. */
   readonly sparesSnapshot: boolean;
 }
 
-/** The compiler checks that each wait supplies what the rules of its reason need. */
+/** The options for a given reason. With this type, the compiler checks that a wait supplies what its rules need. */
 type WaitOf<Reason> = Wait &
   (Reason extends ReasonWith<{ cancel: 'delegated' }> ? Required<Pick<Wait, 'cancel'>> : { cancel?: never }) &
   (Reason extends ReasonWith<{ timeout: 'fails' }> ? Required<Pick<Wait, 'timed'>> : { timed?: never });
 
-/** Returns the error that has ended the wait, if any. The caller must then fail the statement with it. */
+/**
+ * Waits until `wait.isOver()`, under the rules of `reason`. Returns the error that has ended the wait early, if any.
+ * The caller must then fail the statement with that error.
+ */
 export function waitFor<Reason extends WaitReason>(
   context: Context,
   reason: Reason,
@@ -79,11 +94,11 @@ export function* waitFor(context: Context, reason: WaitReason, wait: Wait): Proc
 
   if (isAborted() && conflict === 'fails') return phase.reportAbort();
   if (isCancelled()) return CANCELLED;
-  // An abort cancels the session's own statements, whose error would hide the conflict.
+  // An abort also cancels injected statements. Ignore their error, which would hide the conflict.
   return isAborted() ? undefined : failure;
 }
 
-/** Waits for a promise that never rejects, for a reason that nothing ends early. */
+/** Waits for the value of a promise, which must never reject. Only reasons whose waits cannot end early are allowed. */
 export function* waitForResult<T>(
   context: Context,
   reason: ReasonWith<{ cancel: 'ignored' | 'coordinator'; timeout: 'ignored'; conflict: 'ignored' | 'refused' }>,
@@ -101,7 +116,7 @@ interface Watched<T> {
   readonly value: () => T;
 }
 
-/** Wakes the session when the promise resolves. It must never reject. */
+/** Makes a promise pollable, and wakes the session when it resolves. The promise must never reject. */
 export function watch<T>(context: Context, promise: Promise<T>): Watched<T> {
   let result: { readonly value: T } | undefined;
   void promise.then((value) => {
@@ -123,7 +138,7 @@ export function watch<T>(context: Context, promise: Promise<T>): Watched<T> {
 export function handleCancel(context: Context): boolean {
   const { activity, phase } = context;
   activity.cancelRequested();
-  // This also covers the statements between the waits of a commit, such as PREPARE TRANSACTION.
+  // Test the phase, not the wait, so that statements such as PREPARE TRANSACTION are not cancelled either.
   if (phase.isCommitting) {
     phase.interruptCommit(CANCELLED);
     return true;
@@ -161,10 +176,13 @@ const TIMEOUTS = [
 
 const MILLISECONDS: Readonly<Partial<Record<string, number>>> = { s: 1e3, min: 6e4, h: 36e5, d: 864e5 };
 
-/** True if the backend is in a transaction block that can run the session's own statements. */
+/** True if the backend is in a transaction block that has not failed, and is not inside a procedure that commits. */
 export const isInUsableBlock = ({ link, gate }: Context): boolean => link.status === 'T' && gate === undefined;
 
-/** Waits in stages, each of which costs more than the previous one and is reached by fewer waits. */
+/**
+ * Waits until `isOver`, or until lock_timeout or statement_timeout expires. Most waits are brief, so the costly steps
+ * come in stages: first `onIdle`, then reading the timeouts, and last keeping the backend active.
+ */
 function* untilTimeout(context: Context, wait: TimedWait, isOver: () => boolean): Procedure<PgError | undefined> {
   const { style } = wait;
   const began = performance.now();
@@ -219,7 +237,7 @@ function* within(context: Context, milliseconds: number, isOver: () => boolean):
 /** True for a timeout, a cancel request and a deadlock. */
 export const endsWait = ({ sqlstate }: PgError): boolean => ['55P03', '57014', '40P01'].includes(sqlstate);
 
-/** Returns the timeout that would end a wait for a lock first, if any. SHOW takes no snapshot. */
+/** Returns the shorter of lock_timeout and statement_timeout, if either is set. Uses SHOW, which takes no snapshot. */
 export function* readTimeout(context: Context, style: Style): Procedure<Timeout | undefined> {
   const shown = TIMEOUTS.map(([name]) => context.injectFixed(style, `SHOW ${name}`));
   yield* answeredOrLost(context, ...shown);
@@ -227,7 +245,7 @@ export function* readTimeout(context: Context, style: Style): Procedure<Timeout 
   return timeouts.filter(({ after }) => after > 0).sort((a, b) => a.after - b.after)[0];
 }
 
-/** Returns Infinity if lock_timeout is disabled. */
+/** Returns lock_timeout in milliseconds, or Infinity if it is disabled. */
 export function* readLockTimeout(context: Context, style: Style): Procedure<number> {
   const shown = context.injectFixed(style, 'SHOW lock_timeout');
   yield* answeredOrLost(context, shown);
@@ -276,7 +294,7 @@ function* keepActive(
       yield* within(context, LEASE_TIMES.backendSleep, isOver);
       yield* ask(ISOLATION);
     } else if (sent.at(0)?.done === true) sent.shift();
-    // With the next statement already sent, the backend is never idle.
+    // Keep a second pg_sleep() queued, so that the backend is not idle between two of them.
     else if (sent.length < 2) sent.push(send(SLEEP));
     else yield;
   }
