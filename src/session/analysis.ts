@@ -35,7 +35,7 @@ export class Analysis {
     const analysis = new Analysis(edition, latest?.analyzer);
     LATEST.set(classifier, analysis);
     const timer = setTimeout(() => {
-      log.info({ database }, 'the keys of tables are still being read, so writes use those that were known before');
+      log.info({ database }, 'could not reload the schema in time; lease scopes use the previous schema');
       analysis.#endWait();
     }, LONGEST_LOAD).unref();
     void claims.schema(database).then((schema) => {
