@@ -1,4 +1,6 @@
-/** A range of a table's rows by primary key, or of schema objects by name; see catalog/sql/row-digests.ts. */
+/**
+ * A range of a table's rows by primary key, or of schema objects by name; see catalog/sql/monitoring/row-digests.sql.
+ */
 export interface Range {
   /** The key of the database. */
   readonly database: string;

@@ -17,10 +17,10 @@ export async function checkDetach(run: Run, job: JobStatement, client: JobClient
 }
 
 /**
- * Detaches the partition under a job guard (catalog/sql/job-guard.ts), which refuses to run user code. The job cannot
- * be undone, and other nodes may have completed it. So if the guard finds user code that `checkDetach` did not, this
- * node omits CONCURRENTLY and runs the statement safely through `run_as`. It does the same if a table is missing, to
- * get PostgreSQL's own error.
+ * Detaches the partition under a job guard (catalog/sql/jobs/job-guard.sql), which refuses to run user code. The job
+ * cannot be undone, and other nodes may have completed it. So if the guard finds user code that `checkDetach` did not,
+ * this node omits CONCURRENTLY and runs the statement safely through `run_as`. It does the same if a table is missing,
+ * to get PostgreSQL's own error.
  */
 export async function detach(
   session: WorkSession,

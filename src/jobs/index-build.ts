@@ -7,7 +7,8 @@ import type { JobCommand } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
 /**
- * Runs CREATE INDEX CONCURRENTLY without giving a user's function the proxy's privileges (catalog/sql/job-guard.ts).
+ * Runs CREATE INDEX CONCURRENTLY without giving a user's function the proxy's privileges
+ * (catalog/sql/jobs/job-guard.sql).
  *
  * PostgreSQL builds the index in a security-restricted operation. Only parse analysis runs outside that operation, and
  * it calls a user's function only to read a string constant whose type contains a domain. A statement with string

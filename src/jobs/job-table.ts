@@ -90,7 +90,7 @@ export class JobTable {
 const orNull = (failure: JobFailure | undefined): string =>
   failure === undefined ? 'NULL' : literal(JSON.stringify(failure));
 
-/** Builds the statements that change a job on all nodes through `CoordinatedWriter`; see catalog/sql/jobs.ts. */
+/** Builds the statements that change a job on all nodes through `CoordinatedWriter`; see catalog/sql/jobs/jobs.sql. */
 export const changes = {
   order: (id: string, queue: string, origin: number, command: JobCommand): string =>
     `SELECT multimaster.order_job(${literal(id)}, ${literal(queue)}, ${origin}, ${literal(JSON.stringify(command))})`,

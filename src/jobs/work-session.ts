@@ -118,7 +118,7 @@ export class WorkSession implements ConflictVictim {
     }
   }
 
-  /** Runs a statement with `guard` set, so that an event trigger checks it (catalog/sql/job-guard.ts). */
+  /** Runs a statement with `guard` set, so that an event trigger checks it (catalog/sql/jobs/job-guard.sql). */
   async guarded(guard: Guard, statement: () => Promise<unknown>): Promise<void> {
     try {
       await this.run(SET_GUARD_SQL, [JSON.stringify({ ...guard, role: this.role })]);

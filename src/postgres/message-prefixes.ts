@@ -1,6 +1,6 @@
 // The prefixes of the logical decoding messages that the proxy and its installed functions write into the WAL. They are
-// a stored format. Only a superuser can emit a message with such a prefix (catalog/sql/messages.ts). In WAL that was
-// written under an older proxy, however, the message can come from any role.
+// a stored format. Only a superuser can emit a message with such a prefix (catalog/sql/base/messages.sql). In WAL that
+// was written under an older proxy, however, the message can come from any role.
 
 /** The common beginning of all the proxy's prefixes. */
 export const RESERVED_PREFIX = 'pgmm:';
@@ -18,17 +18,20 @@ export const FLUSH_PREFIX = 'pgmm:flush';
 export const DDL_PREFIX = 'pgmm:ddl';
 /** The message marks the end of a schema statement's changes. It has no content, so it needs no signature. */
 export const END_PREFIX = 'pgmm:end';
-/** The message lists the names that PostgreSQL chose for a schema statement's objects; see catalog/sql/names.ts. */
+/**
+ * The message lists the names that PostgreSQL chose for a schema statement's objects; see
+ * catalog/sql/ddl/chosen-names.sql.
+ */
 export const NAMES_PREFIX = 'pgmm:names';
 /**
  * The message carries a digest of each object whose definition the transaction has changed; see
- * catalog/sql/schema-digest.ts.
+ * catalog/sql/ddl/schema-digest.sql.
  */
 export const DIGEST_PREFIX = 'pgmm:digest';
-/** The message names the relation whose rows follow in a transfer table; see catalog/sql/rows.ts. */
+/** The message names the relation whose rows follow in a transfer table; see catalog/sql/ddl/rows.sql. */
 export const ROWS_PREFIX = 'pgmm:rows';
 
-/** The message describes the session that wrote the preceding rows; see catalog/sql/session-state.ts. */
+/** The message describes the session that wrote the preceding rows; see catalog/sql/replay/session-state.sql. */
 export const SESSION_PREFIX = 'pgmm:session';
 /** The message carries checksums of the generated columns in the rows written since the previous such message. */
 export const GENERATED_PREFIX = 'pgmm:generated';

@@ -3,7 +3,7 @@ import type { Mailbox } from '../ports/schema.ts';
 
 /**
  * Allocates mailboxes. A mailbox is a file on the server through which a session sends instructions to a running
- * procedure that commits; see catalog/sql/gate.ts.
+ * procedure that commits; see catalog/sql/transactions/gate.sql.
  */
 export class Mailboxes {
   readonly #connect: (database: string) => Promise<ControlClient>;

@@ -163,7 +163,7 @@ export class NodeStatusSource implements StatusSource {
     };
   }
 
-  /** Returns the data for the cluster views in PostgreSQL; see catalog/sql/cluster-views.ts. */
+  /** Returns the data for the cluster views in PostgreSQL; see catalog/sql/monitoring/cluster-views.sql. */
   overview(): object {
     const { config, raft, conflicts, events, commits } = this.#parts;
     const { leader } = raft.status;

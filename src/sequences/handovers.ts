@@ -38,7 +38,7 @@ const FRONTS = `SELECT f.sequence, f.node, b.used FROM multimaster.find_fronts($
   ON b.sequence = pg_catalog.to_regclass(f.sequence) AND b.node = multimaster.own_node()`;
 
 /**
- * Hands sequence blocks between nodes, so that values stay in time order (catalog/sql/sequence-order.ts). The _front_
+ * Hands sequence blocks between nodes, so that values stay in time order (catalog/sql/sequences/order.sql). The _front_
  * of a sequence is the node with the highest used block. This class asks the front for the rest of that block, in
  * exchange for an unused _reserve_ block, and answers such requests.
  */

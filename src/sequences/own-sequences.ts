@@ -7,7 +7,7 @@ import { readNoted } from '../runtime/noted.ts';
 
 /**
  * Preserves this node's sequence positions across a reclone. Positions are not replicated, and each node takes values
- * from its own blocks (catalog/sql/sequence-blocks.ts), so the donor's data does not show how far this node had got.
+ * from its own blocks (catalog/sql/sequences/blocks.sql), so the donor's data does not show how far this node had got.
  * The positions are saved before the old data is replaced, and applied to the copy before the node uses it.
  */
 export class OwnSequences {

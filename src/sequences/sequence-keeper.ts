@@ -23,12 +23,12 @@ export interface SequenceKeeperOptions extends ClaimWriterOptions {
 }
 
 /**
- * Allocates new blocks for this node's sequences (catalog/sql/sequence-blocks.ts) before their values run out, in
+ * Allocates new blocks for this node's sequences (catalog/sql/sequences/blocks.sql) before their values run out, in
  * transactions that commit on all nodes.
  *
  * Older versions made sequences count in _steps_: a larger increment interleaves the nodes' values
- * (catalog/sql/sequences.ts). Once all nodes are upgraded, this class converts such sequences. Each node records how
- * far its steps go, and one node restarts the sequence beyond that, with its declared increment.
+ * (catalog/sql/sequences/steps.sql). Once all nodes are upgraded, this class converts such sequences. Each node records
+ * how far its steps go, and one node restarts the sequence beyond that, with its declared increment.
  */
 export class SequenceKeeper implements Sequences {
   readonly writer: ClaimWriter;

@@ -39,7 +39,7 @@ const REFUSED = unsupported(
 /**
  * Classifies INSERT, UPDATE, DELETE or MERGE. Logical decoding omits catalog changes, so a direct write such as a
  * migration's `DELETE FROM pg_enum` is replayed like a schema statement. Catalog writes that are not recognized here
- * are refused at COMMIT (catalog/sql/catalog-writes.ts).
+ * are refused at COMMIT (catalog/sql/commit/catalog-writes.sql).
  */
 export function classifyWrite(node: WriteStmt): StatementKind {
   const { schemaname = 'pg_catalog', relname = '' } = node.relation ?? {};

@@ -56,7 +56,7 @@ const LABEL = unsupported(
 
 /**
  * Classifies a statement that can name many types of object. A statement about a large object is not replayed: the
- * other nodes receive those changes at the end of the transaction (catalog/sql/large-objects.ts).
+ * other nodes receive those changes at the end of the transaction (catalog/sql/large-objects/capture.sql).
  */
 const byObject = (type: ObjectType | undefined): StatementKind => (type === 'OBJECT_LARGEOBJECT' ? WRITE : DDL);
 
@@ -163,12 +163,13 @@ export const DDL_RULES = {
   CreateUserMappingStmt: DDL,
   AlterUserMappingStmt: DDL,
   DropUserMappingStmt: DDL,
-  /** The other nodes receive the imported tables, not the statement; see catalog/sql/imported-tables.ts. */
+  /** The other nodes receive the imported tables, not the statement; see catalog/sql/ddl/imported-tables.sql. */
   ImportForeignSchemaStmt: UNANNOUNCED,
 } satisfies Partial<StatementRules<StatementKind>>;
 
 /**
- * Classifies REFRESH MATERIALIZED VIEW. With CONCURRENTLY it becomes a call of a function in catalog/sql/refresh.ts.
+ * Classifies REFRESH MATERIALIZED VIEW. With CONCURRENTLY it becomes a call of a function in
+ * catalog/sql/ddl/refresh.sql.
  */
 function refresh(node: RefreshMatViewStmt): StatementKind {
   if (!node.concurrent || node.skipData) return DDL;
@@ -185,8 +186,8 @@ const MOVED: Readonly<Partial<Record<ObjectType, string>>> = {
 };
 
 /**
- * Rewrites ALTER … ALL IN TABLESPACE as a call of a function in catalog/sql/move-all.ts. With NOWAIT, that function
- * still waits up to 1 ms for each lock.
+ * Rewrites ALTER … ALL IN TABLESPACE as a call of a function in catalog/sql/ddl/move-all.sql. With NOWAIT, that
+ * function still waits up to 1 ms for each lock.
  */
 function moveAll(node: AlterTableMoveAllStmt): StatementKind {
   const command = (node.objtype && MOVED[node.objtype]) ?? 'ALTER TABLE';

@@ -10,7 +10,8 @@ const REFERENCE = /^(?:(?:"[^"]*"|\w+)\s*\.\s*)*(?:"subenabled"|subenabled)/i;
 
 /**
  * Rewrites a query of pg_subscription alone, such as psql's \dRs, so that `subenabled` shows the state in the cluster.
- * In the catalog every subscription is disabled (catalog/sql/subscriptions.ts). Returns undefined for other statements.
+ * In the catalog every subscription is disabled (catalog/sql/streams/subscriptions.sql). Returns undefined for other
+ * statements.
  */
 export function withEnabledSubscriptions(
   { name, node }: RawStatement,

@@ -4,7 +4,7 @@ import { DDL, unsupported } from './kinds.ts';
 import type { StatementKind } from './kinds.ts';
 
 const TAG = 'ALTER EVENT TRIGGER';
-/** Matches the names of the proxy's own event triggers (catalog/sql/triggers.ts). */
+/** Matches the names of the proxy's own event triggers (catalog/sql/triggers/event-triggers.ts). */
 const OWN_NAME = /^_?multimaster_\d\d_/;
 const OF_PROXY: StatementKind = {
   ...unsupported(`cannot execute ${TAG} on an object of pgmm`, 'Do not change its event triggers.'),

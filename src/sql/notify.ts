@@ -28,7 +28,7 @@ const callOf = ({ conditionname = '', payload = '' }: NotifyStmt): string =>
 
 /**
  * Rewrites NOTIFY as pg_notify(). Only that function reaches the other nodes and allows the transaction to be prepared
- * (catalog/sql/notifications.ts).
+ * (catalog/sql/notifications/notify.sql).
  */
 export const notify = (node: NotifyStmt): StatementKind => ({
   type: 'write',

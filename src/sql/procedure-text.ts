@@ -9,7 +9,7 @@ import { bodyIn } from './tree.ts';
 
 /**
  * The parameters for rewriting a procedure so that each of its commits stops at a gate, where it waits for the proxy
- * (catalog/sql/gate.ts).
+ * (catalog/sql/transactions/gate.sql).
  */
 export interface Gating {
   readonly mailbox: number;

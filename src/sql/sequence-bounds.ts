@@ -10,7 +10,7 @@ const OF_IDENTITY: readonly AlterTableType[] = ['AT_SetIdentity', 'AT_AlterColum
 
 /**
  * Returns the calls that prepare a node's sequences for a statement that may change their bounds
- * (catalog/sql/sequence-bounds.ts). The calls must run with the client's role and search_path.
+ * (catalog/sql/sequences/bounds.sql). The calls must run with the client's role and search_path.
  */
 export function readyForBounds(statement: string): string[] {
   // A cheap test avoids parsing most statements.

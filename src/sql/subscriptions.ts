@@ -61,7 +61,7 @@ export function dropSubscription(node: DropSubscriptionStmt): StatementKind {
 
 /**
  * Returns the job for a subscription statement. In a transaction block the statement runs directly: PostgreSQL refuses
- * it if it needs the publisher, and catalog/sql/subscriptions.ts refuses it if it would start a worker.
+ * it if it needs the publisher, and catalog/sql/streams/subscriptions.sql refuses it if it would start a worker.
  */
 const job = (command: string, subscription: SubscriptionStatement, prelude?: string): StatementKind =>
   asJob({

@@ -7,7 +7,7 @@ import { nameEnd, Source } from './source.ts';
 import { stringsOf, unwrapAll } from './tree.ts';
 
 /**
- * Rewrites CREATE or DROP of one routine in pg_temp as a call into catalog/sql/temporary-functions.ts, so that the
+ * Rewrites CREATE or DROP of one routine in pg_temp as a call into catalog/sql/temporary/functions.sql, so that the
  * transaction can be prepared. Returns undefined for other statements.
  */
 export function temporaryFunction(statement: string): StatementKind | undefined {

@@ -26,7 +26,7 @@ const AT_COMMIT: Readonly<Partial<Record<OnCommitAction, string>>> = {
 const COUNTED = 'SELECT';
 
 /**
- * Rewrites the creation of a temporary table, view or sequence as a call into catalog/sql/temporary-tables.ts, so that
+ * Rewrites the creation of a temporary table, view or sequence as a call into catalog/sql/temporary/tables.sql, so that
  * the transaction can be prepared. Returns undefined for other statements.
  */
 export function temporaryRelation(statement: string): StatementKind | undefined {

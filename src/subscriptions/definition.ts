@@ -1,7 +1,7 @@
 import { PgError } from '../runtime/errors.ts';
 import { plainLiteral } from '../runtime/sql-text.ts';
 
-/** The result of multimaster.subscription_definition() (catalog/sql/subscriptions.ts). */
+/** The result of multimaster.subscription_definition() (catalog/sql/streams/subscriptions.sql). */
 export interface Definition {
   readonly name: string;
   readonly conninfo: string;

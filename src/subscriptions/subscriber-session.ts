@@ -31,7 +31,7 @@ const SETTINGS = { ...APPLY_SETTINGS, client_connection_check_interval: '100ms' 
 
 /**
  * Sends the checksums of generated columns to the other nodes, if the transaction has written to a table whose
- * generated columns are compared (catalog/sql/generated-columns.ts).
+ * generated columns are compared (catalog/sql/replay/generated-columns.sql).
  */
 const TELL_CHECKSUMS = `SELECT multimaster.tell_checksums() WHERE current_setting('multimaster.checksums', true) <> ''`;
 

@@ -57,8 +57,8 @@ type Rows<Column extends string> = Record<Column, string>[];
  *
  * If planning could call a user's function, the query runs as the table's owner. The second connection checks this,
  * because an index may be newer than the snapshot. A ROW SHARE lock prevents the creation of such an index until the
- * query is planned (catalog/sql/user-code.ts). A materialized view cannot be locked, so it is read as its owner
- * whenever the server allows that.
+ * query is planned (catalog/sql/security/user-code.sql). A materialized view cannot be locked, so it is read as its
+ * owner whenever the server allows that.
  */
 export async function queryRows<Column extends string>(
   snapshot: Snapshot,
