@@ -11,8 +11,8 @@ const address = JSON.parse(process.argv[2]) as NetConnectOpts;
 /** Without backpressure: pgbench waits for each answer. */
 function join(client: Socket, server: Socket): void {
   const [near, far] = [new DirectSocket(client), new DirectSocket(server)];
-  near.lend((bytes) => far.write(bytes, 0, bytes.length));
-  far.lend((bytes) => near.write(bytes, 0, bytes.length));
+  near.readBorrowed((bytes) => far.write(bytes, 0, bytes.length));
+  far.readBorrowed((bytes) => near.write(bytes, 0, bytes.length));
   client.resume();
   server.resume();
 }

@@ -2,7 +2,7 @@ import { monitorEventLoopDelay } from 'node:perf_hooks';
 import type pg from 'pg';
 import { createCatalog } from '../src/catalog/install.ts';
 import { ServerConnection } from '../src/postgres/connection.ts';
-import { LockSurvey, type LockQuestion } from '../src/replication/row-locks/lock-survey.ts';
+import { LockSurvey, type SurveyTarget } from '../src/replication/row-locks/lock-survey.ts';
 import { parseLsn, type Lsn } from '../src/runtime/ids.ts';
 import { startPostgres } from '../test/support/postgres.ts';
 import { PLAIN_SETTINGS } from './targets.ts';
@@ -45,7 +45,7 @@ export async function locks(postgresBin: string | undefined): Promise<void> {
     );
     for (const [name, sql] of WORKS) {
       const question = await prepare(client, sql);
-      console.log(`| ${name} | ${await measure(() => survey.look(question))} |`);
+      console.log(`| ${name} | ${await measure(() => survey.findLocks(question))} |`);
       await client.query("ROLLBACK PREPARED 'measured'");
     }
     connection.end();
@@ -54,7 +54,7 @@ export async function locks(postgresBin: string | undefined): Promise<void> {
   }
 }
 
-async function prepare(client: pg.Client, sql: string): Promise<LockQuestion> {
+async function prepare(client: pg.Client, sql: string): Promise<SurveyTarget> {
   const position = async (): Promise<Lsn> =>
     parseLsn((await client.query<{ at: string }>('SELECT pg_current_wal_flush_lsn() AS at')).rows[0].at);
   const from = await position();

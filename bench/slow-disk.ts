@@ -26,7 +26,11 @@ const quoted = (word: string): string => `'${word.replaceAll("'", String.raw`'\'
 
 /** Makes every flush take so much longer, by a library that is loaded before libc. Needs Linux and a C compiler. */
 export async function slowDisk(milliseconds: number, postgresBin: string | undefined): Promise<SlowDisk> {
-  const { postgres, initdb } = await findBinaries({ bin: postgresBin ?? testedBin, user: runUser(), say: console.log });
+  const { postgres, initdb } = await findBinaries({
+    bin: postgresBin ?? testedBin,
+    user: runUser(),
+    print: console.log,
+  });
   const dir = makeTempDir('slow-disk');
   const library = join(dir, 'slow-disk.so');
   try {

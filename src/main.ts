@@ -9,7 +9,7 @@ try {
   );
 } catch (error) {
   // An expected failure is explained by its message. Print the stack trace only for errors that indicate a bug.
-  const isMistake = !(error instanceof Error) || error instanceof TypeError || error instanceof RangeError;
-  console.error(isMistake ? error : `pgmm: ${error.message}`);
+  const isBug = !(error instanceof Error) || error instanceof TypeError || error instanceof RangeError;
+  console.error(isBug ? error : `pgmm: ${error.message}`);
   process.exitCode = 1;
 }

@@ -5,13 +5,13 @@ import type { ClusterStatus, StatusAnswer } from './status.ts';
 import { headcount } from './votes.ts';
 
 /** The maximum number of in-doubt transactions that `/status?brief` lists. */
-const MOST = 20;
+const MAX_BRIEF_IN_DOUBT = 20;
 
 /**
  * Builds the response to `/status`. With `brief`, the lists that grow with the work in progress are shortened or
  * omitted, because a node that is catching up can have many thousands of transactions to commit.
  */
-export function answerStatus(
+export function buildStatusResponse(
   status: ClusterStatus,
   more: { readonly events: readonly ClusterEvent[]; readonly totals: Totals },
   brief: boolean,
@@ -20,5 +20,9 @@ export function answerStatus(
   const counts = { undecided: undecided.length, decided: status.inDoubt.length - undecided.length };
   const answer = { ...status, advice: advise(status), headcount: headcount(status), inDoubtCounts: counts, ...more };
   if (!brief) return answer;
-  return { ...answer, advisoryLocks: [], inDoubt: undecided.sort((a, b) => b.ageMs - a.ageMs).slice(0, MOST) };
+  return {
+    ...answer,
+    advisoryLocks: [],
+    inDoubt: undecided.sort((a, b) => b.ageMs - a.ageMs).slice(0, MAX_BRIEF_IN_DOUBT),
+  };
 }

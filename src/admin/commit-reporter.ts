@@ -1,4 +1,4 @@
-import type { CommitCourse } from '../cluster/clients/commit-course.ts';
+import type { CommitTimeline } from '../cluster/clients/commit-course.ts';
 import type { CoordinatorOutcome } from '../commit/core/coordinator.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { Config } from '../config/schema.ts';
@@ -20,7 +20,7 @@ export interface CommitReporterOptions {
  * The minimum time between two log lines of the same kind, in milliseconds. A busy node can lose hundreds of conflicts
  * per second.
  */
-const QUIET = 1000;
+const MIN_LOG_INTERVAL = 1000;
 
 const TITLES = { committed: 'slow commit', aborted: 'commit aborted', unknown: 'outcome of commit unknown' } as const;
 
@@ -60,11 +60,11 @@ export class CommitReporter {
     await this.#traces?.stop();
   }
 
-  ended(course: CommitCourse, outcome: CoordinatorOutcome, at = performance.now()): void {
+  ended(course: CommitTimeline, outcome: CoordinatorOutcome, at = performance.now()): void {
     const { config, leader, nameOf, winnerOf } = this.#options;
     const error = outcome.type === 'committed' ? undefined : outcome.error;
     const isNotable = error !== undefined || at - course.begun >= config.log.slowCommit;
-    const skipped = isNotable ? this.#takeLine(error?.sqlstate.slice(0, 2) ?? 'slow', at) : undefined;
+    const skipped = isNotable ? this.#rateLimit(error?.sqlstate.slice(0, 2) ?? 'slow', at) : undefined;
     const isSampled = this.#traces !== undefined && this.#count++ % config.telemetry.sampleEvery === 0;
     if (skipped === undefined && !isSampled) return;
     const report: CommitReport = {
@@ -82,9 +82,9 @@ export class CommitReporter {
    * Applies the rate limit. Returns undefined if this commit must not be logged. Otherwise returns how many commits of
    * the same kind were skipped since the last log line.
    */
-  #takeLine(kind: string, at: number): number | undefined {
+  #rateLimit(kind: string, at: number): number | undefined {
     const last = this.#kinds.get(kind);
-    if (last !== undefined && at - last.loggedAt < QUIET && !this.#options.log.isLevelEnabled('debug')) {
+    if (last !== undefined && at - last.loggedAt < MIN_LOG_INTERVAL && !this.#options.log.isLevelEnabled('debug')) {
       last.skipped += 1;
       return undefined;
     }

@@ -1,4 +1,4 @@
-import type { CommitCourse } from '../cluster/clients/commit-course.ts';
+import type { CommitTimeline } from '../cluster/clients/commit-course.ts';
 import type { CoordinatorOutcome } from '../commit/core/coordinator.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Phase } from './metrics.ts';
@@ -14,7 +14,7 @@ export interface CommitStep {
 
 /** The facts about a commit that are logged and traced. Error messages are omitted, because they can quote row data. */
 export interface CommitReport {
-  readonly course: CommitCourse;
+  readonly course: CommitTimeline;
   readonly database: string;
   readonly outcome: CoordinatorOutcome['type'];
   readonly sqlstate: string | undefined;
@@ -30,7 +30,7 @@ export interface CommitEnd {
 }
 
 /** Returns the phases that a commit reached, in order. If the commit failed, it failed in the last returned phase. */
-export function stepsOf(course: CommitCourse, { at, self, leader, winner }: CommitEnd): CommitStep[] {
+export function stepsOf(course: CommitTimeline, { at, self, leader, winner }: CommitEnd): CommitStep[] {
   const { members, votes, refusedBy, proposed, decided } = course;
   const silent = members.filter((id) => id !== self && !votes.some(({ node }) => node === id));
   const lastVote = votes.findLast((vote) => vote.at <= (proposed ?? at));

@@ -10,13 +10,13 @@ export interface TableConflicts {
 }
 
 /** The maximum number of tracked tables. Beyond it, the table with the least recent conflict is evicted. */
-const KEPT = 200;
+const MAX_TABLES = 200;
 
 /** Counts, for each table, the conflicts that this node's clients have lost to other nodes since the proxy started. */
 export class ConflictLog {
   readonly #nameOf: (database: string) => string;
   readonly #now: () => number;
-  readonly #tables = lruCache<TableConflicts>(KEPT);
+  readonly #tables = lruCache<TableConflicts>(MAX_TABLES);
 
   /** The methods identify a database by its key. `nameOf` maps that key to the current name, which `list` shows. */
   constructor(nameOf: (database: string) => string, now: () => number = Date.now) {

@@ -17,7 +17,7 @@ export type MembershipChange =
   | { readonly type: 'admit'; readonly node: number; readonly time: number }
   | { readonly type: 'exclude'; readonly node: number; readonly time: number; readonly reason: string };
 
-const KEPT = 50;
+const MAX_EVENTS = 50;
 
 /**
  * Keeps the most recent cluster events in memory. After a restart, the list begins with the membership changes that are
@@ -71,7 +71,7 @@ export class EventLog {
     // Insert in time order. The decision log is read again at startup, so its entries can be older than events that are
     // already in the list.
     const older = this.#events.findIndex(({ at }) => at <= event.at);
-    this.#events = this.#events.toSpliced(older === -1 ? this.#events.length : older, 0, event).slice(0, KEPT);
+    this.#events = this.#events.toSpliced(older === -1 ? this.#events.length : older, 0, event).slice(0, MAX_EVENTS);
   }
 }
 

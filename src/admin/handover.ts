@@ -31,18 +31,18 @@ export const joinToken = (secret: string, now: number = Date.now()): string =>
   tokenUntil(secret, String(Math.floor(now / 1000) + TOKEN_LIFETIME));
 
 /** Returns the query string with which a new node proves that it has a join token, without sending the token. */
-export const askForHandover = (token: string): string =>
+export const handoverQuery = (token: string): string =>
   new URLSearchParams({ expiry: token.split('.')[0], proof: mac(token, 'proof').toString('hex') }).toString();
 
 /**
  * Verifies a query string from `handoverQuery` and returns the join token behind it. Returns undefined if the proof is
  * wrong or the token has expired.
  */
-export function provenToken(secret: string, query: string, now: number = Date.now()): string | undefined {
-  const asked = new URLSearchParams(query);
-  const expiry = asked.get('expiry') ?? '';
+export function verifyHandoverQuery(secret: string, query: string, now: number = Date.now()): string | undefined {
+  const parameters = new URLSearchParams(query);
+  const expiry = parameters.get('expiry') ?? '';
   const token = tokenUntil(secret, expiry);
-  const [given, expected] = [Buffer.from(asked.get('proof') ?? '', 'hex'), mac(token, 'proof')];
+  const [given, expected] = [Buffer.from(parameters.get('proof') ?? '', 'hex'), mac(token, 'proof')];
   const isRight = given.length === expected.length && timingSafeEqual(given, expected);
   return isRight && Number(expiry) * 1000 > now ? token : undefined;
 }

@@ -3,7 +3,7 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import type { TlsFiles } from '../runtime/tls-files.ts';
-import { answerStatus } from './answer.ts';
+import { buildStatusResponse } from './answer.ts';
 import type { EventLog } from './events.ts';
 import { NEEDS_OPERATOR, NeedsOperator, type Invitations } from './invitation.ts';
 import type { Metrics } from './metrics.ts';
@@ -56,16 +56,16 @@ export class AdminServer {
   readonly #options: AdminOptions;
   readonly #history = new History();
   #sampler: NodeJS.Timeout | undefined;
-  readonly #endSilent: (() => void) | undefined;
+  readonly #closeSilentSockets: (() => void) | undefined;
 
   constructor(options: AdminOptions) {
     this.#options = options;
-    this.#server = createServer((request, response) => void this.#answer(request, response));
+    this.#server = createServer((request, response) => void this.#handleRequest(request, response));
     // Legitimate requests to this port are small and quick, so the limits are tight.
     this.#server.requestTimeout = 10_000;
     this.#server.maxHeadersCount = 100;
     this.#server.maxConnections = 100;
-    this.#endSilent = options.tls && offerTls(this.#server, options.tls);
+    this.#closeSilentSockets = options.tls && offerTls(this.#server, options.tls);
   }
 
   async start(): Promise<void> {
@@ -91,23 +91,23 @@ export class AdminServer {
 
   async stop(): Promise<void> {
     clearInterval(this.#sampler);
-    this.#endSilent?.();
+    this.#closeSilentSockets?.();
     this.#server.closeAllConnections();
     await new Promise<void>((resolve) => this.#server.close(() => resolve()));
   }
 
-  async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async #handleRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
     try {
       const [path, ...query] = (request.url ?? '/').split('?');
       if (request.method === 'POST' && path === '/nodes') {
-        await this.#introduce(query.join('?'), response);
+        await this.#addNode(query.join('?'), response);
         return;
       }
       if (request.method !== 'GET' && request.method !== 'HEAD') {
         send(response, 405, 'text/plain', 'only GET and HEAD\n', { allow: 'GET, HEAD' });
         return;
       }
-      if (!ALWAYS_OPEN.includes(path) && !isLocal(request) && this.#refuses(request, response)) return;
+      if (!ALWAYS_OPEN.includes(path) && !isLocal(request) && this.#refuseUnauthorized(request, response)) return;
       await this.#route(path, query.join('?'), response);
     } catch (error) {
       if (!response.headersSent)
@@ -117,7 +117,7 @@ export class AdminServer {
   }
 
   /** Sends a refusal if a request from another machine lacks the required TLS or token. Returns whether it refused. */
-  #refuses(request: IncomingMessage, response: ServerResponse): boolean {
+  #refuseUnauthorized(request: IncomingMessage, response: ServerResponse): boolean {
     // Check TLS first. After a 401 over plain HTTP, a browser would send the token unencrypted.
     if (this.#options.tls !== undefined && !(request.socket instanceof TLSSocket)) {
       send(response, 403, 'text/plain', 'admin.tls is set: use https:// with the same port\n');
@@ -125,8 +125,8 @@ export class AdminServer {
     }
     const token = this.#options.token?.();
     if (token === undefined || hasToken(request, token)) return false;
-    const cure = 'admin.access is "token": send the output of "pgmm token" as password or bearer token\n';
-    send(response, 401, 'text/plain', cure, { 'www-authenticate': 'Basic realm="pgmm"' });
+    const hint = 'admin.access is "token": send the output of "pgmm token" as password or bearer token\n';
+    send(response, 401, 'text/plain', hint, { 'www-authenticate': 'Basic realm="pgmm"' });
     return true;
   }
 
@@ -137,13 +137,13 @@ export class AdminServer {
         send(response, 200, 'text/html; charset=utf-8', STATUS_PAGE, { 'content-security-policy': PAGE_POLICY });
         return;
       case '/status': {
-        const asked = new URLSearchParams(query);
-        const history = asked.has('history') ? this.#history.list(performance.now()) : undefined;
-        sendJson(response, 200, { ...(await this.#status(asked.has('brief'))), history });
+        const parameters = new URLSearchParams(query);
+        const history = parameters.has('history') ? this.#history.list(performance.now()) : undefined;
+        sendJson(response, 200, { ...(await this.#status(parameters.has('brief'))), history });
         return;
       }
       case '/metrics':
-        send(response, 200, metrics.registry.contentType, await metrics.page());
+        send(response, 200, metrics.registry.contentType, await metrics.render());
         return;
       case '/healthz':
         send(response, 200, 'text/plain', 'ok\n');
@@ -180,9 +180,9 @@ export class AdminServer {
     }
   }
 
-  async #introduce(query: string, response: ServerResponse): Promise<void> {
+  async #addNode(query: string, response: ServerResponse): Promise<void> {
     try {
-      if ((await this.#options.invitations?.introduce(query)) === true) send(response, 200, 'text/plain', 'added\n');
+      if ((await this.#options.invitations?.addNode(query)) === true) send(response, 200, 'text/plain', 'added\n');
       else send(response, 403, 'text/plain', 'this request requires the newest invitation\n');
     } catch (error) {
       send(
@@ -196,7 +196,7 @@ export class AdminServer {
 
   async #status(brief: boolean): Promise<StatusAnswer> {
     const { metrics, source, events } = this.#options;
-    return answerStatus(source.status(), { events: events.list, totals: await metrics.totals() }, brief);
+    return buildStatusResponse(source.status(), { events: events.list, totals: await metrics.totals() }, brief);
   }
 
   #answerLag(given: readonly string[], response: ServerResponse): void {

@@ -1,6 +1,6 @@
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Config, NodeConfig } from '../config/schema.ts';
-import { provenToken, seal, type Handover, type SealedHandover } from './handover.ts';
+import { verifyHandoverQuery, seal, type Handover, type SealedHandover } from './handover.ts';
 
 /**
  * The description of the cluster that a new node receives: the settings that all nodes share, and the nodes' addresses.
@@ -43,11 +43,11 @@ function isSame(a: string, b: string): boolean {
 }
 
 /** Returns the query string for `/invitation`, which proves knowledge of the cluster's secret without sending it. */
-export const askToJoin = (secret: string, nonce: string): string =>
+export const invitationQuery = (secret: string, nonce: string): string =>
   new URLSearchParams({ nonce, proof: proofOf(secret, 'new node', nonce) }).toString();
 
 /** Returns the query string for `POST /nodes`, with which a new node asks a member to add `entry` to `nodes`. */
-export function introduction(secret: string, challenge: string, entry: object): string {
+export function addNodeQuery(secret: string, challenge: string, entry: object): string {
   const text = JSON.stringify(entry);
   return new URLSearchParams({ entry: text, proof: proofOf(secret, 'introduction', challenge, text) }).toString();
 }
@@ -84,9 +84,9 @@ export class Invitations {
    */
   invite(query: string): SignedInvitation | undefined {
     const { node, cluster, nodes, databases, advisoryLocks, sequences, peerTls, admin, referee, guard } = this.#config;
-    const asked = new URLSearchParams(query);
-    const nonce = asked.get('nonce') ?? '';
-    if (nonce.length < 16 || !isSame(asked.get('proof') ?? '', proofOf(cluster.secret, 'new node', nonce)))
+    const parameters = new URLSearchParams(query);
+    const nonce = parameters.get('nonce') ?? '';
+    if (nonce.length < 16 || !isSame(parameters.get('proof') ?? '', proofOf(cluster.secret, 'new node', nonce)))
       return undefined;
     const content: Invitation = {
       node,
@@ -114,7 +114,7 @@ export class Invitations {
    */
   async handOver(query: string): Promise<SealedHandover | undefined> {
     const { secret } = this.#config.cluster;
-    const token = provenToken(secret, query);
+    const token = verifyHandoverQuery(secret, query);
     if (token === undefined) return undefined;
     return seal(token, { secret, settings: [], hostLines: [], ...(await this.#readSetup?.()) });
   }
@@ -123,12 +123,12 @@ export class Invitations {
    * Adds the node that the query describes. Returns false if automatic joining is off, or the query does not sign the
    * current challenge. Rejects with the reason if the node cannot be added.
    */
-  async introduce(query: string): Promise<boolean> {
+  async addNode(query: string): Promise<boolean> {
     const { cluster, admin } = this.#config;
-    const asked = new URLSearchParams(query);
-    const entry = asked.get('entry') ?? '';
+    const parameters = new URLSearchParams(query);
+    const entry = parameters.get('entry') ?? '';
     const proof = proofOf(cluster.secret, 'introduction', this.#challenge, entry);
-    if (admin.join !== 'automatic' || !isSame(asked.get('proof') ?? '', proof)) return false;
+    if (admin.join !== 'automatic' || !isSame(parameters.get('proof') ?? '', proof)) return false;
     this.#challenge = newChallenge();
     await this.#add(JSON.parse(entry) as { readonly id: number });
     return true;

@@ -108,7 +108,7 @@ export class Metrics {
   /** 1 while the referee can vote. The series exists only if a referee is configured. */
   readonly refereeUp: Gauge<'server'>;
   readonly refereeSeconds: Histogram;
-  readonly waitingForTurn: Gauge;
+  readonly waitingToRetry: Gauge;
   readonly leaseHeld: Gauge;
   readonly leaseWaiting: Gauge;
   readonly leaseWaits: Histogram;
@@ -202,7 +202,7 @@ export class Metrics {
     this.retentionWal = gauge('retention_wal_bytes', 'The value of retention.wal.');
     this.refereeUp = gauge('referee_up', '1 if the referee can vote, as seen by this node.', ['server']);
     this.refereeSeconds = histogram('referee_seconds', 'Response time of the referee.', LATENCY);
-    this.waitingForTurn = gauge('waiting_for_turn', 'Clients that lost a conflict and are waiting to retry.');
+    this.waitingToRetry = gauge('waiting_for_turn', 'Clients that lost a conflict and are waiting to retry.');
     this.leaseHeld = gauge('lease_held', '1 if this node holds the write lease.');
     this.leaseWaiting = gauge('lease_waiting', 'Transactions that are waiting for the write lease.');
     this.leaseWaits = histogram('lease_wait_seconds', 'Time that transactions waited for the write lease.', LATENCY);
@@ -258,7 +258,7 @@ export class Metrics {
   }
 
   /** Returns all metrics in Prometheus' text format. */
-  page(): Promise<string> {
+  render(): Promise<string> {
     this.refresh?.();
     return this.registry.metrics();
   }
@@ -326,7 +326,7 @@ export class Metrics {
   }
 
   /** Records event-loop lag: the number of milliseconds by which a timer fired late. */
-  observeLag(late: number): void {
+  observeEventLoopLag(late: number): void {
     this.#eventLoopLag.observe(late / 1000);
   }
 }
@@ -350,7 +350,7 @@ function child(known: Map<string, CounterChild>, name: string, make: (name: stri
   const found = known.get(name);
   if (found !== undefined) return found;
   if (known.size >= MAX_SQLSTATES && name !== 'other') return child(known, 'other', make);
-  const made = make(name);
-  known.set(name, made);
-  return made;
+  const created = make(name);
+  known.set(name, created);
+  return created;
 }

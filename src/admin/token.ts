@@ -10,7 +10,7 @@ export const adminToken = (secret: string): string =>
   createHmac('sha256', secret).update('pgmm admin token').digest('hex');
 
 /** Returns the token that requests from other machines must present, or undefined if `admin.access` is `open`. */
-export const demandedToken = ({ admin, cluster }: Config): string | undefined =>
+export const requiredToken = ({ admin, cluster }: Config): string | undefined =>
   admin.access === 'token' ? adminToken(cluster.secret) : undefined;
 
 const LOOPBACK = ['127.0.0.1', '::ffff:127.0.0.1', '::1'];

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { z } from 'zod';
 import { replaceDurably } from '../runtime/durable-file.ts';
-import { count, readNoted } from '../runtime/noted.ts';
+import { count, readStateFile } from '../runtime/noted.ts';
 
 /** This file is written last, so its presence proves that the backup is complete. */
 const FILE = 'backup.json';
@@ -33,7 +33,7 @@ export function fileOf(backup: string, path: string): string {
 
 /** Reads the description of a backup. Returns undefined if the directory contains no complete backup. */
 export const readDescription = (backup: string): BackupDescription | undefined =>
-  readNoted(join(backup, FILE), DESCRIPTION);
+  readStateFile(join(backup, FILE), DESCRIPTION);
 
 export const writeDescription = (backup: string, description: BackupDescription): Promise<void> =>
   replaceDurably(join(backup, FILE), `${JSON.stringify(description)}\n`);

@@ -17,7 +17,7 @@ export interface RecoveryPlan {
  * With `commit.order: relaxed`, commits can reach the WAL out of log order. They are reordered by fewer entries than
  * this (docs/internals/commit-order.md).
  */
-export const OVERTAKING = 128;
+export const REORDER_WINDOW = 128;
 
 /**
  * Plans a recovery up to the log index `wanted`, or to the end of the WAL if `wanted` is undefined. Throws if the
@@ -43,8 +43,8 @@ export function planRecovery(
     if (event.kind !== 'entry') continue;
     if (event.index <= last && event.index > (lastEntry?.index ?? 0)) lastEntry = event;
     if (event.index > last) stops.push(...event.commits.map(({ previous }) => previous));
-    else if (event.index > last - OVERTAKING) recent.push(...event.commits);
-    if (event.index > last + OVERTAKING) break;
+    else if (event.index > last - REORDER_WINDOW) recent.push(...event.commits);
+    if (event.index > last + REORDER_WINDOW) break;
   }
   if (wanted !== undefined && reached < wanted)
     throw new Error(
@@ -55,7 +55,7 @@ export function planRecovery(
   if (last < before || consistent === undefined || target <= consistent)
     throw new Error(`the backup contains commits after entry ${last}: use an older backup, or an entry after ${after}`);
   const overtaken = recent.filter(({ previous }) => previous >= target);
-  if (overtaken.some(({ held }) => held === true))
+  if (overtaken.some(({ isUnprepared }) => isUnprepared === true))
     throw new Error(
       `this node committed a later entry before an unprepared transaction up to entry ${last}: choose another entry`,
     );

@@ -1,4 +1,4 @@
-import { OVERTAKING } from './recovery-plan.ts';
+import { REORDER_WINDOW } from './recovery-plan.ts';
 import type { WalEntry, WalEvent } from './wal-events.ts';
 
 /** Milliseconds by which two correct clocks may differ. */
@@ -94,7 +94,7 @@ function* inLogOrder(events: Iterable<WalEvent>): Generator<DatedEvent> {
   const pending: DatedEvent[] = [];
   for (const event of events) {
     if (event.kind === 'entry' || event.kind === 'point') pending.push(event);
-    if (pending.length === 2 * OVERTAKING) yield* pending.sort(byIndex).splice(0, OVERTAKING);
+    if (pending.length === 2 * REORDER_WINDOW) yield* pending.sort(byIndex).splice(0, REORDER_WINDOW);
   }
   yield* pending.sort(byIndex);
 }

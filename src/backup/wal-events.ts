@@ -1,7 +1,7 @@
 import type { DdlStatement } from '../catalog/ddl-message.ts';
 import { verified } from '../catalog/signature.ts';
-import { readNames } from '../commit/gid.ts';
-import { DDL_PREFIX, GROUP_PREFIX, HELD_PREFIX } from '../postgres/message-prefixes.ts';
+import { parseGidList } from '../commit/gid.ts';
+import { DDL_PREFIX, GROUP_PREFIX, UNPREPARED_PREFIX } from '../postgres/message-prefixes.ts';
 import { readWalRecord } from '../replication/row-locks/wal-record.ts';
 import { lsn, type Lsn } from '../runtime/ids.ts';
 import type { ArchivedWal } from './archived-wal.ts';
@@ -17,7 +17,7 @@ export interface WalCommit {
    * True for the plain COMMIT of an unprepared transaction (docs/internals/unprepared.md). A recovery that stops before
    * this record loses the transaction, so it cannot be committed afterwards.
    */
-  readonly held?: boolean;
+  readonly isUnprepared?: boolean;
 }
 
 /** A committed entry of the decision log, reconstructed from the WAL. */
@@ -85,7 +85,7 @@ export function* walEvents(wal: ArchivedWal, cluster: string, secret: string): G
         entries.message(readWalRecord(record).data, record.readUInt32LE(4));
         break;
       case RECORD.commit:
-        yield* entries.commitHeld(readWalRecord(record).data, record.readUInt32LE(4), previous);
+        yield* entries.commitUnprepared(readWalRecord(record).data, record.readUInt32LE(4), previous);
         break;
       case RECORD.commitPrepared:
         yield* entries.commitPrepared(readWalRecord(record).data, previous);
@@ -108,7 +108,7 @@ class EntryCollector {
   readonly #groups = new Map<string, readonly string[]>();
   readonly #statements = new Map<string, DdlStatement[]>();
   /** The gids of unprepared transactions, by the XID of the (sub)transaction whose logical message gave the gid. */
-  readonly #held = new Map<number, string>();
+  readonly #unpreparedGids = new Map<number, string>();
 
   constructor(cluster: string, secret: string) {
     this.#gidPrefix = `pgmm:${cluster}:`;
@@ -124,10 +124,10 @@ class EntryCollector {
     const prefix = textAt(data, 24);
     const content = data.subarray(24 + Number(data.readBigUInt64LE(8)));
     if (prefix === GROUP_PREFIX) {
-      const { members: names = [] } = readNames(content.toString());
+      const { members: names = [] } = parseGidList(content.toString());
       for (const name of names) this.#groups.set(name, names);
-    } else if (prefix === HELD_PREFIX) {
-      this.#held.set(xid, content.toString('latin1', content.indexOf(' ') + 1, content.indexOf(';')));
+    } else if (prefix === UNPREPARED_PREFIX) {
+      this.#unpreparedGids.set(xid, content.toString('latin1', content.indexOf(' ') + 1, content.indexOf(';')));
     } else if (prefix === DDL_PREFIX) {
       const body = verified(this.#secret, 'ddl', content);
       if (body === undefined) return;
@@ -145,11 +145,11 @@ class EntryCollector {
     if (gidAt !== -1) yield* this.#commit(data, { gid: textAt(data, gidAt), previous });
   }
 
-  *commitHeld(data: Buffer, xid: number, previous: Lsn): Generator<WalEvent> {
-    const writer = [xid, ...subtransactions(data)].findLast((one) => this.#held.has(one)) ?? xid;
-    const gid = this.#held.get(writer);
-    this.#held.delete(writer);
-    if (gid !== undefined) yield* this.#commit(data, { gid, previous, held: true });
+  *commitUnprepared(data: Buffer, xid: number, previous: Lsn): Generator<WalEvent> {
+    const writer = [xid, ...subtransactions(data)].findLast((one) => this.#unpreparedGids.has(one)) ?? xid;
+    const gid = this.#unpreparedGids.get(writer);
+    this.#unpreparedGids.delete(writer);
+    if (gid !== undefined) yield* this.#commit(data, { gid, previous, isUnprepared: true });
   }
 
   *#commit(data: Buffer, commit: WalCommit): Generator<WalEvent> {

@@ -23,7 +23,7 @@ export const IS_VOLATILE = `(p.provolatile = 'v'
  * The functions of user-defined operators and casts, which are trusted even in an unknown library. Operators are
  * recognized by name, so distrusting one type's `=` would slow down nearly every statement.
  */
-const OF_OPERATORS_AND_CASTS = `SELECT oprcode::pg_catalog.oid FROM pg_catalog.pg_operator WHERE oid >= 16384
+const OPERATOR_AND_CAST_FUNCTIONS = `SELECT oprcode::pg_catalog.oid FROM pg_catalog.pg_operator WHERE oid >= 16384
   UNION ALL SELECT castfunc FROM pg_catalog.pg_cast WHERE oid >= 16384`;
 
 /**
@@ -38,5 +38,5 @@ const WRITING_SYMBOLS = `SELECT b.prosrc FROM pg_catalog.pg_proc b
  * `internal`, only the declared volatility is considered, not the body.
  */
 export const MAY_WRITE = `(${IS_VOLATILE} OR CASE l.lanname
-  WHEN 'c' THEN ${IS_UNKNOWN_CODE} AND p.oid NOT IN (${OF_OPERATORS_AND_CASTS})
+  WHEN 'c' THEN ${IS_UNKNOWN_CODE} AND p.oid NOT IN (${OPERATOR_AND_CAST_FUNCTIONS})
   WHEN 'internal' THEN p.prosrc IN (${WRITING_SYMBOLS}) ELSE false END)`;

@@ -59,7 +59,7 @@ export class DdlMessages {
  * Returns the ordinal in a message, if any, without verifying the signature. A reader cannot derive the ordinal by
  * counting messages, because a rollback to a savepoint leaves gaps.
  */
-export function statedOrdinal(content: Buffer): number | undefined {
+export function unverifiedOrdinal(content: Buffer): number | undefined {
   const text = content.toString('utf8');
   const match = /^\S+ \{"gid":"[^"]*","ordinal":(\d{1,15}),/.exec(text);
   return match === null ? undefined : Number(match[1]);

@@ -25,11 +25,11 @@ export async function switchGuard(query: Query, proxy: string | undefined): Prom
  */
 export async function fixGuard(query: Query): Promise<number> {
   const { rows } = await query<{ oid: number }>('SELECT u::pg_catalog.oid AS oid FROM multimaster.unguarded() u');
-  let left = 0;
+  let remaining = 0;
   for (const { oid } of rows) {
     // A table that was dropped after the query above counts as done.
     const done = await query<{ done: boolean }>('SELECT multimaster.fix_guard($1::pg_catalog.oid) AS done', [oid]);
-    if (!done.rows[0].done) left += 1;
+    if (!done.rows[0].done) remaining += 1;
   }
-  return left;
+  return remaining;
 }

@@ -6,17 +6,17 @@ import { signed, verified } from './signature.ts';
  * of them. The message of an unprepared transaction is padded to this size, so that the transaction is streamed while
  * it is still open.
  */
-export const STREAM_FROM = 256 * 1024;
+export const STREAMING_THRESHOLD = 256 * 1024;
 
 /**
  * Returns the message that announces an unprepared transaction. To prevent forgery, the gid is signed, and the
  * signature is valid for one transaction ID only.
  */
-export const encodeHeld = (secret: string, xid: bigint, gid: Gid): string =>
+export const encodeUnprepared = (secret: string, xid: bigint, gid: Gid): string =>
   `${signed(secret, purpose(BigInt.asUintN(32, xid)), gid)};`;
 
 /** Returns the gid in the message, or undefined if no proxy signed the message for this transaction ID. */
-export const decodeHeld = (secret: string, xid: number, content: Buffer): Gid | undefined =>
+export const decodeUnprepared = (secret: string, xid: number, content: Buffer): Gid | undefined =>
   verified(secret, purpose(xid), content.subarray(0, Math.max(content.indexOf(';'), 0))) as Gid | undefined;
 
 const purpose = (xid: number | bigint): string => `held ${xid}`;

@@ -79,13 +79,13 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     await client.query(ENSURE_SECRET);
     if (installed?.fingerprint !== FINGERPRINT) await client.query(DETACH_OWN_OBJECTS + INSTALL_SQL);
     await client.query('SAVEPOINT test; SELECT multimaster.check_run_as(); ROLLBACK TO test; RELEASE test');
-    await noteInstallation(client, options);
+    await recordInstallation(client, options);
     await client.query(fragment('record_own_role', options.hasPassword === true ? fragment('password_hash') : 'NULL'));
     for (const trigger of EVENT_TRIGGERS) await ensureTrigger(client, trigger);
     await ensurePublication(client);
     await client.query(fragment('attach_own_objects'));
-    const moved = installed?.node_id !== options.nodeId || !installed.same_system;
-    await fixExisting(client, moved);
+    const isNewNode = installed?.node_id !== options.nodeId || !installed.same_system;
+    await adaptExistingRelations(client, isNewNode);
     await client.query('COMMIT');
   } catch (error) {
     await client.query('ROLLBACK').catch(() => undefined);
@@ -93,7 +93,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
   }
 }
 
-const FORGET_TEMPLATE = `
+const CLEAR_TEMPLATE_RECORDS = `
 DO $do$ BEGIN
   IF pg_catalog.to_regclass('multimaster.job') IS NOT NULL THEN
     TRUNCATE multimaster.job, multimaster.job_report, multimaster.job_state, multimaster.membership;
@@ -104,8 +104,8 @@ END $do$`;
  * Deletes the rows that a new database inherited from its template: the template's jobs, and possibly the record of the
  * server's identity.
  */
-export async function forgetTemplate(client: ClientBase): Promise<void> {
-  await client.query(`BEGIN; SET LOCAL session_replication_role = replica; ${FORGET_TEMPLATE}; COMMIT`);
+export async function clearTemplateRecords(client: ClientBase): Promise<void> {
+  await client.query(`BEGIN; SET LOCAL session_replication_role = replica; ${CLEAR_TEMPLATE_RECORDS}; COMMIT`);
 }
 
 /**
@@ -170,7 +170,7 @@ async function refuseFiringOnReplay(client: ClientBase): Promise<void> {
   throw new CatalogError(`${what} fires on replay, so its effects would be repeated on every node${others}: ${cure}`);
 }
 
-async function noteInstallation(client: ClientBase, { nodeId, stride }: CatalogOptions): Promise<void> {
+async function recordInstallation(client: ClientBase, { nodeId, stride }: CatalogOptions): Promise<void> {
   await client.query(
     `INSERT INTO multimaster.installation AS i (version, fingerprint, node_id, stride, system_identifier)
      SELECT $1, $2, $3, $4, c.system_identifier FROM pg_control_system() c
@@ -231,7 +231,7 @@ async function ensurePublication(client: ClientBase): Promise<void> {
  * An ordinary start reads only catalogs, to avoid a deadlock: a transaction in doubt may hold a lock on any table or
  * sequence, and may be unable to finish until the proxy has started.
  */
-async function fixExisting(client: ClientBase, moved: boolean): Promise<void> {
+async function adaptExistingRelations(client: ClientBase, isNewNode: boolean): Promise<void> {
   await client.query('SELECT multimaster.fix_all_firing()');
   await client.query(
     `SELECT multimaster.fix_identity(c.oid::regclass), multimaster.fix_deferrable(c.oid::regclass) FROM pg_class c
@@ -250,9 +250,9 @@ async function fixExisting(client: ClientBase, moved: boolean): Promise<void> {
     `SELECT multimaster.align_sequence(c.oid::regclass, $1) FROM pg_class c JOIN pg_sequence s ON s.seqrelid = c.oid
      JOIN multimaster.sequence k ON k.sequence = c.oid
      WHERE $1 OR (k.increment, k.start, k.min, k.max) <> (s.seqincrement, s.seqstart, s.seqmin, s.seqmax)`,
-    [moved],
+    [isNewNode],
   );
-  if (!moved) return;
+  if (!isNewNode) return;
   await client.query(
     `SELECT multimaster.adopt_sequence(b.sequence) FROM multimaster.sequence_block b JOIN pg_class c ON c.oid = b.sequence
      WHERE b.node = 0 AND NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = b.sequence)`,

@@ -110,7 +110,7 @@ interface Named {
   readonly name: string;
 }
 
-type OfRelations<Row> = readonly Readonly<Row & { relation: number }>[];
+type RelationRows<Row> = readonly Readonly<Row & { relation: number }>[];
 
 /** The result of LOCK_CATALOG. Each `numbers` field has column numbers, and each `tree` is a pg_node_tree as text. */
 export interface LockCatalog {
@@ -122,8 +122,8 @@ export interface LockCatalog {
     lockers: number[];
     inserters: number[];
   })[];
-  readonly parents: OfRelations<{ parent: number }>;
-  readonly columns: OfRelations<{
+  readonly parents: RelationRows<{ parent: number }>;
+  readonly columns: RelationRows<{
     number: number;
     name: string;
     tree: string | null;
@@ -132,7 +132,7 @@ export interface LockCatalog {
     isIdentity: boolean;
     isGenerated: boolean;
   }>;
-  readonly keys: OfRelations<{
+  readonly keys: RelationRows<{
     name: string;
     numbers: number[];
     equal: number[];
@@ -142,7 +142,7 @@ export interface LockCatalog {
     nullsAreEqual: boolean;
     isDeferrable: boolean;
   }>;
-  readonly foreignKeys: OfRelations<{
+  readonly foreignKeys: RelationRows<{
     numbers: number[];
     parent: number;
     parentNumbers: number[];
@@ -150,7 +150,7 @@ export interface LockCatalog {
     onDelete: string;
     isDeferrable: boolean;
   }>;
-  readonly triggers: OfRelations<{
+  readonly triggers: RelationRows<{
     function: number;
     type: number;
     numbers: number[];
@@ -160,7 +160,7 @@ export interface LockCatalog {
     transitionTables: string[];
   }>;
   /** Stored expressions. For casts and domain constraints, which belong to no relation, `relation` is 0. */
-  readonly expressions: OfRelations<{ use: 'read' | 'write' | 'rule' | 'partition'; tree: string }>;
+  readonly expressions: RelationRows<{ use: 'read' | 'write' | 'rule' | 'partition'; tree: string }>;
   readonly types: readonly (Named & { isEnum: boolean; base: number; altersValues: boolean; tree: string | null })[];
   readonly functions: readonly (Named & {
     schema: string;

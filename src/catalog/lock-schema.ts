@@ -25,7 +25,7 @@ const LOCKS_NO_ROW = new RegExp(
 );
 
 /** Casts and concatenation. A default such as nextval() remains unique when these functions are applied to it. */
-const KEEPS_FRESH = /^(?:int[248]|numeric|text|varchar|regclass|textcat|textanycat|anytextcat)$/;
+const PRESERVES_UNIQUENESS = /^(?:int[248]|numeric|text|varchar|regclass|textcat|textanycat|anytextcat)$/;
 
 const FUNCTIONS = /:(?:funcid|opfuncid|aggfnoid|winfnoid) ([1-9]\d*)/g;
 
@@ -126,7 +126,7 @@ class SchemaBuilder {
     if (tree === null) return { name, kind };
     const called = numbersIn(tree, FUNCTIONS)
       .map((oid) => this.#harmless.get(oid) ?? '')
-      .filter((one) => !KEEPS_FRESH.test(one));
+      .filter((one) => !PRESERVES_UNIQUENESS.test(one));
     const isFresh = called.length === 1 && FRESH_FUNCTIONS.test(called[0]) && !/\{(?:CASE|COALESCE|MINMAX)/.test(tree);
     return {
       name,

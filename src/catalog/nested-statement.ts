@@ -36,10 +36,11 @@ interface NestedStatement {
 export function readNestedStatement(body: string): DdlStatement {
   const nested = JSON.parse(body) as NestedStatement;
   const { role, sessionRole, settings, bound } = nested;
-  const { text: source, statement } = nested.source === undefined ? ofText(nested) : ofFunction(nested, nested.source);
+  const { text: source, statement } =
+    nested.source === undefined ? findInCallStack(nested) : findInFunctionBody(nested, nested.source);
   // In a SECURITY DEFINER function, `role` can be a role that the session user cannot switch to. Replay therefore uses
   // `role` as the session user too, and SESSION_USER in the text is replaced by the original user's name.
-  const sql = grantsOnTemporary(nested, statement) ? NOTHING : withSessionUser(source, statement, sessionRole);
+  const sql = grantsOnTemporary(nested, statement) ? NO_OP : withSessionUser(source, statement, sessionRole);
   if (sessionValues(sql, STATEMENT_SETTINGS).length > 0) throw unknownText(`${nested.tag} … FROM CURRENT`);
   return {
     statement: typeof bound === 'string' && hasComputedBound(statement) ? withBound(sql, bound) : sql,
@@ -49,7 +50,7 @@ export function readNestedStatement(body: string): DdlStatement {
   };
 }
 
-const NOTHING = 'SELECT';
+const NO_OP = 'SELECT';
 
 const MIXED_GRANT = new PgError('0A000', 'temporary and permanent tables cannot be named by one GRANT or REVOKE here', {
   detail: 'The other nodes have no such temporary objects.',
@@ -85,16 +86,16 @@ interface Found {
 
 const OPENING = 'SQL statement "';
 /** Matches a statement's closing quote in the call stack. The caller's line or the end of the stack follows it. */
-const CALLER = /^"(?:$|\n(?:PL\/|SQL |COPY |parallel worker|[A-Z][A-Za-z/]* function ))/;
+const CLOSING_QUOTE = /^"(?:$|\n(?:PL\/|SQL |COPY |parallel worker|[A-Z][A-Za-z/]* function ))/;
 
 /**
  * Extracts the statement from the call stack. PostgreSQL puts the SQL in double quotes without escaping the quotes
  * inside it, so each possible closing quote is tried. Exactly one of the candidates must parse.
  */
-function ofText({ stack, number, tag }: NestedStatement): Found {
+function findInCallStack({ stack, number, tag }: NestedStatement): Found {
   const found: { text: string; statements: readonly RawStatement[] }[] = [];
   for (let end = stack.indexOf('"', OPENING.length); end !== -1; end = stack.indexOf('"', end + 1)) {
-    if (!CALLER.test(stack.slice(end, end + 80))) continue;
+    if (!CLOSING_QUOTE.test(stack.slice(end, end + 80))) continue;
     const candidate = stack.slice(OPENING.length, end);
     const statements = parse(candidate);
     if (statements !== undefined && statements.length > 0) found.push({ text: candidate, statements });
@@ -106,7 +107,7 @@ function ofText({ stack, number, tag }: NestedStatement): Found {
   return { text: source, statement: seen[number % seen.length] };
 }
 
-function ofFunction({ stack, tag }: NestedStatement, source: string): Found {
+function findInFunctionBody({ stack, tag }: NestedStatement, source: string): Found {
   const position = /^SQL function "[^\n]*" statement (\d+)(?:\n|$)/.exec(stack)?.[1];
   const statement = parse(source)?.at(Number(position) - 1);
   if (position === undefined || statement === undefined) throw unknownText(tag);
@@ -120,7 +121,7 @@ const unknownText = (tag: string): PgError =>
   });
 
 /** Statement types that fire no event trigger, or that the proxy's event triggers ignore. */
-const SILENT = new Set<StatementType>([
+const UNCAPTURED_STATEMENTS = new Set<StatementType>([
   'SelectStmt',
   'InsertStmt',
   'UpdateStmt',
@@ -170,7 +171,7 @@ const SILENT = new Set<StatementType>([
   'AlterEventTrigStmt',
 ]);
 /** Object types whose statements fire no event trigger. */
-const GLOBAL: readonly ObjectType[] = [
+const UNCAPTURED_OBJECTS: readonly ObjectType[] = [
   'OBJECT_DATABASE',
   'OBJECT_TABLESPACE',
   'OBJECT_ROLE',
@@ -180,7 +181,7 @@ const GLOBAL: readonly ObjectType[] = [
 
 function firesEventTriggers(statement: RawStatement): boolean {
   if (statement.name === 'SelectStmt') return intoClause(statement.node) !== undefined;
-  return !SILENT.has(statement.name) && !isOneOf(objectTypeOf(statement), GLOBAL);
+  return !UNCAPTURED_STATEMENTS.has(statement.name) && !isOneOf(objectTypeOf(statement), UNCAPTURED_OBJECTS);
 }
 
 /** Returns the text of the statement, with `user` substituted wherever SESSION_USER is used as a role name. */

@@ -1,5 +1,5 @@
 import type { ClientBase } from 'pg';
-import type { Reach } from '../sql/reach.ts';
+import type { SideEffects } from '../sql/reach.ts';
 import { MAY_WRITE } from './compiled-functions.ts';
 
 /** Built-in volatile functions that change nothing. */
@@ -20,7 +20,7 @@ const ANYWHERE = 0;
  * The query of side-effect analysis. It finds the functions that may write, the relations whose use may call them, and
  * each table's sequences. It searches stored expression trees, because deparsing them would lock their tables.
  */
-const REACH = String.raw`
+const SIDE_EFFECTS = String.raw`
 WITH RECURSIVE function AS (
   SELECT p.oid, p.proname, l.lanname NOT IN ('c', 'internal') AS is_interpreted
   FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = p.prolang
@@ -94,8 +94,8 @@ const HAS_ONE_SPELLING = /^[ -~]{1,59}$/;
  * Runs side-effect analysis, which must be repeated after a schema change. Returns undefined if no statement in this
  * database can use the fast path.
  */
-export async function loadReach(client: ClientBase): Promise<Reach | undefined> {
-  const [{ is_anywhere: isAnywhere, unbounded, sequences }] = (await client.query<Row>(REACH)).rows;
+export async function loadSideEffects(client: ClientBase): Promise<SideEffects | undefined> {
+  const [{ is_anywhere: isAnywhere, unbounded, sequences }] = (await client.query<Row>(SIDE_EFFECTS)).rows;
   const names = [...unbounded, ...sequences.map(([table]) => table)];
   if (isAnywhere || !names.every((name) => HAS_ONE_SPELLING.test(name))) return undefined;
   return { unbounded: [...unbounded, 'multimaster', 'pg_temp'], sequences };

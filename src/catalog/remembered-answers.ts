@@ -1,22 +1,25 @@
 import type { ClientBase, QueryConfig, QueryResultRow } from 'pg';
 import type { SessionDependence } from '../sql/names.ts';
-import { EXPRESSIONS, sessionDependence } from './sql/fragments.ts';
+import { ROW_EXPRESSIONS, sessionDependence } from './sql/fragments.ts';
 
 /** SQL for a fingerprint of catalog rows, which changes whenever one of the rows is inserted, updated or deleted. */
-const stateOf = (rows: readonly string[]): string =>
+const fingerprintOf = (rows: readonly string[]): string =>
   `(SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtidextended(ctid, xmin::pg_catalog.text::pg_catalog.int8)))
     FROM (${rows.map((which) => `SELECT ctid, xmin FROM pg_catalog.${which}`).join(' UNION ALL ')}) r)`;
 
-const OF_USERS = 'WHERE oid >= 16384';
-const STATES = `SELECT
-  ${stateOf([`pg_proc ${OF_USERS}`])} AS functions,
-  ${stateOf([`pg_rewrite ${OF_USERS}`, 'pg_policy', 'pg_constraint WHERE contypid > 0', `pg_cast ${OF_USERS}`, `pg_operator ${OF_USERS}`])} AS callers`;
+const USER_DEFINED = 'WHERE oid >= 16384';
+const FINGERPRINTS = `SELECT
+  ${fingerprintOf([`pg_proc ${USER_DEFINED}`])} AS functions,
+  ${fingerprintOf([`pg_rewrite ${USER_DEFINED}`, 'pg_policy', 'pg_constraint WHERE contypid > 0', `pg_cast ${USER_DEFINED}`, `pg_operator ${USER_DEFINED}`])} AS callers`;
 
-const VERSIONS = { name: 'expressions', text: `SELECT ARRAY(SELECT e.version FROM (${EXPRESSIONS}) e) AS versions` };
-const OF_ALL = { name: 'session dependence', text: sessionDependence() };
-const OF_SOME = { name: 'session dependence of some', text: sessionDependence('e.version = ANY ($1)') };
+const VERSIONS = {
+  name: 'expressions',
+  text: `SELECT ARRAY(SELECT e.version FROM (${ROW_EXPRESSIONS}) e) AS versions`,
+};
+const ANALYZE_ALL = { name: 'session dependence', text: sessionDependence() };
+const ANALYZE_LISTED = { name: 'session dependence of some', text: sessionDependence('e.version = ANY ($1)') };
 /** The maximum number of new expressions that are analyzed individually. With more, all expressions are analyzed. */
-const SOME = 100;
+const MAX_INCREMENTAL = 100;
 
 /**
  * A group of catalogs that a cached result depends on. 'functions' is pg_proc. 'callers' has the objects that call
@@ -29,10 +32,10 @@ type Catalogs = 'functions' | 'callers';
  * statements change none of these catalogs, and repeating the queries would cost every node far more than the
  * statement.
  */
-export class RememberedAnswers {
+export class CatalogQueryCache {
   readonly #client: ClientBase;
-  readonly #answers = new Map<string, { readonly state: string; readonly rows: QueryResultRow[] }>();
-  #states: Readonly<Record<Catalogs, string>> = { functions: '', callers: '' };
+  readonly #results = new Map<string, { readonly state: string; readonly rows: QueryResultRow[] }>();
+  #fingerprints: Readonly<Record<Catalogs, string>> = { functions: '', callers: '' };
   /** The last result of `sessionDependence`, with the pg_proc fingerprint and expression versions it is valid for. */
   #dependence: { functions: string; versions: ReadonlySet<string>; found: SessionDependence | undefined } | undefined;
 
@@ -42,17 +45,17 @@ export class RememberedAnswers {
 
   /** Reads the catalogs' fingerprints. Call this before the queries, so that the next call detects any later change. */
   async refresh(): Promise<void> {
-    [this.#states] = (
-      await this.#client.query<Record<Catalogs, string>>({ name: 'catalog states', text: STATES })
+    [this.#fingerprints] = (
+      await this.#client.query<Record<Catalogs, string>>({ name: 'catalog states', text: FINGERPRINTS })
     ).rows;
   }
 
-  async ask<Row extends QueryResultRow>(sql: string, ...reads: readonly Catalogs[]): Promise<Row[]> {
-    const state = reads.map((catalogs) => this.#states[catalogs]).join();
-    const known = this.#answers.get(sql);
-    if (known?.state === state) return known.rows as Row[];
+  async query<Row extends QueryResultRow>(sql: string, ...reads: readonly Catalogs[]): Promise<Row[]> {
+    const state = reads.map((catalogs) => this.#fingerprints[catalogs]).join();
+    const cached = this.#results.get(sql);
+    if (cached?.state === state) return cached.rows as Row[];
     const { rows } = await this.#client.query<Row>(sql);
-    this.#answers.set(sql, { state, rows });
+    this.#results.set(sql, { state, rows });
     return rows;
   }
 
@@ -61,26 +64,30 @@ export class RememberedAnswers {
    * only the new expressions are analyzed, because a full analysis of a large schema takes about 100 ms.
    */
   async sessionDependence(): Promise<SessionDependence | undefined> {
-    const { functions } = this.#states;
+    const { functions } = this.#fingerprints;
     const [{ versions }] = (await this.#client.query<{ versions: string[] }>(VERSIONS)).rows;
     const before = this.#dependence;
     const added = versions.filter((version) => before?.versions.has(version) !== true);
-    const holds = before?.functions === functions && before.versions.size + added.length === versions.length;
+    const isCacheValid = before?.functions === functions && before.versions.size + added.length === versions.length;
     let found = before?.found;
-    if (!holds || added.length > SOME) found = await this.#askDependence(OF_ALL);
-    else if (added.length > 0) found = together(found, await this.#askDependence({ ...OF_SOME, values: [added] }));
+    if (!isCacheValid || added.length > MAX_INCREMENTAL) found = await this.#queryDependence(ANALYZE_ALL);
+    else if (added.length > 0)
+      found = mergeDependence(found, await this.#queryDependence({ ...ANALYZE_LISTED, values: [added] }));
     this.#dependence = { functions, versions: new Set(versions), found };
     return found;
   }
 
-  async #askDependence(query: QueryConfig): Promise<SessionDependence | undefined> {
+  async #queryDependence(query: QueryConfig): Promise<SessionDependence | undefined> {
     const { rows } = await this.#client.query<{ names: string[] | null; of_user: boolean }>(query);
     const [{ names, of_user: ofUser }] = rows;
     return names === null ? undefined : { names, ofUser };
   }
 }
 
-function together(a: SessionDependence | undefined, b: SessionDependence | undefined): SessionDependence | undefined {
+function mergeDependence(
+  a: SessionDependence | undefined,
+  b: SessionDependence | undefined,
+): SessionDependence | undefined {
   if (a === undefined || b === undefined) return a ?? b;
   return { names: [...new Set([...a.names, ...b.names])].sort(), ofUser: a.ofUser || b.ofUser };
 }

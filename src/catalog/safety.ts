@@ -1,10 +1,10 @@
 import type { ClientBase } from 'pg';
-import { mayNameByOid, mentionsLocks, releasesWhatItTakes, wordsOf, type HiddenLocks } from '../sql/advisory.ts';
+import { mayDeriveKeyFromOid, mentionsLocks, releasesWhatItTakes, wordsOf, type HiddenLocks } from '../sql/advisory.ts';
 import { migrates, type Routine } from '../sql/lock-modes.ts';
 import type { DefersTriggers, SessionDependence } from '../sql/names.ts';
 import { MAY_WRITE } from './compiled-functions.ts';
-import { RememberedAnswers } from './remembered-answers.ts';
-import { CALLED, DEFERRED_MAKERS, DEFERS_TRIGGERS, NOT_BUILT_IN } from './sql/fragments.ts';
+import { CatalogQueryCache } from './remembered-answers.ts';
+import { CALLED_NAMES, DEFERRED_TEMPORARY_TRIGGERS, DEFERS_TRIGGERS, NOT_BUILT_IN } from './sql/fragments.ts';
 import { isUnsafeBuiltin } from './unsafe-functions.ts';
 
 /**
@@ -41,7 +41,7 @@ interface FunctionRow {
 }
 
 /** The first OID of user-defined objects. Built-in objects need no analysis, and would take most of the time. */
-const FIRST_OF_USERS = 16_384;
+const FIRST_USER_OID = 16_384;
 
 /** Lists the user-defined functions. An aggregate is volatile if one of its user-defined support functions is. */
 const FUNCTIONS = `
@@ -52,11 +52,11 @@ SELECT p.oid::int8::float8 AS oid, p.proname AS name,
     WHERE a.aggfnoid = p.oid AND f.provolatile = 'v' AND f.oid >= 16384
   ) ELSE ${MAY_WRITE} END AS volatile,
   CASE WHEN p.provolatile <> 'v' AND l.lanname NOT IN ('c', 'internal') THEN
-    pg_catalog.concat(${CALLED}, ' ', p.prosrc) END AS body
+    pg_catalog.concat(${CALLED_NAMES}, ' ', p.prosrc) END AS body
 FROM pg_catalog.pg_proc p
 JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
 JOIN pg_catalog.pg_language l ON l.oid = p.prolang
-WHERE p.oid >= ${FIRST_OF_USERS} AND (${NOT_BUILT_IN} OR l.lanname = 'c')`;
+WHERE p.oid >= ${FIRST_USER_OID} AND (${NOT_BUILT_IN} OR l.lanname = 'c')`;
 
 /** Lists the functions, operators and relations that each view, policy, domain, cast and operator refers to. */
 const CALLS = `
@@ -89,12 +89,12 @@ FROM pg_catalog.pg_operator o JOIN pg_catalog.pg_namespace n ON n.oid = o.oprnam
 const HIDES_LOCKS = `
 SELECT EXISTS (
   SELECT FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
-  WHERE p.oid >= ${FIRST_OF_USERS} AND ${NOT_BUILT_IN} AND (p.prosrc OPERATOR(pg_catalog.~*) '\\mfor\\s+(update|share|no\\s+key|key\\s+share)\\M|\\mlock\\M'
+  WHERE p.oid >= ${FIRST_USER_OID} AND ${NOT_BUILT_IN} AND (p.prosrc OPERATOR(pg_catalog.~*) '\\mfor\\s+(update|share|no\\s+key|key\\s+share)\\M|\\mlock\\M'
     OR p.prosqlbody::text OPERATOR(pg_catalog.~) ':rowMarks \\(')
 ) OR EXISTS (
   SELECT FROM pg_catalog.pg_rewrite r
   JOIN pg_catalog.pg_class c ON c.oid = r.ev_class JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-  WHERE r.oid >= ${FIRST_OF_USERS} AND ${NOT_BUILT_IN} AND r.ev_action::text OPERATOR(pg_catalog.~) ':rowMarks \\('
+  WHERE r.oid >= ${FIRST_USER_OID} AND ${NOT_BUILT_IN} AND r.ev_action::text OPERATOR(pg_catalog.~) ':rowMarks \\('
 ) AS hides`;
 
 interface CallRow {
@@ -105,22 +105,22 @@ interface CallRow {
 }
 
 /** Analyzes the definitions of the database's functions and views. Must be repeated after a schema change. */
-export async function loadSafety(client: ClientBase, known = new RememberedAnswers(client)): Promise<FunctionSafety> {
-  await known.refresh();
-  const functions = await known.ask<FunctionRow>(FUNCTIONS, 'functions', 'callers');
-  const volatileNames = closeOverBodies(functions);
-  const calls = await known.ask<CallRow>(CALLS, 'callers');
+export async function loadSafety(client: ClientBase, cache = new CatalogQueryCache(client)): Promise<FunctionSafety> {
+  await cache.refresh();
+  const functions = await cache.query<FunctionRow>(FUNCTIONS, 'functions', 'callers');
+  const volatileNames = findUnsafeNames(functions);
+  const calls = await cache.query<CallRow>(CALLS, 'callers');
   const called = await loadCalled(client, calls);
-  const tainted = closeOverViews(calls, unsafeFunctions(functions, volatileNames, called));
+  const tainted = findTaintedObjects(calls, unsafeFunctions(functions, volatileNames, called));
   return {
     volatileNames,
     volatileOperators: await namesOf(client, tainted, 'operator'),
     volatileTypes: await namesOf(client, tainted, 'type'),
     taintedRelations: await namesOf(client, tainted, 'relation'),
-    hiddenAdvisory: await loadHiddenAdvisory(client, known, calls, called),
-    migrating: (await known.ask<Routine>(LOCKING_FUNCTIONS, 'functions')).filter(migrates),
-    hidesLocks: (await known.ask<{ hides: boolean }>(HIDES_LOCKS, 'functions', 'callers'))[0].hides,
-    dependsOnSession: await known.sessionDependence(),
+    hiddenAdvisory: await loadHiddenAdvisory(client, cache, calls, called),
+    migrating: (await cache.query<Routine>(LOCKING_FUNCTIONS, 'functions')).filter(migrates),
+    hidesLocks: (await cache.query<{ hides: boolean }>(HIDES_LOCKS, 'functions', 'callers'))[0].hides,
+    dependsOnSession: await cache.sessionDependence(),
     defersTriggers: await loadDefersTriggers(client),
   };
 }
@@ -142,14 +142,14 @@ async function loadCalled(client: ClientBase, calls: readonly CallRow[]): Promis
 }
 
 async function loadDefersTriggers(client: ClientBase): Promise<DefersTriggers> {
-  const text = `SELECT EXISTS (${DEFERRED_MAKERS}) AS makes_temporary WHERE ${DEFERS_TRIGGERS}`;
+  const text = `SELECT EXISTS (${DEFERRED_TEMPORARY_TRIGGERS}) AS makes_temporary WHERE ${DEFERS_TRIGGERS}`;
   const found = (await client.query<{ makes_temporary: boolean }>({ name: 'defers triggers', text })).rows.at(0);
   return found?.makes_temporary === true ? 'makes temporary' : found !== undefined;
 }
 
 const LOCKING_FUNCTIONS = `
 SELECT p.proname AS name,
-  pg_catalog.concat(${CALLED}, ' ', p.prosrc) AS body
+  pg_catalog.concat(${CALLED_NAMES}, ' ', p.prosrc) AS body
 FROM pg_catalog.pg_proc p
 JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
 JOIN pg_catalog.pg_language l ON l.oid = p.prolang
@@ -159,7 +159,7 @@ WHERE l.lanname NOT IN ('c', 'internal') AND p.prokind <> 'a' AND ${NOT_BUILT_IN
  * Lists the functions that can run without being named in a statement, such as trigger functions. A function qualifies
  * if any object other than a function or a view depends on it.
  */
-const FIRED = `
+const IMPLICITLY_CALLED = `
 SELECT DISTINCT p.proname AS name FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_proc p ON p.oid = d.refobjid
 WHERE d.refclassid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.classid <> 'pg_catalog.pg_proc'::pg_catalog.regclass
   AND d.deptype IN ('n', 'a') AND NOT EXISTS (
@@ -169,24 +169,25 @@ WHERE d.refclassid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.classid <> 
 /** Finds the functions that call an advisory lock function, directly or indirectly, and the views that use them. */
 async function loadHiddenAdvisory(
   client: ClientBase,
-  known: RememberedAnswers,
+  cache: CatalogQueryCache,
   calls: readonly CallRow[],
   called: readonly CalledFunction[],
 ): Promise<HiddenLocks> {
-  const rows = await known.ask<Routine>(LOCKING_FUNCTIONS, 'functions');
-  const functions = closeOverNames(rows);
-  const bodies = wholeBodies(rows, functions);
-  const those = (which: (body: string) => boolean): Set<string> =>
+  const rows = await cache.query<Routine>(LOCKING_FUNCTIONS, 'functions');
+  const functions = findAdvisoryLockCallers(rows);
+  const bodies = bodiesWithCallees(rows, functions);
+  const namesWhere = (which: (body: string) => boolean): Set<string> =>
     new Set([...bodies].filter(([, body]) => which(body)).map(([name]) => name));
   const locking = called.filter(({ name }) => mentionsLocks(name) || functions.has(name));
-  const tainted = closeOverViews(calls, new Set(locking.map(({ oid }) => `function ${oid}`)));
+  const tainted = findTaintedObjects(calls, new Set(locking.map(({ oid }) => `function ${oid}`)));
   return {
     functions,
     relations: await namesOf(client, tainted, 'relation'),
-    releasing: those(releasesWhatItTakes),
-    byOid: those(mayNameByOid),
+    releasing: namesWhere(releasesWhatItTakes),
+    byOid: namesWhere(mayDeriveKeyFromOid),
     fires:
-      functions.size > 0 && (await client.query<{ name: string }>(FIRED)).rows.some(({ name }) => functions.has(name)),
+      functions.size > 0 &&
+      (await client.query<{ name: string }>(IMPLICITLY_CALLED)).rows.some(({ name }) => functions.has(name)),
   };
 }
 
@@ -212,7 +213,7 @@ async function namesOf(
 }
 
 /** Returns the functions whose bodies name an advisory lock function, directly or through other functions. */
-function closeOverNames(bodies: readonly { readonly name: string; readonly body: string }[]): Set<string> {
+function findAdvisoryLockCallers(bodies: readonly { readonly name: string; readonly body: string }[]): Set<string> {
   const found = new Set<string>();
   if (!bodies.some(({ body }) => mentionsLocks(body))) return found;
   const words = bodies.map(({ name, body }) => ({ name, locks: mentionsLocks(body), words: new Set(wordsOf(body)) }));
@@ -225,7 +226,7 @@ function closeOverNames(bodies: readonly { readonly name: string; readonly body:
 }
 
 /** Returns the body of each function in `names`, joined with the bodies of all functions in `names` that it reaches. */
-function wholeBodies(
+function bodiesWithCallees(
   rows: readonly { readonly name: string; readonly body: string }[],
   names: ReadonlySet<string>,
 ): Map<string, string> {
@@ -244,7 +245,7 @@ function wholeBodies(
  * PostgreSQL makes only the function's own statements read-only. A function is therefore also unsafe if its body names
  * an unsafe function or uses EXECUTE.
  */
-function closeOverBodies(functions: readonly FunctionRow[]): Set<string> {
+function findUnsafeNames(functions: readonly FunctionRow[]): Set<string> {
   const names = new Set(functions.filter(({ volatile }) => volatile).map(({ name }) => name));
   const words = functions
     .filter(({ volatile, body }) => !volatile && body !== null)
@@ -265,16 +266,16 @@ function unsafeFunctions(
   volatileNames: ReadonlySet<string>,
   called: readonly CalledFunction[],
 ): Set<string> {
-  const ofUsers = functions.filter(({ name }) => volatileNames.has(name));
+  const userDefined = functions.filter(({ name }) => volatileNames.has(name));
   const builtIn = called.filter(({ name, isBuiltIn }) => isBuiltIn && isUnsafeBuiltin(name));
-  return new Set([...ofUsers, ...builtIn].map(({ oid }) => `function ${oid}`));
+  return new Set([...userDefined, ...builtIn].map(({ oid }) => `function ${oid}`));
 }
 
 /**
  * Returns the relations, operators and types that call an unsafe function, directly or through a view or an operator.
  * Each is a key such as `relation 16400`.
  */
-function closeOverViews(calls: readonly CallRow[], unsafe: ReadonlySet<string>): Set<string> {
+function findTaintedObjects(calls: readonly CallRow[], unsafe: ReadonlySet<string>): Set<string> {
   const tainted = new Set<string>();
   for (let before = -1; before !== tainted.size;) {
     before = tainted.size;

@@ -6,7 +6,7 @@ import { signed, verified } from './signature.ts';
  * The allocations that multimaster.claim_values() and multimaster.extend_values() return for the other nodes
  * (sql/sequences/blocks.sql). `blocks` lists the values of the sequence that each node has.
  */
-const CLAIMS = z.array(
+const ALLOCATIONS = z.array(
   z.object({
     sequence: z.string(),
     fresh: z.boolean(),
@@ -18,7 +18,7 @@ const CLAIMS = z.array(
     recipient: z.int().optional(),
   }),
 );
-type Claims = z.infer<typeof CLAIMS>;
+type Allocations = z.infer<typeof ALLOCATIONS>;
 
 /**
  * Encodes and replays the logical message in which a transaction allocates sequence values to nodes. The message
@@ -33,19 +33,21 @@ export class SequenceMessages {
 
   /** Returns the signed message. `claims` is the JSON array of allocations that PostgreSQL returned. */
   encode(gid: string, claims: string): string {
-    return signed(this.#secret, 'sequences', JSON.stringify({ gid, claims: CLAIMS.parse(JSON.parse(claims)) }));
+    return signed(this.#secret, 'sequences', JSON.stringify({ gid, claims: ALLOCATIONS.parse(JSON.parse(claims)) }));
   }
 
   /** Returns the statements that replay the message, or undefined if it was not signed for this gid. */
   replay(content: Buffer, gid: string, mayRefuse = false): string[] | undefined {
     const body = verified(this.#secret, 'sequences', content);
     if (body === undefined) return undefined;
-    const message = JSON.parse(body) as { gid: string; claims: Claims };
-    return message.gid === gid ? message.claims.flatMap((claim) => replayStatements(claim, mayRefuse)) : undefined;
+    const message = JSON.parse(body) as { gid: string; claims: Allocations };
+    return message.gid === gid
+      ? message.claims.flatMap((allocation) => replayStatements(allocation, mayRefuse))
+      : undefined;
   }
 }
 
-function replayStatements({ sequence, fresh, blocks, recipient }: Claims[number], mayRefuse: boolean): string[] {
+function replayStatements({ sequence, fresh, blocks, recipient }: Allocations[number], mayRefuse: boolean): string[] {
   const [relation, rows] = [`${literal(sequence)}::pg_catalog.regclass`, literal(JSON.stringify(blocks))];
   return [
     ...(mayRefuse && !fresh ? [`SELECT multimaster.check_blocks(${relation}, ${rows})`] : []),
@@ -55,9 +57,9 @@ function replayStatements({ sequence, fresh, blocks, recipient }: Claims[number]
 }
 
 /** The result of multimaster.claim_values(), which checks the sequences that a transaction has used. */
-export interface SequenceClaims {
+export interface SequenceAllocations {
   /** The allocations to send to the other nodes, as JSON, or undefined if there are none. */
-  readonly told: string | undefined;
+  readonly toSend: string | undefined;
   /** The name of a sequence that has returned values that are allocated to another node. */
   readonly lost: string | undefined;
   /** The OIDs of the sequences that need a new block. */
@@ -70,20 +72,20 @@ export interface SequenceClaims {
 }
 
 type Finding =
-  | Claims[number]
+  | Allocations[number]
   | { readonly lost: number; readonly sequence: string }
   | { readonly due: number }
-  | SequenceClaims['apart'][number];
+  | SequenceAllocations['apart'][number];
 
 /** Parses a result of multimaster.claim_values(). Returns undefined for any other text. */
-export function readClaims(answer: string | null): SequenceClaims | undefined {
+export function readAllocations(answer: string | null): SequenceAllocations | undefined {
   if (answer?.startsWith('[') !== true) return undefined;
   // If the JSON has non-ASCII characters, it arrives as an array of one string: its UTF-8 bytes in hexadecimal.
   const json = answer.startsWith('["') ? Buffer.from(answer.slice(2, -2), 'hex').toString() : answer;
   const findings = JSON.parse(json) as Finding[];
-  const told = findings.filter((one) => 'blocks' in one);
+  const toSend = findings.filter((one) => 'blocks' in one);
   return {
-    told: told.length === 0 ? undefined : JSON.stringify(told),
+    toSend: toSend.length === 0 ? undefined : JSON.stringify(toSend),
     lost: findings.find((one) => 'lost' in one)?.sequence,
     due: findings.flatMap((one) => ('lost' in one ? [one.lost] : 'due' in one ? [one.due] : [])),
     apart: findings.filter((one) => 'apart' in one),

@@ -3,7 +3,7 @@ import { Command, InvalidArgumentError } from 'commander';
 import { loadConfig } from '../config/load.ts';
 import { isWitness } from '../config/schema.ts';
 import { takeBackup } from './backup/base.ts';
-import { makePoint } from './backup/point.ts';
+import { createRestorePoint } from './backup/point.ts';
 import type { Print } from './progress.ts';
 import { configOption } from './config-option.ts';
 
@@ -26,7 +26,7 @@ export function backupCommand(print: Print = console.log): Command {
       const config = loadConfig(file);
       if (isWitness(config)) throw new Error(`node ${config.node} is a witness: it has no data to back up`);
       if (to !== undefined) await takeBackup(config, resolve(to), dryRun === true, print);
-      if (point !== undefined) await makePoint(config, point, dryRun === true, print);
+      if (point !== undefined) await createRestorePoint(config, point, dryRun === true, print);
     });
 }
 

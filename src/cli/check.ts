@@ -7,7 +7,7 @@ import { findDatabases, pickDatabases } from '../replication/databases/known-dat
 import { connectToCheck } from './check/client.ts';
 import { checkDatabase } from './check/database.ts';
 import { checkWorkers } from './check/extensions.ts';
-import { connectionCure } from './check/connection.ts';
+import { connectionFix } from './check/connection.ts';
 import { checkMachine, checkPorts } from './check/machine.ts';
 import { checkPeerTls } from './check/peer-tls.ts';
 import { checkReferee } from './check/referee.ts';
@@ -55,7 +55,7 @@ export async function checkPostgres(config: Config, spareDatabases = 0): Promise
   try {
     client = await connectToCheck(config);
   } catch (error) {
-    return [failed('connection', message(error), connectionCure(error, config.postgres, database))];
+    return [failed('connection', message(error), connectionFix(error, config.postgres, database))];
   }
   try {
     const found = await findDatabases({ ask: (query, values) => client.query(query, values) });
@@ -81,8 +81,8 @@ export async function checkPostgres(config: Config, spareDatabases = 0): Promise
  */
 async function checkClientTls(client: pg.Client, { listen }: Config): Promise<CheckResult[]> {
   if (listen.tls !== undefined || (await client.query<{ ssl: string }>('SHOW ssl')).rows[0].ssl !== 'on') return [];
-  const cure = 'Set listen.tls.cert_file and listen.tls.key_file; those of PostgreSQL will do.';
-  return [warning('listen.tls', 'PostgreSQL offers TLS, but clients of the proxy are unencrypted', cure)];
+  const fix = 'Set listen.tls.cert_file and listen.tls.key_file; those of PostgreSQL will do.';
+  return [warning('listen.tls', 'PostgreSQL offers TLS, but clients of the proxy are unencrypted', fix)];
 }
 
 /** Checks that pg_hba.conf treats clients of the proxy as it treats clients that connect directly. */

@@ -1,9 +1,9 @@
 import { Command, InvalidArgumentError } from 'commander';
-import { WHATS, ask, askRunning } from './dev/control.ts';
-import type { PlaygroundStatus, Request, What } from './dev/control.ts';
+import { COMPONENTS, ask, askRunning } from './dev/control.ts';
+import type { PlaygroundStatus, Request, Component } from './dev/control.ts';
 import { DevError } from './dev/dev-error.ts';
 import { PlaygroundDirectory, defaultDirectory, nodeIds } from './dev/directory.ts';
-import { endLeftovers, findLeftovers } from './dev/leftovers.ts';
+import { stopLeftovers, findLeftovers } from './dev/leftovers.ts';
 import type { NodeCommand } from './dev/dev-node.ts';
 import { Playground } from './dev/playground.ts';
 import { poll } from './dev/poll.ts';
@@ -57,13 +57,13 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
       'programs of PostgreSQL 15 or newer, or "npm" (default: an installed one, else npm\'s)',
     )
     .option('--no-relays', 'connect the nodes directly, which is faster but allows no partitions or delays')
-    .action(guarded(io, (options: UpOptions) => up(io, options)));
+    .action(reportingErrors(io, (options: UpOptions) => up(io, options)));
 
   withDir(dev.command('status'))
     .description('list processes and ports')
     .option('--json', 'print JSON')
     .action(
-      guarded(io, async (options: DirOption & { json?: true }) => {
+      reportingErrors(io, async (options: DirOption & { json?: true }) => {
         const { status } = await ask(directoryOf(options), { command: 'status' });
         io.print(options.json === true ? JSON.stringify(status, null, 2) : describe(status));
       }),
@@ -79,7 +79,7 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
     .argument('<node>', 'id of the node', integer)
     .argument('<ms>', 'delay in milliseconds; 0 removes it', integer)
     .action(
-      guarded(io, async (node: number, milliseconds: number, options: DirOption) => {
+      reportingErrors(io, async (node: number, milliseconds: number, options: DirOption) => {
         await send(io, options, { command: 'delay', node, milliseconds });
       }),
     );
@@ -89,7 +89,7 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
     .option('--one-way', 'block only traffic from the first group to the second')
     .option('--reset', 'reset and refuse connections instead of holding back traffic')
     .action(
-      guarded(io, async (groups: string[], options: DirOption & { oneWay?: true; reset?: true }) => {
+      reportingErrors(io, async (groups: string[], options: DirOption & { oneWay?: true; reset?: true }) => {
         const { oneWay = false, reset = false } = options;
         await send(io, options, { command: 'partition', groups: groups.map(nodeList), oneWay, reset });
       }),
@@ -97,11 +97,11 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
 
   withDir(dev.command('heal'))
     .description('remove partitions and delays, and deliver the traffic that was held back')
-    .action(guarded(io, (options: DirOption) => send(io, options, { command: 'heal' })));
+    .action(reportingErrors(io, (options: DirOption) => send(io, options, { command: 'heal' })));
 
   withDir(dev.command('down'))
     .description('stop all nodes and keep their data')
-    .action(guarded(io, (options: DirOption) => down(io, options)));
+    .action(reportingErrors(io, (options: DirOption) => down(io, options)));
 
   return dev;
 }
@@ -114,14 +114,16 @@ function nodeCommand(dev: Command, io: DevIo, name: NodeCommand, description: st
   withDir(dev.command(name))
     .description(description)
     .argument('<node>', 'id of the node', integer)
-    .argument('[what]', WHATS.join(', '), whatOf, 'both')
+    .argument('[what]', COMPONENTS.join(', '), parseComponent, 'both')
     .action(
-      guarded(io, (node: number, what: What, options: DirOption) => send(io, options, { command: name, node, what })),
+      reportingErrors(io, (node: number, what: Component, options: DirOption) =>
+        send(io, options, { command: name, node, what }),
+      ),
     );
 }
 
 /** Wraps a Commander action so that its errors are passed to `io.fail`. */
-function guarded<Args extends unknown[]>(io: DevIo, action: (...args: Args) => Promise<void>) {
+function reportingErrors<Args extends unknown[]>(io: DevIo, action: (...args: Args) => Promise<void>) {
   return async (...args: Args): Promise<void> => {
     try {
       await action(...args);
@@ -158,12 +160,12 @@ async function up(io: DevIo, options: UpOptions): Promise<void> {
     program: program(),
     proxyCommand: proxyCommand(),
     user,
-    say: (line) => io.print(line),
+    print: (line) => io.print(line),
   });
-  let asked = 0;
+  let signalCount = 0;
   const onSignal = (): void => {
-    asked += 1;
-    if (asked > 1) playground.hurry();
+    signalCount += 1;
+    if (signalCount > 1) playground.hurry();
     else playground.down().catch((error: unknown) => io.fail(error));
   };
   const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
@@ -204,7 +206,7 @@ async function down(io: DevIo, options: DirOption): Promise<void> {
   const settings = directory.settings();
   const leftovers = findLeftovers(directory, settings === undefined ? [] : nodeIds(settings));
   if (leftovers.length === 0) throw new DevError(`no playground is running in ${directory.path}`);
-  await endLeftovers(leftovers);
+  await stopLeftovers(leftovers);
   io.print(`stopped the processes of a killed playground: ${leftovers.map(({ name }) => name).join(', ')}`);
 }
 
@@ -249,8 +251,8 @@ function nodeList(text: string): number[] {
   return text.split(',').map(Number);
 }
 
-function whatOf(text: string): What {
-  const what = WHATS.find((known) => known === text);
-  if (what === undefined) throw new InvalidArgumentError(`it must be one of ${WHATS.join(', ')}`);
+function parseComponent(text: string): Component {
+  const what = COMPONENTS.find((known) => known === text);
+  if (what === undefined) throw new InvalidArgumentError(`it must be one of ${COMPONENTS.join(', ')}`);
   return what;
 }

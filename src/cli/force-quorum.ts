@@ -18,9 +18,9 @@ import { startProxy } from './join/watch.ts';
 import { ask, type Print } from './progress.ts';
 import { majorityOf, runningOthers } from './quorum.ts';
 import { forgetLog } from './restore/new-cluster.ts';
-import { familyOf, putLogAside } from './restore/note.ts';
+import { baseClusterName, putLogAside } from './restore/note.ts';
 import { controlService, requireRoot } from './service.ts';
-import { adminOf, askStatus, askUnlessSilent } from './status/ask.ts';
+import { adminOf, askStatus, tryAskOwnStatus } from './status/ask.ts';
 
 interface Options {
   readonly config: string;
@@ -33,7 +33,7 @@ interface Options {
 }
 
 /** The printed list of transactions is cut at this length. The decision file contains the whole list. */
-const MOST_LINES = 200;
+const MAX_PRINTED_LINES = 200;
 
 /** `pgmm force-quorum` starts a new cluster from this node's data, superseding the cluster that lost its majority. */
 export function forceQuorumCommand(print: Print = console.log): Command {
@@ -57,8 +57,10 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
   const unfinished = readDecision(dataDir);
   const decision = unfinished ?? (await decide(config, options));
   const { former, cluster, lines } = decision;
-  const text = aloneIn(file, config, decision);
-  for (const line of lines.length > MOST_LINES && !dryRun ? [...lines.slice(0, MOST_LINES), '…', lines.at(-1)!] : lines)
+  const text = singleNodeConfig(file, config, decision);
+  for (const line of lines.length > MAX_PRINTED_LINES && !dryRun
+    ? [...lines.slice(0, MAX_PRINTED_LINES), '…', lines.at(-1)!]
+    : lines)
     print(line);
   print(`node ${node} would continue alone, and fence all other nodes of cluster "${former}"`);
   if (dryRun) return;
@@ -90,25 +92,25 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
 
 /** Plans the new cluster. Throws if the quorum is not lost, or if another node should continue instead. */
 async function decide(config: Config, { commit = [], pointInTime, force }: Options): Promise<Decision> {
-  const running = lockHolder(config.dataDir) === undefined ? undefined : await askUnlessSilent(config);
+  const running = lockHolder(config.dataDir) === undefined ? undefined : await tryAskOwnStatus(config);
   const others = await runningOthers(config);
   if ((running?.leader ?? null) !== null || others.length + 1 >= majorityOf(config)) {
     const ids = [config.node, ...others.map(({ id }) => id)].join(', ');
     throw new Error(`the quorum is not lost (running: node ${ids}): use "pgmm replace" or "pgmm nodes remove"`);
   }
   const salvage = await examineSurvivor(config, commit, pointInTime === true);
-  const objection = salvage.isFenced ? FENCED : await betterSurvivor(config, others, salvage);
+  const objection = salvage.isFenced ? FENCED : await checkOtherSurvivors(config, others, salvage);
   if (objection !== undefined && force !== true) throw new Error(`${objection} (--force overrides this)`);
   const { name } = config.cluster;
   const { toCommit, lines } = salvage;
-  return { former: name, cluster: `${familyOf(name)}-r${randomBytes(4).toString('hex')}`, toCommit, lines };
+  return { former: name, cluster: `${baseClusterName(name)}-r${randomBytes(4).toString('hex')}`, toCommit, lines };
 }
 
 /**
  * Returns an objection if another surviving node may have newer data, and otherwise undefined. The survivor with the
  * newest data must be the one to continue, because the others will copy its data.
  */
-async function betterSurvivor(config: Config, others: Config['nodes'], own: Salvage): Promise<string | undefined> {
+async function checkOtherSurvivors(config: Config, others: Config['nodes'], own: Salvage): Promise<string | undefined> {
   for (const other of others.filter(({ witness }) => !witness)) {
     const status = await askStatus(adminOf(other), adminToken(config.cluster.secret)).catch(
       (error: unknown) => error as Error,
@@ -122,7 +124,7 @@ async function betterSurvivor(config: Config, others: Config['nodes'], own: Salv
   return undefined;
 }
 
-function aloneIn(file: string, { node, cluster: before }: Config, { former, cluster }: Decision): string {
+function singleNodeConfig(file: string, { node, cluster: before }: Config, { former, cluster }: Decision): string {
   return editedConfig(file, (document) => {
     document.setIn(['cluster', 'name'], cluster);
     document.setIn(['cluster', 'supersedes'], [...new Set([...(before.supersedes ?? []), former])]);

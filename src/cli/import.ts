@@ -5,14 +5,14 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { Command } from 'commander';
 import { escapeIdentifier as quote } from 'pg';
-import { homeDatabase } from '../config/databases.ts';
+import { firstDatabase } from '../config/databases.ts';
 import { loadConfig } from '../config/load.ts';
 import type { Config } from '../config/schema.ts';
 import { connect } from '../postgres/connect.ts';
 import { inDatabase } from '../proxy/operations/own-connection.ts';
 import { libpqEnvironment } from '../proxy/reclone-parts.ts';
 import { oldName, timeOf } from '../reclone/logical-copy/names.ts';
-import { findTools, toolPlaces, type DumpTools } from '../reclone/logical-copy/tools.ts';
+import { findTools, toolPaths, type DumpTools } from '../reclone/logical-copy/tools.ts';
 import { findDatabases, pickDatabases } from '../replication/databases/known-databases.ts';
 import { configOption } from './config-option.ts';
 import type { Print } from './progress.ts';
@@ -44,15 +44,15 @@ function throughProxy({ postgres, listen }: Config): Pick<Config, 'postgres'> {
 }
 
 async function runThroughProxy(config: Config, statement: string): Promise<void> {
-  const client = await connect(throughProxy(config), homeDatabase(config), 'pgmm import').catch((error: unknown) => {
-    const cure = `set PGPASSWORD to the password of role "${config.postgres.user}"`;
-    throw new Error(`could not log in at the proxy: ${(error as Error).message}: ${cure}`, { cause: error });
+  const client = await connect(throughProxy(config), firstDatabase(config), 'pgmm import').catch((error: unknown) => {
+    const fix = `set PGPASSWORD to the password of role "${config.postgres.user}"`;
+    throw new Error(`could not log in at the proxy: ${(error as Error).message}: ${fix}`, { cause: error });
   });
   await client.ask(statement).finally(() => client.end());
 }
 
 async function examine(config: Config, name: string): Promise<DumpTools> {
-  const tools = await inDatabase(config, homeDatabase(config), async (client) => {
+  const tools = await inDatabase(config, firstDatabase(config), async (client) => {
     const found = await findDatabases(client);
     if (!found.present.some((one) => one.name === name)) throw new Error(`this server has no database "${name}"`);
     if (pickDatabases(found, config.databases).some((one) => one.name === name))
@@ -60,7 +60,7 @@ async function examine(config: Config, name: string): Promise<DumpTools> {
     const { rows } = await client.ask<{ major: number; programs: string }>(`SELECT setting AS programs,
       current_setting('server_version_num')::int / 10000 AS major FROM pg_config WHERE name = 'BINDIR'`);
     const [{ major, programs }] = rows;
-    return await findTools(toolPlaces(config.reclone.toolsDirectory, programs), major, major);
+    return await findTools(toolPaths(config.reclone.toolsDirectory, programs), major, major);
   });
   await runThroughProxy(config, 'SELECT');
   return tools;
@@ -96,7 +96,7 @@ async function load(config: Config, { dump, restore }: DumpTools, { name, old, d
   await alter(name, `RENAME TO ${quote(old)}`);
   try {
     await direct(dump, ['--format=custom', '--file', data], old);
-    await restoreInto(homeDatabase(config), ['--create', '--use-list', list, schema]);
+    await restoreInto(firstDatabase(config), ['--create', '--use-list', list, schema]);
     await restoreInto(name, [data]);
   } catch (error) {
     const undo =

@@ -13,7 +13,7 @@ import {
 import { PLANNED_NODES, prepareServer, writeConfig } from './init/write.ts';
 import { commandText } from '../runtime/command-text.ts';
 import { IdentityFile } from '../cluster/identity/identity.ts';
-import { isChosen } from '../config/databases.ts';
+import { isListedDatabase } from '../config/databases.ts';
 import { convertObjects } from './init/convert.ts';
 import { fitToServer } from './init/fit.ts';
 import { joinLine } from './join/token.ts';
@@ -42,7 +42,7 @@ async function init(options: Options, print: Print): Promise<void> {
   const alter = start || options.alterSystem === true;
   if (start) requireRoot();
   const config = await writeConfig({ file, dryRun, print }, () => firstConfig(options));
-  const omitted = (await ownDatabases(config.postgres)).filter((name) => !isChosen(name, config.databases));
+  const omitted = (await ownDatabases(config.postgres)).filter((name) => !isListedDatabase(name, config.databases));
   const isNew = config.nodes.length === 1 && new IdentityFile(config.dataDir).current === undefined;
   if (isNew)
     print(`databases: ${config.databases.join(', ')}${omitted.length > 0 ? `; not ${omitted.join(', ')}` : ''}`);

@@ -2,7 +2,7 @@ import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Command } from 'commander';
 import { IdentityFile } from '../cluster/identity/identity.ts';
-import { LOGICAL_COPY_NOTE } from '../reclone/logical-target.ts';
+import { LOGICAL_COPY_FILE } from '../reclone/logical-target.ts';
 import { REQUEST_FILE } from '../reclone/recloner.ts';
 import type { Config } from '../config/schema.ts';
 import { inDatabase } from '../proxy/operations/own-connection.ts';
@@ -12,8 +12,8 @@ import { confirmDroppedSlots, dropSlotsOption } from './drop-slots.ts';
 import { nodeEntry } from './init/config-text.ts';
 import { addMachineOptions, postgresOf } from './init/options.ts';
 import { PLANNED_NODES, prepareServer, writeConfig } from './init/write.ts';
-import { askMember, entryInFile, joiningConfig, type JoinOptions } from './join/config.ts';
-import { introduce, Overtaken, Unavailable } from './join/members.ts';
+import { fetchJoinInfo, entryInFile, joiningConfig, type JoinOptions } from './join/config.ts';
+import { introduce, NodeListChanged, Unavailable } from './join/members.ts';
 import { startProxy, watchCopy } from './join/watch.ts';
 import type { Print } from './progress.ts';
 import { commandText } from '../runtime/command-text.ts';
@@ -29,7 +29,7 @@ export function joinCommand(print: Print = console.log): Command {
   const command = new Command('join')
     .description('add a machine with an empty PostgreSQL server to a running cluster')
     .option('--node <number>', 'id of the new node (default: the highest id plus one)');
-  return withOptions(command).action((options: JoinOptions) => enter(options, false, print));
+  return withOptions(command).action((options: JoinOptions) => joinCluster(options, false, print));
 }
 
 /** `pgmm replace` works like `pgmm join`, but the machine takes the ID of an existing node. */
@@ -38,7 +38,7 @@ export function replaceCommand(print: Print = console.log): Command {
     .description('rebuild a node on an empty PostgreSQL server, which can be newer or on another machine')
     .option('--node <number>', 'id of the node, if the configuration file does not exist yet')
     .addOption(forceOption());
-  return withOptions(command).action((options: JoinOptions) => enter(options, true, print));
+  return withOptions(command).action((options: JoinOptions) => joinCluster(options, true, print));
 }
 
 function withOptions(command: Command): Command {
@@ -51,7 +51,7 @@ function withOptions(command: Command): Command {
 }
 
 /** Implements `join` and `replace`. A repeated run continues from the files that an earlier run has written. */
-async function enter(options: JoinOptions, replaces: boolean, print: Print): Promise<void> {
+async function joinCluster(options: JoinOptions, replaces: boolean, print: Print): Promise<void> {
   const { config: file, node, dryRun = false, start = false } = options;
   const alterSystem = start || options.alterSystem === true;
   if (start) requireRoot();
@@ -61,7 +61,7 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
   // member is still an error.
   const welcome =
     former === undefined || hasCredentials
-      ? await askMember(options).catch((error: unknown) => {
+      ? await fetchJoinInfo(options).catch((error: unknown) => {
           if (former === undefined || !(error instanceof Unavailable)) throw error;
           print(`continuing with ${file}: ${error.message}`);
           return undefined;
@@ -112,23 +112,23 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
     print(`node ${config.node} would ${needsCopy ? "take a copy of another node's data" : 'keep its data'}`);
     return;
   }
-  if (needsCopy) askForCopy(config);
-  let untold: string[] = [];
+  if (needsCopy) requestCopy(config);
+  let manualSteps: string[] = [];
   try {
-    if (isNewNode) untold = await tellOthers(config, file, replaces, print);
+    if (isNewNode) manualSteps = await registerWithOthers(config, file, replaces, print);
   } catch (error) {
-    throw error instanceof Overtaken ? giveWay(error, config, file, isFirstCall) : error;
+    throw error instanceof NodeListChanged ? abandonJoin(error, config, file, isFirstCall) : error;
   }
   const restart = alterSystem ? 'restart PostgreSQL' : 'apply the settings above, and restart PostgreSQL';
   if (lockHolder(dataDir) !== undefined) {
     if (needsRestart) print(`still to be done: ${restart}`);
-    for (const step of untold) print(`unless it is already done, ${step}`);
+    for (const step of manualSteps) print(`unless it is already done, ${step}`);
     return watchCopy(config, print);
   }
-  if (start && untold.length === 0) return startProxy(config, print);
+  if (start && manualSteps.length === 0) return startProxy(config, print);
   const steps = [
     ...(needsRestart ? [restart] : []),
-    ...untold,
+    ...manualSteps,
     `here: start the proxy (systemctl enable --now pgmm, or ${commandText('run', file)}), which copies the data`,
     `show the progress: ${commandText(replaces ? 'replace' : 'join', file)}`,
   ];
@@ -139,31 +139,31 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
  * Abandons a join after the cluster's node list has changed, and returns the error to report. The files are removed
  * only if this run wrote them, because the operator may have edited an older configuration.
  */
-function giveWay(cause: Overtaken, { dataDir }: Config, file: string, isFirstCall: boolean): Error {
+function abandonJoin(cause: NodeListChanged, { dataDir }: Config, file: string, isFirstCall: boolean): Error {
   if (isFirstCall) for (const path of [join(dataDir, REQUEST_FILE), file]) rmSync(path, { force: true });
-  const cure = isFirstCall
+  const fix = isFirstCall
     ? `${file} is removed; run this command again when all nodes are members`
     : `with the proxy stopped, remove ${file}, empty ${dataDir}, and join again`;
-  return new Error(`${cause.message}: ${cure}`, { cause });
+  return new Error(`${cause.message}: ${fix}`, { cause });
 }
 
 /**
  * Writes the request file that makes the proxy copy the data once the cluster has accepted the node. Does not repeat
  * the request if a copy is pending or in progress.
  */
-function askForCopy(config: Config): void {
+function requestCopy(config: Config): void {
   mkdirSync(config.dataDir, { recursive: true, mode: 0o700 });
   if (!isCopying(config)) writeFileSync(join(config.dataDir, REQUEST_FILE), '');
 }
 
 const isCopying = ({ dataDir }: Config): boolean =>
-  [REQUEST_FILE, LOGICAL_COPY_NOTE].some((name) => existsSync(join(dataDir, name)));
+  [REQUEST_FILE, LOGICAL_COPY_FILE].some((name) => existsSync(join(dataDir, name)));
 
 /**
  * Asks the other nodes to add this node, and returns the step that the operator must still perform, if any. A
  * replacement always needs that step, because only the operator may change the entry of an existing node.
  */
-async function tellOthers(config: Config, file: string, replaces: boolean, print: Print): Promise<string[]> {
+async function registerWithOthers(config: Config, file: string, replaces: boolean, print: Print): Promise<string[]> {
   const { node, nodes, admin } = config;
   const entry = entryInFile(nodes.find(({ id }) => id === node)!);
   const others =

@@ -9,7 +9,7 @@ import { lockHolder } from '../runtime/directory-lock.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
 import { poll } from './dev/poll.ts';
 import { timeLeft } from './progress.ts';
-import { askOwnStatus, askUnlessSilent } from './status/ask.ts';
+import { askOwnStatus, tryAskOwnStatus } from './status/ask.ts';
 import { configOption } from './config-option.ts';
 import { forceOption, refuseToBreakQuorum, type ForceOptions } from './quorum.ts';
 import { commandText } from '../runtime/command-text.ts';
@@ -21,8 +21,8 @@ interface Options extends ForceOptions {
 }
 
 /** How long to wait for the proxy to answer, or to notice that maintenance was switched on or off. */
-const NOTICED = 10_000;
-const LOOK_EVERY = 500;
+const PROXY_TIMEOUT_MS = 10_000;
+const POLL_INTERVAL_MS = 500;
 
 export function maintenanceCommand(print: (line: string) => void = console.log): Command {
   return new Command('maintenance')
@@ -51,7 +51,7 @@ interface Step {
 
 async function begin(config: Config, { running, dryRun, wait, print }: Step): Promise<void> {
   const { node } = config;
-  if (running !== undefined) for (const line of whatOthersDo(running)) print(line);
+  if (running !== undefined) for (const line of describeAvailableMembers(running)) print(line);
   if (dryRun) {
     print(
       running === undefined
@@ -68,12 +68,12 @@ async function begin(config: Config, { running, dryRun, wait, print }: Step): Pr
     print(`node ${node} is in maintenance when its proxy is started, until "${commandText('maintenance off')}"`);
     return;
   }
-  const begun = await noticed(config, (since) => since !== null);
+  const begun = await untilApplied(config, (since) => since !== null);
   print(
     `node ${node} is in maintenance since ${begun.maintenance}, until "${commandText('maintenance off')}": ` +
       'new clients are refused',
   );
-  if (wait) await untilAlone(config, begun, print);
+  if (wait) await untilDrained(config, begun, print);
 }
 
 async function end(config: Config, { running, dryRun, wait, print }: Step): Promise<void> {
@@ -84,9 +84,9 @@ async function end(config: Config, { running, dryRun, wait, print }: Step): Prom
     print(isOn ? `node ${node} would accept clients again` : `node ${node} is not in maintenance`);
     return;
   }
-  if (wait && isOn && running !== undefined) await untilFit(config, print);
+  if (wait && isOn && running !== undefined) await untilReady(config, print);
   await removeDurably(path);
-  if (running !== undefined) await noticed(config, (since) => since === null);
+  if (running !== undefined) await untilApplied(config, (since) => since === null);
   if (!isOn) print(`node ${node} is not in maintenance`);
   else print(`node ${node} accepts clients again${running === undefined ? ' when its proxy is started' : ''}`);
 }
@@ -96,31 +96,31 @@ async function runningNode(config: Config): Promise<ClusterStatus | undefined> {
   if (lockHolder(config.dataDir) === undefined) return undefined;
   // Retry, because a starting proxy locks `data_dir` before it listens on the admin port.
   const status = await poll(`node ${config.node} reports its state`, () => askOwnStatus(config), {
-    timeoutMs: NOTICED,
+    timeoutMs: PROXY_TIMEOUT_MS,
   });
   if (status.maintenance !== undefined) return status;
   throw new Error(`the proxy of node ${config.node} runs an earlier version without maintenance mode: restart it`);
 }
 
-async function noticed(config: Config, isSo: (since: string | null) => boolean): Promise<ClusterStatus> {
+async function untilApplied(config: Config, isApplied: (since: string | null) => boolean): Promise<ClusterStatus> {
   const probe = async (): Promise<ClusterStatus | undefined> => {
     const status = await askOwnStatus(config);
-    return isSo(status.maintenance ?? null) ? status : undefined;
+    return isApplied(status.maintenance ?? null) ? status : undefined;
   };
-  return await poll(`the proxy of node ${config.node} has applied the change`, probe, { timeoutMs: NOTICED });
+  return await poll(`the proxy of node ${config.node} has applied the change`, probe, { timeoutMs: PROXY_TIMEOUT_MS });
 }
 
-async function untilAlone(config: Config, begun: ClusterStatus, print: (line: string) => void): Promise<void> {
-  let told: number | undefined;
+async function untilDrained(config: Config, begun: ClusterStatus, print: (line: string) => void): Promise<void> {
+  let lastPrinted: number | undefined;
   const probe = async (): Promise<boolean> => {
     const { clients, maintenance } = await askOwnStatus(config);
     if (maintenance === null) throw new Error('maintenance was ended meanwhile');
-    if (clients !== told && clients > 0) print(`waiting for the transactions of ${clients} clients to end`);
-    told = clients;
+    if (clients !== lastPrinted && clients > 0) print(`waiting for the transactions of ${clients} clients to end`);
+    lastPrinted = clients;
     return clients === 0;
   };
   // There is no timeout. The operator can interrupt the command, and the node then stays in maintenance.
-  while (!(await probe())) await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
+  while (!(await probe())) await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
   // Check the quorum again: another node may have failed meanwhile, or --force may have skipped the first check.
   const verdict = await refuseToBreakQuorum(config, {}).then(
     () => 'its PostgreSQL, its proxy and its machine may be stopped',
@@ -133,26 +133,27 @@ async function untilAlone(config: Config, begun: ClusterStatus, print: (line: st
  * Waits until the node could accept writes. A restarted node must catch up first, and would refuse the writes of
  * clients that were admitted earlier.
  */
-async function untilFit(config: Config, print: (line: string) => void): Promise<void> {
-  let told: string | undefined;
+async function untilReady(config: Config, print: (line: string) => void): Promise<void> {
+  let lastPrinted: string | undefined;
   const probe = async (): Promise<boolean> => {
-    const others = whyUnfit(await askUnlessSilent(config));
-    if (others !== told && others !== '') print(`waiting until node ${config.node} can accept writes: ${others}`);
-    told = others;
+    const others = whyNotReady(await tryAskOwnStatus(config));
+    if (others !== lastPrinted && others !== '')
+      print(`waiting until node ${config.node} can accept writes: ${others}`);
+    lastPrinted = others;
     return others === '';
   };
-  while (!(await probe())) await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
+  while (!(await probe())) await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
 }
 
 /** Returns the reasons, other than maintenance, why the node does not accept writes, or '' if there are none. */
-function whyUnfit(status: ClusterStatus | undefined): string {
+function whyNotReady(status: ClusterStatus | undefined): string {
   if (status === undefined) return 'its proxy does not answer yet';
   const others = status.reasons.filter((reason) => !reason.startsWith(IN_MAINTENANCE)).join('; ');
   return others === '' ? '' : others + timeLeft(status.catchUp?.secondsLeft ?? null);
 }
 
 /** Returns a message that names the members that can accept this node's clients during maintenance. */
-function whatOthersDo({ nodes, node }: ClusterStatus): string[] {
+function describeAvailableMembers({ nodes, node }: ClusterStatus): string[] {
   const others = nodes
     .filter(({ id, state, reachable }) => id !== node && state === 'member' && reachable)
     .filter(({ report }) => (report?.maintenance ?? null) === null);

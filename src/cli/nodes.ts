@@ -26,7 +26,7 @@ interface Entry {
   readonly id: NodeId;
 }
 
-const ASK_EVERY = 200;
+const POLL_INTERVAL_MS = 200;
 
 /** `pgmm nodes add|remove`: changes `nodes` in this node's file and in its running proxy. */
 export function nodesCommand(print: Print = console.log): Command {
@@ -78,7 +78,7 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
     () => apply(config, file, before, differs ? text : undefined),
     {
       timeoutMs: options.wait * 1000,
-      everyMs: ASK_EVERY,
+      everyMs: POLL_INTERVAL_MS,
     },
   );
   for (const setting of applied) print(`applied: ${setting}`);
@@ -109,18 +109,22 @@ async function untilAgreed(
   seconds: number,
   print: Print,
 ): Promise<void> {
-  let told: string | undefined;
+  let lastObjection: string | undefined;
   const isAgreed = async (): Promise<boolean> => {
     const { objection } = await askToReload(config.dataDir, { dryRun: true, about: { node, leaves } });
     if (objection === undefined)
       throw new FatalProbeError(`the proxy of node ${config.node} runs an earlier version: restart it`);
     if (objection === null) return true;
-    if (objection !== told) print(`waiting: ${objection}`);
-    told = objection;
+    if (objection !== lastObjection) print(`waiting: ${objection}`);
+    lastObjection = objection;
     return false;
   };
-  const patience = { timeoutMs: seconds * 1000, everyMs: ASK_EVERY, describe: (): string | undefined => told };
-  await poll(`${leaves ? 'removing' : 'adding'} node ${node}`, isAgreed, patience);
+  const pollOptions = {
+    timeoutMs: seconds * 1000,
+    everyMs: POLL_INTERVAL_MS,
+    describe: (): string | undefined => lastObjection,
+  };
+  await poll(`${leaves ? 'removing' : 'adding'} node ${node}`, isAgreed, pollOptions);
 }
 
 function parseEntry(text: string): Entry {

@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline/promises';
 
 /** The minimum time between two progress lines. */
-const TELL_EVERY = 2000;
+const PRINT_INTERVAL_MS = 2000;
 
 export type Print = (line: string) => void;
 
@@ -27,7 +27,7 @@ export class ByteProgress {
   readonly #what: string;
   readonly #print: Print;
   #first: { readonly bytes: number; readonly at: number } | undefined;
-  #toldAt = -Infinity;
+  #printedAt = -Infinity;
 
   constructor(what: string, print: Print) {
     this.#what = what;
@@ -36,8 +36,8 @@ export class ByteProgress {
 
   update(bytes: number, total: number, now: number = performance.now()): void {
     if (this.#first === undefined || bytes < this.#first.bytes) this.#first = { bytes, at: now };
-    if (now - this.#toldAt < TELL_EVERY) return;
-    this.#toldAt = now;
+    if (now - this.#printedAt < PRINT_INTERVAL_MS) return;
+    this.#printedAt = now;
     const seconds = ((total - bytes) * (now - this.#first.at)) / (bytes - this.#first.bytes) / 1000;
     const all = megabytes(Math.max(bytes, total));
     this.#print(`${this.#what}: ${megabytes(bytes)} of about ${all} MB${timeLeft(seconds)}`);

@@ -5,7 +5,7 @@ import type { Config, NodeConfig } from '../config/schema.ts';
 import { commandText } from '../runtime/command-text.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
 import { whyUnreachable } from './check/machine.ts';
-import { askUnlessSilent } from './status/ask.ts';
+import { tryAskOwnStatus } from './status/ask.ts';
 
 export interface ForceOptions {
   readonly force?: true;
@@ -27,24 +27,24 @@ export async function runningOthers({ node, nodes }: Config): Promise<NodeConfig
  * How long to wait for missing votes. A peer that has just returned can report itself ready before this node has
  * noticed its return.
  */
-const NEWS_DELAY = 5000;
-const ASK_EVERY = 200;
+const PEER_RETURN_GRACE_MS = 5000;
+const POLL_INTERVAL_MS = 200;
 
 /** Throws if stopping this node's running proxy would leave the cluster without a quorum. */
 export async function refuseToBreakQuorum(config: Config, { force }: ForceOptions): Promise<void> {
   if (force === true || config.nodes.length === 1 || lockHolder(config.dataDir) === undefined) return;
-  const deadline = performance.now() + NEWS_DELAY;
+  const deadline = performance.now() + PEER_RETURN_GRACE_MS;
   for (;;) {
-    const status = await askUnlessSilent(config);
+    const status = await tryAskOwnStatus(config);
     // Without a leader, there is no quorum to lose.
     if (status === undefined || status.leader === null) return;
     const { votes, missing } = otherVotes(status);
     if (votes >= majorityOf(config)) return;
     if (missing.length === 0 || performance.now() >= deadline) {
-      const cure = missing.length === 0 ? 'add a third node' : `bring ${missing.join(' and ')} back`;
-      throw new Error(`${shortfall(config, votes)}, so all writes would stop with it: ${cure} first, or use --force`);
+      const fix = missing.length === 0 ? 'add a third node' : `bring ${missing.join(' and ')} back`;
+      throw new Error(`${shortfall(config, votes)}, so all writes would stop with it: ${fix} first, or use --force`);
     }
-    await sleep(ASK_EVERY);
+    await sleep(POLL_INTERVAL_MS);
   }
 }
 

@@ -9,7 +9,7 @@ import { poll } from './dev/poll.ts';
 import { configOption } from './config-option.ts';
 
 /** How long to wait for the proxy's answer. A reload only has to read a file. */
-const PATIENCE = 10_000;
+const RELOAD_TIMEOUT_MS = 10_000;
 
 /** `pgmm reload` sends SIGHUP to the proxy, and prints the result of the reload. */
 export function reloadCommand(print: (line: string) => void = console.log): Command {
@@ -42,7 +42,9 @@ export async function askToReload(dataDir: string, wanted: Omit<ReloadRequest, '
   // The proxy must be able to read the request even if root wrote it.
   chmodSync(path, 0o644);
   process.kill(holder.pid, 'SIGHUP');
-  return await poll(`process ${holder.pid} answers`, () => answerTo(dataDir, request.id), { timeoutMs: PATIENCE });
+  return await poll(`process ${holder.pid} answers`, () => answerTo(dataDir, request.id), {
+    timeoutMs: RELOAD_TIMEOUT_MS,
+  });
 }
 
 function answerTo(dataDir: string, id: string): ReloadAnswer | undefined {

@@ -12,8 +12,8 @@ import { lockDirectory } from '../runtime/directory-lock.ts';
 import { editedConfig, rewriteConfig } from '../proxy/operations/config-file.ts';
 import type { Print } from './progress.ts';
 import { listEvents } from './restore/list.ts';
-import { beginAnew } from './restore/new-cluster.ts';
-import { familyOf, putLogAside, RestoreNote } from './restore/note.ts';
+import { prepareNewCluster } from './restore/new-cluster.ts';
+import { baseClusterName, putLogAside, RestoreState } from './restore/note.ts';
 import { examineServer, recover, stageBackup, type Restoration, type ServerControl } from './restore/recovery.ts';
 import { restoreWitness, type WitnessOptions } from './restore/witness.ts';
 import { configOption } from './config-option.ts';
@@ -69,7 +69,7 @@ export function restoreCommand(print: Print = console.log): Command {
       const archive = options.wal === undefined ? undefined : resolve(options.wal);
       const backup = readDescription(directory);
       if (backup === undefined) throw new Error(`${directory} does not contain a complete backup of "pgmm backup"`);
-      if (familyOf(backup.cluster) !== familyOf(config.cluster.name))
+      if (baseClusterName(backup.cluster) !== baseClusterName(config.cluster.name))
         throw new Error(`${directory} is a backup of cluster "${backup.cluster}", not of "${config.cluster.name}"`);
       const wal = new ArchivedWal(directory, backup.systemIdentifier, archive);
       const events = (): Iterable<WalEvent> => walEvents(wal, backup.cluster, config.cluster.secret);
@@ -84,13 +84,13 @@ export function restoreCommand(print: Print = console.log): Command {
 async function restore(config: Config, restoration: Restoration, options: Options, print: Print): Promise<void> {
   const { node, dataDir } = config;
   const { backup, plan, server } = restoration;
-  const note = new RestoreNote(config, restoration);
-  const outcome = `to entry ${plan.index}, as cluster "${note.cluster}"`;
-  if (note.isDone) {
+  const state = new RestoreState(config, restoration);
+  const outcome = `to entry ${plan.index}, as cluster "${state.cluster}"`;
+  if (state.isDone) {
     print(`node ${node} is already restored ${outcome}`);
     return;
   }
-  const renamed = editedConfig(options.config, (document) => document.setIn(['cluster', 'name'], note.cluster));
+  const renamed = editedConfig(options.config, (document) => document.setIn(['cluster', 'name'], state.cluster));
   await examineServer(config, restoration);
   if (options.force !== true && (options.toIndex ?? options.toPoint ?? options.toTime) === undefined)
     await refuseToLoseCommits(config, restoration);
@@ -103,19 +103,19 @@ async function restore(config: Config, restoration: Restoration, options: Option
   }
   const release = lockDirectory(dataDir);
   try {
-    await stageBackup(config, restoration, () => note.begin(), print);
+    await stageBackup(config, restoration, () => state.begin(), print);
     await recover(config, restoration, print);
-    await beginAnew(config, restoration, print);
+    await prepareNewCluster(config, restoration, print);
     print(`the former decision log is in ${await putLogAside(dataDir)}`);
     await rewriteConfig(options.config, renamed);
-    await note.finish();
+    await state.finish();
   } finally {
     release();
   }
   print(`node ${node} is restored ${outcome}`);
   print('Next: restore each other node in the same way, start all proxies, and take a new backup with a new archive');
   for (const { id } of config.nodes.filter(({ witness }) => witness))
-    print(`on witness ${id}: ${commandText(`restore --witness-of ${note.cluster}`)}`);
+    print(`on witness ${id}: ${commandText(`restore --witness-of ${state.cluster}`)}`);
 }
 
 function wantedIndex(options: Options, takenAt: string, events: Iterable<WalEvent>): number | undefined {

@@ -7,7 +7,7 @@ import { deadline } from '../runtime/deadline.ts';
 import { lockDirectory } from '../runtime/directory-lock.ts';
 import { tuneV8 } from '../runtime/v8-flags.ts';
 import { createLogger, type Logger } from '../runtime/log.ts';
-import { examineAccess } from '../proxy/doorkeeper.ts';
+import { validateHbaRules } from '../proxy/doorkeeper.ts';
 import { installCopy } from '../proxy/operations/install-copy.ts';
 import { Proxy } from '../proxy/proxy.ts';
 import { Reloader } from '../proxy/operations/reload.ts';
@@ -95,14 +95,14 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
     refuseUnfinishedRestore(config.dataDir);
     refuseUnfinishedDecision(config.dataDir);
     log.info(startLine(config));
-    if (!isWitness(config)) await examineAccess(config, log);
+    if (!isWitness(config)) await validateHbaRules(config, log);
     for (;;) {
       await installCopy(config, log).catch((error: unknown) => {
         log.error({ err: error }, `could not install the copy of the data yet: ${(error as Error).message}`);
       });
       let over: (reason: string) => void = () => undefined;
       const end = new Promise<string>((done) => (over = done));
-      proxy = await (isWitness(config) ? Witness : Proxy).create(config, log, { failed, over, invitations });
+      proxy = await (isWitness(config) ? Witness : Proxy).create(config, log, { failed, restart: over, invitations });
       await proxy.start();
       const reason = await end;
       if (life.isOver) return;

@@ -31,11 +31,11 @@ export async function asServiceUser<T>(load: () => Promise<T>, work: (loaded: T)
   if (isRoot && controlsServices && process.env[IS_CHILD] === undefined) return serveChild();
   // Load the modules before dropping privileges, because the service user may be unable to read them.
   const loaded = await load();
-  if (isRoot && user !== undefined) await become(user);
+  if (isRoot && user !== undefined) await switchUser(user);
   await work(loaded);
 }
 
-async function become(user: string): Promise<void> {
+async function switchUser(user: string): Promise<void> {
   const { stdout } = await run('getent', ['passwd', user]).catch((error: unknown) => {
     throw new Error(`system user "${user}" does not exist: set PGMM_USER to the user of the proxy`, { cause: error });
   });
@@ -49,7 +49,7 @@ async function become(user: string): Promise<void> {
 async function serveChild(): Promise<void> {
   const child = fork(process.argv[1], process.argv.slice(2), { env: { ...process.env, [IS_CHILD]: '1' } });
   child.on('message', (request: Request) => {
-    void carryOut(request)
+    void executeRequest(request)
       .then(
         (): Answer => ({}),
         (error: unknown): Answer => ({ error: (error as Error).message }),
@@ -60,7 +60,7 @@ async function serveChild(): Promise<void> {
   process.exitCode = code ?? 1;
 }
 
-async function carryOut(request: Request): Promise<void> {
+async function executeRequest(request: Request): Promise<void> {
   if (request.action !== 'restart-postgres') {
     await run('systemctl', request.action === 'start' ? ['enable', '--now', 'pgmm'] : ['stop', 'pgmm']);
     return;

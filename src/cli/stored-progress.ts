@@ -1,5 +1,5 @@
 import { CommitProgress } from '../commit/core/commit-progress.ts';
-import { homeDatabase } from '../config/databases.ts';
+import { firstDatabase } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import { inDatabase } from '../proxy/operations/own-connection.ts';
 import { positionsByLanes, toIndex } from '../replication/commit/commit-origins.ts';
@@ -25,7 +25,7 @@ WHERE pg_catalog.starts_with(o.roname, 'pgmm_commit_')`;
  * an abort has left. It changes nothing, so it is safe in a dry run and while the proxy is running.
  */
 export async function readStoredProgress(config: Config): Promise<CommitProgress> {
-  const { rows } = await inDatabase(config, homeDatabase(config), (client) => client.ask<Origin>(ORIGINS));
+  const { rows } = await inDatabase(config, firstDatabase(config), (client) => client.ask<Origin>(ORIGINS));
   const positions = new Map(rows.map(({ name, position }) => [name, toIndex(position)]));
   for (const database of new Set(rows.flatMap((row) => row.database ?? []))) {
     for (const { origin, before, place } of await inDatabase(config, database, readUncommittedOrigins))

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Command, InvalidArgumentError, Option } from 'commander';
 import { parseDuration, parseSize } from '../config/values.ts';
-import { curesFor } from './verify/cures.ts';
+import { fixesFor } from './verify/cures.ts';
 import { compareDatabases } from './verify/databases.ts';
 import { compareOrder } from './verify/order.ts';
 import { formatReport } from './verify/report.ts';
@@ -132,7 +132,7 @@ async function compareOnce(all: Targets, options: VerifyOptions, waitMs: number)
     databases: compared,
     differences,
     notes,
-    cures: all.isCluster ? curesFor(differences, all.playground) : [],
+    cures: all.isCluster ? fixesFor(differences, all.playground) : [],
   };
 }
 

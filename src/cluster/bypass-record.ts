@@ -2,7 +2,7 @@ import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeFileSync } fro
 import { join } from 'node:path';
 import { z } from 'zod';
 import type { Logger } from '../runtime/log.ts';
-import { count, readNoted } from '../runtime/noted.ts';
+import { count, readStateFile } from '../runtime/noted.ts';
 
 /** A transaction that wrote to PostgreSQL without going through the proxy. */
 export interface Bypass {
@@ -13,7 +13,7 @@ export interface Bypass {
 }
 
 /** WAL of a database that was removed before the proxy could scan it for bypassing writes. */
-export interface Unseen {
+export interface UnscannedWal {
   readonly database: string;
   /** The LSN at which the unscanned WAL begins, or null if unknown. */
   readonly from: string | null;
@@ -24,7 +24,7 @@ export interface Bypasses {
   readonly count: number;
   readonly last: Bypass | null;
   /** The first range of unscanned WAL of each database. */
-  readonly unseen: readonly Unseen[];
+  readonly unseen: readonly UnscannedWal[];
 }
 
 const NONE: Bypasses = { count: 0, last: null, unseen: [] };
@@ -70,7 +70,7 @@ export class BypassRecord {
   }
 
   /** Durably records unscanned WAL. Throws if the file cannot be written. */
-  addUnseen(unseen: Unseen): void {
+  addUnseen(unseen: UnscannedWal): void {
     if (this.#current.unseen.some(({ database }) => database === unseen.database)) return;
     const current = { ...this.#current, unseen: [...this.#current.unseen, unseen] };
     replaceFile(this.#path, JSON.stringify(current));
@@ -99,7 +99,7 @@ export class BypassRecord {
   }
 }
 
-export const readBypasses = (directory: string): Bypasses => readNoted(join(directory, FILE), NOTED) ?? NONE;
+export const readBypasses = (directory: string): Bypasses => readStateFile(join(directory, FILE), FILE_SCHEMA) ?? NONE;
 
 /** Deletes the record, after this node's data has been replaced by a copy of another node's. */
 export function forgetBypasses(directory: string): void {
@@ -123,7 +123,7 @@ function replaceFile(path: string, text: string): void {
   }
 }
 
-const NOTED = z.looseObject({
+const FILE_SCHEMA = z.looseObject({
   count,
   last: z.looseObject({ database: z.string(), xid: count, tables: z.array(z.string()), at: z.string() }).nullable(),
   // Files written by the first version lack this field.

@@ -1,4 +1,4 @@
-import { namesIn } from '../commit/core/commit-queue.ts';
+import { gidsIn } from '../commit/core/commit-queue.ts';
 import type { LogSnapshot } from '../commit/core/log-state.ts';
 import type { LogEntry } from '../commit/core/types.ts';
 import { parseGid, type GidParts } from '../commit/gid.ts';
@@ -40,7 +40,7 @@ export class CompactedCommits {
 
   apply({ index, command }: LogEntry): void {
     if (command?.type === 'admit') this.#bounds.set(command.node, [command.node, index, []]);
-    if (command?.type === 'commit') for (const gid of namesIn(command)) this.#raise(parseGid(gid));
+    if (command?.type === 'commit') for (const gid of gidsIn(command)) this.#raise(parseGid(gid));
     if (index % this.#interval !== 0) return;
     if (this.#checkpoints.push({ index, bounds: this.bounds }) > 2 * CHECKPOINTS_PER_STEP) this.#checkpoints.shift();
   }

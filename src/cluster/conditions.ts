@@ -1,6 +1,6 @@
 interface Waiting {
-  readonly isSo: () => boolean;
-  readonly resolve: (isSo: boolean) => void;
+  readonly isMet: () => boolean;
+  readonly resolve: (isMet: boolean) => void;
   readonly timer: NodeJS.Timeout;
 }
 
@@ -9,22 +9,22 @@ export class Conditions {
   readonly #waiting = new Set<Waiting>();
 
   /** Waits until the condition is true. Resolves to false after `limit` milliseconds. */
-  async until(isSo: () => boolean, limit: number): Promise<boolean> {
-    if (isSo()) return true;
+  async until(isMet: () => boolean, limit: number): Promise<boolean> {
+    if (isMet()) return true;
     return await new Promise<boolean>((resolve) => {
       const timer = setTimeout(() => this.#settle(one, false), limit);
-      const one: Waiting = { isSo, resolve, timer };
+      const one: Waiting = { isMet, resolve, timer };
       this.#waiting.add(one);
     });
   }
 
-  look(): void {
-    for (const one of this.#waiting) if (one.isSo()) this.#settle(one, true);
+  check(): void {
+    for (const one of this.#waiting) if (one.isMet()) this.#settle(one, true);
   }
 
-  #settle(one: Waiting, isSo: boolean): void {
+  #settle(one: Waiting, isMet: boolean): void {
     this.#waiting.delete(one);
     clearTimeout(one.timer);
-    one.resolve(isSo);
+    one.resolve(isMet);
   }
 }

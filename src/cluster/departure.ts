@@ -4,7 +4,7 @@ import type { Logger } from '../runtime/log.ts';
 import type { ClusterNode } from './node.ts';
 
 export interface DepartureOptions {
-  readonly node: Pick<ClusterNode, 'core' | 'step' | 'heardOf' | 'conditions'>;
+  readonly node: Pick<ClusterNode, 'core' | 'step' | 'lastHeartbeatOf' | 'conditions'>;
   readonly raft: Pick<RaftNode, 'status' | 'transferLeadership'>;
   readonly isUp: (node: NodeId) => boolean;
   /** The other nodes with data. */
@@ -22,7 +22,7 @@ export interface DepartureOptions {
 /**
  * The time limit for the whole departure, in milliseconds. A proxy must stop within seconds, whatever its timeouts are.
  */
-const LIMIT = 3000;
+const DEPARTURE_TIMEOUT = 3000;
 
 /**
  * Takes a node out of the cluster at a planned shutdown. The node requests its own exclusion and transfers the Raft
@@ -44,16 +44,16 @@ export class Departure {
     const { node, heartbeatTimeout, log } = this.#options;
     const begun = performance.now();
     node.step({ type: 'leave' });
-    const hasLeft = await node.conditions.until(() => node.core.hasLeft, Math.min(heartbeatTimeout, LIMIT));
+    const hasLeft = await node.conditions.until(() => node.core.hasLeft, Math.min(heartbeatTimeout, DEPARTURE_TIMEOUT));
     if (!hasLeft) log.warn('stopping as a member: no leader has excluded this node in time');
     else if (node.core.logState.members.has(this.#self))
       log.warn('stopping as a member: too few members would remain for writes');
     else log.info('this node is no longer a member');
-    await this.handOver(begun + LIMIT);
+    await this.handOver(begun + DEPARTURE_TIMEOUT);
   }
 
   /** Transfers the Raft leadership to a reachable node. Members are preferred, because transactions originate there. */
-  async handOver(end = performance.now() + LIMIT): Promise<void> {
+  async handOver(end = performance.now() + DEPARTURE_TIMEOUT): Promise<void> {
     const { node, raft, electionTimeout, log } = this.#options;
     for (const next of this.#successors()) {
       const left = end - performance.now();
@@ -74,7 +74,7 @@ export class Departure {
     const { node, others, isUp } = this.#options;
     const { members } = node.core.logState;
     return others
-      .filter((id) => isUp(id) && node.heardOf(id)?.votes !== false)
+      .filter((id) => isUp(id) && node.lastHeartbeatOf(id)?.votes !== false)
       .sort((a, b) => Number(members.has(b)) - Number(members.has(a)));
   }
 }

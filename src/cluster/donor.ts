@@ -70,7 +70,7 @@ export class Donor {
     } catch (error) {
       const { message, name } = error as Error;
       const answer = { id, clone: new Uint8Array(0), end: true, total: 0, error: message };
-      await sendBulk(to, { ...answer, ...(name === 'UnlikeServer' && { unlike: true }) });
+      await sendBulk(to, { ...answer, ...(name === 'IncompatibleServer' && { unlike: true }) });
     }
   }
 }

@@ -22,7 +22,7 @@ const OWN_STATES = {
   aborting: 'prepared',
 } as const;
 
-const FOREIGN_STATES = {
+const REMOTE_STATES = {
   waiting: 'preparing',
   applying: 'preparing',
   failed: 'preparing',
@@ -40,7 +40,7 @@ const FOREIGN_STATES = {
 export class InDoubtList {
   readonly #core: () => Pick<NodeCore, 'coordinator' | 'participant'>;
   readonly #self: NodeId;
-  readonly #since = new Map<Gid, number>();
+  readonly #firstSeenAt = new Map<Gid, number>();
 
   constructor(core: () => Pick<NodeCore, 'coordinator' | 'participant'>, self: NodeId) {
     this.#core = core;
@@ -48,10 +48,10 @@ export class InDoubtList {
   }
 
   /** Records when each transaction of a peer was first seen. Called at each tick, with monotonic milliseconds. */
-  look(now: number): void {
+  track(now: number): void {
     const { participant } = this.#core();
-    for (const gid of this.#since.keys()) if (participant.state(gid) === undefined) this.#since.delete(gid);
-    for (const gid of participant.gids()) if (!this.#since.has(gid)) this.#since.set(gid, now);
+    for (const gid of this.#firstSeenAt.keys()) if (participant.state(gid) === undefined) this.#firstSeenAt.delete(gid);
+    for (const gid of participant.gids()) if (!this.#firstSeenAt.has(gid)) this.#firstSeenAt.set(gid, now);
   }
 
   /**
@@ -60,14 +60,14 @@ export class InDoubtList {
   summary(now: number): { readonly count: number; readonly oldest: number } {
     const { coordinator, participant } = this.#core();
     const own = coordinator.list();
-    const foreign = participant.list();
+    const remote = participant.list();
     const begun = [
       ...own.filter(({ phase }) => OWN_STATES[phase] !== 'decided').map((one) => one.begun),
-      ...foreign
-        .filter(({ state }) => FOREIGN_STATES[state] !== 'decided')
-        .map(({ gid }) => this.#since.get(gid) ?? now),
+      ...remote
+        .filter(({ state }) => REMOTE_STATES[state] !== 'decided')
+        .map(({ gid }) => this.#firstSeenAt.get(gid) ?? now),
     ];
-    return { count: own.length + foreign.length, oldest: now - begun.reduce((first, at) => Math.min(first, at), now) };
+    return { count: own.length + remote.length, oldest: now - begun.reduce((first, at) => Math.min(first, at), now) };
   }
 
   list(now: number): readonly InDoubt[] {
@@ -80,14 +80,14 @@ export class InDoubtList {
       ageMs: Math.round(now - begun),
       waitsFor: [waitsFor],
     }));
-    const foreign = participant.list().map(({ gid, database, state, waitsFor }) => ({
+    const remote = participant.list().map(({ gid, database, state, waitsFor }) => ({
       gid,
       database,
       origin: parseGid(gid)?.node ?? this.#self,
-      state: FOREIGN_STATES[state],
-      ageMs: Math.round(now - (this.#since.get(gid) ?? now)),
+      state: REMOTE_STATES[state],
+      ageMs: Math.round(now - (this.#firstSeenAt.get(gid) ?? now)),
       waitsFor: [waitsFor],
     }));
-    return [...own, ...foreign];
+    return [...own, ...remote];
   }
 }

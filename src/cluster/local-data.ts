@@ -116,7 +116,7 @@ export class LocalData implements ReplicaEvents {
       case 'rollback-prepared':
         return replica.rollbackPrepared(effect.gid, effect.database);
       case 'overrule-backend':
-        return void replica.overruleBackend(effect.pid, effect.error).then((hasEnded) => {
+        return void replica.abortBackend(effect.pid, effect.error).then((hasEnded) => {
           if (hasEnded)
             observer.conflict('client_aborted', { database: effect.database, table: tableOf(effect.error) });
         });

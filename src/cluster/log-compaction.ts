@@ -14,7 +14,7 @@ interface CompactibleLog {
  * most `retainEntries` are kept for an absent node, so that the log stays bounded. That node fetches the changes from a
  * donor in any case, and the donor can also list the missed transactions.
  */
-export function dispensable(committed: readonly LogIndex[], delivered: LogIndex, retainEntries: number): LogIndex {
+export function compactableIndex(committed: readonly LogIndex[], delivered: LogIndex, retainEntries: number): LogIndex {
   const everywhere = Math.min(...committed);
   // Never compact beyond the entries that Raft has delivered to this witness, even if the other nodes are further
   // ahead.

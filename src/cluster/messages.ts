@@ -2,7 +2,7 @@ import type { RelationLock, TableUser } from '../ports/migrations.ts';
 import type { HistoryPiece } from '../replication/history/history-server.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { ErrorReport, LogCommand, Rejection } from '../commit/core/types.ts';
-import type { StandingMessage } from '../consensus/core/standing.ts';
+import type { VotingRightMessage } from '../consensus/core/standing.ts';
 import type { ClaimsMessage, RulingsMessage } from './core/lease/claim.ts';
 
 /**
@@ -12,7 +12,7 @@ import type { ClaimsMessage, RulingsMessage } from './core/lease/claim.ts';
 export type PeerMessage =
   | { readonly t: 'raft'; readonly m: unknown }
   /** A heartbeat. Sent to every peer when its contents change, and often enough to prove liveness; see beat-pace.ts. */
-  | ({ readonly t: 'beat' } & Beat)
+  | ({ readonly t: 'beat' } & Heartbeat)
   /** Announces a prepared transaction. Its changes are in `data`, or must be fetched piece by piece. */
   | {
       readonly t: 'announce';
@@ -64,7 +64,7 @@ export type PeerMessage =
   | HandoverMessage
   | ComparisonMessage
   | NodeReport
-  | StandingMessage
+  | VotingRightMessage
   /** Asks the leader for a voting right for the sender's new log. `memory` is the name of that log. */
   | { readonly t: 'let-in'; readonly memory: string }
   | OutcomeMessage
@@ -239,7 +239,7 @@ export interface Chunk {
   readonly sqlstate?: string | undefined;
 }
 
-export interface Beat {
+export interface Heartbeat {
   /** Hybrid clock reading. */
   readonly clock: number;
   readonly committed: LogIndex;
@@ -277,4 +277,4 @@ export interface Beat {
 export const SECURITY_LEVEL = 2;
 
 /** Formats node IDs in sorted order, so that two sets can be compared as strings. */
-export const nodeNames = (nodes: readonly NodeId[]): string => [...nodes].sort((a, b) => a - b).join(' ');
+export const formatNodeIds = (nodes: readonly NodeId[]): string => [...nodes].sort((a, b) => a - b).join(' ');

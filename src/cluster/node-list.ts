@@ -1,6 +1,6 @@
 import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import { nodeNames, type Beat } from './messages.ts';
+import { formatNodeIds, type Heartbeat } from './messages.ts';
 
 export interface NodeListOptions {
   readonly self: NodeId;
@@ -8,10 +8,10 @@ export interface NodeListOptions {
   readonly configured: () => readonly NodeId[];
   /** The voters at startup. */
   readonly voters: readonly NodeId[];
-  readonly heardOf: (node: NodeId) => Beat | undefined;
+  readonly lastHeartbeatOf: (node: NodeId) => Heartbeat | undefined;
   readonly isUp: (node: NodeId) => boolean;
   /** Whether a new node has received its data, or is a witness. Until then, the node is stopped at times. */
-  readonly hasArrived: (node: NodeId) => boolean;
+  readonly hasJoined: (node: NodeId) => boolean;
   /** Whether a node stores data but is not a member, and may therefore lack commits. */
   readonly isExcluded: (node: NodeId) => boolean;
   /** The last entry of the log that this node has on disk and knows to be decided. */
@@ -52,7 +52,7 @@ export class NodeList {
   constructor(options: NodeListOptions) {
     this.#options = options;
     this.#voters = options.voters;
-    this.#applied = nodeNames(options.configured());
+    this.#applied = formatNodeIds(options.configured());
   }
 
   get voters(): readonly NodeId[] {
@@ -70,25 +70,25 @@ export class NodeList {
     const { configured } = this.#options;
     const { newcomer } = this;
     if (newcomer !== undefined) return `node ${newcomer} is not a voter yet, and only one node can be added at a time`;
-    const known = nodeNames(configured());
-    const after = nodeNames([...configured(), node]);
-    const other = this.#others().find((one) => ![known, after].includes(this.#namedBy(one) ?? ''));
+    const known = formatNodeIds(configured());
+    const after = formatNodeIds([...configured(), node]);
+    const other = this.#others().find((one) => ![known, after].includes(this.#nodesListedBy(one) ?? ''));
     if (other === undefined) return undefined;
-    return this.#namedBy(other) === undefined
+    return this.#nodesListedBy(other) === undefined
       ? `node ${other} is unreachable or runs an earlier version, but must agree on the list of nodes`
-      : `node ${other} has other nodes in its configuration (${this.#namedBy(other)})`;
+      : `node ${other} has other nodes in its configuration (${this.#nodesListedBy(other)})`;
   }
 
   #objectionToLeaving(node: NodeId): string | undefined {
-    const { self, configured, heardOf, isUp, isExcluded } = this.#options;
+    const { self, configured, lastHeartbeatOf, isUp, isExcluded } = this.#options;
     if (node === self || isUp(node)) return `the proxy of node ${node} is still running, and must be stopped first`;
     const { newcomer = node } = this;
     if (newcomer !== node) return `node ${newcomer} is not a voter yet, and only one node can change at a time`;
     const staying = configured().filter((one) => one !== node);
-    const lists = [nodeNames(configured()), nodeNames(staying)];
+    const lists = [formatNodeIds(configured()), formatNodeIds(staying)];
     for (const other of staying.filter((one) => one !== self)) {
       if (!isUp(other)) return `node ${other} is unreachable, but must agree on the list of nodes`;
-      const { nodes = '', voters, votes } = heardOf(other) ?? {};
+      const { nodes = '', voters, votes } = lastHeartbeatOf(other) ?? {};
       if (voters === undefined) return `node ${other} runs an earlier version, and must be upgraded first`;
       if (!lists.includes(nodes) || !lists.includes(voters))
         return `node ${other} has another change in progress (nodes ${nodes}, voters ${voters})`;
@@ -96,22 +96,22 @@ export class NodeList {
     }
     const excluded = staying.find(isExcluded);
     if (excluded !== undefined) return `node ${excluded} is not a member, and may lack what node ${node} has committed`;
-    this.#noteLists();
+    this.#trackVoterLists();
     const behind = staying.find((one) => this.#decidedAt(one) < this.#seen.decided);
     return behind === undefined ? undefined : `node ${behind} has not received log entry ${this.#seen.decided} yet`;
   }
 
-  #noteLists(): void {
-    const { heardOf, isUp, self } = this.#options;
-    const lists = [nodeNames(this.#voters), ...this.#others().map((one) => heardOf(one)?.voters)].join();
+  #trackVoterLists(): void {
+    const { lastHeartbeatOf, isUp, self } = this.#options;
+    const lists = [formatNodeIds(this.#voters), ...this.#others().map((one) => lastHeartbeatOf(one)?.voters)].join();
     if (lists === this.#seen.lists) return;
     const present = [self, ...this.#others().filter(isUp)];
     this.#seen = { lists, decided: Math.max(...present.map((one) => this.#decidedAt(one))) };
   }
 
   #decidedAt(node: NodeId): number {
-    const { self, decided, heardOf } = this.#options;
-    return node === self ? decided() : (heardOf(node)?.decided ?? 0);
+    const { self, decided, lastHeartbeatOf } = this.#options;
+    return node === self ? decided() : (lastHeartbeatOf(node)?.decided ?? 0);
   }
 
   /** Called after a reload of the configuration, which may have added or removed one node. */
@@ -122,8 +122,8 @@ export class NodeList {
     if (newcomer !== undefined) connect(newcomer);
     // Call Raft only if the list has changed. Each call abandons an election in progress, and would drop a referee,
     // which is a Raft voter but is not in this list.
-    if (this.#applied === nodeNames(configured())) return;
-    this.#applied = nodeNames(configured());
+    if (this.#applied === formatNodeIds(configured())) return;
+    this.#applied = formatNodeIds(configured());
     raft.changeVoters(this.#voters, newcomer === undefined ? [] : [newcomer]);
   }
 
@@ -132,19 +132,19 @@ export class NodeList {
    * is unknown to a peer would block that peer's writes. If the node was already a voter, unreachable peers need not
    * confirm it.
    */
-  mayLetIn(node: NodeId): boolean {
+  mayGrantVotingRight(node: NodeId): boolean {
     const isNew = !this.#voters.includes(node);
-    return this.#others().every((one) => this.#namedBy(one)?.split(' ').includes(String(node)) ?? !isNew);
+    return this.#others().every((one) => this.#nodesListedBy(one)?.split(' ').includes(String(node)) ?? !isNew);
   }
 
   /** Makes the new node a voter as soon as it qualifies. Called periodically. */
-  look(): void {
-    this.#noteLists();
-    const { configured, heardOf, hasArrived, raft, log } = this.#options;
+  poll(): void {
+    this.#trackVoterLists();
+    const { configured, lastHeartbeatOf, hasJoined, raft, log } = this.#options;
     const { newcomer } = this;
-    if (newcomer === undefined || heardOf(newcomer)?.votes !== true || !hasArrived(newcomer)) return;
-    const names = nodeNames(configured());
-    if (![newcomer, ...this.#others()].every((node) => this.#namedBy(node) === names)) return;
+    if (newcomer === undefined || lastHeartbeatOf(newcomer)?.votes !== true || !hasJoined(newcomer)) return;
+    const names = formatNodeIds(configured());
+    if (![newcomer, ...this.#others()].every((node) => this.#nodesListedBy(node) === names)) return;
     this.#voters = [...this.#voters, newcomer];
     raft.changeVoters(this.#voters, []);
     log.info({ voters: this.#voters }, `node ${newcomer} is now a voter`);
@@ -155,7 +155,7 @@ export class NodeList {
   }
 
   /** Returns the nodes in a peer's configuration, or undefined if the peer is unreachable or has not reported them. */
-  #namedBy(node: NodeId): string | undefined {
-    return this.#options.isUp(node) ? this.#options.heardOf(node)?.nodes : undefined;
+  #nodesListedBy(node: NodeId): string | undefined {
+    return this.#options.isUp(node) ? this.#options.lastHeartbeatOf(node)?.nodes : undefined;
   }
 }

@@ -4,22 +4,22 @@ import { decodeCommand, decodeSnapshot, encodeCommand } from '../commit/log-code
 import { PROTOCOL_VERSION } from '../commit/core/protocol-version.ts';
 import type { ErrorReport, LogCommand } from '../commit/core/types.ts';
 import type { Message } from '../consensus/core/messages.ts';
-import type { Founders, Memory } from '../consensus/core/standing.ts';
+import type { Founders, VoterState } from '../consensus/core/standing.ts';
 import type { Entry, Snapshot } from '../consensus/core/entries.ts';
 import type { Leadership } from '../consensus/core/types.ts';
 import { HybridClock } from '../runtime/hybrid-clock.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import { BeatPace } from './beat-pace.ts';
+import { HeartbeatPace } from './beat-pace.ts';
 import type { ClientCommits } from './clients/client-commits.ts';
 import { Conditions } from './conditions.ts';
 import { NodeCore } from './core/node-core.ts';
 import type { NodeEffect, NodeEvent, NodeSettings } from './core/types.ts';
 import {
-  nodeNames,
+  formatNodeIds,
   SECURITY_LEVEL,
-  type Beat,
+  type Heartbeat,
   type ComparisonMessage,
   type HandoverMessage,
   type BulkMessage,
@@ -40,7 +40,7 @@ export interface DecisionLog {
   /** The last log index that this node has on disk and knows to be decided. */
   readonly decided: LogIndex;
   /** Lets this node vote in elections from now on. */
-  counts(): void;
+  grantVotingRight(): void;
 }
 
 export interface ClusterNodeOptions {
@@ -49,9 +49,9 @@ export interface ClusterNodeOptions {
   readonly lastIndex: LogIndex;
   readonly heartbeatInterval: number;
   /** Durably records that this node has its voting right. */
-  readonly keepVoice: (founders: Founders | null) => Promise<void>;
+  readonly persistVotingRight: (founders: Founders | null) => Promise<void>;
   /** Whether to accept a node's request for the voting right; a refused node asks again. The default is to accept. */
-  readonly mayLetIn?: (node: NodeId) => boolean;
+  readonly mayGrantVotingRight?: (node: NodeId) => boolean;
   /** Returns the voters that this node's Raft counts. The default is all configured nodes. */
   readonly countedVoters?: () => readonly NodeId[];
   readonly log: Logger;
@@ -85,19 +85,19 @@ export class ClusterNode implements LocalNode {
   /** Conditions that are checked after every step of the core. */
   readonly conditions = new Conditions();
   readonly #options: ClusterNodeOptions;
-  readonly #heard = new Map<NodeId, Beat>();
-  readonly #beats: BeatPace;
+  readonly #lastHeartbeats = new Map<NodeId, Heartbeat>();
+  readonly #heartbeatPace: HeartbeatPace;
   readonly #events: NodeEvent[] = [];
   #stepping = false;
   #postgresUp = false;
   #ticker: NodeJS.Timeout | undefined;
   /** The timer for the core's `wake` effect. */
-  #alarm: NodeJS.Timeout | undefined;
+  #wakeTimer: NodeJS.Timeout | undefined;
 
   constructor(options: ClusterNodeOptions) {
     this.#options = options;
     this.core = new NodeCore(options.settings, undefined, options.lastIndex);
-    this.#beats = new BeatPace(options.heartbeatInterval, options.settings.heartbeatTimeout);
+    this.#heartbeatPace = new HeartbeatPace(options.heartbeatInterval, options.settings.heartbeatTimeout);
     this.clock = new HybridClock(
       () => Date.now(),
       () => performance.now(),
@@ -106,11 +106,11 @@ export class ClusterNode implements LocalNode {
 
   start(): void {
     this.#tick();
-    this.#ticker = setTimeout(() => this.start(), this.#beats.next());
+    this.#ticker = setTimeout(() => this.start(), this.#heartbeatPace.next());
   }
 
   stop(): void {
-    clearTimeout(this.#alarm);
+    clearTimeout(this.#wakeTimer);
     clearTimeout(this.#ticker);
     this.#ticker = undefined;
   }
@@ -120,9 +120,9 @@ export class ClusterNode implements LocalNode {
    * follow-up.
    */
   #wake(): void {
-    const wasAsleep = this.#beats.isAsleep;
-    this.#beats.wake();
-    if (!wasAsleep || this.#ticker === undefined) return;
+    const wasIdle = this.#heartbeatPace.isIdle;
+    this.#heartbeatPace.wake();
+    if (!wasIdle || this.#ticker === undefined) return;
     clearTimeout(this.#ticker);
     this.#ticker = setTimeout(() => this.start(), this.#options.heartbeatInterval);
   }
@@ -130,20 +130,20 @@ export class ClusterNode implements LocalNode {
   /**
    * Sends a nearly due heartbeat together with Raft's, so that an idle node needs one wakeup and one frame for both.
    */
-  #beatAlong(): void {
-    if (this.#ticker === undefined || !this.#beats.isNearlyDue(performance.now())) return;
+  #piggybackHeartbeat(): void {
+    if (this.#ticker === undefined || !this.#heartbeatPace.isNearlyDue(performance.now())) return;
     clearTimeout(this.#ticker);
     this.start();
   }
 
   #tick(): void {
     const now = performance.now();
-    this.#beat(now);
+    this.#sendHeartbeatIfDue(now);
     this.step({ type: 'tick', now, wall: Date.now() });
     this.#options.commits?.tick(now);
   }
 
-  #beat(now: number): void {
+  #sendHeartbeatIfDue(now: number): void {
     const { core } = this;
     const { raft, links, data } = this.#options;
     const state = {
@@ -152,14 +152,14 @@ export class ClusterNode implements LocalNode {
       postgres: this.#postgresUp,
       bypassed: data?.bypassed ?? false,
       needed: data?.needed,
-      votes: core.voiceless === undefined,
+      votes: core.votingRightProblem === undefined,
       decided: raft.decided,
       version: PROTOCOL_VERSION,
       security: SECURITY_LEVEL,
-      nodes: nodeNames(this.#options.settings.voters),
-      voters: nodeNames(this.#options.countedVoters?.() ?? this.#options.settings.voters),
+      nodes: formatNodeIds(this.#options.settings.voters),
+      voters: formatNodeIds(this.#options.countedVoters?.() ?? this.#options.settings.voters),
     };
-    if (this.#beats.isDue(state, now)) links.broadcast({ t: 'beat', clock: this.clock.next(), ...state });
+    if (this.#heartbeatPace.isDue(state, now)) links.broadcast({ t: 'beat', clock: this.clock.next(), ...state });
   }
 
   /**
@@ -167,7 +167,7 @@ export class ClusterNode implements LocalNode {
    * heartbeat.
    */
   onLinkUp(peer: NodeId): void {
-    this.#beats.forget();
+    this.#heartbeatPace.forceNext();
     this.step({ type: 'link-up', peer });
   }
 
@@ -184,7 +184,7 @@ export class ClusterNode implements LocalNode {
       let next: NodeEvent | undefined;
       while ((next = this.#events.shift()) !== undefined) {
         const now = performance.now();
-        if (this.#ticker !== undefined && this.#beats.isOverdue(now)) this.#beat(now);
+        if (this.#ticker !== undefined && this.#heartbeatPace.isOverdue(now)) this.#sendHeartbeatIfDue(now);
         let isRefused = false;
         for (const effect of this.core.step(next, now, performance.nodeTiming.idleTime)) {
           if (effect.type !== 'append') this.#perform(effect);
@@ -195,7 +195,7 @@ export class ClusterNode implements LocalNode {
       this.#stepping = false;
     }
     this.#options.commits?.progressed();
-    this.conditions.look();
+    this.conditions.check();
   }
 
   /**
@@ -237,8 +237,8 @@ export class ClusterNode implements LocalNode {
       case 'drop-locks':
         return commits?.lease.perform(effect);
       case 'wake':
-        clearTimeout(this.#alarm);
-        if (effect.after !== undefined) this.#alarm = setTimeout(() => this.step({ type: 'wake' }), effect.after);
+        clearTimeout(this.#wakeTimer);
+        if (effect.after !== undefined) this.#wakeTimer = setTimeout(() => this.step({ type: 'wake' }), effect.after);
         return;
       case 'members-changed': {
         if (this.core.logState.index <= this.#options.lastIndex) return;
@@ -247,7 +247,7 @@ export class ClusterNode implements LocalNode {
         return;
       }
       case 'counts':
-        void this.#count(effect.founders);
+        void this.#acquireVotingRight(effect.founders);
         return;
       case 'fenced':
         log.fatal(`this node no longer takes part in the cluster: ${effect.reason}`);
@@ -263,15 +263,16 @@ export class ClusterNode implements LocalNode {
    * Called when the log is confirmed to be this node's own. The node takes part in elections once it has its voting
    * right.
    */
-  vote(memory: Memory): void {
-    this.step({ type: 'voting', memory });
-    const { voiceless } = this.core;
-    if (voiceless !== undefined) this.#options.log.info(`this node's vote does not count yet: ${voiceless}`);
+  startVoting(voterState: VoterState): void {
+    this.step({ type: 'voting', memory: voterState });
+    const { votingRightProblem: withoutVotingRight } = this.core;
+    if (withoutVotingRight !== undefined)
+      this.#options.log.info(`this node's vote does not count yet: ${withoutVotingRight}`);
   }
 
-  async #count(founders: Founders | null): Promise<void> {
+  async #acquireVotingRight(founders: Founders | null): Promise<void> {
     try {
-      await this.#options.keepVoice(founders);
+      await this.#options.persistVotingRight(founders);
     } catch (error) {
       this.#options.log.fatal({ err: error }, "could not record this node's voting right, so it does not vote");
       return;
@@ -279,20 +280,20 @@ export class ClusterNode implements LocalNode {
     this.#options.log.info(
       founders === null ? 'admitted: the vote of this node counts' : 'the vote of this node counts',
     );
-    this.#options.raft.counts();
+    this.#options.raft.grantVotingRight();
   }
 
   /** The peers whose heartbeats report that they have no voting right. */
-  get voiceless(): readonly NodeId[] {
-    return [...this.#heard].filter(([, { votes }]) => votes === false).map(([node]) => node);
+  get withoutVotingRight(): readonly NodeId[] {
+    return [...this.#lastHeartbeats].filter(([, { votes }]) => votes === false).map(([node]) => node);
   }
 
   /** Explains the lack of a leader if it may be caused by a missing voting right. */
-  get voiceProblem(): string | undefined {
+  get votingRightProblem(): string | undefined {
     if (this.core.hasLeader) return undefined;
-    const own = this.core.voiceless;
+    const own = this.core.votingRightProblem;
     if (own !== undefined) return own;
-    const others = this.voiceless;
+    const others = this.withoutVotingRight;
     if (others.length === 0) return undefined;
     return `node ${others.join(', ')} has a new decision log and cannot vote until a majority of the others admits it`;
   }
@@ -303,8 +304,8 @@ export class ClusterNode implements LocalNode {
     const { raft, donor, outcomes, data } = this.#options;
     switch (message.t) {
       case 'raft':
-        raft.receive(from, ownEntries(message.m as Message));
-        return this.#beatAlong();
+        raft.receive(from, copyEntries(message.m as Message));
+        return this.#piggybackHeartbeat();
       case 'fetch':
       case 'history':
       case 'clone':
@@ -329,10 +330,10 @@ export class ClusterNode implements LocalNode {
         return this.#options.onReport?.(from, message);
       case 'beat':
         this.clock.receive(message.clock);
-        this.#heard.set(from, message);
+        this.#lastHeartbeats.set(from, message);
         break;
       case 'let-in':
-        if (this.#options.mayLetIn?.(from) === false) return;
+        if (this.#options.mayGrantVotingRight?.(from) === false) return;
         break;
       case 'vote':
         faultPoint('coordinator.vote.received');
@@ -370,18 +371,18 @@ export class ClusterNode implements LocalNode {
 
   /** True if the peer's last heartbeat came from an older proxy, with security gaps that this one has closed. */
   isInsecure(node: NodeId): boolean {
-    const beat = this.#heard.get(node);
+    const beat = this.#lastHeartbeats.get(node);
     return beat !== undefined && (beat.security ?? 0) < SECURITY_LEVEL;
   }
 
   /** The last heartbeat of a peer. */
-  heardOf(node: NodeId): Beat | undefined {
-    return this.#heard.get(node);
+  lastHeartbeatOf(node: NodeId): Heartbeat | undefined {
+    return this.#lastHeartbeats.get(node);
   }
 
   /** Called when a node has been removed from the cluster permanently. */
   forget(node: NodeId): void {
-    this.#heard.delete(node);
+    this.#lastHeartbeats.delete(node);
   }
 
   onLinkDown(peer: NodeId): void {
@@ -451,7 +452,7 @@ export class ClusterNode implements LocalNode {
  * Copies the payloads of received log entries. They are views into the receive buffer, and would keep that whole buffer
  * in memory for as long as the log retains them.
  */
-function ownEntries(message: Message): Message {
+function copyEntries(message: Message): Message {
   if (message.type !== 'append' || message.entries.length === 0) return message;
   return {
     ...message,

@@ -7,7 +7,7 @@ import type { StandIns } from '../replication/apply/stand-ins.ts';
 import type { Notifications } from '../replication/notifications.ts';
 import type { HybridClock } from '../runtime/hybrid-clock.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
-import type { HeldTransaction } from '../ports/commits.ts';
+import type { UnpreparedTransaction } from '../ports/commits.ts';
 import type { NodeCore } from './core/node-core.ts';
 import type { NodeEvent } from './core/types.ts';
 import type { LockSchema } from '../sql/scopes/schema.ts';
@@ -37,7 +37,7 @@ export interface Replica {
    */
   recover(): void;
   /** Aborts the transaction in progress of this backend. Resolves to true if there was one. */
-  overruleBackend(pid: number, error: ErrorReport): Promise<boolean>;
+  abortBackend(pid: number, error: ErrorReport): Promise<boolean>;
   /** Backends that wait for a lock, with their blockers (0: a prepared transaction). Empty while PostgreSQL is down. */
   lockWaits(): Promise<ReadonlyMap<number, readonly number[]>>;
   readonly standIns: Pick<StandIns, 'hold' | 'drop' | 'gidOf'>;
@@ -49,18 +49,18 @@ export interface Replica {
   tableUsers(database: string, locks: readonly RelationLock[]): Promise<TableUser[]>;
   /** Announces that a local transaction is about to be prepared in this database, and will have to be decoded. */
   expectWrite(database: string): void;
-  notificationsOf(database: string): Pick<Notifications, 'holdBack' | 'release' | 'delivery'>;
+  notificationsOf(database: string): Pick<Notifications, 'deferDelivery' | 'release' | 'delivery'>;
   /** Registers an unprepared transaction, which its session keeps open until the outcome is known. */
-  hold(gid: Gid, database: string, held: HeldTransaction): void;
+  registerUnprepared(gid: Gid, database: string, unprepared: UnpreparedTransaction): void;
   /**
    * Flushes the WAL after an unprepared transaction's last write, so that the decoder can read it while it is still
    * open.
    */
-  showHeld(gid: Gid): void;
+  flushUnprepared(gid: Gid): void;
   /** Calls `isOpen` when PostgreSQL has confirmed that the unprepared transaction is still open. */
-  confirmHeld(gid: Gid, isOpen: () => void): void;
+  confirmUnprepared(gid: Gid, isOpen: () => void): void;
   /** Unregisters an unprepared transaction that its session no longer keeps open. */
-  letGo(gid: Gid): void;
+  unregisterUnprepared(gid: Gid): void;
   /** Discards the spooled changes of a local transaction. */
   release(gid: Gid): void;
   /** Reads a piece of a local transaction's changes. */
@@ -79,7 +79,7 @@ export interface LocalNode {
   readonly core: NodeCore;
   readonly clock: HybridClock;
   /** Explains the lack of a leader if it may be caused by a missing voting right. */
-  readonly voiceProblem: string | undefined;
+  readonly votingRightProblem: string | undefined;
   step(event: NodeEvent): void;
   onPostgres(event: Extract<NodeEvent, { type: 'postgres-up' | 'postgres-down' }>): void;
 }

@@ -25,9 +25,9 @@ export interface CommitterOptions {
 }
 
 /** A pause during which the committer starts no new commits. */
-export interface CommitHold {
+export interface CommitPause {
   /** Resolves when no commit is in progress any more, which includes the case that the committer failed or stopped. */
-  readonly quiet: Promise<void>;
+  readonly idle: Promise<void>;
   /**
    * Resumes commits. Returns false if the committer was stopped or reset during the pause. The caller must then discard
    * anything that it read from PostgreSQL during the pause.
@@ -93,7 +93,7 @@ export class Committer {
     } catch (error) {
       if (!this.#stopped) {
         this.#stopped = true;
-        this.#forget();
+        this.#discardQueued();
         this.#options.failed(error as Error);
       }
     }
@@ -112,31 +112,31 @@ export class Committer {
   }
 
   /** Discards the entries whose commit has not started. */
-  #forget(): void {
+  #discardQueued(): void {
     this.#order.stop();
     for (const lane of this.#lanes) lane.queue = [];
   }
 
-  async #becomesIdle(): Promise<void> {
+  async #waitUntilIdle(): Promise<void> {
     if (this.#isRunning) await new Promise<void>((resolve) => this.#idle.push(resolve));
   }
 
   /** Discards the entries whose commit has not started, and waits for the commits in progress. */
   async stop(): Promise<void> {
     this.#stopped = true;
-    this.#forget();
-    await this.#becomesIdle();
+    this.#discardQueued();
+    await this.#waitUntilIdle();
   }
 
   /**
    * Pauses commits until the returned object is released. Entries that are decided meanwhile stay queued. Pauses must
    * not overlap.
    */
-  hold(): CommitHold {
+  pause(): CommitPause {
     const order = this.#order;
-    order.hold();
+    order.pause();
     return {
-      quiet: this.#becomesIdle(),
+      idle: this.#waitUntilIdle(),
       release: () => {
         if (this.#stopped || this.#order !== order) return false;
         this.#begin(order.resume());

@@ -24,7 +24,7 @@ const PREFIX = 'pgmm';
 export function formatGid(parts: GidParts): Gid {
   const { cluster, node, epoch, sequence, clock } = parts;
   const gid = [PREFIX, cluster, node, base36(epoch), base36(sequence), base36(clock)].join(':') as Gid;
-  remember(gid, { cluster, node, epoch, sequence, clock });
+  addToCache(gid, { cluster, node, epoch, sequence, clock });
   return gid;
 }
 
@@ -32,11 +32,11 @@ export function formatGid(parts: GidParts): Gid {
  * Numbers are formatted in chunks of five base-36 digits, which fit V8's small integers. V8 formats larger numbers as
  * floating point, which takes several times as long.
  */
-const SMALL = 36 ** 5;
+const BASE36_CHUNK = 36 ** 5;
 
 function base36(whole: number): string {
-  if (whole < SMALL) return whole.toString(36);
-  return base36(Math.floor(whole / SMALL)) + ((whole % SMALL) | 0).toString(36).padStart(5, '0');
+  if (whole < BASE36_CHUNK) return whole.toString(36);
+  return base36(Math.floor(whole / BASE36_CHUNK)) + ((whole % BASE36_CHUNK) | 0).toString(36).padStart(5, '0');
 }
 
 /** The sequence numbers of groups start here, far above those of transactions, which start at 1. */
@@ -54,9 +54,10 @@ export function groupGid(members: readonly Gid[], number: number): Gid {
 }
 
 /** Returns the text that identifies a replayed transaction in the WAL: its gid, followed by any group members. */
-export const namesText = (gid: Gid, members: readonly Gid[] | undefined): string => [gid, ...(members ?? [])].join(' ');
+export const formatGidList = (gid: Gid, members: readonly Gid[] | undefined): string =>
+  [gid, ...(members ?? [])].join(' ');
 
-export function readNames(text: string): { readonly gid: string; readonly members: readonly string[] | undefined } {
+export function parseGidList(text: string): { readonly gid: string; readonly members: readonly string[] | undefined } {
   const [gid, ...members] = text.split(' ');
   return { gid, members: members.length > 0 ? members : undefined };
 }
@@ -72,17 +73,17 @@ const MAX_PARSED = 4096;
 export function parseGid(text: string): GidParts | undefined {
   const known = parsed.get(text);
   if (known !== undefined) return known;
-  const parts = takeApart(text);
-  if (parts !== undefined) remember(text, parts);
+  const parts = parseUncached(text);
+  if (parts !== undefined) addToCache(text, parts);
   return parts;
 }
 
-function remember(text: string, parts: GidParts): void {
+function addToCache(text: string, parts: GidParts): void {
   if (parsed.size >= MAX_PARSED) parsed.clear();
   parsed.set(text, parts);
 }
 
-function takeApart(text: string): GidParts | undefined {
+function parseUncached(text: string): GidParts | undefined {
   const fields = text.split(':');
   if (fields.length !== 6 || fields[0] !== PREFIX) return undefined;
   const node = Number(fields[2]);
@@ -102,7 +103,7 @@ export function comparePriority(a: GidParts, b: GidParts): number {
   const [x, y] = [Math.floor(a.clock / STEPS), Math.floor(b.clock / STEPS)];
   return (
     x - y ||
-    drawLot(x, a.node) - drawLot(y, b.node) ||
+    tieBreakHash(x, a.node) - tieBreakHash(y, b.node) ||
     a.node - b.node ||
     a.clock - b.clock ||
     a.epoch - b.epoch ||
@@ -111,7 +112,7 @@ export function comparePriority(a: GidParts, b: GidParts): number {
 }
 
 /** Returns a deterministic 32-bit hash of both arguments, using the finalizer of MurmurHash3. */
-function drawLot(millisecond: number, node: NodeId): number {
+function tieBreakHash(millisecond: number, node: NodeId): number {
   let hash = Math.imul((millisecond % 2 ** 32) ^ Math.imul(node, 0x9e3779b1), 0x85ebca6b);
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
   return (hash ^ (hash >>> 16)) >>> 0;

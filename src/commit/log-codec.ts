@@ -19,9 +19,9 @@ const UNLOCK = 6;
 const FREE_LOCKS = 7;
 const LOCK_WAITS = 8;
 const UPGRADE = 9;
-const SERIALIZABLE_HOME = 10;
+const LEASE_HOLDER = 10;
 const PARK = 11;
-const COMMIT_PARKED = 12;
+const COMMIT_CLIENT_PREPARED = 12;
 const ROLLBACK = 13;
 /** The COMMIT of a group has its own kind, so that a version without groups fails instead of misreading it. */
 const COMMIT_GROUP = 20;
@@ -34,7 +34,7 @@ function toArray(command: LogCommand): unknown[] {
   switch (command.type) {
     case 'commit': {
       const { gid, database, time, dependsOn, notify, members, finishedBy } = command;
-      if (finishedBy !== undefined) return [COMMIT_PARKED, gid, database, time, dependsOn, notify, finishedBy];
+      if (finishedBy !== undefined) return [COMMIT_CLIENT_PREPARED, gid, database, time, dependsOn, notify, finishedBy];
       return members === undefined
         ? [COMMIT, gid, database, time, dependsOn, notify]
         : [COMMIT_GROUP, gid, database, time, dependsOn, notify, members];
@@ -68,7 +68,7 @@ function toArray(command: LogCommand): unknown[] {
     case 'upgrade':
       return [UPGRADE, command.version];
     case 'serializable-home':
-      return [SERIALIZABLE_HOME, command.node, command.epoch];
+      return [LEASE_HOLDER, command.node, command.epoch];
   }
 }
 
@@ -131,7 +131,7 @@ export function decodeCommand(payload: Uint8Array): LogCommand | undefined {
     }
     case UPGRADE:
       return { type: 'upgrade', version: fields[1] as number };
-    case SERIALIZABLE_HOME: {
+    case LEASE_HOLDER: {
       const [, node, epoch] = fields as [number, NodeId, Epoch];
       return { type: 'serializable-home', node, epoch };
     }
@@ -149,7 +149,7 @@ function decodeTwoPhase(fields: unknown[]): LogCommand {
       ];
       return { type: 'park', gid, database, time, name, owner, isSerializable };
     }
-    case COMMIT_PARKED: {
+    case COMMIT_CLIENT_PREPARED: {
       const [, gid, database, time, dependsOn, notify, finishedBy] = fields as [
         ...[number, Gid, string, number],
         ...[LogIndex, boolean, NodeId],

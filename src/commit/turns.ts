@@ -5,18 +5,18 @@ import { parseGid } from './gid.ts';
  * The result of a retry. `lost` means another lost conflict. `other` means that the transaction ended in some other
  * way, or that its slot expired.
  */
-export type TurnEnd = 'committed' | 'lost' | 'other';
+export type RetryResult = 'committed' | 'lost' | 'other';
 
 /** A client's place in the retry queue and, once granted, its permission to retry. */
-export interface Turn {
+export interface RetrySlot {
   /** Whether the client may begin its retry. */
   readonly granted: boolean;
   /** Releases the slot, or leaves the queue if the slot is not granted yet. Idempotent. */
-  end(how: TurnEnd): void;
+  end(how: RetryResult): void;
 }
 
 /** Milliseconds after which a granted slot expires, so that a client that is idle in transaction blocks no others. */
-const LONGEST = 1000;
+const SLOT_TIMEOUT = 1000;
 const FIRST_LIMIT = 4;
 const HIGHEST_LIMIT = 1000;
 
@@ -28,16 +28,16 @@ const HIGHEST_LIMIT = 1000;
  * The limit adapts to the results like a TCP congestion window (additive increase, multiplicative decrease: Chiu and
  * Jain, 1989). A client that has not lost a conflict never waits, and no client waits longer than `maxWait`.
  */
-export class Turns {
+export class RetryQueue {
   /** The longest time that a client waits in the queue, in milliseconds. 0 disables the queue. */
-  patience: number;
+  maxWait: number;
   readonly #active = new Set<Ticket>();
   /** The waiting clients, ordered by the age of the first transaction that each lost, oldest first. */
   readonly #waiting: Ticket[] = [];
   #limit = FIRST_LIMIT;
 
-  constructor(patience: number) {
-    this.patience = patience;
+  constructor(maxWait: number) {
+    this.maxWait = maxWait;
   }
 
   get waiting(): number {
@@ -48,26 +48,26 @@ export class Turns {
    * Requests a slot for a retry. `senior` is the first transaction that the client lost. `wake` is called when the slot
    * is granted, which can be before this method returns.
    */
-  enter(senior: Gid, wake: () => void): Turn {
+  enter(senior: Gid, wake: () => void): RetrySlot {
     const ticket = new Ticket(parseGid(senior)?.clock ?? 0, wake, (how) => this.#ended(ticket, how));
-    if (this.patience === 0 || (this.#waiting.length === 0 && this.#active.size < this.#limit)) {
+    if (this.maxWait === 0 || (this.#waiting.length === 0 && this.#active.size < this.#limit)) {
       this.#grant(ticket);
       return ticket;
     }
     const at = this.#waiting.findIndex((other) => other.seniority > ticket.seniority);
     this.#waiting.splice(at === -1 ? this.#waiting.length : at, 0, ticket);
-    ticket.after(this.patience, () => this.#grant(ticket));
+    ticket.after(this.maxWait, () => this.#grant(ticket));
     return ticket;
   }
 
   #grant(ticket: Ticket): void {
     this.#remove(ticket);
     this.#active.add(ticket);
-    ticket.after(LONGEST, () => ticket.end('other'));
+    ticket.after(SLOT_TIMEOUT, () => ticket.end('other'));
     ticket.grant();
   }
 
-  #ended(ticket: Ticket, how: TurnEnd): void {
+  #ended(ticket: Ticket, how: RetryResult): void {
     this.#remove(ticket);
     if (how === 'committed') this.#limit = Math.min(HIGHEST_LIMIT, this.#limit + 1 / this.#limit);
     else if (how === 'lost') this.#limit = Math.max(1, this.#limit / 2);
@@ -81,15 +81,15 @@ export class Turns {
   }
 }
 
-class Ticket implements Turn {
+class Ticket implements RetrySlot {
   readonly seniority: number;
   readonly #wake: () => void;
-  readonly #onEnd: (how: TurnEnd) => void;
+  readonly #onEnd: (how: RetryResult) => void;
   #granted = false;
   #ended = false;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(seniority: number, wake: () => void, onEnd: (how: TurnEnd) => void) {
+  constructor(seniority: number, wake: () => void, onEnd: (how: RetryResult) => void) {
     this.seniority = seniority;
     this.#wake = wake;
     this.#onEnd = onEnd;
@@ -109,7 +109,7 @@ class Ticket implements Turn {
     this.#timer = setTimeout(act, milliseconds);
   }
 
-  end(how: TurnEnd): void {
+  end(how: RetryResult): void {
     if (this.#ended) return;
     this.#ended = true;
     clearTimeout(this.#timer);

@@ -2,14 +2,14 @@ import { join } from 'node:path';
 import { z } from 'zod';
 import { replaceDurably } from '../runtime/durable-file.ts';
 import type { Logger } from '../runtime/log.ts';
-import { readNoted } from '../runtime/noted.ts';
+import { readStateFile } from '../runtime/noted.ts';
 import type { Range } from './chunk.ts';
 
 /** The start of a chunk. */
-export type Place = Omit<Range, 'through'>;
+export type ChunkStart = Omit<Range, 'through'>;
 
 /** Either the chunk that a pass has reached, or when the pause before a pass began, in milliseconds since 1970. */
-export type Progress = Place | { readonly pausedAt: number };
+export type Progress = ChunkStart | { readonly pausedAt: number };
 
 const PROGRESS: z.ZodType<Progress> = z.union([
   z.object({ database: z.string(), table: z.string().nullable(), after: z.array(z.string()).nullable() }),
@@ -29,7 +29,7 @@ export class Bookmark {
 
   read(): Progress | undefined {
     try {
-      return readNoted(this.#file, PROGRESS);
+      return readStateFile(this.#file, PROGRESS);
     } catch (error) {
       this.#log.warn({ err: error }, `could not read ${this.#file}, so the comparison begins at the first table`);
       return undefined;

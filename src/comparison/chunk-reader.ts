@@ -30,7 +30,7 @@ export class ChunkReader {
 
   async tables(database: string): Promise<string[]> {
     const sql = 'SELECT multimaster.compared_tables() AS name';
-    const { rows } = await this.#inTurn(database, (client) => client.ask<{ name: string }>(sql));
+    const { rows } = await this.#runSerially(database, (client) => client.ask<{ name: string }>(sql));
     return rows.map(({ name }) => name);
   }
 
@@ -38,10 +38,10 @@ export class ChunkReader {
    * Returns the digests of a range. They reflect every commit that any node had made before the call. If `maxRows` is
    * given, the range ends after that many rows.
    */
-  async read({ database, table, after, through }: Range, most: number | null = null): Promise<Chunk | null> {
+  async read({ database, table, after, through }: Range, maxRows: number | null = null): Promise<Chunk | null> {
     await this.#awaitCommits();
-    const values = [after, through, most, ...(table === null ? [] : [table])];
-    const { rows } = await this.#inTurn(database, async (client) => {
+    const values = [after, through, maxRows, ...(table === null ? [] : [table])];
+    const { rows } = await this.#runSerially(database, async (client) => {
       await client.ask(BEGIN);
       return await client.ask<{ chunk: Chunk | null }>(table === null ? SCHEMA : ROWS, values);
     });
@@ -57,7 +57,7 @@ export class ChunkReader {
   }
 
   /** Runs `work` on a new connection, after all earlier calls. Closing the connection rolls back its transaction. */
-  #inTurn<Result>(database: string, work: (client: ControlClient) => Promise<Result>): Promise<Result> {
+  #runSerially<Result>(database: string, work: (client: ControlClient) => Promise<Result>): Promise<Result> {
     const { objects, connect } = this.#options;
     const run = async (): Promise<Result> => {
       const client = await connect(database);

@@ -2,7 +2,7 @@ import type { NodeId } from '../runtime/ids.ts';
 import { differingBuckets, isUnchanged, type Chunk, type Digests, type Range } from './chunk.ts';
 
 /** Reads a range on this node or a peer. Each read sees every commit that any node made before the read began. */
-export interface Readings {
+export interface RangeReaders {
   readonly own: (range: Range) => Promise<Chunk | null>;
   readonly other: (node: NodeId, range: Range) => Promise<Digests | null>;
 }
@@ -18,13 +18,13 @@ const ATTEMPTS = 4;
  * range before and after the other node does. If a bucket was not written between those two reads, both nodes should
  * have had the same rows in it. A bucket that was written is left for the next pass.
  */
-export async function compareChunk(readings: Readings, node: NodeId, range: Range, first: Chunk): Promise<string[]> {
+export async function compareChunk(readers: RangeReaders, node: NodeId, range: Range, first: Chunk): Promise<string[]> {
   let before = first;
   let suspects: string[] | undefined;
   for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
-    const other = await readings.other(node, range);
+    const other = await readers.other(node, range);
     const differing = other === null ? [] : differingBuckets(before, other);
-    const after = differing.length === 0 ? null : await readings.own(range);
+    const after = differing.length === 0 ? null : await readers.own(range);
     if (after === null) return [];
     suspects = differing.filter((bucket) => isUnchanged(before, after, bucket) && suspects?.includes(bucket) !== false);
     if (suspects.length === 0) break;

@@ -2,10 +2,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Config } from '../config/schema.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { Bookmark, Place } from './bookmark.ts';
+import type { Bookmark, ChunkStart } from './bookmark.ts';
 import type { Chunk, Range } from './chunk.ts';
 import type { ChunkReader } from './chunk-reader.ts';
-import { compareChunk, type Readings } from './compare-chunk.ts';
+import { compareChunk, type RangeReaders } from './compare-chunk.ts';
 import type { PeerDigests } from './peer-digests.ts';
 
 /** An object in which another node differs from this one. */
@@ -42,31 +42,31 @@ export interface ComparisonOptions {
 /** The size of a chunk in rows or in schema definitions, and the factor by which it shrinks after a failed read. */
 const [ROWS, DEFINITIONS, DIVISOR] = [5000, 500, 16];
 /** Milliseconds between two checks of the settings while nothing is compared. */
-const POLL = 1000;
+const POLL_INTERVAL = 1000;
 /** Maximum length of each list in the status. */
-const MOST_SHOWN = 100;
+const MAX_STATUS_ENTRIES = 100;
 
 /** Compares this node's data and schema with those of the other members, a chunk at a time and with long pauses. */
 export class Comparison {
   readonly #options: ComparisonOptions;
-  readonly #readings: Readings;
+  readonly #readers: RangeReaders;
   readonly #stop = new AbortController();
   /** The known differences, by database and table. */
   readonly #found = new Map<string, readonly Difference[]>();
   #last: Omit<ComparisonStatus, 'differences'> = { skipped: [], completedAt: null };
   /** When the last pause ended, as `performance.now()`. */
-  #resumed = 0;
+  #resumedAt = 0;
 
   constructor(options: ComparisonOptions) {
     this.#options = options;
-    this.#readings = {
+    this.#readers = {
       own: (range) => options.reader.read(range),
       other: (node, range) => options.digests.ask(node, range),
     };
   }
 
   get status(): ComparisonStatus {
-    return { differences: [...this.#found.values()].flat().slice(0, MOST_SHOWN), ...this.#last };
+    return { differences: [...this.#found.values()].flat().slice(0, MAX_STATUS_ENTRIES), ...this.#last };
   }
 
   start(): void {
@@ -102,10 +102,10 @@ export class Comparison {
    * Compares all databases once, optionally starting at `from`. Databases and tables are visited in sorted order, so
    * the pass can resume even if `from` names a dropped table or database.
    */
-  async #pass(from?: Place): Promise<Omit<ComparisonStatus, 'differences'>> {
+  async #pass(from?: ChunkStart): Promise<Omit<ComparisonStatus, 'differences'>> {
     const { databases, reader, nameOf } = this.#options;
     const skipped: ComparisonStatus['skipped'][number][] = [];
-    const gone = new Set(this.#found.keys());
+    const unvisited = new Set(this.#found.keys());
     for (const database of databases().toSorted()) {
       if (from !== undefined && database < from.database) continue;
       const start = database === from?.database ? from : { table: null, after: null };
@@ -119,14 +119,14 @@ export class Comparison {
         if ((table ?? '') < (start.table ?? '')) continue;
         const after = table === start.table ? start.after : null;
         const key = JSON.stringify([database, table]);
-        gone.delete(key);
+        unvisited.delete(key);
         await this.#compare(key, { database, table, after, through: null }).catch((error: unknown) =>
           skip(table, error),
         );
       }
     }
-    for (const key of gone) this.#found.delete(key);
-    return { skipped: skipped.slice(0, MOST_SHOWN), completedAt: new Date().toISOString() };
+    for (const key of unvisited) this.#found.delete(key);
+    return { skipped: skipped.slice(0, MAX_STATUS_ENTRIES), completedAt: new Date().toISOString() };
   }
 
   /**
@@ -168,7 +168,7 @@ export class Comparison {
     const { database, table, after, through } = range;
     const differences: Difference[] = [];
     for (const node of peers) {
-      const buckets = await compareChunk(this.#readings, node, range, chunk);
+      const buckets = await compareChunk(this.#readers, node, range, chunk);
       const common = { database: this.#options.nameOf(database), node, at: new Date().toISOString() };
       if (table === null) differences.push(...buckets.map((object) => ({ ...common, object, keys: null })));
       else if (buckets.length > 0) differences.push({ ...common, object: objectOf(table), keys: { after, through } });
@@ -181,11 +181,11 @@ export class Comparison {
    * smaller chunks.
    */
   async #readNext(range: Range): Promise<Chunk | null> {
-    for (let most = range.table === null ? DEFINITIONS : ROWS; ; most = Math.ceil(most / DIVISOR)) {
+    for (let maxRows = range.table === null ? DEFINITIONS : ROWS; ; maxRows = Math.ceil(maxRows / DIVISOR)) {
       try {
-        return await this.#options.reader.read(range, most);
+        return await this.#options.reader.read(range, maxRows);
       } catch (error) {
-        if (most < 2 * DIVISOR) throw error;
+        if (maxRows < 2 * DIVISOR) throw error;
         await this.#pause();
       }
     }
@@ -193,17 +193,21 @@ export class Comparison {
 
   /** Sleeps long enough to limit the comparison to `comparison.share` percent of the elapsed time. */
   async #pause(): Promise<void> {
-    const [worked, since] = [performance.now() - this.#resumed, performance.now()];
+    const [worked, since] = [performance.now() - this.#resumedAt, performance.now()];
     await this.#waitUntil(() => performance.now() - since >= worked * (100 / this.#options.settings().share - 1));
   }
 
   async #waitUntil(isDue: () => boolean): Promise<void> {
     const { settings, peers } = this.#options;
     const { signal } = this.#stop;
-    for (let wait = 1; !(isDue() && settings().share > 0 && peers().length > 0); wait = Math.min(2 * wait, POLL))
+    for (
+      let wait = 1;
+      !(isDue() && settings().share > 0 && peers().length > 0);
+      wait = Math.min(2 * wait, POLL_INTERVAL)
+    )
       await sleep(wait, undefined, { signal, ref: false });
     signal.throwIfAborted();
-    this.#resumed = performance.now();
+    this.#resumedAt = performance.now();
   }
 }
 

@@ -2,13 +2,13 @@ import type { NodeId } from '../runtime/ids.ts';
 import type { Config } from './schema.ts';
 
 /** When a changed setting takes effect: as soon as the file is reloaded, or at the proxy's next start. */
-type Due = 'reload' | 'restart';
+type TakesEffect = 'reload' | 'restart';
 
 /**
  * When a change of each setting takes effect. Every new setting needs an entry, and a test compares this list with the
  * schema. Choose `reload` only if no part of the proxy keeps using a copy of the old value after a reload.
  */
-export const DUE: Readonly<Record<string, Due>> = {
+export const TAKES_EFFECT: Readonly<Record<string, TakesEffect>> = {
   node: 'restart',
   'cluster.name': 'restart',
   'cluster.supersedes': 'restart',
@@ -130,7 +130,7 @@ export const DUE: Readonly<Record<string, Due>> = {
 export interface Change {
   /** The setting's name as written in the file, with nodes indexed by their ID: `nodes[2].client.port`. */
   readonly setting: string;
-  readonly due: Due;
+  readonly due: TakesEffect;
   /** Writes the new value into the running configuration. */
   readonly apply: () => void;
   /**
@@ -153,18 +153,18 @@ function* differences(running: Group | Config, next: Group | Config, name: strin
   const [holder, fresh] = [running as Group, next as Group];
   for (const key of new Set([...Object.keys(holder), ...Object.keys(fresh)])) {
     const [before, after] = [holder[key], fresh[key]];
-    const setting = `${name}${name === '' ? '' : '.'}${inFile(name, key)}`;
+    const setting = `${name}${name === '' ? '' : '.'}${nameInFile(name, key)}`;
     if (isGroup(before) && isGroup(after)) yield* differences(before, after, setting);
     else if (setting === 'nodes') yield* nodeDifferences(running as Config, next as Config);
     else if (JSON.stringify(before) !== JSON.stringify(after))
-      yield { setting, due: dueOf(setting), apply: () => (holder[key] = after) };
+      yield { setting, due: takesEffectOf(setting), apply: () => (holder[key] = after) };
   }
 }
 
 /** Compares the two `nodes` lists. Entries are matched by node ID, so their order does not matter. */
 function* nodeDifferences(running: Config, next: Config): Generator<Change> {
   const replace = (nodes: Config['nodes']): void => void ((running as unknown as Group)['nodes'] = nodes);
-  const due = dueOf('nodes[].id');
+  const due = takesEffectOf('nodes[].id');
   for (const after of next.nodes) {
     const { id } = after;
     const before = running.nodes.find((one) => one.id === id);
@@ -194,7 +194,7 @@ const isGroup = (value: unknown): value is Group =>
  * Converts a key of `Config` to its name in the file. The referee's `password` is not a setting: the loader reads it
  * from `password_file`.
  */
-function inFile(group: string, key: string): string {
+function nameInFile(group: string, key: string): string {
   if (group === 'referee' && key === 'password') return 'password_file';
   return key.replaceAll(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
 }
@@ -203,10 +203,10 @@ function inFile(group: string, key: string): string {
  * Returns when a change of the setting takes effect. A whole group that is added or removed can be reloaded only if
  * every setting in it can.
  */
-function dueOf(setting: string): Due {
+function takesEffectOf(setting: string): TakesEffect {
   const name = setting.replaceAll(/\[\d+\]/g, '[]');
-  const dues = Object.keys(DUE).filter(
+  const settings = Object.keys(TAKES_EFFECT).filter(
     (one) => one === name || one.startsWith(`${name}.`) || one.startsWith(`${name}[`),
   );
-  return dues.length > 0 && dues.every((one) => DUE[one] === 'reload') ? 'reload' : 'restart';
+  return settings.length > 0 && settings.every((one) => TAKES_EFFECT[one] === 'reload') ? 'reload' : 'restart';
 }

@@ -4,7 +4,7 @@ import type { Config } from './schema.ts';
 export const isPattern = (name: string): boolean => name.includes('*');
 
 /** Whether a database name matches an entry of the `databases` setting. */
-export function isChosen(name: string, databases: readonly string[]): boolean {
+export function isListedDatabase(name: string, databases: readonly string[]): boolean {
   return databases.some((one) => (isPattern(one) ? toRegExp(one).test(name) : one === name));
 }
 
@@ -18,16 +18,17 @@ function toRegExp(pattern: string): RegExp {
  * first database is the first entry that is not a pattern, or else `preferred` (`postgres.database`) if a pattern
  * matches it. Returns undefined if neither exists.
  */
-export function homeFirst(databases: readonly string[], preferred: string): string[] | undefined {
-  const home = databases.find((name) => !isPattern(name)) ?? (isChosen(preferred, databases) ? preferred : undefined);
-  return home === undefined ? undefined : [home, ...databases.filter((name) => name !== home)];
+export function orderDatabases(databases: readonly string[], preferred: string): string[] | undefined {
+  const first =
+    databases.find((name) => !isPattern(name)) ?? (isListedDatabase(preferred, databases) ? preferred : undefined);
+  return first === undefined ? undefined : [first, ...databases.filter((name) => name !== first)];
 }
 
 /**
  * Returns the database that stores the server-wide state: the identity of the server's data, and the jobs that create
  * and drop databases.
  */
-export const homeDatabase = ({ databases }: Pick<Config, 'databases'>): string => databases[0];
+export const firstDatabase = ({ databases }: Pick<Config, 'databases'>): string => databases[0];
 
 /** Returns the databases that the configuration lists by name and not by pattern. They must exist on the server. */
 export const namedDatabases = ({ databases }: Pick<Config, 'databases'>): readonly string[] =>

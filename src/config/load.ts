@@ -3,16 +3,16 @@ import { dirname, resolve } from 'node:path';
 import { LineCounter, parseDocument, visit } from 'yaml';
 import type { Document } from 'yaml';
 import type { z } from 'zod';
-import { homeFirst } from './databases.ts';
+import { orderDatabases } from './databases.ts';
 import { garbledScalars, isGarbled, readText, whyNotYaml } from './file-text.ts';
 import { Locator, settingName } from './locate.ts';
 import { crossCheck } from './rules.ts';
-import type { Complaint } from './rules.ts';
+import type { SettingProblem } from './rules.ts';
 import { configSchema } from './schema.ts';
 import type { Config, FileConfig } from './schema.ts';
 import { knownKeys } from './shape.ts';
 import { suggest } from './suggest.ts';
-import { finishAdmin, finishAuthority, finishPeerTls } from './tls.ts';
+import { resolveAdmin, validateCaFile, resolvePeerTls } from './tls.ts';
 
 /** One problem in the configuration file, with a position that an editor can jump to. */
 export interface ConfigProblem {
@@ -69,7 +69,8 @@ export function parseConfig(
     const { line, column } = locator.position(offset);
     problems.push({ file, line, column, setting, message });
   };
-  const complain = ({ path, message }: Complaint): void => report(locator.offsetOf(path), settingName(path), message);
+  const complain = ({ path, message }: SettingProblem): void =>
+    report(locator.offsetOf(path), settingName(path), message);
 
   let broken = false;
   const cause = document.errors.some(({ code }) => code !== 'DUPLICATE_KEY') ? whyNotYaml(text) : undefined;
@@ -90,7 +91,7 @@ export function parseConfig(
       for (const issue of parsed.error.issues) reportIssue(issue, locator, report, complain);
     } else {
       crossCheck(parsed.data).forEach(complain);
-      const config = finish(parsed.data, dirname(resolve(file)), readSecret, complain);
+      const config = resolveConfig(parsed.data, dirname(resolve(file)), readSecret, complain);
       if (problems.length === 0) return config;
     }
   }
@@ -122,7 +123,7 @@ function reportIssue(
   issue: z.core.$ZodIssue,
   locator: Locator,
   report: (offset: number, setting: string, message: string) => void,
-  complain: (complaint: Complaint) => void,
+  complain: (complaint: SettingProblem) => void,
 ): void {
   if (issue.code !== 'unrecognized_keys') {
     complain({ path: issue.path, message: issue.message });
@@ -141,11 +142,11 @@ function reportIssue(
  * Converts validated settings to a `Config`: reads secrets from their files, makes paths absolute, and changes names to
  * camelCase.
  */
-function finish(
+function resolveConfig(
   config: FileConfig,
   folder: string,
   readSecret: (path: string) => string,
-  complain: (complaint: Complaint) => void,
+  complain: (complaint: SettingProblem) => void,
 ): Config {
   const at = (path: string): string => resolve(folder, path);
   const read = (path: readonly PropertyKey[], name: string): string => {
@@ -168,25 +169,25 @@ function finish(
     complain({ path: ['cluster', 'secret_file'], message: 'expected a file with at least 16 characters' });
   }
   const { referee: refereeInFile, ...others } = config;
-  const referee = refereeInFile === undefined ? undefined : finishReferee(refereeInFile, at, read, readPassword);
+  const referee = refereeInFile === undefined ? undefined : resolveReferee(refereeInFile, at, read, readPassword);
   const { tls, socket_directory: sockets } = config.listen;
   if (tls !== undefined) {
     read(['listen', 'tls', 'cert_file'], tls.cert_file);
     read(['listen', 'tls', 'key_file'], tls.key_file);
   }
   const clientAuthority = tls?.ca_file !== undefined && {
-    ca_file: finishAuthority('listen.tls.ca_file', at(tls.ca_file), complain),
+    ca_file: validateCaFile('listen.tls.ca_file', at(tls.ca_file), complain),
   };
   if (postgres.session_ssl === 'verify-full' && postgres.ssl_ca_file !== undefined)
-    finishAuthority('postgres.ssl_ca_file', at(postgres.ssl_ca_file), complain);
+    validateCaFile('postgres.ssl_ca_file', at(postgres.ssl_ca_file), complain);
   const { authorization_file: authorizationFile } = config.telemetry;
   if (authorizationFile !== undefined) read(['telemetry', 'authorization_file'], authorizationFile);
-  const peerTls = config.peer_tls && finishPeerTls(config.peer_tls, at, complain);
+  const peerTls = config.peer_tls && resolvePeerTls(config.peer_tls, at, complain);
   return camelize({
     ...others,
     ...(peerTls !== undefined && { peer_tls: peerTls }),
     ...(referee !== undefined && { referee }),
-    databases: homeFirst(config.databases, config.postgres.database) ?? config.databases,
+    databases: orderDatabases(config.databases, config.postgres.database) ?? config.databases,
     data_dir: at(config.data_dir),
     cluster: { name: config.cluster.name, secret: clusterSecret ?? '', ...(supersedes && { supersedes }) },
     listen: {
@@ -194,7 +195,7 @@ function finish(
       ...(sockets !== undefined && { socket_directory: at(sockets) }),
       ...(tls && { tls: { cert_file: at(tls.cert_file), key_file: at(tls.key_file), ...clientAuthority } }),
     },
-    admin: finishAdmin(config.admin, at, complain),
+    admin: resolveAdmin(config.admin, at, complain),
     telemetry: {
       ...config.telemetry,
       ...(authorizationFile !== undefined && { authorization_file: at(authorizationFile) }),
@@ -211,7 +212,7 @@ function finish(
   }) as Config;
 }
 
-function finishReferee(
+function resolveReferee(
   { password_file: passwordFile, ca_file: caFile, ...rest }: NonNullable<FileConfig['referee']>,
   at: (path: string) => string,
   read: (path: readonly PropertyKey[], name: string) => string,

@@ -1,14 +1,14 @@
-import { homeFirst } from './databases.ts';
+import { orderDatabases } from './databases.ts';
 import type { FileConfig } from './schema.ts';
 
 /** A problem with a setting. `path` locates the setting in the file, for example `['nodes', 1, 'id']`. */
-export interface Complaint {
+export interface SettingProblem {
   readonly path: readonly PropertyKey[];
   readonly message: string;
 }
 
 /** Checks the rules that involve several settings. Runs only after each individual setting has passed validation. */
-export function crossCheck(config: FileConfig): Complaint[] {
+export function crossCheck(config: FileConfig): SettingProblem[] {
   return [
     ...checkNodes(config),
     ...checkReferee(config),
@@ -23,11 +23,11 @@ export function crossCheck(config: FileConfig): Complaint[] {
   ];
 }
 
-function checkNodes({ node, nodes, sequences }: FileConfig): Complaint[] {
-  const complaints: Complaint[] = [];
+function checkNodes({ node, nodes, sequences }: FileConfig): SettingProblem[] {
+  const problems: SettingProblem[] = [];
   if (!nodes.some(({ id }) => id === node)) {
     const ids = nodes.map(({ id }) => id).join(', ');
-    complaints.push({ path: ['node'], message: `expected the id of an entry of nodes (${ids}), got ${node}` });
+    problems.push({ path: ['node'], message: `expected the id of an entry of nodes (${ids}), got ${node}` });
   }
   const ids = new Map<number, number>();
   const peers = new Map<string, number>();
@@ -36,45 +36,45 @@ function checkNodes({ node, nodes, sequences }: FileConfig): Complaint[] {
     const peer = `${entry.peer.host}:${entry.peer.port}`;
     const [sameId, samePeer] = [ids.get(entry.id), peers.get(peer)];
     if (sameId !== undefined)
-      complaints.push({ path: [...path, 'id'], message: `expected a unique id, got that of nodes[${sameId}]` });
+      problems.push({ path: [...path, 'id'], message: `expected a unique id, got that of nodes[${sameId}]` });
     if (samePeer !== undefined)
-      complaints.push({
+      problems.push({
         path: [...path, 'peer'],
         message: `expected a unique address, got that of nodes[${samePeer}]`,
       });
     if (entry.id > sequences.stride) {
       const message = `expected at most sequences.stride (${sequences.stride}), got ${entry.id}: there would be no sequence values for this node`;
-      complaints.push({ path: [...path, 'id'], message });
+      problems.push({ path: [...path, 'id'], message });
     }
     if (entry.witness && nodes.every(({ witness }) => witness))
-      complaints.push({ path: [...path, 'witness'], message: 'expected at least one node that holds data' });
+      problems.push({ path: [...path, 'witness'], message: 'expected at least one node that holds data' });
     ids.set(entry.id, sameId ?? index);
     peers.set(peer, samePeer ?? index);
   });
-  return complaints;
+  return problems;
 }
 
 /** A referee is allowed only with exactly two nodes. A larger cluster keeps a majority after one failure without it. */
-function checkReferee({ referee, nodes }: FileConfig): Complaint[] {
+function checkReferee({ referee, nodes }: FileConfig): SettingProblem[] {
   if (referee === undefined) return [];
-  const complaints: Complaint[] = [];
+  const problems: SettingProblem[] = [];
   const witnesses = nodes.filter(({ witness }) => witness).length;
   if (witnesses > 0 || nodes.length !== 2) {
     const found = witnesses > 0 ? 'a witness among them' : String(nodes.length);
-    complaints.push({ path: ['referee'], message: `expected exactly two nodes, both with data, got ${found}` });
+    problems.push({ path: ['referee'], message: `expected exactly two nodes, both with data, got ${found}` });
   }
   if (referee.password_file !== undefined && new URL(referee.url).password !== '')
-    complaints.push({ path: ['referee', 'password_file'], message: 'expected a password here or in url, got both' });
+    problems.push({ path: ['referee', 'password_file'], message: 'expected a password here or in url, got both' });
   if (referee.ca_file !== undefined && !referee.url.startsWith('rediss:'))
-    complaints.push({ path: ['referee', 'ca_file'], message: 'expected a url that begins with rediss:// for TLS' });
-  return complaints;
+    problems.push({ path: ['referee', 'ca_file'], message: 'expected a url that begins with rediss:// for TLS' });
+  return problems;
 }
 
 /**
  * To install a physical copy, the proxy needs the data directory and the commands that stop and start PostgreSQL. A
  * logical copy needs none of these settings.
  */
-function checkReclone({ reclone }: FileConfig): Complaint[] {
+function checkReclone({ reclone }: FileConfig): SettingProblem[] {
   const needed = ['data_directory', 'stop', 'start'] as const;
   const given = needed.filter((name) => reclone[name] !== undefined);
   const isPhysical = reclone.method === 'physical' && reclone.mode === 'automatic';
@@ -85,29 +85,29 @@ function checkReclone({ reclone }: FileConfig): Complaint[] {
   return [];
 }
 
-function checkSecrets({ cluster, postgres }: FileConfig): Complaint[] {
-  const complaints: Complaint[] = [];
+function checkSecrets({ cluster, postgres }: FileConfig): SettingProblem[] {
+  const problems: SettingProblem[] = [];
   if (cluster.secret === undefined && cluster.secret_file === undefined) {
-    complaints.push({
+    problems.push({
       path: ['cluster', 'secret'],
       message: 'is required, or secret_file: expected at least 16 characters',
     });
   }
   if (cluster.secret !== undefined && cluster.secret_file !== undefined) {
-    complaints.push({ path: ['cluster', 'secret_file'], message: 'expected either secret or secret_file, got both' });
+    problems.push({ path: ['cluster', 'secret_file'], message: 'expected either secret or secret_file, got both' });
   }
   if (postgres.password !== undefined && postgres.password_file !== undefined) {
-    complaints.push({
+    problems.push({
       path: ['postgres', 'password_file'],
       message: 'expected either password or password_file, got both',
     });
   }
-  return complaints;
+  return problems;
 }
 
 const WILDCARDS = new Set(['0.0.0.0', '::', '*']);
 
-function checkListeners(config: FileConfig): Complaint[] {
+function checkListeners(config: FileConfig): SettingProblem[] {
   const names = ['listen', 'peer_listen', 'admin'] as const;
   return names.flatMap((name, index) =>
     names.slice(0, index).flatMap((earlier) => {
@@ -119,21 +119,21 @@ function checkListeners(config: FileConfig): Complaint[] {
   );
 }
 
-function checkTimes({ heartbeat, election }: FileConfig): Complaint[] {
-  const complaints: Complaint[] = [];
+function checkTimes({ heartbeat, election }: FileConfig): SettingProblem[] {
+  const problems: SettingProblem[] = [];
   if (heartbeat.timeout < 3 * heartbeat.interval) {
     const message = `expected at least three times heartbeat.interval (${heartbeat.interval}ms), got ${heartbeat.timeout}ms`;
-    complaints.push({ path: ['heartbeat', 'timeout'], message });
+    problems.push({ path: ['heartbeat', 'timeout'], message });
   }
   if (election.timeout < 2 * heartbeat.interval) {
     const message = `expected at least twice heartbeat.interval (${heartbeat.interval}ms), got ${election.timeout}ms`;
-    complaints.push({ path: ['election', 'timeout'], message });
+    problems.push({ path: ['election', 'timeout'], message });
   }
-  return complaints;
+  return problems;
 }
 
-function checkDatabases({ databases, postgres }: FileConfig): Complaint[] {
-  if (homeFirst(databases, postgres.database) === undefined) {
+function checkDatabases({ databases, postgres }: FileConfig): SettingProblem[] {
+  if (orderDatabases(databases, postgres.database) === undefined) {
     const message = 'expected one database by name besides the patterns: it stores the state of all databases';
     return [{ path: ['databases'], message }];
   }
@@ -144,7 +144,7 @@ function checkDatabases({ databases, postgres }: FileConfig): Complaint[] {
   );
 }
 
-function checkSpool({ spool }: FileConfig): Complaint[] {
+function checkSpool({ spool }: FileConfig): SettingProblem[] {
   if (spool.inline <= spool.memory) return [];
   return [
     {
@@ -154,7 +154,7 @@ function checkSpool({ spool }: FileConfig): Complaint[] {
   ];
 }
 
-function checkSessionSsl({ postgres }: FileConfig): Complaint[] {
+function checkSessionSsl({ postgres }: FileConfig): SettingProblem[] {
   const setting = postgres.session_host === undefined ? 'host' : 'session_host';
   const host = postgres.session_host ?? postgres.host;
   if ((postgres.session_ssl ?? 'disable') === 'disable' || !host.startsWith('/')) return [];
@@ -163,7 +163,7 @@ function checkSessionSsl({ postgres }: FileConfig): Complaint[] {
 }
 
 /** Rejects access rules that require TLS features that the listener lacks, because no client could satisfy them. */
-function checkAccess({ access = [], listen: { tls } }: FileConfig): Complaint[] {
+function checkAccess({ access = [], listen: { tls } }: FileConfig): SettingProblem[] {
   return access.flatMap(({ action }, index) => {
     const path = ['access', index, 'action'];
     if (action === 'require-tls' && tls === undefined) return [{ path, message: `${action} needs listen.tls` }];

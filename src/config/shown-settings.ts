@@ -1,11 +1,11 @@
-import { DUE } from './changes.ts';
+import { TAKES_EFFECT } from './changes.ts';
 import type { Config } from './schema.ts';
 
 export interface ShownSetting {
   readonly name: string;
   readonly value: string;
   /** When a change in the file takes effect. */
-  readonly change: (typeof DUE)[string];
+  readonly change: (typeof TAKES_EFFECT)[string];
 }
 
 /**
@@ -22,7 +22,7 @@ const HIDDEN = [
  * milliseconds, and sizes in bytes.
  */
 export function shownSettings(config: Config): readonly ShownSetting[] {
-  return Object.entries(DUE)
+  return Object.entries(TAKES_EFFECT)
     .filter(([name]) => !HIDDEN.some((pattern) => pattern.test(name)))
     .flatMap(([name, change]) => {
       const value = valueOf(config, name);

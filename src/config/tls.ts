@@ -1,6 +1,6 @@
 import { readCredentials, UnusableFile } from '../runtime/tls-files.ts';
 import type { CredentialFiles } from '../runtime/tls-files.ts';
-import type { Complaint } from './rules.ts';
+import type { SettingProblem } from './rules.ts';
 import type { Config, FileConfig, NodeConfig } from './schema.ts';
 
 type PeerTls = NonNullable<Config['peerTls']>;
@@ -18,14 +18,14 @@ export function peerTlsFiles({ caFile, certFile, keyFile }: PeerTls): Credential
 }
 
 /** Makes the paths under `peer_tls` absolute, and validates the certificates and the key. */
-export function finishPeerTls(
+export function resolvePeerTls(
   tls: NonNullable<FileConfig['peer_tls']>,
   at: (path: string) => string,
-  complain: (complaint: Complaint) => void,
+  complain: (complaint: SettingProblem) => void,
 ): NonNullable<FileConfig['peer_tls']> {
   const absolute = { ...tls, ca_file: at(tls.ca_file), cert_file: at(tls.cert_file), key_file: at(tls.key_file) };
   const { ca_file: caFile, cert_file: certFile, key_file: keyFile, mode } = absolute;
-  complainOfFiles(peerTlsFiles({ mode, caFile, certFile, keyFile }), complain);
+  validateFiles(peerTlsFiles({ mode, caFile, certFile, keyFile }), complain);
   return absolute;
 }
 
@@ -37,25 +37,25 @@ export function adminTlsFiles({ certFile, keyFile }: NonNullable<Config['admin']
 }
 
 /** Makes the paths under `admin.tls` absolute, and validates the certificate and the key. */
-export function finishAdmin(
+export function resolveAdmin(
   admin: FileConfig['admin'],
   at: (path: string) => string,
-  complain: (complaint: Complaint) => void,
+  complain: (complaint: SettingProblem) => void,
 ): FileConfig['admin'] {
   if (admin.tls === undefined) return admin;
   const [certFile, keyFile] = [at(admin.tls.cert_file), at(admin.tls.key_file)];
-  complainOfFiles(adminTlsFiles({ certFile, keyFile }), complain);
+  validateFiles(adminTlsFiles({ certFile, keyFile }), complain);
   return { ...admin, tls: { cert_file: certFile, key_file: keyFile } };
 }
 
 /** Reports a problem unless the CA file contains a certificate. Returns `path`. */
-export function finishAuthority(setting: string, path: string, complain: (complaint: Complaint) => void): string {
-  complainOfFiles({ ca: { setting, path } }, complain);
+export function validateCaFile(setting: string, path: string, complain: (complaint: SettingProblem) => void): string {
+  validateFiles({ ca: { setting, path } }, complain);
   return path;
 }
 
 /** Tries to load the files, and reports an unusable file as a problem of the setting that names it. */
-function complainOfFiles(files: CredentialFiles, complain: (complaint: Complaint) => void): void {
+function validateFiles(files: CredentialFiles, complain: (complaint: SettingProblem) => void): void {
   try {
     readCredentials(files);
   } catch (error) {

@@ -94,18 +94,18 @@ export function text(what: string, pattern = /./s) {
 }
 
 /** Like `expected`, but the message omits the value. A secret must not reach a log even if it is invalid. */
-function expectedUnshown(what: string): (issue: { input?: unknown }) => string {
+function expectedWithoutValue(what: string): (issue: { input?: unknown }) => string {
   return ({ input }) => `expected ${what}${typeof input === 'number' ? ': put it in quotes' : ''}`;
 }
 
 /** The schema of a string that must never appear in an error message. */
 export function secret(what: string, pattern = /./s) {
-  const error = expectedUnshown(what);
+  const error = expectedWithoutValue(what);
   return z.string({ error }).regex(pattern, { error });
 }
 
 export function httpUrl() {
-  const error = expectedUnshown('an http:// or https:// URL without a user or password');
+  const error = expectedWithoutValue('an http:// or https:// URL without a user or password');
   const isUrl = (input: string): boolean => /^https?:\/\/[^/@\s]+(\/\S*)?$/.test(input) && URL.canParse(input);
   return z.string({ error }).refine(isUrl, { error });
 }
@@ -129,22 +129,22 @@ export function redisUrl() {
 }
 
 export function choice<const Values extends readonly string[]>(values: Values) {
-  const written = (input: unknown): unknown => {
+  const normalize = (input: unknown): unknown => {
     const value = typeof input === 'boolean' && values.includes('on') ? (input ? 'on' : 'off') : input;
     return typeof value === 'string' ? (values.find((one) => one === value.toLowerCase()) ?? value) : value;
   };
-  return z.preprocess(written, z.enum(values, { error: expected(`one of ${values.join(', ')}`) }));
+  return z.preprocess(normalize, z.enum(values, { error: expected(`one of ${values.join(', ')}`) }));
 }
 
 /** The accepted spellings of a Boolean value, as in YAML 1.1 and postgresql.conf. */
-const SWITCHES: ReadonlyMap<string, boolean> = new Map(
+const BOOLEAN_WORDS: ReadonlyMap<string, boolean> = new Map(
   Object.entries({ true: true, yes: true, on: true, false: false, no: false, off: false }),
 );
 
 export function boolean() {
-  const written = (input: unknown): unknown =>
-    typeof input === 'string' ? (SWITCHES.get(input.toLowerCase()) ?? input) : input;
-  return z.preprocess(written, z.boolean({ error: expected('true or false') }));
+  const normalize = (input: unknown): unknown =>
+    typeof input === 'string' ? (BOOLEAN_WORDS.get(input.toLowerCase()) ?? input) : input;
+  return z.preprocess(normalize, z.boolean({ error: expected('true or false') }));
 }
 
 /** The schema of a YAML mapping that allows only the given settings. */

@@ -60,10 +60,10 @@ class NodeFile implements DiskFile {
 
   // The method is async so that an error from the synchronous call becomes a rejection.
   async syncSoon(): Promise<void> {
-    if (!this.#pace.inPlace()) return this.sync();
+    if (!this.#pace.useEventLoop()) return this.sync();
     const begun = performance.now();
     fdatasyncSync(this.#fd);
-    this.#pace.took(performance.now() - begun);
+    this.#pace.recordDuration(performance.now() - begun);
   }
 
   close(): Promise<void> {

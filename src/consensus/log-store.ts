@@ -48,7 +48,7 @@ interface Job {
 }
 
 /** The largest write that uses `syncSoon`. A fast disk flushes this many bytes in a fraction of a millisecond. */
-const SMALL = 64 * 1024;
+const SMALL_WRITE_BYTES = 64 * 1024;
 const SPARE = 'spare.tmp';
 const ZEROS = new Uint8Array(1 << 20);
 
@@ -182,8 +182,8 @@ export class LogStore implements Storage {
     await writeSnapshot(this.#disk, this.#directory, snapshot);
     this.#snapshotIndex = snapshot.index;
     while (this.#segments.length > 1 && this.#segments[0].maxIndex <= snapshot.index) {
-      const gone = this.#segments.shift()!;
-      await this.#disk.remove(join(this.#directory, segmentName(gone.segment)));
+      const obsolete = this.#segments.shift()!;
+      await this.#disk.remove(join(this.#directory, segmentName(obsolete.segment)));
     }
   }
 
@@ -193,13 +193,13 @@ export class LogStore implements Storage {
     if (this.#offset + size + SEAL_BYTES > this.#segmentBytes) await this.#rotate();
     this.#current().write(encodeBatch(records, this.#offset), this.#offset);
     this.#offset += size;
-    for (const record of records) this.#note(record);
-    await (size <= SMALL ? this.#current().syncSoon() : this.#current().sync());
+    for (const record of records) this.#trackRecord(record);
+    await (size <= SMALL_WRITE_BYTES ? this.#current().syncSoon() : this.#current().sync());
     if (this.#offset > this.#segmentBytes / 2) this.#prepareSpare();
   }
 
   /** Updates the hard state and the indexes in memory for a record that was just written. */
-  #note(record: LogRecord): void {
+  #trackRecord(record: LogRecord): void {
     if (record.kind === 'hardState') this.#hardState = record.hardState;
     if (record.kind === 'truncate') this.#lastIndex = Math.min(this.#lastIndex, record.from - 1) as LogIndex;
     if (record.kind !== 'entry') return;
@@ -213,7 +213,7 @@ export class LogStore implements Storage {
   async #resume(recovered: Recovered): Promise<void> {
     this.#segments = recovered.segments;
     const last = this.#segments.at(-1);
-    if (last === undefined) return this.#begin(1);
+    if (last === undefined) return this.#beginSegment(1);
     const file = await this.#disk.open(join(this.#directory, segmentName(last.segment)), false);
     this.#file = file;
     this.#offset = recovered.end;
@@ -224,7 +224,7 @@ export class LogStore implements Storage {
     await this.#disk.syncDirectory(this.#directory);
     if (!recovered.sealed) return;
     await file.close();
-    await this.#begin(last.segment + 1);
+    await this.#beginSegment(last.segment + 1);
   }
 
   async #rotate(): Promise<void> {
@@ -233,11 +233,11 @@ export class LogStore implements Storage {
     await full.sync();
     await full.close();
     this.#file = null;
-    await this.#begin(this.#segments.at(-1)!.segment + 1);
+    await this.#beginSegment(this.#segments.at(-1)!.segment + 1);
   }
 
   /** Starts a new segment from the spare file. The file is renamed only after its header is durable. */
-  async #begin(segment: number): Promise<void> {
+  async #beginSegment(segment: number): Promise<void> {
     // Retry once: filling the spare file in the background may have failed on a disk that was temporarily full.
     await (this.#spare ?? this.#fillSpare()).catch(() => this.#fillSpare());
     this.#spare = null;

@@ -178,7 +178,7 @@ export class RaftNode {
   }
 
   /** Turns this learner into a full voter. Call this only after the voting right has been persisted. */
-  counts(): void {
+  grantVotingRight(): void {
     this.#step({ type: 'counts' });
   }
 

@@ -2,7 +2,7 @@
 const MEAN_LIMIT = 0.5;
 const SINGLE_LIMIT = 5;
 /** The number of syncs that use the thread pool after a limit was exceeded, before the event loop is tried again. */
-const DETOUR = 1000;
+const THREAD_POOL_SYNCS = 1000;
 /** The weight of the latest sync in the moving average. */
 const WEIGHT = 0.1;
 
@@ -13,20 +13,20 @@ const WEIGHT = 0.1;
  */
 export class SyncPace {
   #mean = 0;
-  #detour = 0;
+  #threadPoolSyncsLeft = 0;
 
   /** Whether to run the next sync on the event loop. If so, the caller must pass its duration to `recordDuration`. */
-  inPlace(): boolean {
-    if (this.#detour === 0) return true;
-    this.#detour -= 1;
+  useEventLoop(): boolean {
+    if (this.#threadPoolSyncsLeft === 0) return true;
+    this.#threadPoolSyncsLeft -= 1;
     return false;
   }
 
   /** Records the duration of a sync that ran on the event loop. */
-  took(milliseconds: number): void {
+  recordDuration(milliseconds: number): void {
     this.#mean += (milliseconds - this.#mean) * WEIGHT;
     if (milliseconds <= SINGLE_LIMIT && this.#mean <= MEAN_LIMIT) return;
-    this.#detour = DETOUR;
+    this.#threadPoolSyncsLeft = THREAD_POOL_SYNCS;
     this.#mean = 0;
   }
 }

@@ -7,7 +7,7 @@ export interface Action {
   /** Reads the state before the first attempt. The result is persisted, and passed to the other methods. */
   note(session: WorkSession, command: JobCommand): Promise<JobNote>;
   /** Does the job, or its first phase. `isRetry` is true if an earlier attempt failed or was interrupted. */
-  run(session: WorkSession, command: JobCommand, note: JobNote, again: boolean): Promise<void>;
+  run(session: WorkSession, command: JobCommand, note: JobNote, isRetry: boolean): Promise<void>;
   /**
    * Runs the second phase of a command with `finishes`, after every member has completed `run`. It may be called
    * repeatedly, and on a node that never called `run`.
@@ -16,7 +16,7 @@ export interface Action {
   /** Reverts a complete or partial attempt. The indexes named in `kept` are not dropped. */
   undo(session: WorkSession, command: JobCommand, note: JobNote, kept: readonly string[]): Promise<void>;
   /** Returns the invalid indexes that the attempt that just failed would leave on a standalone server. */
-  left?(session: WorkSession, note: JobNote): Promise<InvalidIndex[]>;
+  invalidIndexesLeft?(session: WorkSession, note: JobNote): Promise<InvalidIndex[]>;
   /** Returns the table to lock against schema changes until all nodes have done the job. */
-  readonly holds?: (note: JobNote) => string | undefined;
+  readonly tableToLock?: (note: JobNote) => string | undefined;
 }

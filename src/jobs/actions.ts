@@ -6,20 +6,20 @@ import { changeDatabase, createDatabase, dropDatabase } from './database-actions
 import { detach } from './detach.ts';
 import { buildIndex, endAnnouncement } from './index-build.ts';
 import { runRestricted, type Relation } from './index-trial.ts';
-import { invalidateAgain, invalidIndexes, noteInvalid } from './invalid-indexes.ts';
+import { invalidateAgain, invalidIndexes, invalidIndexNote } from './invalid-indexes.ts';
 import { listIn, type JobCommand, type JobNote } from './job.ts';
 import { rewrite } from './rewrite.ts';
 import { createTablespace, dropTablespace } from './tablespace-actions.ts';
 import type { WorkSession } from './work-session.ts';
 
-interface Found {
+interface QuotedRelation {
   readonly schema: string;
   readonly name: string;
 }
 
 /** Resolves a relation name under the client's search_path, which is why the query qualifies its operators. */
-async function find(session: WorkSession, name: string): Promise<Found | undefined> {
-  const rows = await session.runAsClient<Found>(
+async function find(session: WorkSession, name: string): Promise<QuotedRelation | undefined> {
+  const rows = await session.runAsClient<QuotedRelation>(
     `SELECT pg_catalog.quote_ident(n.nspname) AS schema, pg_catalog.quote_ident(c.relname) AS name
      FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) c.relnamespace
      WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(${asText(name)})`,
@@ -27,7 +27,7 @@ async function find(session: WorkSession, name: string): Promise<Found | undefin
   return rows.at(0);
 }
 
-const full = (found: Found | undefined): string | null =>
+const qualifiedName = (found: QuotedRelation | undefined): string | null =>
   found === undefined ? null : `${found.schema}.${found.name}`;
 const textOf = (note: JobNote, key: string): string | undefined => {
   const value = note[key];
@@ -48,14 +48,14 @@ const createIndex: Action = {
     if (table === undefined) return { table: null, index: null };
     const index = `${table.schema}.${quote(job.name ?? '')}`;
     // A relation that already has the index's name does not belong to this job, so `undo` must never drop it.
-    return { table: full(table), index: (await session.has(index)) ? null : index };
+    return { table: qualifiedName(table), index: (await session.hasRelation(index)) ? null : index };
   },
-  async run(session, command, note, again) {
+  async run(session, command, note, isRetry) {
     const index = textOf(note, 'index');
-    if (again) await endAnnouncement(session);
-    if (again && index !== undefined) {
+    if (isRetry) await endAnnouncement(session);
+    if (isRetry && index !== undefined) {
       if (await isValid(session, index)) return;
-      await dropIndexNow(session, index);
+      await dropIndexIfExists(session, index);
     }
     const tables = await session.run<Relation>(
       'SELECT (pg_catalog.parse_ident($1))[1] AS schema, (pg_catalog.parse_ident($1))[2] AS name WHERE $1 IS NOT NULL',
@@ -65,21 +65,21 @@ const createIndex: Action = {
   },
   async undo(session, _command, note, kept) {
     await endAnnouncement(session);
-    const index = await asCatalogSays(session, textOf(note, 'index'));
-    if (index !== undefined && !kept.includes(index)) await dropIndexNow(session, index);
+    const index = await canonicalName(session, textOf(note, 'index'));
+    if (index !== undefined && !kept.includes(index)) await dropIndexIfExists(session, index);
   },
-  async left(session, note) {
-    const index = await asCatalogSays(session, textOf(note, 'index'));
+  async invalidIndexesLeft(session, note) {
+    const index = await canonicalName(session, textOf(note, 'index'));
     return (await invalidIndexes(session)).filter(({ name }) => name === index);
   },
-  holds: (note) => textOf(note, 'table'),
+  tableToLock: (note) => textOf(note, 'table'),
 };
 
 /**
  * Returns a relation's qualified name, quoted only where necessary so that names can be compared. Returns undefined if
  * the relation does not exist.
  */
-async function asCatalogSays(session: WorkSession, relation: string | undefined): Promise<string | undefined> {
+async function canonicalName(session: WorkSession, relation: string | undefined): Promise<string | undefined> {
   const rows = await session.run<{ name: string }>(
     `SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name
      FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = pg_catalog.to_regclass($1)`,
@@ -88,13 +88,13 @@ async function asCatalogSays(session: WorkSession, relation: string | undefined)
   return rows.at(0)?.name;
 }
 
-async function dropIndexNow(session: WorkSession, index: string): Promise<void> {
-  if (await session.has(index)) await session.run(`DROP INDEX CONCURRENTLY IF EXISTS ${index}`);
+async function dropIndexIfExists(session: WorkSession, index: string): Promise<void> {
+  if (await session.hasRelation(index)) await session.run(`DROP INDEX CONCURRENTLY IF EXISTS ${index}`);
 }
 
 const dropIndex: Action = {
   async note(session, { job }) {
-    const index = full(await find(session, job.target ?? ''));
+    const index = qualifiedName(await find(session, job.target ?? ''));
     const [row] = await session.run<{ table: string }>(
       `SELECT pg_catalog.quote_ident(n.nspname) || '.' || pg_catalog.quote_ident(c.relname) AS table
        FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
@@ -103,30 +103,30 @@ const dropIndex: Action = {
     );
     return { index, table: (row as { table: string } | undefined)?.table ?? null };
   },
-  async run(session, { statement }, note, again) {
+  async run(session, { statement }, note, isRetry) {
     const index = textOf(note, 'index');
-    if (again && index !== undefined && !(await session.has(index))) return;
+    if (isRetry && index !== undefined && !(await session.hasRelation(index))) return;
     await session.runAsClient(statement);
   },
   undo: () => Promise.resolve(),
-  holds: (note) => textOf(note, 'table'),
+  tableToLock: (note) => textOf(note, 'table'),
 };
 
 const detachPartition: Action = {
   async note(session, { job }) {
-    const partition = full(await find(session, job.name ?? ''));
-    return { table: full(await find(session, job.target ?? '')), partition };
+    const partition = qualifiedName(await find(session, job.name ?? ''));
+    return { table: qualifiedName(await find(session, job.target ?? '')), partition };
   },
-  async run(session, command, note, again) {
+  async run(session, command, note, isRetry) {
     const [table, partition] = [textOf(note, 'table'), textOf(note, 'partition')];
-    if (again && table !== undefined && partition !== undefined) {
+    if (isRetry && table !== undefined && partition !== undefined) {
       const [place] = await session.run<{ pending: boolean }>(
         `SELECT inhdetachpending AS pending FROM pg_catalog.pg_inherits
          WHERE inhrelid = pg_catalog.to_regclass($1) AND inhparent = pg_catalog.to_regclass($2)`,
         [partition, table],
       );
       const found = place as { pending: boolean } | undefined;
-      if (found === undefined && (await session.has(partition))) return;
+      if (found === undefined && (await session.hasRelation(partition))) return;
       if (found?.pending === true) {
         await runRestricted(session.run, command, `ALTER TABLE ${table} DETACH PARTITION ${partition} FINALIZE`);
         return;
@@ -135,7 +135,7 @@ const detachPartition: Action = {
     await detach(session, command, table, partition);
   },
   undo: () => Promise.resolve(),
-  holds: (note) => textOf(note, 'table'),
+  tableToLock: (note) => textOf(note, 'table'),
 };
 
 /** Finds the invalid indexes that an interrupted REINDEX CONCURRENTLY leaves behind. */
@@ -153,10 +153,10 @@ async function leftovers(session: WorkSession, note: JobNote): Promise<string[]>
 const reindex: Action = {
   async note(session) {
     const rows = await session.run<{ oid: string }>(LEFTOVERS);
-    return { before: rows.map(({ oid }) => oid), ...(await noteInvalid(session)) };
+    return { before: rows.map(({ oid }) => oid), ...(await invalidIndexNote(session)) };
   },
-  async run(session, command, note, again) {
-    if (again) await reindex.undo(session, command, note, []);
+  async run(session, command, note, isRetry) {
+    if (isRetry) await reindex.undo(session, command, note, []);
     await session.runAsClient(command.statement, session.limits);
   },
   async undo(session, _command, note, kept) {
@@ -166,7 +166,7 @@ const reindex: Action = {
     }
     await invalidateAgain(session, note);
   },
-  async left(session, note) {
+  async invalidIndexesLeft(session, note) {
     const made = await leftovers(session, note);
     return (await invalidIndexes(session)).filter(({ name }) => made.includes(name));
   },

@@ -18,9 +18,9 @@ export interface CoordinatedWriterOptions {
 }
 
 /** Maximum attempts of a transaction that loses conflicts. Retries keep the conflict priority of the first attempt. */
-const TRIES = 50;
+const MAX_ATTEMPTS = 50;
 /** Milliseconds after which an idle connection is closed. */
-const IDLE = 5000;
+const IDLE_TIMEOUT = 5000;
 
 /**
  * Runs one of the proxy's own statements in a transaction that commits on every node, as a client's transaction does.
@@ -52,18 +52,18 @@ export class CoordinatedWriter {
   async #write(sql: string): Promise<void> {
     clearTimeout(this.#idle);
     try {
-      let senior: Gid | undefined;
+      let firstGid: Gid | undefined;
       for (let tries = 1; ; tries++) {
         const refusal = this.#options.commits.refusal();
         if (refusal !== undefined) throw refusal;
-        const gid = this.#options.commits.allocate(this.#database, senior);
+        const gid = this.#options.commits.allocate(this.#database, firstGid);
         const error = await this.#attempt(gid, sql);
         if (error === undefined) return;
-        if (error.sqlstate !== '40001' || tries === TRIES) throw error;
-        senior ??= gid;
+        if (error.sqlstate !== '40001' || tries === MAX_ATTEMPTS) throw error;
+        firstGid ??= gid;
       }
     } finally {
-      this.#idle = setTimeout(() => this.close(), IDLE);
+      this.#idle = setTimeout(() => this.close(), IDLE_TIMEOUT);
     }
   }
 

@@ -4,7 +4,7 @@ import { quote } from '../runtime/sql-text.ts';
 import type { SharedObject } from '../sql/jobs.ts';
 import type { Action } from './action.ts';
 import { checkChange, checkCopy, checkDrop } from './database-checks.ts';
-import { endAll, vacate, whenUnused } from './database-sessions.ts';
+import { terminateAllSessions, vacate, waitUntilUnused } from './database-sessions.ts';
 import type { JobCommand, JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
@@ -24,20 +24,20 @@ async function exists(session: WorkSession, database: string): Promise<boolean> 
 }
 
 /** Drops a database that an earlier attempt has created, completely or in part. */
-async function remove(session: WorkSession, database: string): Promise<void> {
+async function dropIfExists(session: WorkSession, database: string): Promise<void> {
   if (!(await exists(session, database))) return;
-  await session.server.stepAside(database);
-  await endAll(session, database);
+  await session.server.disconnectFrom(database);
+  await terminateAllSessions(session, database);
   await session.server.forget(database);
   await session.run(`DROP DATABASE IF EXISTS ${quote(database)} WITH (FORCE)`);
 }
 
-async function make(session: WorkSession, command: JobCommand, note: JobNote): Promise<void> {
+async function createAndRegister(session: WorkSession, command: JobCommand, note: JobNote): Promise<void> {
   const { name, key } = sharedOf(command);
   // A database that existed before the job must stay. CREATE DATABASE then fails with PostgreSQL's own error.
-  if (note['existed'] !== true) await remove(session, name);
+  if (note['existed'] !== true) await dropIfExists(session, name);
   await session.runAsClient(command.statement, session.limits);
-  await session.server.take(name, key ?? name, () => session.isStopped);
+  await session.server.addDatabase(name, key ?? name, () => session.isStopped);
 }
 
 const SOURCE_IN_USE = (name: string): string => `source database "${name}" is being accessed by other users`;
@@ -48,11 +48,11 @@ export const createDatabase: Action = {
   async run(session, command, note) {
     const { template = '' } = sharedOf(command);
     if (!command.finishes) {
-      await make(session, command, note);
+      await createAndRegister(session, command, note);
       return;
     }
     await checkCopy(session, template);
-    await whenUnused(session, template, { message: SOURCE_IN_USE(template), force: false });
+    await waitUntilUnused(session, template, { message: SOURCE_IN_USE(template), force: false });
   },
   async finish(session, command, note) {
     const { name, template = '', key = name } = sharedOf(command);
@@ -63,13 +63,13 @@ export const createDatabase: Action = {
       });
     await vacate(session, template);
     try {
-      await make(session, command, note);
+      await createAndRegister(session, command, note);
     } finally {
-      await session.server.comeBack(template);
+      await session.server.reconnectTo(template);
     }
   },
   async undo(session, command, note) {
-    if (note['existed'] !== true) await remove(session, sharedOf(command).name);
+    if (note['existed'] !== true) await dropIfExists(session, sharedOf(command).name);
   },
 };
 
@@ -83,7 +83,7 @@ export const dropDatabase: Action = {
       return;
     }
     await checkDrop(session, name, force);
-    await whenUnused(session, name, { message: IN_USE(name), force });
+    await waitUntilUnused(session, name, { message: IN_USE(name), force });
   },
   async finish(session, command, note) {
     const { name } = sharedOf(command);
@@ -98,7 +98,7 @@ export const dropDatabase: Action = {
 /** Reconnects to a database in case an earlier attempt lost its connection to PostgreSQL after `vacate`. */
 async function resume(session: WorkSession, formerName: string | undefined, name: string): Promise<void> {
   if (formerName !== undefined) await session.server.renamed(formerName, name);
-  await session.server.comeBack(name);
+  await session.server.reconnectTo(name);
 }
 
 /** Implements ALTER DATABASE with RENAME TO or SET TABLESPACE. */
@@ -120,7 +120,7 @@ export const changeDatabase: Action = {
       return;
     }
     await checkChange(session, name, newName !== undefined);
-    await whenUnused(session, name, { message: IN_USE(name), force: false });
+    await waitUntilUnused(session, name, { message: IN_USE(name), force: false });
   },
   async finish(session, command, note) {
     const { name, newName } = sharedOf(command);
@@ -138,7 +138,7 @@ export const changeDatabase: Action = {
       faultPoint('job.database-altered');
       if (newName !== undefined) await session.server.renamed(name, newName);
     } finally {
-      await session.server.comeBack((await exists(session, name)) ? name : (newName ?? name));
+      await session.server.reconnectTo((await exists(session, name)) ? name : (newName ?? name));
     }
   },
   async undo(session, command, note) {
@@ -146,11 +146,11 @@ export const changeDatabase: Action = {
     const { tablespace, taken } = note;
     if (typeof tablespace !== 'string') return;
     const present = newName !== undefined && taken !== true && (await exists(session, newName)) ? newName : name;
-    const isThere = await session.run(
+    const inOriginalTablespace = await session.run(
       `SELECT FROM pg_catalog.pg_database d JOIN pg_catalog.pg_tablespace t ON t.oid = d.dattablespace WHERE d.datname = $1 AND t.spcname = $2`,
       [present, tablespace],
     );
-    if (present === name && isThere.length > 0) {
+    if (present === name && inOriginalTablespace.length > 0) {
       await resume(session, taken === true ? undefined : newName, name);
       return;
     }
@@ -160,7 +160,8 @@ export const changeDatabase: Action = {
       faultPoint('job.rename-undone');
       await session.server.renamed(present, name);
     }
-    if (isThere.length === 0) await session.run(`ALTER DATABASE ${quote(name)} SET TABLESPACE ${quote(tablespace)}`);
-    await session.server.comeBack(name);
+    if (inOriginalTablespace.length === 0)
+      await session.run(`ALTER DATABASE ${quote(name)} SET TABLESPACE ${quote(tablespace)}`);
+    await session.server.reconnectTo(name);
   },
 };

@@ -2,8 +2,8 @@ import { PgError } from '../runtime/errors.ts';
 import type { WorkSession } from './work-session.ts';
 
 /** Milliseconds to wait for other sessions to leave a database. PostgreSQL itself waits equally long. */
-const PATIENCE = 5000;
-const LOOK_EVERY = 50;
+const IN_USE_TIMEOUT = 5000;
+const POLL_INTERVAL = 50;
 
 interface Users {
   readonly sessions: number;
@@ -35,14 +35,14 @@ SELECT (SELECT pg_catalog.count(*) FROM pg_catalog.pg_stat_activity WHERE ${IS_U
 FROM pg_catalog.pg_prepared_xacts WHERE database = $1`;
 
 async function pause(session: WorkSession): Promise<void> {
-  await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
+  await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL));
   if (session.isStopped) throw new PgError('57014', 'canceling statement due to user request');
 }
 
 const count = (number: number, what: string): string => `${number} ${what}${number === 1 ? '' : 's'}`;
 
 /** Builds the error for a database in use, with the same DETAIL as PostgreSQL. */
-function inUse(message: string, { sessions, prepared }: Users): PgError {
+function inUseError(message: string, { sessions, prepared }: Users): PgError {
   const who = [
     ...(sessions > 0 ? [count(sessions, 'other session')] : []),
     ...(prepared > 0 ? [count(prepared, 'prepared transaction')] : []),
@@ -56,7 +56,7 @@ function inUse(message: string, { sessions, prepared }: Users): PgError {
  * already blocked (`ServerObjects.blockClients`). Rejects with `message` if the database is still in use after the
  * timeout. With `force`, the sessions are terminated.
  */
-export async function whenUnused(
+export async function waitUntilUnused(
   session: WorkSession,
   database: string,
   { message, force }: { readonly message: string; readonly force: boolean },
@@ -64,19 +64,20 @@ export async function whenUnused(
   const { node } = session.server;
   const began = performance.now();
   for (;;) {
-    if (force) await endSessions(session, database);
+    if (force) await terminateClientSessions(session, database);
     // Count the proxy's own writes before the query. A write that ends with an unknown outcome stays prepared, so in
     // this order it appears in at least one of the two counts.
     const ownWrites = session.server.ownWritesIn(database);
     const [found] = await session.run<Users>(USERS, [database, String(node)]);
-    const users = { ...found, prepared: found.prepared + session.server.parkedIn(database) };
+    const users = { ...found, prepared: found.prepared + session.server.clientPreparedIn(database) };
     if (users.sessions + users.prepared + users.undecided + ownWrites === 0) return;
-    if (users.sessions + users.prepared > 0 && performance.now() - began > PATIENCE) throw inUse(message, users);
+    if (users.sessions + users.prepared > 0 && performance.now() - began > IN_USE_TIMEOUT)
+      throw inUseError(message, users);
     await pause(session);
   }
 }
 
-async function endSessions(session: WorkSession, database: string): Promise<void> {
+async function terminateClientSessions(session: WorkSession, database: string): Promise<void> {
   await session.run(`SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE ${IS_USER}`, [
     database,
   ]);
@@ -89,23 +90,23 @@ async function endSessions(session: WorkSession, database: string): Promise<void
 export async function vacate(session: WorkSession, database: string): Promise<void> {
   const PREPARED = 'SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = $1 LIMIT 1';
   do {
-    await endSessions(session, database);
-  } while (await isLeft(session, PREPARED, database));
-  await session.server.stepAside(database);
-  await endAll(session, database);
+    await terminateClientSessions(session, database);
+  } while (await pauseIfFound(session, PREPARED, database));
+  await session.server.disconnectFrom(database);
+  await terminateAllSessions(session, database);
 }
 
 /**
  * Terminates every session in a database, including the proxy's, and waits until they have exited. A backend that waits
  * for a replication slot does not notice that the proxy has closed its connection, and would block DROP DATABASE.
  */
-export async function endAll(session: WorkSession, database: string): Promise<void> {
+export async function terminateAllSessions(session: WorkSession, database: string): Promise<void> {
   const END = 'SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE datname = $1';
-  while (await isLeft(session, END, database));
+  while (await pauseIfFound(session, END, database));
 }
 
-async function isLeft(session: WorkSession, sql: string, database: string): Promise<boolean> {
-  const isSo = (await session.run(sql, [database])).length > 0;
-  if (isSo) await pause(session);
-  return isSo;
+async function pauseIfFound(session: WorkSession, sql: string, database: string): Promise<boolean> {
+  const isFound = (await session.run(sql, [database])).length > 0;
+  if (isFound) await pause(session);
+  return isFound;
 }

@@ -19,7 +19,7 @@ import type { WorkSession } from './work-session.ts';
 const POLL_INTERVAL = 20;
 
 /** The settings that determine how the constants in an index definition are parsed. */
-const OF_CONSTANTS = Object.fromEntries(
+const CONSTANT_SETTINGS = Object.fromEntries(
   (['standard_conforming_strings', 'array_nulls', 'IntervalStyle', 'lc_monetary', 'xmloption'] as const).map((name) => [
     name,
     PINNED_SETTINGS[name],
@@ -48,9 +48,9 @@ export async function buildIndex(
   const name = qualify(table);
   if (isTrusted || index?.hasStrings === false) {
     const qualified = withTable(statement, name);
-    await announced(session, { table: name, types: [] }, () =>
+    await withAnnouncement(session, { table: name, types: [] }, () =>
       session.runAsClient(qualified, session.limits).catch((error: unknown) => {
-        throw shifted(error, Array.from(statement).length - Array.from(qualified).length);
+        throw shiftErrorPosition(error, Array.from(statement).length - Array.from(qualified).length);
       }),
     );
     return;
@@ -58,9 +58,9 @@ export async function buildIndex(
   const { definition, tablespace } = await tryIndex(session.run, command, table, statement);
   const words = index?.ifNotExists === true ? 'INDEX CONCURRENTLY IF NOT EXISTS' : 'INDEX CONCURRENTLY';
   const canonical = withTable(definition, name).replace('INDEX', words);
-  await announced(session, guardOf(canonical), () =>
+  await withAnnouncement(session, guardOf(canonical), () =>
     session.runAsClient(canonical, session.limits, {
-      ...OF_CONSTANTS,
+      ...CONSTANT_SETTINGS,
       default_tablespace: tablespace,
       // Before PostgreSQL 17, the functions of an index run under the client's search_path.
       search_path: ['pg_catalog', settings['search_path'] ?? OWN_SEARCH_PATH].filter((part) => part.trim()).join(', '),
@@ -71,7 +71,7 @@ export async function buildIndex(
 /** Builds an index under the proxy's role, from the definition that another node has reported. */
 export async function buildDefinition(session: WorkSession, definition: string): Promise<void> {
   const statement = definition.replace('INDEX', 'INDEX CONCURRENTLY');
-  await announced(session, guardOf(statement), () => session.run(statement));
+  await withAnnouncement(session, guardOf(statement), () => session.run(statement));
 }
 
 interface IndexGuard {
@@ -99,7 +99,7 @@ async function hasOrdinaryOwner(session: WorkSession, table: Relation | undefine
  * found no user code in the table continues under the proxy's role, and would evaluate the new index's expressions with
  * that role. The build therefore waits for the transactions that locked the table before the announcement.
  */
-async function announced(session: WorkSession, guard: IndexGuard, build: () => Promise<unknown>): Promise<void> {
+async function withAnnouncement(session: WorkSession, guard: IndexGuard, build: () => Promise<unknown>): Promise<void> {
   try {
     await session.run(`SELECT set_config('lock_timeout', $1, false)`, [session.limits.lock]);
     const [{ relation }] = await session.run<{ relation: number }>(
@@ -152,7 +152,7 @@ async function waitForLockers(session: WorkSession, relation: number): Promise<v
  * Maps an error's position back to the client's text. The executed statement differs only in the table's name, and
  * errors point behind that name, so a constant offset is enough.
  */
-function shifted(error: unknown, by: number): unknown {
+function shiftErrorPosition(error: unknown, by: number): unknown {
   if (!(error instanceof PgError) || error.position === undefined) return error;
   const { sqlstate, message, detail, hint, position, fields } = error;
   return new PgError(sqlstate, message, { detail, hint, position: position + by, fields: { ...fields } });

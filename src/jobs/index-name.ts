@@ -3,7 +3,7 @@ import { withIndexName, type JobStatement } from '../sql/jobs.ts';
 import { noSuchRelation, qualify, tryIndex, type JobClient, type Relation, type Run } from './index-trial.ts';
 
 /** PostgreSQL's limit for names, in bytes. */
-const LONGEST = 63;
+const MAX_NAME_BYTES = 63;
 
 /** Resolves a relation name under the client's search_path, before the job is submitted. */
 export async function findForClient(run: Run, client: JobClient, target: string): Promise<Relation | undefined> {
@@ -40,6 +40,6 @@ function numbered(name: string, number: number): string {
   if (number === 0) return name;
   const suffix = `_idx${number}`;
   let stem = name.replace(/_idx$/, '');
-  while (Buffer.byteLength(stem + suffix) > LONGEST) stem = Array.from(stem).slice(0, -1).join('');
+  while (Buffer.byteLength(stem + suffix) > MAX_NAME_BYTES) stem = Array.from(stem).slice(0, -1).join('');
   return stem + suffix;
 }

@@ -23,8 +23,8 @@ export async function invalidIndexes(session: WorkSession): Promise<InvalidIndex
 }
 
 /** Ensures that the index exists here and is invalid, whether the local build failed, succeeded or never began. */
-export async function leaveInvalid(session: WorkSession, index: InvalidIndex): Promise<void> {
-  if (!(await session.has(index.name))) await create(session, index);
+export async function ensureInvalidIndex(session: WorkSession, index: InvalidIndex): Promise<void> {
+  if (!(await session.hasRelation(index.name))) await create(session, index);
   await invalidate(session, index.name);
 }
 
@@ -32,7 +32,7 @@ export async function leaveInvalid(session: WorkSession, index: InvalidIndex): P
  * Returns a job note that lists the currently invalid indexes. REINDEX makes them valid but may succeed on only some
  * nodes, so undoing the job has to invalidate them again.
  */
-export async function noteInvalid(session: WorkSession): Promise<JobNote> {
+export async function invalidIndexNote(session: WorkSession): Promise<JobNote> {
   return { invalid: (await invalidIndexes(session)).map(({ name }) => name) };
 }
 
@@ -63,7 +63,7 @@ export async function invalidate(session: WorkSession, name: string): Promise<vo
  * SQLSTATEs that mean that the index's table, column or function was dropped after the build failed. The nodes that had
  * the index have then dropped it too.
  */
-const GONE = /^(?:42P01|3F000|42703|42883|42704)$/;
+const OBJECT_DROPPED = /^(?:42P01|3F000|42703|42883|42704)$/;
 /** SQLSTATEs that mean that the job guard refuses the index definition, or that the client does not own the table. */
 const REFUSED = /^(?:0A000|42501)$/;
 
@@ -76,7 +76,7 @@ async function create(session: WorkSession, { name, definition, tablespace }: In
   try {
     await buildDefinition(session, definition);
   } catch (error) {
-    const isFinal = error instanceof PgError && (GONE.test(error.sqlstate) || REFUSED.test(error.sqlstate));
-    if (!isFinal && !(await session.has(name))) throw error;
+    const isFinal = error instanceof PgError && (OBJECT_DROPPED.test(error.sqlstate) || REFUSED.test(error.sqlstate));
+    if (!isFinal && !(await session.hasRelation(name))) throw error;
   }
 }

@@ -8,7 +8,7 @@ import type { Commits } from '../ports/commits.ts';
 import type { VictimRegistry } from '../ports/conflicts.ts';
 import type { AnnouncedDdl, ClusterJobs, JobWait } from '../ports/schema.ts';
 import { newKey } from '../replication/databases/known-databases.ts';
-import { isOfServer } from '../sql/databases.ts';
+import { isServerWide } from '../sql/databases.ts';
 import type { JobStatement } from '../sql/jobs.ts';
 import type { ConnectionOptions } from '../postgres/connection.ts';
 import type { JobFailure } from './core/next-step.ts';
@@ -18,16 +18,16 @@ import { nameIndex } from './index-name.ts';
 import type { Run } from './index-trial.ts';
 import type { Job, JobCommand } from './job.ts';
 import { JobQueue } from './job-queue.ts';
-import { changes } from './job-table.ts';
+import { jobStatements } from './job-table.ts';
 import type { ServerObjects } from './server-objects.ts';
-import { concernedBy, prepareSharedJob } from './shared-jobs.ts';
+import { databasesBlockedBy, prepareSharedJob } from './shared-jobs.ts';
 
 export interface JobCenterOptions {
   readonly self: NodeId;
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
   readonly objects: ServerObjects;
   /** The key of the first database, which stores the jobs that concern the whole server. */
-  readonly home: string;
+  readonly firstDatabase: string;
   /** Returns the current name of a database, given its key in the decision log. */
   readonly nameOf: (database: string) => string;
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
@@ -53,19 +53,19 @@ export interface JobStatus {
 }
 
 /** The name of the queue for server-wide jobs. It cannot collide with a database, whose name is never empty. */
-const OF_SERVER = '';
+const SERVER_QUEUE = '';
 
 /** The first protocol version with jobs. An older proxy would ignore a job. */
-const SINCE = 2;
+const JOBS_SINCE = 2;
 
-const TOO_EARLY = new PgError('0A000', 'this statement is not supported until all nodes are upgraded', {
+const UPGRADE_REQUIRED = new PgError('0A000', 'this statement is not supported until all nodes are upgraded', {
   detail: 'Every node must run it, and one node runs a version that does not support it.',
   hint: 'Upgrade the proxies of all nodes, or run the statement without CONCURRENTLY.',
 });
 const CANCELLED: JobFailure = { sqlstate: '57014', message: 'canceling statement due to user request' };
 
 /** The handle through which a client's session receives a job's notices and result, or cancels the job. */
-export class Waiting implements JobWait {
+export class JobWaiter implements JobWait {
   readonly #wake: () => void;
   readonly #cancel: () => void;
   #notices: PgError[] = [];
@@ -105,7 +105,7 @@ export class JobCenter implements ClusterJobs {
   readonly #writers = new Map<string, CoordinatedWriter>();
   readonly #waiting = new Map<
     string,
-    { readonly database: string; readonly orderedIn: string; readonly wait: Waiting; isOrdered: boolean }
+    { readonly database: string; readonly clientDatabase: string; readonly wait: JobWaiter; isSubmitted: boolean }
   >();
   readonly #known = new Map<string, readonly Job[]>();
 
@@ -114,9 +114,9 @@ export class JobCenter implements ClusterJobs {
   }
 
   /** Checks a database for jobs. Called when the database is opened, and after a commit that changed its jobs. */
-  look(database: string): void {
-    this.#queue(database).look();
-    if (database === this.#options.home) this.#queue(OF_SERVER).look();
+  poll(database: string): void {
+    this.#queue(database).poll();
+    if (database === this.#options.firstDatabase) this.#queue(SERVER_QUEUE).poll();
   }
 
   /** Stops the database's queue and closes its connections. The next `poll` starts the queue again. */
@@ -129,12 +129,12 @@ export class JobCenter implements ClusterJobs {
     this.#writers.delete(database);
   }
 
-  order(database: string, job: JobStatement, as: AnnouncedDdl, wake: () => void): JobWait {
-    const queue = isOfServer(job) ? OF_SERVER : database;
-    const id = this.#options.commits.allocate(this.#placeOf(queue));
-    const wait = new Waiting(wake, () => void this.#cancel(queue, id, job));
-    if (this.#options.version() < SINCE) wait.finish(TOO_EARLY);
-    else void this.#order(id, queue, database, { ...as, ...this.#prepare(database, id, job, wait) }, wait);
+  submit(database: string, job: JobStatement, as: AnnouncedDdl, wake: () => void): JobWait {
+    const queue = isServerWide(job) ? SERVER_QUEUE : database;
+    const id = this.#options.commits.allocate(this.#storageDatabaseOf(queue));
+    const wait = new JobWaiter(wake, () => void this.#cancel(queue, id, job));
+    if (this.#options.version() < JOBS_SINCE) wait.finish(UPGRADE_REQUIRED);
+    else void this.#submit(id, queue, database, { ...as, ...this.#prepare(database, id, job, wait) }, wait);
     return wait;
   }
 
@@ -146,7 +146,7 @@ export class JobCenter implements ClusterJobs {
     database: string,
     id: Gid,
     job: JobStatement,
-    wait: Waiting,
+    wait: JobWaiter,
   ): Pick<JobCommand, 'job' | 'finishes' | 'undoable' | 'keepsInvalid'> {
     const { objects, nameOf, version } = this.#options;
     const undoable = isUndoable(job);
@@ -158,23 +158,23 @@ export class JobCenter implements ClusterJobs {
   }
 
   /** Returns the key of the database that stores the jobs of a queue. */
-  #placeOf(queue: string): string {
-    return queue === OF_SERVER ? this.#options.home : queue;
+  #storageDatabaseOf(queue: string): string {
+    return queue === SERVER_QUEUE ? this.#options.firstDatabase : queue;
   }
 
   /**
    * Returns the key of the database in which to run a job. On its origin, DROP TABLESPACE runs in the client's
    * database, because PostgreSQL's error names only the dependent objects of the current database.
    */
-  #workplaceOf(queue: string, job: Job | undefined): string {
+  #executionDatabaseOf(queue: string, job: Job | undefined): string {
     const drops = job?.goal === 'do' && job.command.job.action === 'drop-tablespace';
-    return (drops ? this.#waiting.get(job.id)?.orderedIn : undefined) ?? this.#placeOf(queue);
+    return (drops ? this.#waiting.get(job.id)?.clientDatabase : undefined) ?? this.#storageDatabaseOf(queue);
   }
 
-  async #order(id: Gid, database: string, orderedIn: string, order: JobCommand, wait: Waiting): Promise<void> {
-    if (isOver(wait)) return;
+  async #submit(id: Gid, database: string, clientDatabase: string, order: JobCommand, wait: JobWaiter): Promise<void> {
+    if (hasResult(wait)) return;
     const { job } = order;
-    const waiting = { database, orderedIn, wait, isOrdered: false };
+    const waiting = { database, clientDatabase, wait, isSubmitted: false };
     this.#waiting.set(id, waiting);
     try {
       if (job.action === 'detach-partition') await this.#inspect(database, (run) => checkDetach(run, job, order));
@@ -182,10 +182,10 @@ export class JobCenter implements ClusterJobs {
         job.action === 'create-index' && job.name === undefined
           ? await this.#inspect(database, (run) => nameIndex(run, job, order))
           : { job, statement: order.statement };
-      if (isOver(wait)) return;
-      waiting.isOrdered = true;
-      await this.#writer(database).write(changes.order(id, database, this.#options.self, { ...order, ...named }));
-      this.#queue(database).look();
+      if (hasResult(wait)) return;
+      waiting.isSubmitted = true;
+      await this.#writer(database).write(jobStatements.order(id, database, this.#options.self, { ...order, ...named }));
+      this.#queue(database).poll();
     } catch (error) {
       this.#waiting.delete(id);
       wait.finish(error instanceof PgError ? error : new PgError('XX000', (error as Error).message));
@@ -206,7 +206,7 @@ export class JobCenter implements ClusterJobs {
   async #cancel(database: string, id: string, job: JobStatement): Promise<void> {
     const waiting = this.#waiting.get(id);
     if (waiting === undefined) return;
-    if (!waiting.isOrdered) {
+    if (!waiting.isSubmitted) {
       this.#waiting.delete(id);
       waiting.wait.finish(toError(CANCELLED));
       return;
@@ -221,15 +221,16 @@ export class JobCenter implements ClusterJobs {
       return;
     }
     try {
-      await this.#writer(database).write(changes.lead(id, 'do', 'undo', CANCELLED));
-      this.#queue(database).look();
+      await this.#writer(database).write(jobStatements.lead(id, 'do', 'undo', CANCELLED));
+      this.#queue(database).poll();
     } catch (error) {
       this.#options.log.warn({ err: error, database }, 'could not cancel a job');
     }
   }
 
-  #looked(database: string, jobs: readonly Job[]): void {
-    if (database === OF_SERVER) this.#options.objects.hold(concernedBy(jobs.find(({ ended }) => !ended)));
+  #onPolled(database: string, jobs: readonly Job[]): void {
+    if (database === SERVER_QUEUE)
+      this.#options.objects.blockClients(databasesBlockedBy(jobs.find(({ ended }) => !ended)));
     this.#known.set(
       database,
       jobs.filter(({ ended }) => !ended),
@@ -263,7 +264,7 @@ export class JobCenter implements ClusterJobs {
   }
 
   #writer(queue: string): CoordinatedWriter {
-    const database = this.#placeOf(queue);
+    const database = this.#storageDatabaseOf(queue);
     let writer = this.#writers.get(database);
     if (writer === undefined) {
       writer = new CoordinatedWriter(database, this.#options);
@@ -285,9 +286,9 @@ export class JobCenter implements ClusterJobs {
         members,
         log,
         writer: this.#writer(database),
-        connect: (purpose, job) => this.#connect(this.#workplaceOf(database, job), purpose),
+        connect: (purpose, job) => this.#connect(this.#executionDatabaseOf(database, job), purpose),
         awaited: () => [...this.#waiting].filter(([, one]) => one.database === database).map(([id]) => id),
-        looked: (jobs) => this.#looked(database, jobs),
+        onPolled: (jobs) => this.#onPolled(database, jobs),
         notice: (id, notice) => this.#waiting.get(id)?.wait.notice(notice),
       });
       this.#queues.set(database, queue);
@@ -315,4 +316,4 @@ function toError({ sqlstate, message, detail, hint, fields, position, node }: Jo
 }
 
 /** Whether the client already has a result, for example because it has cancelled the statement. */
-const isOver = ({ result }: JobWait): boolean => result !== undefined;
+const hasResult = ({ result }: JobWait): boolean => result !== undefined;

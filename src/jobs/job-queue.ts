@@ -4,12 +4,12 @@ import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { VictimRegistry } from '../ports/conflicts.ts';
 import { actionOf } from './actions.ts';
-import { leads, nextStep, type JobFailure } from './core/next-step.ts';
+import { drivesJob, nextStep, type JobFailure } from './core/next-step.ts';
 import type { CoordinatedWriter } from './coordinated-writer.ts';
 import type { Job } from './job.ts';
-import { changes, JobTable } from './job-table.ts';
+import { jobStatements, JobTable } from './job-table.ts';
 import type { ServerObjects } from './server-objects.ts';
-import { TableHold } from './table-hold.ts';
+import { JobTableLock } from './table-hold.ts';
 import { Work } from './work.ts';
 
 export interface JobQueueOptions {
@@ -24,22 +24,22 @@ export interface JobQueueOptions {
   /** Returns the IDs of the jobs that sessions of this node wait for. */
   readonly awaited: () => readonly string[];
   /** Called after each poll with the unfinished jobs, and with the ended jobs that sessions still wait for. */
-  readonly looked: (jobs: readonly Job[]) => void;
+  readonly onPolled: (jobs: readonly Job[]) => void;
   readonly notice: (job: string, notice: PgError) => void;
   readonly log: Logger;
 }
 
 /** Milliseconds between polls while a job is unfinished: the membership may change, and a client may cancel. */
-const LOOK_EVERY = 1000;
+const POLL_INTERVAL = 1000;
 /** Milliseconds for which the connection stays open when there is no job. */
-const IDLE = 2000;
+const IDLE_TIMEOUT = 2000;
 /**
  * Milliseconds before retrying a job that was interrupted, or that failed while this node was not a member. A
  * non-member's data is not up to date, which may have caused the failure.
  */
-const RETRY = 1000;
+const RETRY_DELAY = 1000;
 /** Milliseconds after which a member retries a job that failed locally and has still not ended. */
-const FAILURE_STANDS = 30_000;
+const FAILURE_RETRY_DELAY = 30_000;
 
 /**
  * Runs the jobs of one database one at a time, in the same order on all nodes. An empty queue does not poll: it is
@@ -48,12 +48,12 @@ const FAILURE_STANDS = 30_000;
 export class JobQueue {
   readonly #options: JobQueueOptions;
   #running = false;
-  #again = false;
+  #isPollRequested = false;
   #stopped = false;
   #wake: (() => void) | undefined;
   #client: Promise<ControlClient> | undefined;
   #work: Work | undefined;
-  #hold: { readonly job: string; readonly lock: TableHold } | undefined;
+  #tableLock: { readonly job: string; readonly lock: JobTableLock } | undefined;
   #idle: NodeJS.Timeout | undefined;
   #retryAt = 0;
   #failedAt = -Infinity;
@@ -63,25 +63,25 @@ export class JobQueue {
   }
 
   /** Makes the queue read its jobs again. Called when a commit may have changed them. */
-  look(): void {
-    this.#again = true;
+  poll(): void {
+    this.#isPollRequested = true;
     clearTimeout(this.#idle);
     this.#wake?.();
     if (this.#running || this.#stopped) return;
     this.#running = true;
     void this.#run().finally(() => {
       this.#running = false;
-      if (this.#again) this.look();
+      if (this.#isPollRequested) this.poll();
     });
   }
 
   async #run(): Promise<void> {
     while (!this.#isStopped) {
-      this.#again = false;
+      this.#isPollRequested = false;
       try {
-        const [job, isMoving] = await this.#advance();
+        const [job, hasProgressed] = await this.#advance();
         if (job === undefined) break;
-        if (!isMoving) await this.#pause();
+        if (!hasProgressed) await this.#pause();
       } catch (error) {
         // PostgreSQL is unreachable, or this node currently accepts no writes.
         this.#options.log.debug(
@@ -94,7 +94,7 @@ export class JobQueue {
     }
     // Keep the connection open for a while, because another poll often follows soon.
     if (this.#stopped) await this.#disconnect();
-    else this.#idle = setTimeout(() => void this.#disconnect(), IDLE);
+    else this.#idle = setTimeout(() => void this.#disconnect(), IDLE_TIMEOUT);
   }
 
   /** A getter, because TypeScript would keep its narrowing of the field across an `await`. */
@@ -103,9 +103,9 @@ export class JobQueue {
   }
 
   #pause(): Promise<void> {
-    if (this.#again || this.#stopped) return Promise.resolve();
+    if (this.#isPollRequested || this.#stopped) return Promise.resolve();
     return new Promise((resolve) => {
-      const timer = setTimeout(resolve, LOOK_EVERY);
+      const timer = setTimeout(resolve, POLL_INTERVAL);
       this.#wake = () => {
         clearTimeout(timer);
         resolve();
@@ -115,25 +115,25 @@ export class JobQueue {
 
   async #advance(): Promise<[job: Job | undefined, isMoving: boolean]> {
     const table = await this.#table();
-    const jobs = await table.open(this.#options.awaited());
-    this.#options.looked(jobs);
+    const jobs = await table.listUnfinished(this.#options.awaited());
+    this.#options.onPolled(jobs);
     const job = jobs.find(({ ended }) => !ended);
-    if (this.#hold !== undefined && (this.#hold.job !== job?.id || job.goal === 'undo')) this.#letGo();
+    if (this.#tableLock !== undefined && (this.#tableLock.job !== job?.id || job.goal === 'undo')) this.#unlockTable();
     if (this.#work !== undefined && (this.#work.job !== job?.id || this.#work.goal !== job.goal)) {
       this.#work.stop();
       await this.#work.done.catch(() => undefined); // the job's state is read again in any case
       this.#work = undefined;
     }
     if (job === undefined) {
-      await table.forgetOld();
+      await table.deleteOld();
       return [undefined, false];
     }
     if (!this.#hasReached(job)) {
       this.#begin(job, table);
       return [job, false];
     }
-    this.#holdTable(job);
-    return [job, await this.#lead(job)];
+    this.#lockTable(job);
+    return [job, await this.#reportOrAdvance(job)];
   }
 
   /**
@@ -146,7 +146,7 @@ export class JobQueue {
     if (state.goal !== goal) return false;
     if (state.failure === undefined) return true;
     const { members, self } = this.#options;
-    return members().has(self) && performance.now() < this.#failedAt + FAILURE_STANDS;
+    return members().has(self) && performance.now() < this.#failedAt + FAILURE_RETRY_DELAY;
   }
 
   async #table(): Promise<JobTable> {
@@ -194,17 +194,17 @@ export class JobQueue {
       const { failure } = result;
       if (failure !== undefined && !members().has(self)) {
         log.warn({ job: job.number, failure }, 'a job failed and will be retried: this node is not up to date');
-        this.#retryAt = performance.now() + RETRY;
+        this.#retryAt = performance.now() + RETRY_DELAY;
       } else {
         this.#failedAt = performance.now();
-        await this.#noteDown(job, failure);
+        await this.#recordResult(job, failure);
       }
     } catch (error) {
       log.warn({ err: error, job: job.number }, 'a job was interrupted and will be resumed');
-      this.#retryAt = performance.now() + RETRY;
+      this.#retryAt = performance.now() + RETRY_DELAY;
     } finally {
       if (this.#work === work) this.#work = undefined;
-      this.look();
+      this.poll();
     }
   }
 
@@ -212,48 +212,51 @@ export class JobQueue {
    * Records this node's result for the job's current goal. The connection may have been lost while the job ran, so this
    * reconnects once rather than repeat work that may have taken hours.
    */
-  async #noteDown({ id, goal }: Job, failure: JobFailure | undefined): Promise<void> {
+  async #recordResult({ id, goal }: Job, failure: JobFailure | undefined): Promise<void> {
     try {
-      await (await this.#table()).reached(id, goal, failure);
+      await (await this.#table()).recordResult(id, goal, failure);
     } catch (error) {
       this.#options.log.debug({ err: error }, 'could not record the result of a job; reconnecting');
       await this.#disconnect();
-      await (await this.#table()).reached(id, goal, failure);
+      await (await this.#table()).recordResult(id, goal, failure);
     }
   }
 
-  #holdTable({ id, goal, command, state }: Job): void {
-    if (this.#hold !== undefined || goal !== 'do' || state.failure !== undefined || state.note === undefined) return;
-    const table = actionOf(command).holds?.(state.note);
+  #lockTable({ id, goal, command, state }: Job): void {
+    if (this.#tableLock !== undefined || goal !== 'do' || state.failure !== undefined || state.note === undefined)
+      return;
+    const table = actionOf(command).tableToLock?.(state.note);
     const { connect, registry, log } = this.#options;
     if (table !== undefined)
-      this.#hold = { job: id, lock: new TableHold(table, () => connect('job hold'), registry, log) };
+      this.#tableLock = { job: id, lock: new JobTableLock(table, () => connect('job hold'), registry, log) };
   }
 
-  #letGo(): void {
-    this.#hold?.lock.end();
-    this.#hold = undefined;
+  #unlockTable(): void {
+    this.#tableLock?.lock.end();
+    this.#tableLock = undefined;
   }
 
   /**
    * Reports this node's result to all nodes. If that is done and this node drives the job, records the job's next step
    * instead. Returns whether it committed anything.
    */
-  async #lead(job: Job): Promise<boolean> {
+  async #reportOrAdvance(job: Job): Promise<boolean> {
     const { members, self, writer } = this.#options;
     const now = members();
     if (!now.has(self)) return false;
     const { id, goal, reports, state, origin, command } = job;
-    const isSaid = reports.some((report) => report.node === self && report.goal === goal);
-    if (!isSaid) {
-      await writer.write(changes.report(id, self, goal, state.failure));
+    const isReported = reports.some((report) => report.node === self && report.goal === goal);
+    if (!isReported) {
+      await writer.write(jobStatements.report(id, self, goal, state.failure));
       return true;
     }
-    if (!leads(self, origin, now)) return false;
+    if (!drivesJob(self, origin, now)) return false;
     const step = nextStep({ goal, origin, reports, finishes: command.finishes, undoable: command.undoable }, now);
     if (step.type === 'wait') return false;
     await writer.write(
-      step.type === 'lead' ? changes.lead(id, goal, step.to, step.outcome) : changes.end(id, goal, step.outcome),
+      step.type === 'lead'
+        ? jobStatements.lead(id, goal, step.to, step.outcome)
+        : jobStatements.end(id, goal, step.outcome),
     );
     return true;
   }
@@ -262,7 +265,7 @@ export class JobQueue {
     this.#stopped = true;
     clearTimeout(this.#idle);
     this.#wake?.();
-    this.#letGo();
+    this.#unlockTable();
     this.#work?.stop();
     await this.#work?.done.catch(() => undefined); // the proxy cleans up the partial work at its next start
     await this.#disconnect();

@@ -36,10 +36,10 @@ export class JobTable {
   }
 
   /** Returns the unfinished jobs and the jobs listed in `alsoIds`, in order of submission. */
-  async open(and: readonly string[]): Promise<Job[]> {
+  async listUnfinished(alsoIds: readonly string[]): Promise<Job[]> {
     const { rows } = await this.#client.ask<Row>(
       `${JOBS} WHERE j.queue = $1 AND (NOT j.ended OR j.id = ANY ($2)) ORDER BY j.number`,
-      [this.#queue, and],
+      [this.#queue, alsoIds],
     );
     return rows.map((row) => ({
       id: row.id,
@@ -63,14 +63,14 @@ export class JobTable {
   }
 
   /** Persists the job's note before any work begins, so that the job can be resumed or undone after a crash. */
-  async begin(id: string, note: JobNote): Promise<void> {
+  async saveNote(id: string, note: JobNote): Promise<void> {
     await this.#client.ask(
       `INSERT INTO multimaster.job_state (job, note) VALUES ($1, $2) ON CONFLICT (job) DO UPDATE SET note = excluded.note`,
       [id, JSON.stringify(note)],
     );
   }
 
-  async reached(id: string, goal: JobGoal, failure: JobFailure | undefined): Promise<void> {
+  async recordResult(id: string, goal: JobGoal, failure: JobFailure | undefined): Promise<void> {
     await this.#client.ask(
       `INSERT INTO multimaster.job_state (job, goal, failure) VALUES ($1, $2, $3)
        ON CONFLICT (job) DO UPDATE SET goal = excluded.goal, failure = excluded.failure`,
@@ -79,7 +79,7 @@ export class JobTable {
   }
 
   /** Deletes ended jobs, except the most recent ones. The deletion is not replicated: each node does its own. */
-  async forgetOld(): Promise<void> {
+  async deleteOld(): Promise<void> {
     await this.#client.ask(
       `WITH old AS (DELETE FROM multimaster.job WHERE ended AND number < (SELECT last - 100 FROM multimaster.job_count) RETURNING id)
        DELETE FROM multimaster.job_state s USING old WHERE s.job = old.id`,
@@ -91,7 +91,7 @@ const orNull = (failure: JobFailure | undefined): string =>
   failure === undefined ? 'NULL' : literal(JSON.stringify(failure));
 
 /** Builds the statements that change a job on all nodes through `CoordinatedWriter`; see catalog/sql/jobs/jobs.sql. */
-export const changes = {
+export const jobStatements = {
   order: (id: string, queue: string, origin: number, command: JobCommand): string =>
     `SELECT multimaster.order_job(${literal(id)}, ${literal(queue)}, ${origin}, ${literal(JSON.stringify(command))})`,
   report: (id: string, node: number, goal: JobGoal, failure: JobFailure | undefined): string =>

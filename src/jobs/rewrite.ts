@@ -1,7 +1,7 @@
 import { PgError } from '../runtime/errors.ts';
 import type { Action } from './action.ts';
-import { invalidateAgain, noteInvalid } from './invalid-indexes.ts';
-import { sweptTables } from './sweep.ts';
+import { invalidateAgain, invalidIndexNote } from './invalid-indexes.ts';
+import { impliedTables } from './sweep.ts';
 
 /**
  * Bounds in milliseconds for the random lock_timeout of each attempt. The timeout releases the sessions that are queued
@@ -19,11 +19,11 @@ const pause = (milliseconds: number): Promise<void> => new Promise((resolve) => 
  * waits only briefly and is retried after a random delay.
  */
 export const rewrite: Action = {
-  note: noteInvalid,
+  note: invalidIndexNote,
   async run(session, command) {
     const { each = '', targets, sweep } = command.job;
-    const patience = await session.lockTimeout();
-    for (const target of targets ?? (sweep === undefined ? [] : await sweptTables(session, command.job.tag, sweep))) {
+    const lockTimeout = await session.lockTimeout();
+    for (const target of targets ?? (sweep === undefined ? [] : await impliedTables(session, command.job.tag, sweep))) {
       const began = performance.now();
       for (;;) {
         const wait = between(SHORTEST_WAIT, LONGEST_WAIT);
@@ -33,8 +33,8 @@ export const rewrite: Action = {
         } catch (error) {
           // Skip a table that was dropped after the list was read.
           if (error instanceof PgError && error.sqlstate === '42P01' && sweep !== undefined) break;
-          const isLate = patience > 0 && performance.now() - began >= patience;
-          if (!(error instanceof PgError) || error.sqlstate !== '55P03' || isLate) throw error;
+          const hasTimedOut = lockTimeout > 0 && performance.now() - began >= lockTimeout;
+          if (!(error instanceof PgError) || error.sqlstate !== '55P03' || hasTimedOut) throw error;
           await pause(between(SHORTEST_WAIT / 4, LONGEST_WAIT / 2));
         }
       }

@@ -9,9 +9,9 @@ export interface ServerObjects {
   /** Returns the key of a database, or undefined if the database is not part of the cluster. */
   keyOf(name: string): string | undefined;
   /** Returns the number of client-prepared transactions in a database, whichever node they were prepared through. */
-  parkedIn(name: string): number;
+  clientPreparedIn(name: string): number;
   /** Whether this is the first database, which stores the server-wide state, including jobs on databases. */
-  isHome(name: string): boolean;
+  isFirstDatabase(name: string): boolean;
   /**
    * Whether a local copy of `template` would lack changes that the other nodes' copies have. `key` identifies the copy.
    * Returns false if the other nodes have since dropped the copy, because its contents then no longer matter.
@@ -21,10 +21,10 @@ export interface ServerObjects {
    * Starts replicating a database that was just created. This waits for running write transactions, unless `isUnwanted`
    * becomes true. Rejects if the server lacks the resources, such as replication slots or connections.
    */
-  take(name: string, key: string, isUnwanted: () => boolean): Promise<void>;
+  addDatabase(name: string, key: string, isUnwanted: () => boolean): Promise<void>;
   /** Closes all of the proxy's connections to a database, and opens none until `reconnectTo`. */
-  stepAside(name: string): Promise<void>;
-  comeBack(name: string): Promise<void>;
+  disconnectFrom(name: string): Promise<void>;
+  reconnectTo(name: string): Promise<void>;
   /** Unregisters a database that is about to be dropped. Call `disconnectFrom` first. */
   forget(name: string): Promise<void>;
   /** Stores the key of a database under its OID, so that the key survives a crash during a rename. */
@@ -36,7 +36,7 @@ export interface ServerObjects {
   /** Notifies replays and sessions that a job has changed the schema of a database. */
   schemaChanged(key: string): Promise<void>;
   /** Makes new clients of these databases wait. Each call replaces the previous list. */
-  hold(names: readonly string[]): void;
+  blockClients(names: readonly string[]): void;
   /**
    * Runs one of the proxy's own transactions in a database. Like a new client, it waits while `blockClients` lists the
    * database. It rejects if the database was dropped or disconnected meanwhile, because a disconnected node could not

@@ -16,12 +16,18 @@ export function prepareSharedJob(
   const { name = '', newName, template = '' } = shared ?? {};
   switch (action) {
     case 'create-database': {
-      const isOurs = server.keyOf(template) !== undefined;
-      return { refusal: server.isHome(template) ? keepsAll(template, 'copied') : undefined, finishes: isOurs };
+      const isReplicated = server.keyOf(template) !== undefined;
+      return {
+        refusal: server.isFirstDatabase(template) ? firstDatabaseError(template, 'copied') : undefined,
+        finishes: isReplicated,
+      };
     }
     case 'drop-database':
       if (name === current) return refuse(new PgError('55006', 'cannot drop the currently open database'));
-      return { refusal: server.isHome(name) ? keepsAll(name, 'dropped') : undefined, finishes: true };
+      return {
+        refusal: server.isFirstDatabase(name) ? firstDatabaseError(name, 'dropped') : undefined,
+        finishes: true,
+      };
     case 'change-database': {
       const doing = newName === undefined ? 'moved' : 'renamed';
       if (name === current)
@@ -30,7 +36,7 @@ export function prepareSharedJob(
             ? new PgError('55006', 'cannot change the tablespace of the currently open database')
             : new PgError('0A000', 'current database cannot be renamed'),
         );
-      return { refusal: server.isHome(name) ? keepsAll(name, doing) : undefined, finishes: true };
+      return { refusal: server.isFirstDatabase(name) ? firstDatabaseError(name, doing) : undefined, finishes: true };
     }
     default:
       return { refusal: undefined, finishes: false };
@@ -39,13 +45,13 @@ export function prepareSharedJob(
 
 const refuse = (refusal: PgError) => ({ refusal, finishes: false });
 
-const keepsAll = (name: string, doing: string): PgError =>
+const firstDatabaseError = (name: string, doing: string): PgError =>
   new PgError('0A000', `database "${name}" cannot be ${doing} through a proxy`, {
     detail: "It is the first database in the configuration, and stores the cluster's state for all others.",
   });
 
 /** Returns the databases whose new clients must wait while a job is in progress. */
-export function concernedBy(job: Job | undefined): string[] {
+export function databasesBlockedBy(job: Job | undefined): string[] {
   const { action, shared } = job?.command.job ?? {};
   if (action === undefined || shared === undefined || action.endsWith('-tablespace')) return [];
   const { name, newName, template }: SharedObject = shared;

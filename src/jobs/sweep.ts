@@ -15,7 +15,7 @@ const MAINTAINS = `CASE WHEN ${VERSION} >= 170000 THEN pg_catalog.has_table_priv
  * Returns the tables that VACUUM FULL, CLUSTER or REINDEX processes when the statement names no table. Tables for which
  * the client lacks the privilege are omitted.
  */
-export async function sweptTables(session: WorkSession, tag: string, sweep: Sweep): Promise<string[]> {
+export async function impliedTables(session: WorkSession, tag: string, sweep: Sweep): Promise<string[]> {
   const { over, schema } = sweep;
   const conditions = [tag === 'VACUUM' ? `(${MAINTAINS} OR ${OWNS_DATABASE} AND NOT c.relisshared)` : MAINTAINS];
   if (schema !== undefined) conditions.push(`n.nspname = ${textOf(schema)}`);
@@ -23,7 +23,7 @@ export async function sweptTables(session: WorkSession, tag: string, sweep: Swee
   if (over === 'clustered')
     conditions.push('EXISTS (SELECT FROM pg_catalog.pg_index i WHERE i.indrelid = c.oid AND i.indisclustered)');
   if (tag === 'REINDEX') {
-    await refuseReindex(session, sweep);
+    await checkReindex(session, sweep);
     // Skip tables without indexes, for which REINDEX TABLE would send the client a notice.
     conditions.push('EXISTS (SELECT FROM pg_catalog.pg_index i WHERE i.indrelid IN (c.oid, c.reltoastrelid))');
     // From PostgreSQL 16 on, REINDEX DATABASE leaves the catalogs to REINDEX SYSTEM.
@@ -41,7 +41,7 @@ export async function sweptTables(session: WorkSession, tag: string, sweep: Swee
 }
 
 /** Repeats the checks that PostgreSQL makes for REINDEX SCHEMA, DATABASE or SYSTEM before it processes any table. */
-async function refuseReindex(session: WorkSession, { schema, database }: Sweep): Promise<void> {
+async function checkReindex(session: WorkSession, { schema, database }: Sweep): Promise<void> {
   const owns =
     schema === undefined
       ? OWNS_DATABASE

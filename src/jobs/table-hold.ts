@@ -7,7 +7,7 @@ import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
  * Otherwise a client could, for example, drop the new index before every node has it. The lock is released early only
  * if it blocks a replay.
  */
-export class TableHold implements ConflictVictim {
+export class JobTableLock implements ConflictVictim {
   readonly precedence = undefined;
   readonly #client: ControlClient;
   readonly #registry: VictimRegistry;
@@ -17,14 +17,14 @@ export class TableHold implements ConflictVictim {
   constructor(table: string, connect: () => ControlClient, registry: VictimRegistry, log: Logger) {
     this.#client = connect();
     this.#registry = registry;
-    this.#hold(table).catch((error: unknown) => {
+    this.#lock(table).catch((error: unknown) => {
       // The table was dropped or a replay needs it, so the lock has nothing left to protect.
       if (!this.#ended) log.debug({ err: error, table }, 'could not lock a table for a job');
       this.end();
     });
   }
 
-  async #hold(table: string): Promise<void> {
+  async #lock(table: string): Promise<void> {
     await this.#client.connect();
     const { rows } = await this.#client.ask<{ pid: number }>(
       `SELECT pg_catalog.pg_backend_pid() AS pid, pg_catalog.set_config('lock_timeout', '5s', false),

@@ -24,7 +24,7 @@ async function find(session: WorkSession, name: string): Promise<Tablespace | un
 const STRING_START = /^(?:(?:e|u&)?'|\$)/i;
 
 /** Replaces the LOCATION of a CREATE TABLESPACE with the directory that is configured for this node. */
-function elsewhere(statement: string, location: string): string {
+function withLocation(statement: string, location: string): string {
   const tokens = scan(statement);
   // The tablespace or its owner may be named "location" too, but only the keyword precedes a string constant.
   const [{ start, end }] = tokens.filter(
@@ -35,11 +35,11 @@ function elsewhere(statement: string, location: string): string {
 
 export const createTablespace: Action = {
   note: async (session, command) => ({ existed: (await find(session, sharedOf(command).name)) !== undefined }),
-  async run(session, command, note, again) {
+  async run(session, command, note, isRetry) {
     const { name } = sharedOf(command);
-    if (again) await createTablespace.undo(session, command, note, []);
+    if (isRetry) await createTablespace.undo(session, command, note, []);
     const location = session.server.locationOf(name);
-    await session.runAsClient(location === undefined ? command.statement : elsewhere(command.statement, location));
+    await session.runAsClient(location === undefined ? command.statement : withLocation(command.statement, location));
   },
   async undo(session, command, note) {
     if (note['existed'] !== true) await session.run(`DROP TABLESPACE IF EXISTS ${quote(sharedOf(command).name)}`);
@@ -51,8 +51,8 @@ export const dropTablespace: Action = {
     const found = await find(session, sharedOf(command).name);
     return { found: found === undefined ? null : JSON.stringify(found) };
   },
-  async run(session, command, note, again) {
-    const isDone = again && note['found'] !== null && (await find(session, sharedOf(command).name)) === undefined;
+  async run(session, command, note, isRetry) {
+    const isDone = isRetry && note['found'] !== null && (await find(session, sharedOf(command).name)) === undefined;
     if (!isDone) await session.runAsClient(command.statement);
   },
   /** Creates the tablespace again. No data is lost, because PostgreSQL drops only empty tablespaces. */

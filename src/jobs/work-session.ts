@@ -1,5 +1,5 @@
 import type pg from 'pg';
-import { SET_GUARD_SQL, SHOW_WORK_SQL } from '../catalog/sql/fragments.ts';
+import { SET_JOB_GUARD_SQL, TAKE_JOB_LOCK_SQL } from '../catalog/sql/fragments.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { asPgError } from '../postgres/errors.ts';
 import { NO_TIMEOUTS, OWN_SEARCH_PATH, PINNED_SETTINGS } from '../postgres/own-session.ts';
@@ -19,7 +19,7 @@ export interface WorkSessionOptions {
 }
 
 /** Values for lock_timeout and statement_timeout, in PostgreSQL's syntax. */
-export interface Limits {
+export interface Timeouts {
   readonly lock?: string;
   readonly statement?: string;
 }
@@ -32,14 +32,14 @@ const CANCELED = '57014';
 const SET_ALL = `SELECT pg_catalog.set_config(name, value, false)
 FROM pg_catalog.jsonb_each_text($1::pg_catalog.jsonb) s (name, value)`;
 
-const BE_ONESELF = 'SET statement_timeout = 0; SET lock_timeout = 0; RESET SESSION AUTHORIZATION';
+const RESET_TO_PROXY_ROLE = 'SET statement_timeout = 0; SET lock_timeout = 0; RESET SESSION AUTHORIZATION';
 
 /**
  * Splits the client's settings by when they apply. `ofClient` has those that would affect the proxy's own statements,
  * such as search_path, and applies only to statements under the client's role. `ofSession` applies to the whole
  * connection. Timeouts are in neither, because they are passed with each statement.
  */
-function divide(settings: JobCommand['settings']): Record<'ofSession' | 'ofClient', JobCommand['settings']> {
+function splitSettings(settings: JobCommand['settings']): Record<'ofSession' | 'ofClient', JobCommand['settings']> {
   const entries = Object.entries(settings).filter(([name]) => !(name in NO_TIMEOUTS));
   return {
     ofSession: Object.fromEntries(entries.filter(([name]) => !(name in PINNED_SETTINGS))),
@@ -54,12 +54,12 @@ function divide(settings: JobCommand['settings']): Record<'ofSession' | 'ofClien
  */
 export class WorkSession implements ConflictVictim {
   readonly precedence = undefined;
-  readonly awaited: boolean;
+  readonly isRewrite: boolean;
   readonly pid: number;
   readonly #client: ControlClient;
   readonly #options: WorkSessionOptions;
   /** Whether the statement was cancelled because it blocked a replay. */
-  gaveWay = false;
+  lostConflict = false;
   /** Whether the work was stopped. Polling loops must check this, because a cancel request does not end them. */
   isStopped = false;
   #isClient = false;
@@ -68,7 +68,7 @@ export class WorkSession implements ConflictVictim {
     this.#client = client;
     this.#options = options;
     this.pid = pid;
-    this.awaited = options.command.job.action === 'rewrite';
+    this.isRewrite = options.command.job.action === 'rewrite';
     client.on('notice', ({ code = '00000', message = '', severity = 'NOTICE', detail, hint }) => {
       if (this.#isClient) options.notice(new PgError(code, message, { severity, detail, hint }));
     });
@@ -78,9 +78,9 @@ export class WorkSession implements ConflictVictim {
     const client = options.connect();
     try {
       await client.connect();
-      const { ofSession } = divide(options.command.settings);
+      const { ofSession } = splitSettings(options.command.settings);
       await client.ask(SET_ALL, [JSON.stringify({ ...ofSession, session_replication_role: 'replica' })]);
-      if (options.command.job.shared === undefined) await client.ask(SHOW_WORK_SQL);
+      if (options.command.job.shared === undefined) await client.ask(TAKE_JOB_LOCK_SQL);
       const { rows } = await client.ask<{ pid: number }>('SELECT pg_catalog.pg_backend_pid() AS pid');
       const session = new WorkSession(client, rows[0].pid, options);
       options.registry.add(session.pid, session);
@@ -121,7 +121,7 @@ export class WorkSession implements ConflictVictim {
   /** Runs a statement with `guard` set, so that an event trigger checks it (catalog/sql/jobs/job-guard.sql). */
   async guarded(guard: Guard, statement: () => Promise<unknown>): Promise<void> {
     try {
-      await this.run(SET_GUARD_SQL, [JSON.stringify({ ...guard, role: this.role })]);
+      await this.run(SET_JOB_GUARD_SQL, [JSON.stringify({ ...guard, role: this.role })]);
       await statement();
     } finally {
       await this.restore('RESET multimaster.job_guard');
@@ -129,7 +129,7 @@ export class WorkSession implements ConflictVictim {
   }
 
   /** Whether there is a relation of this name. */
-  async has(relation: string): Promise<boolean> {
+  async hasRelation(relation: string): Promise<boolean> {
     return (await this.run('SELECT WHERE pg_catalog.to_regclass($1) IS NOT NULL', [relation])).length === 1;
   }
 
@@ -144,11 +144,11 @@ export class WorkSession implements ConflictVictim {
    */
   async runAsClient<Row extends pg.QueryResultRow>(
     sql: string,
-    limits: Limits = {},
+    limits: Timeouts = {},
     overrides: JobCommand['settings'] = {},
   ): Promise<Row[]> {
     const { sessionRole, role, settings } = this.#options.command;
-    const ofClient = { ...divide(settings).ofClient, ...overrides };
+    const ofClient = { ...splitSettings(settings).ofClient, ...overrides };
     const { lock = '0', statement = '0' } = limits;
     const become = `SET SESSION AUTHORIZATION ${quote(sessionRole)}; SET ROLE ${quote(role)}`;
     const resets = Object.keys(ofClient).map((name) => `RESET ${name}`);
@@ -159,12 +159,12 @@ export class WorkSession implements ConflictVictim {
       return await this.run<Row>(sql);
     } finally {
       this.#isClient = false;
-      await this.restore([BE_ONESELF, ...resets].join('; '));
+      await this.restore([RESET_TO_PROXY_ROLE, ...resets].join('; '));
     }
   }
 
   /** The timeouts that the client had set in its own session. */
-  get limits(): Limits {
+  get limits(): Timeouts {
     const { lock_timeout: lock = '0', statement_timeout: statement = '0' } = this.#options.command.settings;
     return { lock, statement };
   }
@@ -179,11 +179,11 @@ export class WorkSession implements ConflictVictim {
   }
 
   abort(): boolean {
-    if (this.awaited) return false;
-    const isNews = !this.gaveWay;
-    this.gaveWay = true;
+    if (this.isRewrite) return false;
+    const isFirstAbort = !this.lostConflict;
+    this.lostConflict = true;
     void this.cancel();
-    return isNews;
+    return isFirstAbort;
   }
 
   /** Cancels the running statement through a separate connection. */

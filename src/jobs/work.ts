@@ -5,7 +5,7 @@ import type { Logger } from '../runtime/log.ts';
 import type { VictimRegistry } from '../ports/conflicts.ts';
 import { actionOf } from './actions.ts';
 import type { InvalidIndex, JobFailure, JobGoal } from './core/next-step.ts';
-import { invalidate, leaveInvalid } from './invalid-indexes.ts';
+import { invalidate, ensureInvalidIndex } from './invalid-indexes.ts';
 import { toFailure, type Job, type JobNote } from './job.ts';
 import type { JobTable } from './job-table.ts';
 import type { ServerObjects } from './server-objects.ts';
@@ -21,9 +21,9 @@ export interface WorkOptions {
 }
 
 /** Milliseconds between attempts, for example after a conflict with a replay or a deadlock. */
-const PAUSE = 100;
+const RETRY_DELAY = 100;
 /** How many deadlocks with local clients are retried before the job fails. */
-const DEADLOCKS = 20;
+const MAX_DEADLOCKS = 20;
 
 const DUPLICATE = '42P07';
 
@@ -33,9 +33,9 @@ const pause = (milliseconds: number): Promise<void> => new Promise((resolve) => 
  * SQLSTATEs of transient errors: deadlock, lock timeout, cancellation and insufficient resources. A job that cannot be
  * undone is always retried after these.
  */
-const PASSES = /^(?:40P01|55P03|57014|53)/;
+const TRANSIENT_ERRORS = /^(?:40P01|55P03|57014|53)/;
 /** Whether the error means that the connection was lost or the server has shut down. */
-const isLost = ({ sqlstate }: PgError): boolean => /^(?:08|57P)/.test(sqlstate);
+const isConnectionLost = ({ sqlstate }: PgError): boolean => /^(?:08|57P)/.test(sqlstate);
 
 const namesOf = (indexes: readonly InvalidIndex[]): string[] => indexes.map(({ name }) => name);
 
@@ -50,9 +50,9 @@ export class Work {
   #note: JobNote | undefined;
   #stopped = false;
   /** Whether the last attempt was cancelled because it blocked a replay. */
-  #gaveWay = false;
+  #lostConflict = false;
   /** The invalid indexes that the last attempt has left behind. */
-  #left: readonly InvalidIndex[] = [];
+  #invalidIndexes: readonly InvalidIndex[] = [];
 
   constructor(job: Job, options: WorkOptions) {
     this.#options = options;
@@ -76,17 +76,24 @@ export class Work {
 
   async #run(job: Job): Promise<{ readonly failure: JobFailure | undefined } | undefined> {
     let deadlocks = 0;
-    for (let again = job.state.note !== undefined; !this.#isStopped; again = true) {
-      const error = await this.#attempt(job, again);
+    for (let isRetry = job.state.note !== undefined; !this.#isStopped; isRetry = true) {
+      const error = await this.#attempt(job, isRetry);
       if (error === undefined) return { failure: undefined };
-      if (isLost(error)) throw error;
+      if (isConnectionLost(error)) throw error;
       if (error.sqlstate === '40P01') deadlocks += 1;
-      const mustBeDone = job.goal === 'undo' || (!job.command.undoable && PASSES.test(error.sqlstate));
+      const mustBeDone = job.goal === 'undo' || (!job.command.undoable && TRANSIENT_ERRORS.test(error.sqlstate));
       // An error that `stop` has caused is not reported as a failure. The loop condition then ends the work.
-      if (!this.#stopped && !mustBeDone && !this.#gaveWay && (error.sqlstate !== '40P01' || deadlocks > DEADLOCKS))
-        return { failure: { ...toFailure(error), ...(this.#left.length > 0 && { left: this.#left }) } };
+      if (
+        !this.#stopped &&
+        !mustBeDone &&
+        !this.#lostConflict &&
+        (error.sqlstate !== '40P01' || deadlocks > MAX_DEADLOCKS)
+      )
+        return {
+          failure: { ...toFailure(error), ...(this.#invalidIndexes.length > 0 && { left: this.#invalidIndexes }) },
+        };
       this.#options.log.info({ job: job.number, reason: error.message }, 'retrying a job');
-      await pause(PAUSE);
+      await pause(RETRY_DELAY);
     }
     return undefined;
   }
@@ -96,10 +103,10 @@ export class Work {
     return this.#stopped;
   }
 
-  async #attempt(job: Job, again: boolean): Promise<PgError | undefined> {
+  async #attempt(job: Job, isRetry: boolean): Promise<PgError | undefined> {
     const { connect, registry, server, notice } = this.#options;
     const { command } = job;
-    this.#left = [];
+    this.#invalidIndexes = [];
     let session: WorkSession;
     try {
       session = await WorkSession.open({ connect, registry, server, command, notice });
@@ -108,45 +115,45 @@ export class Work {
     }
     this.#session = session;
     try {
-      if (job.goal !== 'undo') return await this.#do(session, job, again);
+      if (job.goal !== 'undo') return await this.#do(session, job, isRetry);
       const left = job.outcome?.left ?? [];
       // Without a note, the job never began on this node and there is nothing to undo.
       if (this.#note !== undefined) await actionOf(command).undo(session, command, this.#note, namesOf(left));
-      for (const index of left) await leaveInvalid(session, index);
+      for (const index of left) await ensureInvalidIndex(session, index);
       return undefined;
     } catch (error) {
       return asPgError(error);
     } finally {
-      this.#gaveWay = session.gaveWay;
+      this.#lostConflict = session.lostConflict;
       this.#session = undefined;
       await session.close();
     }
   }
 
-  async #do(session: WorkSession, { id, command, goal }: Job, again: boolean): Promise<PgError | undefined> {
+  async #do(session: WorkSession, { id, command, goal }: Job, isRetry: boolean): Promise<PgError | undefined> {
     const { table } = this.#options;
     const action = actionOf(command);
     if (this.#note === undefined) {
       const note = await action.note(session, command);
-      await table.begin(id, note);
+      await table.saveNote(id, note);
       this.#note = note;
     }
     try {
       if (goal === 'finish') await action.finish?.(session, command, this.#note);
-      else await action.run(session, command, this.#note, again);
+      else await action.run(session, command, this.#note, isRetry);
       return undefined;
     } catch (error) {
       const failure = asPgError(error);
-      if (isLost(failure)) return failure;
+      if (isConnectionLost(failure)) return failure;
       // Another session took the name first. Remove it from the note, so that `undo` does not drop that index.
-      if (failure.sqlstate === DUPLICATE) await table.begin(id, (this.#note = { ...this.#note, index: null }));
+      if (failure.sqlstate === DUPLICATE) await table.saveNote(id, (this.#note = { ...this.#note, index: null }));
       // Keep no invalid index after a transient error, because it would make a retry of the statement fail.
-      const keeps = command.keepsInvalid === true && !PASSES.test(failure.sqlstate);
-      const left = (keeps ? await action.left?.(session, this.#note) : undefined) ?? [];
+      const keeps = command.keepsInvalid === true && !TRANSIENT_ERRORS.test(failure.sqlstate);
+      const left = (keeps ? await action.invalidIndexesLeft?.(session, this.#note) : undefined) ?? [];
       await action.undo(session, command, this.#note, namesOf(left));
       // Invalidate immediately, because a unique index could still reject rows that the other nodes accept.
       for (const name of namesOf(left)) await invalidate(session, name);
-      this.#left = left;
+      this.#invalidIndexes = left;
       return failure;
     }
   }

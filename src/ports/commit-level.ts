@@ -5,7 +5,7 @@
 export type CommitLevel = 'on' | 'remote_apply';
 
 /** Returns the level for a value of `synchronous_commit`. PostgreSQL's default value, `on`, maps to `defaultLevel`. */
-export function commitLevel(setting: string | null | undefined, usual: CommitLevel): CommitLevel {
-  if (setting === 'on') return usual;
+export function commitLevel(setting: string | null | undefined, defaultLevel: CommitLevel): CommitLevel {
+  if (setting === 'on') return defaultLevel;
   return setting === 'remote_apply' ? setting : 'on';
 }

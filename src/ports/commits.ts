@@ -1,5 +1,5 @@
 import type { ClientName } from '../commit/core/types.ts';
-import type { Turn } from '../commit/turns.ts';
+import type { RetrySlot } from '../commit/turns.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
 import type { CommitLevel } from './commit-level.ts';
@@ -30,9 +30,9 @@ export interface CommitRequest {
   /** The lease term that `Lease.admit` returned, if the transaction is SERIALIZABLE. */
   readonly serializable?: LogIndex | undefined;
   /** Set for an unprepared transaction, which its session keeps open until the decision. */
-  readonly held?: HeldTransaction | undefined;
+  readonly unprepared?: UnpreparedTransaction | undefined;
   /** The client's name for a client-prepared transaction. The outcome `committed` then means that it is prepared. */
-  readonly parkAs?: ClientName | undefined;
+  readonly clientName?: ClientName | undefined;
   /** How long the transaction's replay may wait for a table lock. */
   readonly timeout?: Timeout | undefined;
   /** Called once if a replay has to wait for a table lock. */
@@ -44,7 +44,7 @@ export interface Commits {
   readonly reads: Reads;
   readonly lease: Lease;
   /** The commit level of sessions with `synchronous_commit = on`. */
-  readonly usualLevel: CommitLevel;
+  readonly defaultLevel: CommitLevel;
   /** The cluster-wide advisory locks. Undefined if advisory locks are local to each node. */
   readonly advisoryLocks?: ClusterLocks | undefined;
   /** Returns the client's error, such as 57P03, if this node cannot accept writes at the moment. */
@@ -67,7 +67,7 @@ export interface Commits {
    * result is `granted`, and `wake` is called if that happens later. Returns undefined if the conflict is too old to
    * count.
    */
-  turn(senior: Gid, wake: () => void): Turn | undefined;
+  enterRetryQueue(senior: Gid, wake: () => void): RetrySlot | undefined;
   /**
    * Records that the client has been given this gid. `outcome` then treats the transaction as in progress, until its
    * commit begins or `withdraw` is called.
@@ -103,7 +103,7 @@ export interface Commits {
    * Whether an unprepared transaction may commit. Another member must exist, which keeps the transaction if this node
    * loses it.
    */
-  canHold?(): boolean;
+  canCommitUnprepared?(): boolean;
   readonly twoPhase?: TwoPhase;
 }
 
@@ -132,7 +132,7 @@ export interface LentOrigin {
  * A transaction that PostgreSQL cannot prepare. Its session keeps it open until the outcome is known
  * (docs/internals/unprepared.md).
  */
-export interface HeldTransaction {
+export interface UnpreparedTransaction {
   /** The transaction ID in PostgreSQL. `LentOrigin.seal` is valid only for this ID. */
   readonly xid: bigint;
   /**

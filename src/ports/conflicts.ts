@@ -13,7 +13,7 @@ export interface ConflictVictim {
    * True for a table rewrite. A replay that it blocks waits as on a single server, and the replay's vote does not count
    * as overdue meanwhile.
    */
-  readonly awaited?: boolean;
+  readonly isRewrite?: boolean;
   /**
    * True for a client's session. The replay of a schema statement under the lease waits only for such sessions. The
    * proxy's own sessions may be waiting for that statement's node, and no server would detect that deadlock.
@@ -28,7 +28,7 @@ export interface ConflictVictim {
    * The gid of the session's unprepared transaction, while that waits for its outcome. Conflicts with such a
    * transaction follow the rules for prepared transactions.
    */
-  readonly held?: Gid | undefined;
+  readonly unpreparedGid?: Gid | undefined;
   /**
    * Rolls back the open transaction, and sends `error` as the answer to the client's current or next statement. Returns
    * false, and does nothing, if no transaction is open or if it is already being prepared or aborted.

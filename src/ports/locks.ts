@@ -43,7 +43,7 @@ export interface UnforeseenLocks {
    * the lock. It is `doubtful` if another node may have held the lock since the statement began, so that the statement
    * may have missed that node's changes. The lock is then granted, so that the statement can run again.
    */
-  claim(lock: HeldLock, wake: () => void): LockWait;
+  confirm(lock: HeldLock, wake: () => void): LockWait;
   /** Whether another node has held any advisory lock since the statement began. */
   isContested(): boolean;
   /** Called when the statement has ended and all its locks have been requested from the cluster. */
@@ -55,7 +55,7 @@ export interface UnforeseenOptions {
   readonly backend: number;
   readonly wake: () => void;
   /** Called when the cluster grants a lock for which the statement has waited because another node held it. */
-  readonly took: (lock: HeldLock) => void;
+  readonly granted: (lock: HeldLock) => void;
   /** Called when the statement cannot get the lock that it waits for, as in a deadlock. */
   readonly failed: (error: PgError) => void;
 }
@@ -70,7 +70,7 @@ export interface LockSession {
   /**
    * Whether the session's locks are certainly still valid. Must be checked before the session resumes after a pause.
    */
-  readonly isSure: boolean;
+  readonly areLocksValid: boolean;
   /** Releases all locks when the session ends. */
   close(): void;
 }

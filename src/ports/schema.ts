@@ -25,7 +25,7 @@ export interface JobWait {
 
 export interface ClusterJobs {
   /** Submits a job. `wake` is called when there is a result or a notice. */
-  order(database: string, job: JobStatement, as: AnnouncedDdl, wake: () => void): JobWait;
+  submit(database: string, job: JobStatement, as: AnnouncedDdl, wake: () => void): JobWait;
 }
 
 /** Allocates sequence values to this node (catalog/sql/sequences/blocks.sql). */
@@ -38,23 +38,23 @@ export interface Sequences {
    * Returns the content of the transactional logical message that sends the result of multimaster.claim_values() to the
    * other nodes.
    */
-  carry(gid: Gid, claims: string): string;
+  allocationMessage(gid: Gid, allocations: string): string;
   /**
    * Records the values that this node has taken from a sequence as allocated to it, in a separate transaction. Returns
    * false on failure. `wasSet` is true if setval() has moved the sequence.
    */
-  claim(database: string, relation: number, wasSet: boolean): Promise<boolean>;
+  allocateUsed(database: string, relation: number, wasSet: boolean): Promise<boolean>;
   /** Allocates more values for the sequence whose OID is `relation`. Never rejects. */
   extend(database: string, relation: number): Promise<boolean>;
   /**
    * Checks a table's sequences after a duplicate key error, and allocates new values if needed. Returns whether any of
    * the sequences had run into another node's values.
    */
-  suspect(database: string, schema: string, table: string): Promise<boolean>;
+  extendAfterDuplicate(database: string, schema: string, table: string): Promise<boolean>;
 }
 
 /** Requests the handover of sequences before a statement uses them, so that values increase over time across nodes. */
-export interface SequenceFronts {
+export interface SequenceMover {
   /** A counter that changes whenever the result of an earlier `fetch` may have become stale. */
   readonly edition: number;
   /**
@@ -84,13 +84,13 @@ export interface Mailbox {
 /** The services that a session needs for schema statements and other changes that logical decoding does not show. */
 export interface DdlAnnouncer {
   /** Returns the content of the logical message that marks the end of an unprepared transaction for the decoder. */
-  readonly held?: (xid: bigint, gid: Gid) => string;
+  readonly unpreparedMessage?: (xid: bigint, gid: Gid) => string;
   readonly mailbox?: (database: string) => Mailbox;
   /** Returns the committed state of roles and other server-wide objects. */
   readonly sharedObjects?: (database: string) => Promise<SharedObjects>;
   /** Undefined if the proxy does not manage sequences. */
   readonly sequences?: Sequences;
-  readonly fronts?: SequenceFronts;
+  readonly sequenceMover?: SequenceMover;
   readonly jobs?: ClusterJobs;
   /** Whether the database has the functions with which the proxy creates temporary tables. */
   readonly temporaryTables?: boolean;

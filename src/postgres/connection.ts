@@ -7,7 +7,7 @@ import { LosslessClient } from './encoding/lossless-client.ts';
 import { Transcoder } from './encoding/transcoder.ts';
 import { asPgError } from './errors.ts';
 import { beginOwnSession, startupOptions, type OwnSettings } from './own-session.ts';
-import { drained, tuneSocket, waitForSlowReader, type KeepaliveSettings } from '../runtime/sockets.ts';
+import { drained, tuneSocket, tolerateSlowReader, type KeepaliveSettings } from '../runtime/sockets.ts';
 import { Backend, lengthAt, MalformedMessage } from '../wire/codes.ts';
 import { readDataRow, readError } from '../wire/backend-messages.ts';
 import { FrontendWriter } from '../wire/frontend.ts';
@@ -87,8 +87,8 @@ export class ServerConnection {
   #head = 0;
   #error: PgError | undefined;
   /** The chunks received so far of an incomplete message. */
-  #held: Buffer[] = [];
-  #heldLength = 0;
+  #partial: Buffer[] = [];
+  #partialLength = 0;
   /**
    * The length that `#partial` must reach before it is parsed: the header, or the whole message if its length is known.
    */
@@ -112,7 +112,7 @@ export class ServerConnection {
     this.pid = pid;
     this.serverVersion = serverVersion;
     this.#direct = new DirectSocket(socket);
-    this.#direct.give((chunk) => this.#take(chunk));
+    this.#direct.readOwned((chunk) => this.#onData(chunk));
     socket.on('error', (error) => this.#end(error.message));
     socket.on('close', () => this.#end('server closed the connection unexpectedly'));
   }
@@ -155,7 +155,7 @@ export class ServerConnection {
     const { stream } = internals.connection;
     if (options.keepalive !== undefined) {
       tuneSocket(stream, options.keepalive);
-      waitForSlowReader(stream, options.keepalive);
+      tolerateSlowReader(stream, options.keepalive);
     }
     for (const event of ['data', 'end', 'close', 'error', 'drain'] as const) stream.removeAllListeners(event);
     internals.connection.removeAllListeners();
@@ -276,7 +276,7 @@ export class ServerConnection {
     this.#socket.destroy();
   }
 
-  #take(chunk: Buffer): void {
+  #onData(chunk: Buffer): void {
     try {
       this.#receive(chunk);
     } catch (error) {
@@ -295,13 +295,13 @@ export class ServerConnection {
       this.#large = undefined;
       this.#dispatch(large.bytes, 0, large.bytes.length);
       bytes = rest;
-    } else if (this.#heldLength > 0) {
-      this.#held.push(chunk);
-      this.#heldLength += chunk.length;
-      if (this.#heldLength < this.#needed) return;
-      bytes = Buffer.concat(this.#held, this.#heldLength);
-      this.#held = [];
-      this.#heldLength = 0;
+    } else if (this.#partialLength > 0) {
+      this.#partial.push(chunk);
+      this.#partialLength += chunk.length;
+      if (this.#partialLength < this.#needed) return;
+      bytes = Buffer.concat(this.#partial, this.#partialLength);
+      this.#partial = [];
+      this.#partialLength = 0;
     }
     let at = 0;
     let needed = 5;
@@ -313,16 +313,16 @@ export class ServerConnection {
       at += needed;
       needed = 5;
     }
-    if (at < bytes.length) this.#hold(bytes.subarray(at), needed);
+    if (at < bytes.length) this.#bufferPartial(bytes.subarray(at), needed);
   }
 
-  #hold(beginning: Buffer, needed: number): void {
+  #bufferPartial(beginning: Buffer, needed: number): void {
     if (isLarge(needed)) {
       this.#large = new LargeMessage(needed, beginning);
       return;
     }
-    this.#held = [beginning];
-    this.#heldLength = beginning.length;
+    this.#partial = [beginning];
+    this.#partialLength = beginning.length;
     this.#needed = needed;
   }
 

@@ -14,7 +14,7 @@ export class ControlClient extends LosslessClient {
   #connected: Promise<unknown> | undefined;
   #isDeferred = false;
   override connect = withPgErrors(super.connect.bind(this));
-  override query = withPgErrors(inTurn(super.query.bind(this)));
+  override query = withPgErrors(serialized(super.query.bind(this)));
 
   constructor({ host, port, user, password, ssl, database, applicationName, keepalive }: ConnectionOptions) {
     super({
@@ -62,7 +62,7 @@ export class ControlClient extends LosslessClient {
  * Wraps a method so that each call waits for the earlier calls. The built-in query queue of node-postgres is
  * deprecated, and prints a warning when used.
  */
-function inTurn<Method extends (...parameters: never[]) => unknown>(method: Method): Method {
+function serialized<Method extends (...parameters: never[]) => unknown>(method: Method): Method {
   let last: Promise<unknown> = Promise.resolve();
   return ((...parameters) => {
     const result = last.then(() => method(...parameters));

@@ -10,7 +10,7 @@ export const GID_PREFIX = 'pgmm:gid';
 /** The message names a group and its members: transactions that are committed one by one but share one log entry. */
 export const GROUP_PREFIX = 'pgmm:group';
 /** The message follows all changes of an unprepared ("held") transaction; see catalog/held-message.ts. */
-export const HELD_PREFIX = 'pgmm:held';
+export const UNPREPARED_PREFIX = 'pgmm:held';
 /** The message is empty. It makes PostgreSQL flush the WAL when the transaction commits. */
 export const FLUSH_PREFIX = 'pgmm:flush';
 
@@ -60,7 +60,7 @@ export const SUBSCRIBED_PREFIX = 'pgmm:subscribed';
 
 /** The complete list, for output plugins that can filter messages only by their exact prefix. */
 export const ALL_PREFIXES: readonly string[] = [
-  ...[GID_PREFIX, GROUP_PREFIX, HELD_PREFIX, FLUSH_PREFIX, DDL_PREFIX, END_PREFIX, NAMES_PREFIX, DIGEST_PREFIX],
+  ...[GID_PREFIX, GROUP_PREFIX, UNPREPARED_PREFIX, FLUSH_PREFIX, DDL_PREFIX, END_PREFIX, NAMES_PREFIX, DIGEST_PREFIX],
   ...[ROWS_PREFIX, SESSION_PREFIX, GENERATED_PREFIX, SEQUENCES_PREFIX, NOTIFY_PREFIX],
   ...[CHECKED_PREFIX, UNCHECKED_PREFIX, MAY_SKIP_PREFIX, SUBSCRIBED_PREFIX],
 ];

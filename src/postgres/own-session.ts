@@ -104,7 +104,7 @@ const pinIfKnown = ([name, value]: [string, string]): string =>
  * - pg_stat_statements.track_utility, because the extension would keep an entry for each COMMIT PREPARED.
  * - synchronous_commit, whose only unsafe value is `off`. That becomes `local`, unless the connection itself chose it.
  */
-const LATER_SETTINGS = `
+const SET_AFTER_LOGIN = `
 SELECT pg_catalog.set_config('search_path', '${OWN_SEARCH_PATH}', false),
   ${Object.entries(NEWER_PINNED_SETTINGS).map(pinIfKnown).join(', ')},
   CASE WHEN pg_catalog.current_setting('is_superuser')::pg_catalog.bool
@@ -116,5 +116,5 @@ SELECT pg_catalog.set_config('search_path', '${OWN_SEARCH_PATH}', false),
 
 /** Pins the remaining settings. This must be the first query on each of the proxy's own connections. */
 export async function beginOwnSession(client: pg.ClientBase): Promise<void> {
-  await client.query(LATER_SETTINGS);
+  await client.query(SET_AFTER_LOGIN);
 }

@@ -1,5 +1,5 @@
 import type { AdminOptions } from '../admin/http.ts';
-import { demandedToken } from '../admin/token.ts';
+import { requiredToken } from '../admin/token.ts';
 import type { Config } from '../config/schema.ts';
 import { adminTlsFiles } from '../config/tls.ts';
 import type { Logger } from '../runtime/log.ts';
@@ -11,7 +11,7 @@ export function adminSettings(config: Config, log: Logger): Pick<AdminOptions, '
   return {
     host,
     port,
-    token: () => demandedToken(config),
+    token: () => requiredToken(config),
     tls: tls && new TlsFiles(adminTlsFiles(tls), {}, (problem) => log.error(problem)),
   };
 }

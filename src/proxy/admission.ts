@@ -24,7 +24,7 @@ export interface AdmissionParts {
    * Called after each identity check. The check may have confirmed that the decision log belongs to this node, which
    * then can start voting.
    */
-  readonly judged: () => void;
+  readonly onChecked: () => void;
 }
 
 /**
@@ -35,7 +35,7 @@ export class ServerAdmission implements ServerCheck {
   readonly #config: Config;
   readonly #parts: AdmissionParts;
   /** Whether the last check found that no proxy has ever used this server. */
-  #isBare = false;
+  #isNewServer = false;
   #isAdopted = false;
 
   constructor(config: Config, parts: AdmissionParts) {
@@ -64,23 +64,23 @@ export class ServerAdmission implements ServerCheck {
   }
 
   async examine(client: ControlClient): Promise<void> {
-    const { identity, logRefusal, lastIndex, judged } = this.#parts;
+    const { identity, logRefusal, lastIndex, onChecked } = this.#parts;
     if (logRefusal !== undefined) throw new IdentityError(logRefusal);
     try {
-      await identity.examine(await readPostgresIdentity(client), lastIndex());
+      await identity.validate(await readPostgresIdentity(client), lastIndex());
     } finally {
       // Voting may start even if the check failed. A server that is ahead of this node's log becomes usable once Raft
       // has received the missing entries from the other nodes.
-      judged();
+      onChecked();
     }
   }
 
   async adopt(client: ControlClient): Promise<void> {
-    const { identity, judged } = this.#parts;
+    const { identity, onChecked } = this.#parts;
     await markPostgres(client, identity.mark);
     await identity.adopt(await readPostgresIdentity(client));
     this.#isAdopted = true;
-    judged();
+    onChecked();
   }
 
   /**
@@ -88,12 +88,12 @@ export class ServerAdmission implements ServerCheck {
    * a database is missing because the server is new, the node is still allowed to vote. It may need a copy of another
    * node's data, and cannot get a copy while the cluster has no leader.
    */
-  async unlessMissing<T>(read: () => Promise<T>): Promise<T> {
+  async readDatabases<T>(read: () => Promise<T>): Promise<T> {
     if (await this.#awaitsCopy()) throw new AwaitsCopy();
     try {
       return await read();
     } catch (error) {
-      if (error instanceof MissingDatabase) await this.#examineBare();
+      if (error instanceof MissingDatabase) await this.#checkNewServer();
       throw error;
     }
   }
@@ -105,22 +105,22 @@ export class ServerAdmission implements ServerCheck {
   async #awaitsCopy(): Promise<boolean> {
     const { identity } = this.#parts;
     if (identity.hasPostgres || !existsSync(join(this.#config.dataDir, REQUEST_FILE))) return false;
-    if (!this.#isBare) await this.#examineBare();
-    return this.#isBare;
+    if (!this.#isNewServer) await this.#checkNewServer();
+    return this.#isNewServer;
   }
 
-  async #examineBare(): Promise<void> {
-    const { identity, logRefusal, lastIndex, judged } = this.#parts;
+  async #checkNewServer(): Promise<void> {
+    const { identity, logRefusal, lastIndex, onChecked } = this.#parts;
     if (identity.mayVote) return;
     if (logRefusal !== undefined) throw new IdentityError(logRefusal);
     const { databases, postgres } = this.#config;
     const client = await connect(this.#config, maintenanceDatabase(databases, postgres.database), 'pgmm identity');
     try {
-      this.#isBare = await isUntouched(client);
-      if (this.#isBare) await identity.examineNew(await readPostgresIdentity(client), lastIndex());
+      this.#isNewServer = await isUntouched(client);
+      if (this.#isNewServer) await identity.validateNew(await readPostgresIdentity(client), lastIndex());
     } finally {
       await client.end();
     }
-    judged();
+    onChecked();
   }
 }

@@ -1,4 +1,4 @@
-import { homeDatabase, isPattern } from '../config/databases.ts';
+import { firstDatabase, isPattern } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import { connect } from '../postgres/connect.ts';
@@ -8,18 +8,18 @@ import {
   chooseDatabases,
   findDatabases,
   MissingDatabase,
-  forgetHollow,
+  clearPendingDrop,
   forgetKey,
   isCreated,
-  noteFormer,
-  noteHollow,
-  noteKey,
-  noteLeftOut,
+  markFormer,
+  markPendingDrop,
+  recordKey,
+  markLeftOut,
   type FoundDatabases,
   type KnownDatabase,
 } from '../replication/databases/known-databases.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
-import { dropUnusedOrigins, dropUnusedSlots, removeUnusedNotes } from '../replication/slots/leftovers.ts';
+import { dropUnusedOrigins, dropUnusedSlots, removeUnusedStateFiles } from '../replication/slots/leftovers.ts';
 import { isDiskFull, PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { FoundSubscription } from '../subscriptions/subscriptions.ts';
@@ -28,7 +28,7 @@ import { readProfile, type NamedValues } from '../postgres/server-profile.ts';
 /**
  * A part of the proxy that keeps connections to databases. `leave` disconnects it from the database with the given key.
  */
-interface Tenant {
+interface ConnectedPart {
   leave(database: string): Promise<void>;
 }
 
@@ -36,9 +36,9 @@ export interface DatabasesOptions {
   readonly config: Config;
   readonly replica: () => LocalReplica;
   /** The transactions that clients have prepared, with the keys of their databases. */
-  readonly parked: () => readonly { readonly database: string }[];
+  readonly clientPrepared: () => readonly { readonly database: string }[];
   /** Returns the parts of the proxy, other than the replica, that keep connections to databases. */
-  readonly tenants: () => readonly Tenant[];
+  readonly connectedParts: () => readonly ConnectedPart[];
   /** Releases what the other parts keep in memory for a database that has been dropped. */
   readonly dropped: (key: string) => void;
   /** Whether another node reports that it has dropped this database. */
@@ -47,7 +47,7 @@ export interface DatabasesOptions {
 }
 
 /** Milliseconds for which a client waits for a database that is being created, dropped or copied. */
-const HOLD_LIMIT = 60_000;
+const WAIT_TIMEOUT = 60_000;
 const NO_SUCH_DATABASE = '3D000';
 const SUBSCRIPTIONS = {
   name: 'pgmm_subscriptions',
@@ -67,15 +67,15 @@ export class Databases implements ServerObjects {
   /** The names of databases that no longer belong to the cluster, although the configuration may still list them. */
   #former: ReadonlySet<string> = new Set();
   /** The keys of databases that lack changes, which catch-up skipped because they are about to be dropped. */
-  #hollow: ReadonlySet<string> = new Set();
+  #incomplete: ReadonlySet<string> = new Set();
   /** The keys of the databases to which no part of the proxy may connect at present. */
-  readonly #aside = new Set<string>();
+  readonly #detached = new Set<string>();
   /** The names of the databases that a job is working on. Connecting clients wait until the job has finished. */
-  #held = new Set<string>();
+  #blocked = new Set<string>();
   #waiting: (() => void)[] = [];
   /** The database key of each transaction that is running in `ownWrite`. A key can appear several times. */
   readonly #ownWrites: string[] = [];
-  #isLooking = false;
+  #isPolling = false;
   #client: Promise<ControlClient> | undefined;
 
   constructor(options: DatabasesOptions) {
@@ -86,7 +86,7 @@ export class Databases implements ServerObjects {
   /**
    * Runs `work` on a connection to the first database. The connection stays open, because it is used every few seconds.
    */
-  async #ask<T>(work: (client: ControlClient) => Promise<T>): Promise<T> {
+  async #withClient<T>(work: (client: ControlClient) => Promise<T>): Promise<T> {
     this.#client ??= this.#connect();
     return await work(await this.#client);
   }
@@ -108,7 +108,7 @@ export class Databases implements ServerObjects {
 
   #choose(found: FoundDatabases): readonly KnownDatabase[] {
     this.#former = found.former;
-    this.#hollow = new Set(found.hollow);
+    this.#incomplete = new Set(found.pendingDrop);
     this.#known = chooseDatabases(found, this.#options.config.databases);
     return this.#known;
   }
@@ -118,8 +118,8 @@ export class Databases implements ServerObjects {
    * with the first database, which stores the server-wide state.
    */
   async read(): Promise<readonly KnownDatabase[]> {
-    const known = this.#choose(await this.#ask(findDatabases));
-    return known.filter(({ key }) => !this.#aside.has(key));
+    const known = this.#choose(await this.#withClient(findDatabases));
+    return known.filter(({ key }) => !this.#detached.has(key));
   }
 
   /** Returns the current databases, and the names of former databases that no longer belong to the cluster. */
@@ -132,16 +132,16 @@ export class Databases implements ServerObjects {
    * while a job is creating, copying or dropping the database.
    */
   async find(name: string): Promise<string | undefined> {
-    if (!(await this.#waitWhile(() => this.#held.has(name))))
+    if (!(await this.#waitWhile(() => this.#blocked.has(name))))
       throw new PgError('55006', `database "${name}" is being created, copied or dropped`, { severity: 'FATAL' });
     if (this.#known === undefined) await this.read();
     return this.keyOf(name);
   }
 
   /** Waits until the condition is false. Returns false if that takes longer than WAIT_TIMEOUT. */
-  async #waitWhile(isHeld: () => boolean): Promise<boolean> {
-    const deadline = performance.now() + HOLD_LIMIT;
-    while (isHeld()) {
+  async #waitWhile(isBlocked: () => boolean): Promise<boolean> {
+    const deadline = performance.now() + WAIT_TIMEOUT;
+    while (isBlocked()) {
       if (performance.now() > deadline) return false;
       await new Promise<void>((resolve) => {
         const timer = setTimeout(resolve, 1000);
@@ -162,18 +162,19 @@ export class Databases implements ServerObjects {
     return this.#known?.find((one) => one.key === key)?.name ?? key;
   }
 
-  parkedIn(name: string): number {
+  clientPreparedIn(name: string): number {
     const key = this.keyOf(name);
-    return this.#options.parked().filter(({ database }) => database === key).length;
+    return this.#options.clientPrepared().filter(({ database }) => database === key).length;
   }
 
-  isHome(name: string): boolean {
-    return this.keyOf(name) === homeDatabase(this.#options.config);
+  isFirstDatabase(name: string): boolean {
+    return this.keyOf(name) === firstDatabase(this.#options.config);
   }
 
   /** Whether the key belongs to a replicated database that a client has since dropped through a proxy. */
   isDropped(key: string): boolean {
-    if (this.#known === undefined || this.#aside.has(key) || this.#known.some((one) => one.key === key)) return false;
+    if (this.#known === undefined || this.#detached.has(key) || this.#known.some((one) => one.key === key))
+      return false;
     return isCreated(key) || this.#former.has(key);
   }
 
@@ -181,30 +182,30 @@ export class Databases implements ServerObjects {
    * Returns whether catch-up should skip a database's log entries, because the configuration no longer lists it. The
    * skip is recorded, since the database then lacks changes and cannot simply be listed again.
    */
-  async leaveOut(key: string): Promise<boolean> {
+  async skipIfUnlisted(key: string): Promise<boolean> {
     if (this.#known === undefined || isCreated(key) || this.#former.has(key)) return false;
     if (this.#known.some((one) => one.key === key)) return false;
     this.#options.log.warn({ database: key }, 'ignoring changes of a database that is not listed under "databases"');
-    await this.#ask((client) => noteLeftOut(client, key));
+    await this.#withClient((client) => markLeftOut(client, key));
     return true;
   }
 
   /** Records that a database lacks changes, because the other nodes have already dropped it. */
-  async passedOver(key: string): Promise<void> {
-    if (this.#hollow.has(key)) return;
-    await this.#ask((client) => noteHollow(client, key));
-    this.#hollow = new Set([...this.#hollow, key]);
+  async markIncomplete(key: string): Promise<void> {
+    if (this.#incomplete.has(key)) return;
+    await this.#withClient((client) => markPendingDrop(client, key));
+    this.#incomplete = new Set([...this.#incomplete, key]);
   }
 
   async isIncomplete(template: string, key: string): Promise<boolean> {
-    if (!this.#hollow.has(this.keyOf(template) ?? '')) return false;
+    if (!this.#incomplete.has(this.keyOf(template) ?? '')) return false;
     if (!(await this.#options.isDroppedElsewhere(key))) return true;
-    await this.passedOver(key);
+    await this.markIncomplete(key);
     return false;
   }
 
-  hold(names: readonly string[]): void {
-    this.#held = new Set(names);
+  blockClients(names: readonly string[]): void {
+    this.#blocked = new Set(names);
     this.#wake();
   }
 
@@ -214,9 +215,9 @@ export class Databases implements ServerObjects {
 
   async ownWrite<T>(key: string, write: () => Promise<T>): Promise<T> {
     // Writes to the first database never wait. The jobs that block databases are themselves recorded there.
-    const isHeld = (): boolean => key !== homeDatabase(this.#options.config) && this.#held.has(this.nameOf(key));
-    await this.#waitWhile(() => isHeld() && !this.#aside.has(key));
-    if (isHeld() || this.#aside.has(key) || this.isDropped(key))
+    const isBlocked = (): boolean => key !== firstDatabase(this.#options.config) && this.#blocked.has(this.nameOf(key));
+    await this.#waitWhile(() => isBlocked() && !this.#detached.has(key));
+    if (isBlocked() || this.#detached.has(key) || this.isDropped(key))
       throw new PgError('57P03', `database "${this.nameOf(key)}" is being copied, changed or dropped`);
     this.#ownWrites.push(key);
     try {
@@ -235,37 +236,37 @@ export class Databases implements ServerObjects {
     return this.#ownWrites.filter((one) => one === key).length;
   }
 
-  async take(name: string, key: string, isUnwanted: () => boolean): Promise<void> {
+  async addDatabase(name: string, key: string, isUnwanted: () => boolean): Promise<void> {
     const database = { name, key };
     // Keep the new database out of the list that `read` returns until it is set up. If the proxy has to reconnect to
     // PostgreSQL meanwhile, the other databases then do not wait for it. Creating its slots can take as long as any
     // open transaction, and no client writes to it yet.
-    this.#aside.add(key);
-    await this.#ask((client) => noteKey(client, database));
+    this.#detached.add(key);
+    await this.#withClient((client) => recordKey(client, database));
     this.#known = [...(this.#known ?? []), database];
     try {
       await this.#options.replica().add(database, { isUnwanted });
-      this.#aside.delete(key);
+      this.#detached.delete(key);
     } catch (error) {
       this.#known = this.#known.filter((one) => one !== database);
-      throw noRoom(error);
+      throw explainResourceError(error);
     }
   }
 
-  async stepAside(name: string): Promise<void> {
+  async disconnectFrom(name: string): Promise<void> {
     const key = this.keyOf(name);
     if (key === undefined) return;
-    this.#aside.add(key);
+    this.#detached.add(key);
     // Wake the writes that wait for this database, so that they fail. `leave` would otherwise wait for them.
     this.#wake();
-    for (const tenant of this.#options.tenants()) await tenant.leave(key);
+    for (const part of this.#options.connectedParts()) await part.leave(key);
     await this.#options.replica().leave(key);
   }
 
-  async comeBack(name: string): Promise<void> {
+  async reconnectTo(name: string): Promise<void> {
     const database = this.#known?.find((one) => one.name === name);
     if (database === undefined) return;
-    this.#aside.delete(database.key);
+    this.#detached.delete(database.key);
     await this.#open(database);
   }
 
@@ -284,9 +285,9 @@ export class Databases implements ServerObjects {
 
   async forget(name: string): Promise<void> {
     const key = this.keyOf(name);
-    await this.#ask(async (client) => {
+    await this.#withClient(async (client) => {
       // Record the database as dropped, because the configuration may still list its name.
-      if (key !== undefined && !isCreated(key)) await noteFormer(client, key);
+      if (key !== undefined && !isCreated(key)) await markFormer(client, key);
       // Delete the stored key even if `key` is undefined. A database whose setup failed has a stored key, but is not in
       // `#known`.
       await forgetKey(client, name);
@@ -294,20 +295,20 @@ export class Databases implements ServerObjects {
     if (key === undefined) return;
     if (!isCreated(key)) this.#former = new Set([...this.#former, key]);
     this.#known = this.#known?.filter((one) => one.key !== key);
-    this.#aside.delete(key);
+    this.#detached.delete(key);
     this.#options.dropped(key);
   }
 
   async recordKey(name: string): Promise<void> {
     const key = this.keyOf(name);
-    if (key !== undefined) await this.#ask((client) => noteKey(client, { key, name }));
+    if (key !== undefined) await this.#withClient((client) => recordKey(client, { key, name }));
   }
 
   async renamed(name: string, newName: string): Promise<void> {
     const key = this.keyOf(name);
     if (key === undefined) return;
     const database = { key, name: newName };
-    await this.#ask((client) => noteKey(client, database));
+    await this.#withClient((client) => recordKey(client, database));
     this.#known = this.#known?.map((one) => (one.key === key ? database : one));
   }
 
@@ -320,47 +321,47 @@ export class Databases implements ServerObjects {
    * created directly on PostgreSQL. Also removes the replication origins, slots and files that dropped databases left
    * behind.
    */
-  async look(): Promise<void> {
+  async poll(): Promise<void> {
     const replica = this.#options.replica();
-    if (this.#isLooking || !replica.isUp || this.#held.size > 0) return;
-    this.#isLooking = true;
+    if (this.#isPolling || !replica.isUp || this.#blocked.size > 0) return;
+    this.#isPolling = true;
     try {
-      await this.#ask(async (client) => {
+      await this.#withClient(async (client) => {
         const known = this.#known;
         const found = await findDatabases(client);
         await dropUnusedOrigins(client, this.#options.config.commit.committers, replica.historyFrom);
         // A job has changed the databases during the queries above, or is about to, so `found` may be stale.
-        if (known !== this.#known || this.#held.size > 0) return;
+        if (known !== this.#known || this.#blocked.size > 0) return;
         const chosen = this.#choose(found);
-        const gone = found.hollow.filter((key) => !chosen.some((one) => one.key === key));
-        if (gone.length > 0) await forgetHollow(client, gone);
+        const droppedKeys = found.pendingDrop.filter((key) => !chosen.some((one) => one.key === key));
+        if (droppedKeys.length > 0) await clearPendingDrop(client, droppedKeys);
         const others = found.present.filter(({ key, name }) => key === undefined && this.keyOf(name) === undefined);
         await dropUnusedSlots(
           client,
           others.map(({ name }) => name),
         );
-        await removeUnusedNotes(client, this.#options.config.dataDir);
+        await removeUnusedStateFiles(client, this.#options.config.dataDir);
         for (const database of chosen)
-          if (replica.database(database.key) === undefined && !this.#aside.has(database.key))
+          if (replica.database(database.key) === undefined && !this.#detached.has(database.key))
             await this.#open(database);
       });
     } catch (error) {
       this.#options.log.warn(`could not list the databases of PostgreSQL: ${(error as Error).message}`);
     } finally {
-      this.#isLooking = false;
+      this.#isPolling = false;
     }
   }
 
   profile(): Promise<NamedValues> {
-    return this.#ask(readProfile);
+    return this.#withClient(readProfile);
   }
 
   /** Returns the subscriptions in the replicated databases that are currently open. */
   async subscriptions(): Promise<FoundSubscription[]> {
-    const { rows } = await this.#ask((client) => client.ask<FoundSubscription>(SUBSCRIPTIONS));
+    const { rows } = await this.#withClient((client) => client.ask<FoundSubscription>(SUBSCRIPTIONS));
     return rows.flatMap((row) => {
       const database = this.keyOf(row.database);
-      return database === undefined || this.#aside.has(database) ? [] : [{ ...row, database }];
+      return database === undefined || this.#detached.has(database) ? [] : [{ ...row, database }];
     });
   }
 
@@ -374,7 +375,7 @@ export class Databases implements ServerObjects {
  * Adds an explanation to an error that was caused by insufficient resources. Each database needs replication slots,
  * replication origins and connections, all of which PostgreSQL limits.
  */
-function noRoom(error: unknown): unknown {
+function explainResourceError(error: unknown): unknown {
   const { message } = error as Error;
   if (isDiskFull(error)) return new PgError('53100', `cannot add another database: ${message}`);
   const state = errorCode(error);

@@ -5,21 +5,21 @@ import { encryptsSessions, type Config } from '../config/schema.ts';
 import type { Logger } from '../runtime/log.ts';
 import { adviseOnRules } from '../session/access/advice.ts';
 import type { Advice } from '../session/access/advice.ts';
-import { HbaDoorkeeper } from '../session/access/doorkeeper.ts';
+import { HbaAccessCheck } from '../session/access/doorkeeper.ts';
 import type { Unlisted } from '../session/access/verdict.ts';
 import { ServerConnection } from '../postgres/connection.ts';
 
 /** Creates the access check, which admits or refuses clients by the `access` setting and this node's pg_hba.conf. */
-export function createDoorkeeper(config: Config, log: Logger): HbaDoorkeeper {
-  return new HbaDoorkeeper({
-    connect: () => connectToAsk(config),
+export function createAccessCheck(config: Config, log: Logger): HbaAccessCheck {
+  return new HbaAccessCheck({
+    connect: () => connectForAccessCheck(config),
     unlisted: unlistedClients(config),
     log,
     ownRules: () => config.access,
     encryptsSessions: encryptsSessions(config),
     sessionHost: config.postgres.sessionHost,
     changed: () => {
-      examineAccess(config, log).catch((error: unknown) => {
+      validateHbaRules(config, log).catch((error: unknown) => {
         log.error(`pg_hba.conf has changed: ${(error as Error).message}`);
       });
     },
@@ -30,7 +30,7 @@ export function createDoorkeeper(config: Config, log: Logger): HbaDoorkeeper {
  * Checks pg_hba.conf, logs warnings, and rejects if the file's rules cannot be honored for connections through this
  * proxy. An unreachable PostgreSQL is not an error, because each client is checked again when it connects.
  */
-export async function examineAccess(config: Config, log: Logger): Promise<void> {
+export async function validateHbaRules(config: Config, log: Logger): Promise<void> {
   let advice: readonly Advice[];
   try {
     advice = await adviseOnAccess(config);
@@ -46,7 +46,7 @@ export async function examineAccess(config: Config, log: Logger): Promise<void> 
 
 /** Returns the findings about this node's pg_hba.conf. Rejects if PostgreSQL cannot be queried. */
 export async function adviseOnAccess(config: Config): Promise<Advice[]> {
-  const connection = await connectToAsk(config);
+  const connection = await connectForAccessCheck(config);
   try {
     return await adviseOnRules(connection, config, unlistedClients(config));
   } finally {
@@ -58,7 +58,7 @@ export async function adviseOnAccess(config: Config): Promise<Advice[]> {
  * Opens a connection for queries about pg_hba.conf. The server's idle timeouts do not apply to it, so it stays open
  * between queries.
  */
-async function connectToAsk({ postgres, keepalive }: Config): Promise<ServerConnection> {
+async function connectForAccessCheck({ postgres, keepalive }: Config): Promise<ServerConnection> {
   const { password, ssl } = clientConfig(postgres);
   const connection = await ServerConnection.connect({
     host: postgres.host,

@@ -2,7 +2,7 @@ import { DdlMessages } from '../catalog/ddl-message.ts';
 import type { ClientCommits } from '../cluster/clients/client-commits.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import { clientConfig } from '../postgres/client-config.ts';
-import { homeDatabase } from '../config/databases.ts';
+import { firstDatabase } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import { JobCenter } from '../jobs/job-center.ts';
 import type { Logger } from '../runtime/log.ts';
@@ -42,7 +42,7 @@ export interface JobParts {
 export function createJobs(config: Config, { node, commits, registry, databases, log }: JobParts): JobCenter {
   return new JobCenter({
     objects: databases,
-    home: homeDatabase(config),
+    firstDatabase: firstDatabase(config),
     nameOf: (key: string) => databases.nameOf(key),
     self: config.node,
     server: localServer(config),

@@ -24,7 +24,7 @@ import { dataNodes, decisionLog, nodeSettings } from './parts.ts';
 
 export interface NodeParts extends Pick<
   ClusterNodeOptions,
-  'keepVoice' | 'mayLetIn' | 'countedVoters' | 'onHandover' | 'onComparison' | 'onReport'
+  'persistVotingRight' | 'mayGrantVotingRight' | 'countedVoters' | 'onHandover' | 'onComparison' | 'onReport'
 > {
   /** The index of the last log entry on this node's disk at startup. */
   readonly lastIndex: LogIndex;
@@ -55,14 +55,14 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
   const commits = createCommits(config, parts, { node: () => created.node, outcomes, observer });
   const node = new ClusterNode({
     settings: nodeSettings(config, (id) => created.node.core.logState.lastEpoch(id) > 0),
-    mayLetIn: parts.mayLetIn,
+    mayGrantVotingRight: parts.mayGrantVotingRight,
     countedVoters: parts.countedVoters,
     onHandover: parts.onHandover,
     onComparison: parts.onComparison,
     onReport: parts.onReport,
     lastIndex: parts.lastIndex,
     heartbeatInterval: config.heartbeat.interval,
-    keepVoice: parts.keepVoice,
+    persistVotingRight: parts.persistVotingRight,
     log,
     observer: {
       membership: (change) => events.membership(change),
@@ -112,7 +112,7 @@ function createCommits(
     get usesLease() {
       return config.lease.enabled;
     },
-    retryPatience: conflicts.retryPatience,
+    maxRetryWait: conflicts.retryPatience,
     lockConnection:
       advisoryLocks === 'cluster'
         ? (database) => connect(config, databases.nameOf(database), `${APPLICATION_NAME} advisory locks`)
@@ -147,10 +147,10 @@ function createOutcomes(
     awaitsLeader: () => created().node.core.awaitsLeader,
     applied: () => created().node.core.logState.index,
     hasEnded: (node, epoch) => created().node.core.logState.hasEnded(node, epoch),
-    isParked: (gid) => created().node.core.logState.parked.has(gid),
+    isClientPrepared: (gid) => created().node.core.logState.clientPrepared.has(gid),
     followsCompaction: (parts) => compaction.commits.excludes(parts, raft.status.firstIndex),
     members: () => created().node.core.logState.members.keys(),
-    isUnderWay: (gid) => created().commits.isUnderWay(gid),
+    isInProgress: (gid) => created().commits.isInProgress(gid),
     send: (to, message) => links.send(to, message),
     timeout: config.heartbeat.timeout,
   });

@@ -10,7 +10,7 @@ import { isWitness, type Config, type NodeConfig } from '../config/schema.ts';
 import { certificateName, peerTlsFiles } from '../config/tls.ts';
 import type { Snapshot } from '../consensus/core/entries.ts';
 import { DEFAULT_LIMITS, type Restored } from '../consensus/core/types.ts';
-import type { Memory } from '../consensus/core/standing.ts';
+import type { VoterState } from '../consensus/core/standing.ts';
 import { REFEREE } from '../consensus/core/referee.ts';
 import type { LogStore } from '../consensus/log-store.ts';
 import { RaftNode } from '../consensus/raft-node.ts';
@@ -97,7 +97,7 @@ export interface LinkParts {
    * Called when a peer reports that this node's log once had the entry `had`, which it now lacks. The log must then
    * have been restored from an older copy.
    */
-  readonly wentBack: (had: LogIndex, reason: string) => void;
+  readonly onLogRegressed: (had: LogIndex, reason: string) => void;
 }
 
 function linkTls(config: Config, log: Logger): LinkTlsOptions | undefined {
@@ -114,7 +114,7 @@ function linkTls(config: Config, log: Logger): LinkTlsOptions | undefined {
 }
 
 export function createLinks(config: Config, log: Logger, parts: LinkParts): PeerLinks {
-  const { peerLogs, node, raft, ownLog, wentBack } = parts;
+  const { peerLogs, node, raft, ownLog, onLogRegressed } = parts;
   const { nodes, cluster, peerListen, keepalive, heartbeat } = config;
   const links = new PeerLinks({
     self: config.node,
@@ -129,13 +129,13 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
     log,
     peerLogs,
     ownLog: () => ({ name: ownLog, last: raft().status.durableIndex }),
-    onWentBack: wentBack,
+    onWentBack: onLogRegressed,
     onMessage: (from, message) => {
       // Ignore Raft messages from a peer that this node cannot answer. A leader stops sending entries to a silent node,
       // so this node would never read its own exclusion, while the leader's heartbeats would keep it accepting writes.
       if (message.t === 'raft' && !links.isUp(from)) return;
       if (message.t === 'beat' && message.decided !== undefined)
-        peerLogs.heard(from, message.decided, message.votes === true);
+        peerLogs.onHeartbeat(from, message.decided, message.votes === true);
       node().onMessage(from, message);
     },
     onBulk: (from, message) => node().onBulk(from, message),
@@ -159,7 +159,7 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
 
 export interface RaftParts {
   readonly restored: Restored;
-  readonly memory: Memory;
+  readonly voterState: VoterState;
   readonly storage: LogStore;
   readonly links: PeerLinks;
   readonly node: () => ClusterNode;
@@ -176,7 +176,7 @@ export interface RaftParts {
 }
 
 export function createRaft(config: Config, parts: RaftParts): RaftNode {
-  const { restored, memory, storage, links, node, installed, durable, late, failed, referee, voters } = parts;
+  const { restored, voterState, storage, links, node, installed, durable, late, failed, referee, voters } = parts;
   return new RaftNode({
     config: {
       ...DEFAULT_LIMITS,
@@ -189,7 +189,7 @@ export function createRaft(config: Config, parts: RaftParts): RaftNode {
       idleHeartbeatTicks: 4,
       seed: (Date.now() ^ process.pid) >>> 0,
       retainEntries: config.raft.retainEntries,
-      learner: memory.counts ? undefined : memory.name,
+      learner: voterState.counts ? undefined : voterState.name,
     },
     restored,
     clock: { tick: config.election.timeout / ELECTION_TICKS, ...(late && { late }) },
@@ -229,14 +229,14 @@ export function decisionLog(raft: RaftNode, referee?: Referee): DecisionLog {
       return answer.accepted ? answer.index : undefined;
     },
     receive: (from, message) => {
-      referee?.heardPeer(message);
+      referee?.onPeerMessage(message);
       raft.receive(from, message);
     },
     get decided() {
       return raft.status.deliveredIndex;
     },
-    counts: () => {
-      raft.counts();
+    grantVotingRight: () => {
+      raft.grantVotingRight();
       // Start the referee only now that this node has its voting right. The node reports the end of its log to the
       // referee, and that log must contain every entry that this voter has ever acknowledged.
       referee?.start();
@@ -294,17 +294,21 @@ export function createReferee(
  * the only voter until its log has granted another node the voting right. Otherwise the founder would need the new
  * node's vote in order to grant that right.
  */
-export function startingVoters({ node, nodes }: Config, { founders }: Memory, restored: Restored): readonly NodeId[] {
+export function startingVoters(
+  { node, nodes }: Config,
+  { founders }: VoterState,
+  restored: Restored,
+): readonly NodeId[] {
   const all = nodes.map(({ id }) => id);
   if (founders?.length !== 1 || founders[0][0] !== node) return all;
-  const letIn = restored.snapshot === null ? [] : (decodeSnapshot(restored.snapshot.state).voters ?? []);
-  const hasLetIn =
-    letIn.some(([id]) => id !== node) ||
+  const admittedVoters = restored.snapshot === null ? [] : (decodeSnapshot(restored.snapshot.state).voters ?? []);
+  const hasAdmittedVoter =
+    admittedVoters.some(([id]) => id !== node) ||
     restored.entries.some(({ payload }) => {
       const command = decodeCommand(payload);
       return command?.type === 'voter' && command.node !== node;
     });
-  return hasLetIn ? all : [node];
+  return hasAdmittedVoter ? all : [node];
 }
 
 export function createNodeList(
@@ -324,9 +328,9 @@ export function createNodeList(
     raft,
     log,
     configured: () => config.nodes.map(({ id }) => id),
-    heardOf: (id) => node.heardOf(id),
+    lastHeartbeatOf: (id) => node.lastHeartbeatOf(id),
     isUp: (id) => links.isUp(id),
-    hasArrived: (id) => node.core.logState.lastEpoch(id) > 0 || !dataNodes(config).some((one) => one.id === id),
+    hasJoined: (id) => node.core.logState.lastEpoch(id) > 0 || !dataNodes(config).some((one) => one.id === id),
     isExcluded: (id) => !node.core.logState.members.has(id) && dataNodes(config).some((one) => one.id === id),
     decided: () => raft.status.deliveredIndex,
     connect: (id) => {

@@ -23,9 +23,9 @@ import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import type { Config } from '../config/schema.ts';
 import { decodeSnapshot } from '../commit/log-codec.ts';
-import { HANDOVERS_SINCE, SEQUENCE_BLOCKS_VERSION } from '../commit/core/protocol-version.ts';
+import { HANDOVERS_SINCE, SEQUENCE_BLOCKS_SINCE } from '../commit/core/protocol-version.ts';
 import { parseGid } from '../commit/gid.ts';
-import type { Memory } from '../consensus/core/standing.ts';
+import type { VoterState } from '../consensus/core/standing.ts';
 import { LogStore } from '../consensus/log-store.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { ReplicaEvents } from '../replication/events.ts';
@@ -35,7 +35,7 @@ import { TransactionSpool } from '../replication/decode/spool.ts';
 import { armFaultPoints } from '../runtime/fault-points.ts';
 import { ZERO_LSN, type LogIndex, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { HbaDoorkeeper } from '../session/access/doorkeeper.ts';
+import type { HbaAccessCheck } from '../session/access/doorkeeper.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import type { JobCenter } from '../jobs/job-center.ts';
 import type { Listener } from '../session/frontend/listener.ts';
@@ -45,7 +45,7 @@ import { WorkerPool } from '../workers/pool.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
 import { createClientListener } from './client-listener.ts';
 import { createComparison, type ComparisonParts } from './comparison-parts.ts';
-import { createDoorkeeper } from './doorkeeper.ts';
+import { createAccessCheck } from './doorkeeper.ts';
 import { readTls } from './listener-settings.ts';
 import {
   createDeparture,
@@ -75,7 +75,7 @@ import type { Supervisor } from './supervisor.ts';
 import { NodeStatusSource } from './status-source.ts';
 
 /** How long clients' open transactions may take to finish when the proxy stops, in milliseconds. */
-const DRAIN = 5000;
+const DRAIN_TIMEOUT = 5000;
 
 /**
  * The composition root of a running proxy. It creates every part, and connects the parts to each other and to real I/O.
@@ -95,7 +95,7 @@ export class Proxy {
   readonly #cloneServer: CloneServer;
   readonly #recloner: Recloner;
   readonly #bypasses: BypassRecord;
-  readonly #doorkeeper: HbaDoorkeeper;
+  readonly #accessCheck: HbaAccessCheck;
   readonly #maintenance: Maintenance;
   readonly #listener: Listener;
   readonly #jobs: JobCenter;
@@ -106,11 +106,11 @@ export class Proxy {
   readonly #metrics: Metrics;
   readonly #events: EventLog;
   readonly #sequences: SequenceKeeper;
-  readonly #order: SequenceOrder;
+  readonly #sequenceOrder: SequenceOrder;
   readonly #comparing: ComparisonParts;
   readonly #identity: NodeIdentity;
   readonly #peerLogs: PeerLogs;
-  readonly #memory: Memory;
+  readonly #voterState: VoterState;
   readonly #log: Logger;
   /** The reason why the decision log on disk must not be used, if any. */
   readonly #logRefusal: Refusal | undefined;
@@ -140,7 +140,7 @@ export class Proxy {
   private constructor(
     config: Config,
     log: Logger,
-    { failed, over, invitations }: Supervisor,
+    { failed, restart, invitations }: Supervisor,
     disk: { spool: TransactionSpool; identity: NodeIdentity } & Awaited<ReturnType<typeof LogStore.open>>,
   ) {
     this.#config = config;
@@ -153,29 +153,29 @@ export class Proxy {
     this.#identity = disk.identity;
     this.#bypasses = new BypassRecord(config.dataDir, log);
     this.#logRefusal = this.#identity.logRefusal(lastIndexOf(restored), isNew);
-    this.#memory = this.#identity.memory(restored);
+    this.#voterState = this.#identity.voterState(restored);
     this.#peerLogs = new PeerLogs(this.#identity.peers);
     this.#links = createLinks(config, log, {
       peerLogs: this.#peerLogs,
       node: () => this.#node,
       raft: () => this.#raft,
-      ownLog: this.#memory.name,
-      wentBack: (had, reason) => void this.#onWentBack(had, reason, over),
+      ownLog: this.#voterState.name,
+      onLogRegressed: (had, reason) => void this.#onLogRegressed(had, reason, restart),
     });
     this.#referee = createReferee(config, log, this.#metrics, () => this.#raft);
-    const voters = startingVoters(config, this.#memory, restored);
+    const voters = startingVoters(config, this.#voterState, restored);
     this.#raft = createRaft(config, {
       voters,
       referee: this.#referee,
       restored,
-      memory: this.#memory,
+      voterState: this.#voterState,
       storage: store,
       links: this.#links,
       node: () => this.#node,
       failed,
       installed: (snapshot) => this.#compaction.installed(snapshot),
       durable: (seconds) => this.#metrics.raftFsync.observe(seconds),
-      late: (milliseconds) => this.#metrics.observeLag(milliseconds),
+      late: (milliseconds) => this.#metrics.observeEventLoopLag(milliseconds),
     });
     this.#compaction = new LogCompaction(
       restored.snapshot === null ? undefined : decodeSnapshot(restored.snapshot.state),
@@ -188,10 +188,18 @@ export class Proxy {
       log,
       isDroppedElsewhere: (database) => history.isDropped(database, this.#node.core.committed),
       replica: () => this.#replica,
-      parked: () => this.#node.core.logState.parked.list(),
-      tenants: () => [this.#subscriptions, this.#jobs, this.#sequences],
+      clientPrepared: () => this.#node.core.logState.clientPrepared.list(),
+      connectedParts: () => [this.#subscriptions, this.#jobs, this.#sequences],
       dropped: (key) => {
-        const parts = [history, data, conflicts, this.#catchUp, this.#order, this.#sequences, commits.advisoryLocks];
+        const parts = [
+          history,
+          data,
+          conflicts,
+          this.#catchUp,
+          this.#sequenceOrder,
+          this.#sequences,
+          commits.advisoryLocks,
+        ];
         for (const part of parts) part?.forgetDatabase(key);
         this.#workers?.changed();
       },
@@ -200,7 +208,7 @@ export class Proxy {
       identity: this.#identity,
       logRefusal: this.#logRefusal,
       lastIndex: () => this.#raft.status.durableIndex,
-      judged: () => this.#startVoting(),
+      onChecked: () => this.#startVoting(),
     });
     this.#catchUp = this.#createCatchUp(log, history, spool);
     const cloneClient = new CloneClient((to, message) => this.#links.send(to, message));
@@ -225,10 +233,10 @@ export class Proxy {
       events: this.#events,
       log,
       overview: () => this.#status.overview(),
-      keepVoice: (founders) => this.#identity.counts(founders),
-      mayLetIn: (id) => this.#nodes.mayLetIn(id),
+      persistVotingRight: (founders) => this.#identity.persistVotingRight(founders),
+      mayGrantVotingRight: (id) => this.#nodes.mayGrantVotingRight(id),
       countedVoters: () => this.#nodes.voters,
-      onHandover: (from, message) => void this.#order.handovers.onMessage(from, message),
+      onHandover: (from, message) => void this.#sequenceOrder.handovers.onMessage(from, message),
       onComparison: (from, message) => void this.#comparing.digests.onMessage(from, message),
       onReport: (from, report) => this.#status.reports.receive(from, report),
     });
@@ -245,7 +253,7 @@ export class Proxy {
       replica: this.#replica,
       bypasses: this.#bypasses,
       client: cloneClient,
-      complete: () => over("a copy of another node's data replaces this node's data"),
+      complete: () => restart("a copy of another node's data replaces this node's data"),
     });
     const registry = victimRegistry(victims);
     const jobParts = { node, commits, registry, databases: this.#databases, log };
@@ -256,11 +264,11 @@ export class Proxy {
       objects: this.#databases,
       log,
       databases: () => this.#replica.databases,
-      isDue: () => this.#node.core.logState.version >= SEQUENCE_BLOCKS_VERSION,
+      supportsBlocks: () => this.#node.core.logState.version >= SEQUENCE_BLOCKS_SINCE,
       carry: (gid, claims) => new SequenceMessages(config.cluster.secret).encode(gid, claims),
       connect: (database) => connect(config, this.#databases.nameOf(database), `${APPLICATION_NAME} sequences`),
     });
-    this.#order = new SequenceOrder({
+    this.#sequenceOrder = new SequenceOrder({
       self: config.node,
       writer: this.#sequences.writer,
       databases: () => this.#replica.databases,
@@ -271,7 +279,7 @@ export class Proxy {
     });
     this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs: this.#jobs, sequences: this.#sequences });
     this.#comparing = createComparison(config, { ...jobParts, links: this.#links, replica: this.#replica });
-    this.#doorkeeper = createDoorkeeper(config, log);
+    this.#accessCheck = createAccessCheck(config, log);
     this.#maintenance = new Maintenance({ config, log, listener: () => this.#listener });
     this.#listener = this.#createListener(log, registry, failed);
     const workers = this.#workers;
@@ -337,34 +345,34 @@ export class Proxy {
     services.add(this.#node);
     services.every(Math.max(heartbeat.interval, 500), () => this.#status.sample());
     services.every(500, () => {
-      this.#maintenance.look();
+      this.#maintenance.poll();
       if (this.#maintenance.since !== null) this.#node.step({ type: 'lease-yield' });
-      this.#nodes.look();
+      this.#nodes.poll();
       // Publish in the same tick as the maintenance check, so that the report is sent to the peers before `pgmm
       // maintenance` can see the change in this node's status.
       this.#status.reports.publish();
     });
-    services.every(1000, () => void this.#noteIdentity());
+    services.every(1000, () => void this.#persistIdentity());
     services.every(10_000, () => this.#compact());
-    services.every(5000, () => void this.#databases.look());
+    services.every(5000, () => void this.#databases.poll());
     services.add(this.#jobs);
     services.add(this.#recloner);
     services.add(this.#sequences);
-    services.add(this.#order);
+    services.add(this.#sequenceOrder);
     services.add(this.#comparing.comparison);
     services.add(this.#subscriptions);
-    services.every(1000, () => this.#subscriptions.look());
+    services.every(1000, () => this.#subscriptions.poll());
     // Persist the decided log index at shutdown, because `pgmm leave` needs to know which recent exclusions were
     // decided.
-    services.add({ stop: () => this.#noteIdentity() });
+    services.add({ stop: () => this.#persistIdentity() });
     // At shutdown, leave the cluster before stopping the services that wait for PostgreSQL, which may hang. The other
     // members' commits wait for this node until it has left.
     services.add({ stop: () => this.#departure.leave() });
     services.add({
       start: () => this.#listener.start(),
       stop: async () => {
-        await this.#listener.stop(DRAIN);
-        this.#doorkeeper.close();
+        await this.#listener.stop(DRAIN_TIMEOUT);
+        this.#accessCheck.close();
       },
     });
   }
@@ -376,13 +384,13 @@ export class Proxy {
       node: () => this.#node,
       replica: () => this.#replica,
       commits: () => this.#commits,
-      checkJobs: (database) => this.#jobs.look(database),
-      checkSequences: (database) => this.#order.changed(database),
+      checkJobs: (database) => this.#jobs.poll(database),
+      checkSequences: (database) => this.#sequenceOrder.changed(database),
       catchUp: this.#catchUp,
       links: this.#links,
       fetchTimeout: this.#config.member.voteTimeout,
       bypasses: this.#bypasses,
-      needed: () => this.#recloner.standsAt,
+      needed: () => this.#recloner.copyIndex,
       log: this.#log,
     });
   }
@@ -395,7 +403,7 @@ export class Proxy {
     const { node, cluster, sequences, apply, commit, member } = this.#config;
     return new LocalReplica({
       cluster: cluster.name,
-      databases: () => this.#admission.unlessMissing(() => this.#databases.read()),
+      databases: () => this.#admission.readDatabases(() => this.#databases.read()),
       isDropped: (key) => this.#databases.isDropped(key),
       database: {
         node,
@@ -404,7 +412,7 @@ export class Proxy {
         stride: sequences.stride,
         apply,
         directory: this.#config.dataDir,
-        handedOut: () => this.#node.core.handedOut,
+        dispatched: () => this.#node.core.dispatched,
         protocolVersion: () => this.#node.core.logState.version,
         safetyChanged: () => this.#workers?.changed(),
         committers: commit.committers,
@@ -416,7 +424,7 @@ export class Proxy {
       admission: this.#admission,
       spool,
       conflictCheckAfter: apply.conflictCheckAfter,
-      mendingLimit: member.voteTimeout / 2,
+      reconnectTimeout: member.voteTimeout / 2,
       log: this.#log,
       isOwn: (gid) => {
         const parts = parseGid(gid);
@@ -434,8 +442,8 @@ export class Proxy {
     if (this.#voting || !this.#identity.mayVote || this.#logRefusal !== undefined) return;
     this.#voting = true;
     this.#raft.start();
-    this.#node.vote(this.#memory);
-    if (this.#memory.counts) this.#referee?.start();
+    this.#node.startVoting(this.#voterState);
+    if (this.#voterState.counts) this.#referee?.start();
   }
 
   /**
@@ -458,8 +466,8 @@ export class Proxy {
   #createCatchUp(log: Logger, history: HistoryClient, spool: TransactionSpool): CatchUp {
     return new CatchUp({
       databases: () => this.#replica.databases,
-      leaveOut: (database) => this.#databases.leaveOut(database),
-      isDropped: (database) => this.#databases.passedOver(database),
+      skipIfUnlisted: (database) => this.#databases.skipIfUnlisted(database),
+      markIncomplete: (database) => this.#databases.markIncomplete(database),
       history,
       spool,
       log,
@@ -468,7 +476,7 @@ export class Proxy {
       inOrder: (database) => this.#replica.hasJobs(database),
       caughtUp: (gid, index, database) => this.#node.step({ type: 'caught-up', gid, index, database }),
       gapFilled: (from, to, entries) => this.#node.step({ type: 'gap-filled', from, to, entries }),
-      hopeless: (isSo) => this.#node.step({ type: 'history-gone', isSo }),
+      onHistoryLost: (isSo) => this.#node.step({ type: 'history-gone', isLost: isSo }),
     });
   }
 
@@ -477,7 +485,7 @@ export class Proxy {
     const { node } = this.#config;
     const needed = dataNodes(this.#config).map(({ id }) => {
       if (id === node) return this.#node.core.committed;
-      const { committed = 0, needed = committed } = this.#node.heardOf(id) ?? {};
+      const { committed = 0, needed = committed } = this.#node.lastHeartbeatOf(id) ?? {};
       return Math.min(committed, needed);
     });
     return Math.min(...needed) as LogIndex;
@@ -490,14 +498,14 @@ export class Proxy {
     const observers = { log, failed, metrics: this.#metrics };
     return createClientListener(this.#config, observers, {
       databases: this.#databases,
-      doorkeeper: this.#doorkeeper,
+      accessCheck: this.#accessCheck,
       closed: () => this.#maintenance.refusal ?? this.#admission.refusal,
       commits: this.#commits,
       ddl: {
         jobs: this.#subscriptions,
         mailbox: (database) => mailboxes.open(database),
         sequences: this.#sequences,
-        fronts: this.#order,
+        sequenceMover: this.#sequenceOrder,
         sharedObjects: (database) =>
           findSharedObjects(() => connect(this.#config, this.#databases.nameOf(database), `${APPLICATION_NAME} roles`)),
       },
@@ -522,11 +530,11 @@ export class Proxy {
   /** Passes a reloaded configuration to the parts that do not read it again by themselves. */
   reloaded(): void {
     this.#listener.renewTls(readTls(this.#config));
-    this.#commits.turns.patience = this.#config.conflicts.retryPatience;
+    this.#commits.retryQueue.maxWait = this.#config.conflicts.retryPatience;
     this.#nodes.reloaded();
-    for (const gone of this.#links.follow(this.#config.nodes)) {
-      this.#node.forget(gone);
-      this.#metrics.forgetNode(gone);
+    for (const removed of this.#links.updatePeers(this.#config.nodes)) {
+      this.#node.forget(removed);
+      this.#metrics.forgetNode(removed);
     }
   }
 
@@ -538,21 +546,21 @@ export class Proxy {
   }
 
   /** A peer found that this log was restored from an older copy. The proxy restarts, and then does not use the log. */
-  async #onWentBack(had: LogIndex, reason: string, over: (reason: string) => void): Promise<void> {
+  async #onLogRegressed(had: LogIndex, reason: string, restart: (reason: string) => void): Promise<void> {
     try {
-      const isNews = await this.#identity.wentBack(had);
+      const isFirstReport = await this.#identity.persistRegression(had);
       // No restart is needed if the proxy already refuses to use this log.
-      if (isNews && this.#logRefusal === undefined) over(reason);
+      if (isFirstReport && this.#logRefusal === undefined) restart(reason);
     } catch (error) {
       // Logging is enough: the peer reports the problem again at the next connection attempt.
       this.#log.error({ err: error }, 'could not record that the decision log was restored from an older copy');
     }
   }
 
-  async #noteIdentity(): Promise<void> {
+  async #persistIdentity(): Promise<void> {
     const { stored } = this.#node.core;
     await this.#identity
-      .note(this.#raft.status.deliveredIndex, stored, this.#replica.flushed, this.#peerLogs.notes)
+      .persistPositions(this.#raft.status.deliveredIndex, stored, this.#replica.flushed, this.#peerLogs.records)
       .catch((error: unknown) => {
         this.#log.error({ err: error }, "could not record this node's position");
       });

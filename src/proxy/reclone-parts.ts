@@ -17,7 +17,7 @@ import { namedDatabases } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import { BaseBackup } from '../reclone/base-backup/base-backup.ts';
 import { readTablespaces, TABLESPACES, type Tablespace } from '../reclone/base-backup/tablespaces.ts';
-import { UnlikeServer } from '../reclone/copy-source.ts';
+import { IncompatibleServer } from '../reclone/copy-source.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
 import { COPY_READER } from '../replication/apply/process-kinds.ts';
 import { LogicalCopy } from '../reclone/logical-copy/logical-copy.ts';
@@ -51,7 +51,7 @@ export function createCloneServer(config: Config, replica: LocalReplica, databas
   return new CloneServer(async ({ method = 'physical', major, architecture, databases: wanted = [], all }) => {
     if (method === 'physical') {
       if (architecture !== undefined && architecture !== process.arch)
-        throw new UnlikeServer(`it runs on ${process.arch}, and a physical copy for ${architecture} is needed`);
+        throw new IncompatibleServer(`it runs on ${process.arch}, and a physical copy for ${architecture} is needed`);
       return BaseBackup.begin(ownServer(config), reclone.maxRate, major);
     }
     const { known, former } = await databases.list();
@@ -68,7 +68,7 @@ export function createCloneServer(config: Config, replica: LocalReplica, databas
       keys: given.map(({ key }) => key),
       toolsDirectory: reclone.toolsDirectory,
       environment: libpqEnvironment(config),
-      hold: (limit, look) => replica.holdCommits(limit, look),
+      pauseCommits: (limit, read) => replica.pauseCommits(limit, read),
     });
   });
 }
@@ -95,7 +95,7 @@ export function libpqEnvironment({ postgres }: Pick<Config, 'postgres'>): LibpqE
 }
 
 /** Returns the locations on this node for the donor's tablespaces. */
-export async function place(config: Config, donors: readonly Tablespace[]): Promise<readonly Tablespace[]> {
+export async function locateTablespaces(config: Config, donors: readonly Tablespace[]): Promise<readonly Tablespace[]> {
   return placeTablespaces(donors, { set: config.reclone.tablespaces, present: await presentTablespaces(config) });
 }
 
@@ -134,7 +134,9 @@ function createTargets(config: Config): { targets: CopyTarget[]; unusable: strin
   const targets: CopyTarget[] = [];
   if (method !== 'logical' && dataDirectory !== undefined && stop !== undefined && start !== undefined)
     targets.push(
-      new PhysicalTarget(new DataDirectory(dataDirectory), namedDatabases(config), (donors) => place(config, donors)),
+      new PhysicalTarget(new DataDirectory(dataDirectory), namedDatabases(config), (donors) =>
+        locateTablespaces(config, donors),
+      ),
     );
   if (method !== 'physical') targets.push(createLogicalTarget(config));
   return { targets, unusable: 'reclone.data_directory, stop and start are not set' };
@@ -158,16 +160,16 @@ export function createRecloner(config: Config, parts: RecloneParts): Recloner {
     log,
     complete,
     directory: config.dataDir,
-    hopeless: () => catchUp.hopeless,
+    hopeless: () => catchUp.lostHistory,
     isMember: () => node.core.state === 'member',
-    worthKeeping: () => worthKeeping(parts),
+    dataLossRisk: () => worthKeeping(parts),
     slots: () => foreignSlots(config),
     donors: () =>
       donorsAmong(otherNodes(config), {
         leader: raft.status.leader,
         isMember: (id) => node.core.logState.members.has(id),
         isUp: (id) => links.isUp(id),
-        heardOf: (id) => node.heardOf(id),
+        lastHeartbeatOf: (id) => node.lastHeartbeatOf(id),
       }),
   });
 }

@@ -15,9 +15,9 @@ export class Services {
   }
 
   /** Adds a service that calls a function every `interval` milliseconds. */
-  every(interval: number, act: () => void): void {
+  every(interval: number, callback: () => void): void {
     let stop: (() => void) | undefined;
-    this.add({ start: () => (stop = periodically(interval, act)), stop: () => stop?.() });
+    this.add({ start: () => (stop = periodically(interval, callback)), stop: () => stop?.() });
   }
 
   async start(): Promise<void> {

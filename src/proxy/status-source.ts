@@ -88,7 +88,7 @@ export class NodeStatusSource implements StatusSource {
       }),
       readProfile: () => (replica.isUp ? databases.profile() : undefined),
       peers: () =>
-        otherNodes(config).filter((id) => links.isUp(id) && (node.heardOf(id)?.version ?? 0) >= REPORTS_SINCE),
+        otherNodes(config).filter((id) => links.isUp(id) && (node.lastHeartbeatOf(id)?.version ?? 0) >= REPORTS_SINCE),
       send: (to, report) => links.send(to, report),
       log,
     });
@@ -114,7 +114,7 @@ export class NodeStatusSource implements StatusSource {
     if (maintenance.reason !== undefined) return unknown(maintenance.reason);
     if (!replica.isUp) return unknown('PostgreSQL is down');
     if (leader === null) return unknown(NO_LEADER);
-    const elsewhere = dataNodes(config).map(({ id }) => node.heardOf(id)?.committed ?? 0);
+    const elsewhere = dataNodes(config).map(({ id }) => node.lastHeartbeatOf(id)?.committed ?? 0);
     return {
       node: config.node,
       reason: null,
@@ -140,8 +140,8 @@ export class NodeStatusSource implements StatusSource {
       witnesses: witnessesOf(config, (id) => this.#parts.links.isUp(id)),
       links: this.#parts.links.protections,
       referee: this.#parts.referee?.status ?? null,
-      voiceless: node.core.voiceless ?? null,
-      voicelessPeers: node.voiceless,
+      voiceless: node.core.votingRightProblem ?? null,
+      voicelessPeers: node.withoutVotingRight,
       insecurePeers: dataNodes(config).flatMap(({ id }) => (node.isInsecure(id) ? [id] : [])),
       inDoubt: this.#parts.commits.inDoubt(),
       lease: this.#parts.commits.lease.status,
@@ -197,7 +197,7 @@ export class NodeStatusSource implements StatusSource {
     const isSelf = id === config.node;
     const epoch = node.core.logState.lastEpoch(id);
     const isMember = node.core.logState.members.has(id);
-    const committed = isSelf ? node.core.committed : (node.heardOf(id)?.committed ?? null);
+    const committed = isSelf ? node.core.committed : (node.lastHeartbeatOf(id)?.committed ?? null);
     const joining = isSelf && (node.core.state === 'joining' || node.core.state === 'catching-up');
     return {
       id,
@@ -221,9 +221,9 @@ export class NodeStatusSource implements StatusSource {
       decided: raft.status.commitIndex,
       committed: core.committed,
     };
-    const hasArrived = this.#progress.sample({ ...position, bytes: catchUp.bytesRead });
+    const hasCaughtUp = this.#progress.sample({ ...position, bytes: catchUp.bytesRead });
     const { progress } = this.#progress;
-    if (hasArrived) log.info({ committed: core.committed }, 'caught up with the cluster');
+    if (hasCaughtUp) log.info({ committed: core.committed }, 'caught up with the cluster');
     if (progress === undefined || now - this.#reported < REPORT_EVERY) return;
     this.#reported = now;
     log.info(progress, 'catching up with the cluster');
@@ -265,7 +265,7 @@ export class NodeStatusSource implements StatusSource {
     const { queued, busy } = replica.applyLoad;
     metrics.applyQueue.set(queued);
     metrics.applyBusy.set(busy);
-    metrics.waitingForTurn.set(commits.turns.waiting);
+    metrics.waitingToRetry.set(commits.retryQueue.waiting);
     metrics.leaseHeld.set(commits.lease.isHeld ? 1 : 0);
     metrics.leaseWaiting.set(commits.lease.status.transactions.filter(({ state }) => state === 'waiting').length);
     metrics.spoolMemory.set(spool.usage.memory);
@@ -283,7 +283,7 @@ export class NodeStatusSource implements StatusSource {
     this.#countTraffic();
     for (const { id } of dataNodes(config)) {
       metrics.setMember(id, node.core.logState.members.has(id));
-      const committed = id === config.node ? node.core.committed : node.heardOf(id)?.committed;
+      const committed = id === config.node ? node.core.committed : node.lastHeartbeatOf(id)?.committed;
       if (committed === undefined) continue;
       metrics.setNode(id, committed, Math.max(0, commitIndex - committed), replica.walSince(committed));
     }

@@ -8,6 +8,6 @@ export interface Supervisor {
   /** Reports a fatal error, after which the proxy or witness must not continue. */
   readonly failed: (error: Error) => void;
   /** Asks the process to stop this instance, and to start a new instance from the state on disk. */
-  readonly over: (reason: string) => void;
+  readonly restart: (reason: string) => void;
   readonly invitations: Invitations;
 }

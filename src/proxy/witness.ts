@@ -5,9 +5,9 @@ import { Metrics } from '../admin/metrics.ts';
 import type { ClusterStatus, Readiness } from '../admin/status.ts';
 import { CloneServer } from '../reclone/clone-server.ts';
 import { Donor, type DonorOptions } from '../cluster/donor.ts';
-import { IdentityFile, type Identity, judgeLog, memoryOf, newIdentity } from '../cluster/identity/identity.ts';
+import { IdentityFile, type Identity, validateLog, voterStateOf, newIdentity } from '../cluster/identity/identity.ts';
 import { refuseForeignLog } from '../cluster/identity/node-identity.ts';
-import { dispensable, LogCompaction } from '../cluster/log-compaction.ts';
+import { compactableIndex, LogCompaction } from '../cluster/log-compaction.ts';
 import { ClusterNode } from '../cluster/node.ts';
 import type { NodeList } from '../cluster/node-list.ts';
 import { Outcomes } from '../cluster/clients/outcomes.ts';
@@ -15,7 +15,7 @@ import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { decodeSnapshot } from '../commit/log-codec.ts';
 import type { Config } from '../config/schema.ts';
-import type { Memory } from '../consensus/core/standing.ts';
+import type { VoterState } from '../consensus/core/standing.ts';
 import { LogStore } from '../consensus/log-store.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
@@ -43,7 +43,7 @@ const IS_WITNESS = 'this node is a witness: it votes, and holds no data';
  */
 const COMPACT_EVERY = 1000;
 /** The interval at which a witness compacts its log and checks whether to hand over leadership, in milliseconds. */
-const HOUSEKEEPING = 1000;
+const HOUSEKEEPING_INTERVAL = 1000;
 
 /**
  * A voter without PostgreSQL, which gives a two-node cluster its third vote and needs only a few megabytes of disk. A
@@ -61,7 +61,7 @@ export class Witness {
   readonly #identity: IdentityFile;
   readonly #peerLogs: PeerLogs;
   #own: Identity;
-  readonly #memory: Memory;
+  readonly #voterState: VoterState;
   readonly #admin: AdminServer;
   readonly #metrics = new Metrics();
   readonly #events: EventLog;
@@ -75,7 +75,7 @@ export class Witness {
     });
     const identity = new IdentityFile(config.dataDir);
     if (identity.current !== undefined) refuseForeignLog(identity.current, config.cluster.name, config.node);
-    const lost = judgeLog(identity.current, lastIndexOf(restored), isNew);
+    const lost = validateLog(identity.current, lastIndexOf(restored), isNew);
     if (lost?.code === 'superseded')
       throw new Error('this witness is fenced, because the cluster has continued without it: set it up again');
     if (lost !== undefined)
@@ -83,7 +83,7 @@ export class Witness {
     const known = lost === undefined ? identity.current : undefined;
     // Keep the recorded state of the peers' logs, which stays valid when this witness's own log is lost.
     const own = known ?? { ...newIdentity(config.cluster.name, config.node), peers: identity.current?.peers ?? {} };
-    const memory = memoryOf(own, restored);
+    const memory = voterStateOf(own, restored);
     const { counts, founders } = memory;
     await identity.save({ ...own, voice: { counts, founders } });
     return new Witness(config, log, supervisor, { store, restored, identity, memory });
@@ -92,14 +92,14 @@ export class Witness {
   private constructor(
     config: Config,
     log: Logger,
-    { failed, over, invitations }: Supervisor,
-    disk: { identity: IdentityFile; memory: Memory } & Pick<
+    { failed, restart, invitations }: Supervisor,
+    disk: { identity: IdentityFile; memory: VoterState } & Pick<
       Awaited<ReturnType<typeof LogStore.open>>,
       'store' | 'restored'
     >,
   ) {
     const { restored, store, identity, memory } = disk;
-    this.#memory = memory;
+    this.#voterState = memory;
     this.#config = config;
     this.#log = log;
     this.#identity = identity;
@@ -111,13 +111,13 @@ export class Witness {
       node: () => this.#node,
       raft: () => this.#raft,
       ownLog: memory.name,
-      wentBack: (had, reason) => void this.#onWentBack(had, reason, over),
+      onLogRegressed: (had, reason) => void this.#onLogRegressed(had, reason, restart),
     });
     const voters = startingVoters(config, memory, restored);
     this.#raft = createRaft(config, {
       voters,
       restored,
-      memory,
+      voterState: memory,
       storage: store,
       links: this.#links,
       node: () => this.#node,
@@ -150,11 +150,11 @@ export class Witness {
     const [raft, links, config] = [this.#raft, this.#links, this.#config];
     return new ClusterNode({
       settings: nodeSettings(config, (id) => this.#node.core.logState.lastEpoch(id) > 0),
-      mayLetIn: (id) => this.#nodes.mayLetIn(id),
+      mayGrantVotingRight: (id) => this.#nodes.mayGrantVotingRight(id),
       countedVoters: () => this.#nodes.voters,
       lastIndex,
       heartbeatInterval: config.heartbeat.interval,
-      keepVoice: (founders) => this.#keep({ voice: { counts: true, founders } }),
+      persistVotingRight: (founders) => this.#persistIdentity({ voice: { counts: true, founders } }),
       log: this.#log,
       observer: {
         membership: (change) => this.#events.membership(change),
@@ -180,7 +180,7 @@ export class Witness {
         awaitsLeader: () => false,
         applied: () => this.#node.core.logState.index,
         hasEnded: (id, epoch) => this.#node.core.logState.hasEnded(id, epoch),
-        isUnderWay: () => false,
+        isInProgress: () => false,
         send: (to, message) => links.send(to, message),
         timeout: config.heartbeat.timeout,
       }),
@@ -195,7 +195,7 @@ export class Witness {
     services.add({
       start: () => {
         this.#raft.start();
-        this.#node.vote(this.#memory);
+        this.#node.startVoting(this.#voterState);
       },
       stop: () => this.#raft.stop(),
     });
@@ -206,7 +206,7 @@ export class Witness {
       links: this.#links,
     });
     services.add({ stop: () => departure.handOver() });
-    services.every(HOUSEKEEPING, () => void this.#housekeeping());
+    services.every(HOUSEKEEPING_INTERVAL, () => void this.#housekeeping());
   }
 
   start(): Promise<void> {
@@ -216,9 +216,9 @@ export class Witness {
   /** Applies a reloaded `nodes` list. */
   reloaded(): void {
     this.#nodes.reloaded();
-    for (const gone of this.#links.follow(this.#config.nodes)) {
-      this.#node.forget(gone);
-      this.#metrics.forgetNode(gone);
+    for (const removed of this.#links.updatePeers(this.#config.nodes)) {
+      this.#node.forget(removed);
+      this.#metrics.forgetNode(removed);
     }
   }
 
@@ -228,18 +228,20 @@ export class Witness {
   }
 
   async #housekeeping(): Promise<void> {
-    this.#nodes.look();
-    const index = this.#dispensable();
+    this.#nodes.poll();
+    const index = this.#compactableIndex();
     if (index > this.#node.core.stored) this.#node.step({ type: 'committed', index });
     this.#compaction.run(index);
     this.#handOver();
     this.#sample();
     const decided = this.#raft.status.deliveredIndex;
-    const peers = this.#peerLogs.notes;
+    const peers = this.#peerLogs.records;
     if (decided <= this.#own.decided && peers === this.#own.peers) return;
-    await this.#keep({ decided: Math.max(decided, this.#own.decided) as LogIndex, peers }).catch((error: unknown) => {
-      this.#log.error({ err: error }, "could not record this node's position");
-    });
+    await this.#persistIdentity({ decided: Math.max(decided, this.#own.decided) as LogIndex, peers }).catch(
+      (error: unknown) => {
+        this.#log.error({ err: error }, "could not record this node's position");
+      },
+    );
   }
 
   /**
@@ -247,12 +249,12 @@ export class Witness {
    * The witness records that and restarts. It then begins a new log, and waits for the other nodes to grant it the
    * voting right.
    */
-  async #onWentBack(had: LogIndex, reason: string, over: (reason: string) => void): Promise<void> {
+  async #onLogRegressed(had: LogIndex, reason: string, restart: (reason: string) => void): Promise<void> {
     const { decided } = this.#own;
     if (had <= decided) return;
     try {
-      await this.#keep({ decided: had });
-      over(reason);
+      await this.#persistIdentity({ decided: had });
+      restart(reason);
     } catch (error) {
       // The peer repeats its report at the next connection attempt. Restore `decided`, so that the check above does not
       // ignore that report.
@@ -261,14 +263,16 @@ export class Witness {
     }
   }
 
-  #keep(change: Partial<Identity>): Promise<void> {
+  #persistIdentity(change: Partial<Identity>): Promise<void> {
     this.#own = { ...this.#own, ...change };
     return this.#identity.save(this.#own);
   }
 
-  #dispensable(): LogIndex {
-    const committed = dataNodes(this.#config).map(({ id }) => this.#node.heardOf(id)?.committed ?? (0 as LogIndex));
-    return dispensable(committed, this.#raft.status.deliveredIndex, this.#config.raft.retainEntries);
+  #compactableIndex(): LogIndex {
+    const committed = dataNodes(this.#config).map(
+      ({ id }) => this.#node.lastHeartbeatOf(id)?.committed ?? (0 as LogIndex),
+    );
+    return compactableIndex(committed, this.#raft.status.deliveredIndex, this.#config.raft.retainEntries);
   }
 
   /**
@@ -278,8 +282,9 @@ export class Witness {
   #handOver(): void {
     const { role, ready, commitIndex } = this.#raft.status;
     if (role !== 'leader' || !ready) return;
-    const isNear = (id: NodeId) => (this.#node.heardOf(id)?.committed ?? 0) >= commitIndex && this.#links.isUp(id);
-    const next = [...this.#node.core.logState.members.keys()].find(isNear);
+    const isUpToDate = (id: NodeId) =>
+      (this.#node.lastHeartbeatOf(id)?.committed ?? 0) >= commitIndex && this.#links.isUp(id);
+    const next = [...this.#node.core.logState.members.keys()].find(isUpToDate);
     if (next !== undefined) this.#raft.transferLeadership(next);
   }
 
@@ -291,7 +296,7 @@ export class Witness {
     logLeader.set(role === 'leader' ? 1 : 0);
     for (const { id } of dataNodes(this.#config)) {
       this.#metrics.setMember(id, this.#node.core.logState.members.has(id));
-      const committed = this.#node.heardOf(id)?.committed;
+      const committed = this.#node.lastHeartbeatOf(id)?.committed;
       if (committed !== undefined) this.#metrics.setNode(id, committed, Math.max(0, commitIndex - committed), 0);
     }
   }
@@ -312,7 +317,7 @@ export class Witness {
       role: role === 'leader' ? 'leader' : role === 'follower' ? 'follower' : 'candidate',
       log: { last: lastIndex, committed: commitIndex },
       nodes: dataNodes(this.#config).map(({ id, client }) => {
-        const committed = this.#node.heardOf(id)?.committed ?? null;
+        const committed = this.#node.lastHeartbeatOf(id)?.committed ?? null;
         const epoch = logState.lastEpoch(id);
         return {
           id,
@@ -327,8 +332,8 @@ export class Witness {
       witnesses: witnessesOf(this.#config, (id) => this.#links.isUp(id)),
       links: this.#links.protections,
       referee: null,
-      voiceless: this.#node.core.voiceless ?? null,
-      voicelessPeers: this.#node.voiceless,
+      voiceless: this.#node.core.votingRightProblem ?? null,
+      voicelessPeers: this.#node.withoutVotingRight,
       inDoubt: [],
       advisoryLocks: [],
       bypasses: { count: 0, last: null, unseen: [] },

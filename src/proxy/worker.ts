@@ -39,7 +39,7 @@ class Worker {
   #events = new Map<SessionEvent, number>();
 
   constructor() {
-    this.#core = connectToCore({ heard: () => this.#mirror.doubt(), lost: (error) => this.#end(error) });
+    this.#core = connectToCore({ onData: () => this.#mirror.invalidate(), lost: (error) => this.#end(error) });
     this.#mirror = new Mirror(this.#core, new Stamp(DESCRIPTORS.stamp));
     this.#settings = this.#mirror.settings;
     const { log, node } = this.#settings.config;
@@ -57,7 +57,7 @@ class Worker {
     });
     process.on('message', (number: number, socket: Socket | undefined) => this.#accept(number, socket));
     setInterval(() => this.#report(), REPORT_INTERVAL);
-    core.tell('ready');
+    core.notify('ready');
   }
 
   #createReception(): Reception {
@@ -69,12 +69,12 @@ class Worker {
       log: this.#log,
       server: sessionServer(config, this.#log),
       databases: { find: (name) => core.request('findDatabase', name) },
-      doorkeeper: { judge: (caller) => core.request('judge', caller) },
-      closed: () => core.ask('closed'),
+      accessCheck: { check: (caller) => core.request('checkAccess', caller) },
+      closed: () => core.callSync('closed'),
       places: {
-        isFull: (name, limit) => core.ask('isFull', name, limit),
-        take: (name, limit) => core.ask('takePlace', name, limit),
-        leave: (name) => core.tell('leavePlace', name),
+        isFull: (name, limit) => core.callSync('isFull', name, limit),
+        take: (name, limit) => core.callSync('takePlace', name, limit),
+        leave: (name) => core.notify('leavePlace', name),
       },
       commits: new RemoteCommits(core, mirror),
       ddl: {
@@ -83,7 +83,7 @@ class Worker {
       },
       locks: {
         position: (database) => mirror.position(database),
-        carry: (gid, since) => core.tell('carry', gid, since),
+        carry: (gid, since) => core.notify('carry', gid, since),
       },
       registry: victims,
       safety: (database) => mirror.safety(database) ?? NOTHING_KNOWN,
@@ -95,8 +95,8 @@ class Worker {
       },
       count: (event) => this.#events.set(event, (this.#events.get(event) ?? 0) + 1),
       worker: {
-        beforeStep: () => mirror.doubt(),
-        afterStep: (pid) => victims.lookAt(pid),
+        beforeStep: () => mirror.invalidate(),
+        afterStep: (pid) => victims.sync(pid),
         routeCancel: (pid, key) => core.request('routeCancel', pid, key),
       },
     });
@@ -107,10 +107,10 @@ class Worker {
    * descriptors.
    */
   #accept(number: number, socket: Socket | undefined): void {
-    this.#core.tell('accepted', number);
-    if (socket === undefined) return this.#core.tell('left');
+    this.#core.notify('accepted', number);
+    if (socket === undefined) return this.#core.notify('left');
     this.#followSettings();
-    socket.once('close', () => this.#core.tell('left'));
+    socket.once('close', () => this.#core.notify('left'));
     this.#reception.accept(socket);
   }
 
@@ -118,7 +118,7 @@ class Worker {
    * After a reload, applies the log level and the TLS certificate. Other settings are read from the mirror on each use.
    */
   #followSettings(): void {
-    this.#mirror.doubt();
+    this.#mirror.invalidate();
     const { settings } = this.#mirror;
     if (settings === this.#settings) return;
     this.#settings = settings;
@@ -128,7 +128,7 @@ class Worker {
 
   #report(): void {
     this.#followSettings();
-    this.#victims.look();
+    this.#victims.poll();
     const { traffic } = this.#reception;
     void this.#mirror.report({ events: this.#events, traffic: { ...traffic } });
     this.#events = new Map();

@@ -10,8 +10,8 @@ export interface ClonePiece {
 }
 
 /** The donor's server is incompatible with the requested copy method, for example because of its major version. */
-export class UnlikeDonor extends Error {
-  override readonly name = 'UnlikeDonor';
+export class IncompatibleDonor extends Error {
+  override readonly name = 'IncompatibleDonor';
 }
 
 interface Pending {
@@ -23,7 +23,7 @@ interface Pending {
 }
 
 /** Bytes to request at a time. */
-const PIECE = 1024 * 1024;
+const PIECE_BYTES = 1024 * 1024;
 /** Milliseconds to wait for a piece. The timeout is long because the first piece waits for a checkpoint. */
 const TIMEOUT = 120_000;
 
@@ -45,14 +45,14 @@ export class CloneClient implements CloneReceiver {
       const timer = setTimeout(() => this.#fail('request timed out'), TIMEOUT);
       this.#pending = { donor, id, resolve, reject, timer };
       if (this.#stopped) return this.#fail('stopped');
-      if (!this.#send(donor, { t: 'clone', id, from, limit: PIECE, ...request })) this.#fail('no link');
+      if (!this.#send(donor, { t: 'clone', id, from, limit: PIECE_BYTES, ...request })) this.#fail('no link');
     });
   }
 
   onAnswer(from: NodeId, { id, clone, end, total, error, unlike }: CloneMessage): void {
     const pending = this.#pending;
     if (pending?.id !== id || pending.donor !== from) return;
-    if (error !== undefined) return this.#fail(error, unlike === true ? UnlikeDonor : Error);
+    if (error !== undefined) return this.#fail(error, unlike === true ? IncompatibleDonor : Error);
     clearTimeout(pending.timer);
     this.#pending = undefined;
     // Copy the bytes, because `clone` is a view into a receive buffer that is reused.

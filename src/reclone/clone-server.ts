@@ -4,9 +4,9 @@ import type { CopyPiece, CopySource } from './copy-source.ts';
 import type { CopyRequest } from '../cluster/messages.ts';
 
 /** Milliseconds without a request after which a copy is abandoned. */
-const IDLE = 60_000;
+const IDLE_TIMEOUT = 60_000;
 
-interface Reading {
+interface Transfer {
   readonly source: CopySource;
   position: number;
   idle: NodeJS.Timeout | undefined;
@@ -15,7 +15,7 @@ interface Reading {
 /** The donor's side of a reclone. Keeps one copy in progress for each requesting node, and sends pieces on demand. */
 export class CloneServer implements CloneSender {
   readonly #begin: (request: Partial<CopyRequest>) => Promise<CopySource>;
-  readonly #readings = new Map<NodeId, Reading>();
+  readonly #transfers = new Map<NodeId, Transfer>();
 
   constructor(begin: (request: Partial<CopyRequest>) => Promise<CopySource>) {
     this.#begin = begin;
@@ -26,34 +26,34 @@ export class CloneServer implements CloneSender {
    * if `from` is not where the previous piece ended.
    */
   async read(reader: NodeId, { from, limit, copy }: CloneRequest): Promise<CopyPiece> {
-    let reading = this.#readings.get(reader);
+    let transfer = this.#transfers.get(reader);
     if (from === 0) {
-      if (reading !== undefined) this.#end(reader, reading);
-      reading = { source: await this.#begin(copy), position: 0, idle: undefined };
-      this.#readings.set(reader, reading);
+      if (transfer !== undefined) this.#end(reader, transfer);
+      transfer = { source: await this.#begin(copy), position: 0, idle: undefined };
+      this.#transfers.set(reader, transfer);
     }
-    if (reading?.position !== from) throw new Error('this copy is no longer in progress');
-    clearTimeout(reading.idle);
-    const held = reading;
+    if (transfer?.position !== from) throw new Error('this copy is no longer in progress');
+    clearTimeout(transfer.idle);
+    const current = transfer;
     try {
-      const piece = await reading.source.take(limit);
-      reading.position += piece.bytes.length;
-      if (piece.end) this.#end(reader, reading);
-      else reading.idle = setTimeout(() => this.#end(reader, held), IDLE);
+      const piece = await transfer.source.take(limit);
+      transfer.position += piece.bytes.length;
+      if (piece.end) this.#end(reader, transfer);
+      else transfer.idle = setTimeout(() => this.#end(reader, current), IDLE_TIMEOUT);
       return piece;
     } catch (error) {
-      this.#end(reader, held);
+      this.#end(reader, current);
       throw error;
     }
   }
 
-  #end(reader: NodeId, reading: Reading): void {
-    clearTimeout(reading.idle);
-    reading.source.stop();
-    if (this.#readings.get(reader) === reading) this.#readings.delete(reader);
+  #end(reader: NodeId, transfer: Transfer): void {
+    clearTimeout(transfer.idle);
+    transfer.source.stop();
+    if (this.#transfers.get(reader) === transfer) this.#transfers.delete(reader);
   }
 
   stop(): void {
-    for (const [reader, reading] of this.#readings) this.#end(reader, reading);
+    for (const [reader, transfer] of this.#transfers) this.#end(reader, transfer);
   }
 }

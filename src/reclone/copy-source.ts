@@ -14,6 +14,6 @@ export interface CopyPiece {
 }
 
 /** This server is incompatible with the receiving server for the requested copy method. Another method may work. */
-export class UnlikeServer extends Error {
-  override readonly name = 'UnlikeServer';
+export class IncompatibleServer extends Error {
+  override readonly name = 'IncompatibleServer';
 }

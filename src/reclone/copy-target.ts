@@ -12,9 +12,9 @@ export interface CopyTarget {
   /** A description of the staging area, for log messages. */
   readonly place: string;
   /** Whether there is a complete copy whose installation has not begun or not finished. */
-  isDue(): Promise<boolean>;
+  isInstallPending(): Promise<boolean>;
   /** Whether the copy can be installed now. */
-  isReady(): Promise<boolean>;
+  canInstall(): Promise<boolean>;
   /** Builds the request for the donor. Rejects if this node cannot receive a copy now. */
   request(): Promise<CopyRequest>;
   /** Starts a new copy, and removes the remains of an earlier copy. `total` is the donor's size estimate in bytes. */
@@ -53,10 +53,10 @@ export function chooseCopy(
   methods: readonly CopyMethod[],
   donors: readonly NodeId[],
   failed: Set<NodeId>,
-  isUnlike: (choice: Choice) => boolean,
+  isIncompatible: (choice: Choice) => boolean,
 ): Choice | undefined {
   for (const method of methods) {
-    const usable = donors.filter((donor) => !isUnlike({ method, donor }));
+    const usable = donors.filter((donor) => !isIncompatible({ method, donor }));
     if (usable.length === 0) continue;
     if (usable.every((donor) => failed.has(donor))) for (const donor of usable) failed.delete(donor);
     return { method, donor: usable.find((one) => !failed.has(one)) ?? usable[0] };

@@ -11,7 +11,7 @@ import { checkFile, exists, filesBelow, forEachFile, sync } from './files.ts';
 import { discardStaged, removeFormer, stagedFiles, stageTablespaces, swapTablespaces } from './tablespace-files.ts';
 
 /** Matches the top-level entries of a data directory that PostgreSQL manages. All others belong to the operator. */
-const OF_POSTGRES =
+const POSTGRES_FILES =
   /^(base|global|pg_(?!hba\.conf$|ident\.conf$).*|PG_VERSION|postmaster\..*|backup_(label|manifest).*|tablespace_map.*|current_logfiles|(standby|recovery)\.signal|logs?)$/;
 /** Milliseconds that PostgreSQL may take to stop, or to start including recovery. */
 const COMMAND_TIMEOUT = 120_000;
@@ -42,7 +42,7 @@ export class DataDirectory {
   }
 
   /** Whether there is a complete copy whose installation has not begun or not finished. */
-  async isDue(): Promise<boolean> {
+  async isInstallPending(): Promise<boolean> {
     return exists(this.#complete);
   }
 
@@ -74,9 +74,9 @@ export class DataDirectory {
     const own = (await filesBelow(this.copy)).files.map((file) => relative(this.copy, file));
     await forEachFile(manifest, (file) => checkFile(staged.files.get(file.path) ?? join(this.copy, file.path), file));
     const unknown = [...own, ...staged.files.keys()].filter((path) => !expected.has(path));
-    const strange = unknown.find((path) => !path.startsWith('pg_wal/'));
-    if (strange !== undefined) throw new Error(`the copy has a file that is not in its manifest: ${strange}`);
-    await this.#takeOwnFiles();
+    const unexpected = unknown.find((path) => !path.startsWith('pg_wal/'));
+    if (unexpected !== undefined) throw new Error(`the copy has a file that is not in its manifest: ${unexpected}`);
+    await this.#copyOperatorFiles();
     await amend?.();
     await this.#makeDurable();
     const marker = await open(this.#complete, 'w');
@@ -85,11 +85,11 @@ export class DataDirectory {
     await sync(dirname(this.path));
   }
 
-  async #takeOwnFiles(): Promise<void> {
+  async #copyOperatorFiles(): Promise<void> {
     for (const name of await readdir(this.copy))
-      if (!OF_POSTGRES.test(name)) await rm(join(this.copy, name), { recursive: true });
+      if (!POSTGRES_FILES.test(name)) await rm(join(this.copy, name), { recursive: true });
     for (const name of await readdir(this.path)) {
-      if (OF_POSTGRES.test(name)) continue;
+      if (POSTGRES_FILES.test(name)) continue;
       await cp(join(this.path, name), join(this.copy, name), {
         recursive: true,
         verbatimSymlinks: true,
@@ -100,11 +100,11 @@ export class DataDirectory {
 
   async #makeDurable(): Promise<void> {
     const { uid, gid } = await stat(this.path);
-    const isOther = process.getuid?.() === 0 && uid !== 0;
+    const needsChown = process.getuid?.() === 0 && uid !== 0;
     const { files, directories } = await filesBelow(this.copy);
     const staged = await stagedFiles(this.copy);
     await forEachFile([...files, ...directories, ...staged.files.values(), ...staged.directories], async (path) => {
-      if (isOther) await chown(path, uid, gid);
+      if (needsChown) await chown(path, uid, gid);
       await sync(path);
     });
   }
@@ -138,8 +138,8 @@ export class DataDirectory {
    * marker file, so that later attempts use the same names.
    */
   async #suffix(now: Date): Promise<string> {
-    const noted = await readFile(this.#complete, 'utf8');
-    if (noted !== '') return noted;
+    const stored = await readFile(this.#complete, 'utf8');
+    if (stored !== '') return stored;
     const suffix = now.toISOString().replaceAll(/[-:]|\.\d+/g, '');
     const file = await open(`${this.#complete}.new`, 'w');
     await file.writeFile(suffix);
@@ -151,13 +151,13 @@ export class DataDirectory {
   }
 
   /** Ends the installation by removing the marker file. */
-  async settle(): Promise<void> {
+  async finishInstall(): Promise<void> {
     await rm(this.#complete);
     await sync(dirname(this.path));
   }
 
   /** Whether a PostgreSQL server is running in the data directory. */
-  async isServed(): Promise<boolean> {
+  async isServerRunning(): Promise<boolean> {
     return (await this.#postmaster()) !== undefined;
   }
 

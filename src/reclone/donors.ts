@@ -1,5 +1,5 @@
 import type { NodeId } from '../runtime/ids.ts';
-import type { Beat } from '../cluster/messages.ts';
+import type { Heartbeat } from '../cluster/messages.ts';
 import type { Donor } from './recloner.ts';
 
 /** This node's view of the other nodes. */
@@ -8,7 +8,7 @@ export interface Cluster {
   /** Whether the decision log lists the node as a member. */
   readonly isMember: (node: NodeId) => boolean;
   readonly isUp: (node: NodeId) => boolean;
-  readonly heardOf: (node: NodeId) => Beat | undefined;
+  readonly lastHeartbeatOf: (node: NodeId) => Heartbeat | undefined;
 }
 
 /**
@@ -16,14 +16,17 @@ export interface Cluster {
  * member whose heartbeat shows no PostgreSQL or no epoch is omitted, because it may itself be unable to catch up.
  * Without a leader the membership is unknown, so there is no donor.
  */
-export function donorsAmong(others: readonly NodeId[], { leader, isMember, isUp, heardOf }: Cluster): readonly Donor[] {
+export function donorsAmong(
+  others: readonly NodeId[],
+  { leader, isMember, isUp, lastHeartbeatOf }: Cluster,
+): readonly Donor[] {
   if (leader === null) return [];
-  const isAtWork = (beat: Beat | undefined): boolean => beat?.postgres === true && beat.epoch !== 0;
+  const isActive = (beat: Heartbeat | undefined): boolean => beat?.postgres === true && beat.epoch !== 0;
   return others
-    .filter((node) => isUp(node) && isMember(node) && isAtWork(heardOf(node)))
+    .filter((node) => isUp(node) && isMember(node) && isActive(lastHeartbeatOf(node)))
     .sort((a, b) => Number(a === leader) - Number(b === leader))
     .map((node) => {
-      const { committed, bypassed } = heardOf(node)!;
+      const { committed, bypassed } = lastHeartbeatOf(node)!;
       return { node, committed, bypassed };
     });
 }

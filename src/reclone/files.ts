@@ -49,14 +49,14 @@ export async function sync(path: string): Promise<void> {
 }
 
 /** Files to process concurrently. A database has thousands of small files, and concurrent fsyncs share a disk flush. */
-const AT_A_TIME = 16;
+const CONCURRENT_FILES = 16;
 
 /**
  * Runs `work` on the files in concurrent batches. It rejects only after the whole batch has settled, so the caller can
  * then remove the files safely.
  */
 export async function forEachFile<File>(files: readonly File[], work: (file: File) => Promise<void>): Promise<void> {
-  for (let at = 0; at < files.length; at += AT_A_TIME)
-    for (const result of await Promise.allSettled(files.slice(at, at + AT_A_TIME).map(work)))
+  for (let at = 0; at < files.length; at += CONCURRENT_FILES)
+    for (const result of await Promise.allSettled(files.slice(at, at + CONCURRENT_FILES).map(work)))
       if (result.status === 'rejected') throw result.reason;
 }

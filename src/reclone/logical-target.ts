@@ -6,7 +6,7 @@ import type { CopyHeader } from './logical-copy/frames.ts';
 import { timeOf } from './logical-copy/names.ts';
 import { dropCopies } from './logical-copy/swap.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
-import { count, readNoted } from '../runtime/noted.ts';
+import { count, readStateFile } from '../runtime/noted.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import type { CopyRequest } from '../cluster/messages.ts';
 import type { CopyReceiver, CopyTarget } from './copy-target.ts';
@@ -19,17 +19,17 @@ import type { TargetServer } from './logical-copy/target-server.ts';
  * - `complete`: the staging databases must replace the old databases.
  * - `placed`: the replacement is done. It must not be repeated, because roles may have changed since.
  */
-export type LogicalCopyNote =
+export type LogicalCopyState =
   | { readonly state: 'loading' }
   | { readonly state: 'complete' | 'placed'; readonly header: CopyHeader; readonly time: string };
 
-const NOTED = z.union([
+const STATE_SCHEMA = z.union([
   z.looseObject({ state: z.literal('loading') }),
   z.looseObject({ state: z.enum(['complete', 'placed']), header: z.looseObject({ index: count }), time: z.string() }),
 ]);
 
 /** The file in `data_dir` that stores the `LogicalCopyState`. */
-export const LOGICAL_COPY_NOTE = 'logical-copy.json';
+export const LOGICAL_COPY_FILE = 'logical-copy.json';
 
 /** Receives a logical copy into staging databases on this node's running server. */
 export class LogicalTarget implements CopyTarget {
@@ -41,21 +41,21 @@ export class LogicalTarget implements CopyTarget {
   /** `directory` is the proxy's `data_dir`. */
   constructor(server: TargetServer, directory: string) {
     this.server = server;
-    this.#path = join(directory, LOGICAL_COPY_NOTE);
+    this.#path = join(directory, LOGICAL_COPY_FILE);
   }
 
   /** Reads the persisted state, or undefined if there is no copy. Rejects if the file is malformed. */
-  note(): Promise<LogicalCopyNote | undefined> {
-    return Promise.resolve().then(() => readNoted(this.#path, NOTED) as LogicalCopyNote | undefined);
+  note(): Promise<LogicalCopyState | undefined> {
+    return Promise.resolve().then(() => readStateFile(this.#path, STATE_SCHEMA) as LogicalCopyState | undefined);
   }
 
-  async isDue(): Promise<boolean> {
+  async isInstallPending(): Promise<boolean> {
     const note = await this.note();
     return note !== undefined && note.state !== 'loading';
   }
 
   /** Whether PostgreSQL is reachable, because a logical copy is installed through SQL. */
-  async isReady(): Promise<boolean> {
+  async canInstall(): Promise<boolean> {
     return this.request().then(
       () => true,
       () => false,
@@ -102,16 +102,16 @@ export class LogicalTarget implements CopyTarget {
   }
 
   /** Records that the databases have been replaced. They have yet to be given this node's identity. */
-  placed(note: Extract<LogicalCopyNote, { header: CopyHeader }>): Promise<void> {
+  markPlaced(note: Extract<LogicalCopyState, { header: CopyHeader }>): Promise<void> {
     return this.#write({ ...note, state: 'placed' });
   }
 
   /** Ends the installation by removing the state file. */
-  settle(): Promise<void> {
+  finishInstall(): Promise<void> {
     return removeDurably(this.#path);
   }
 
-  #write(note: LogicalCopyNote): Promise<void> {
+  #write(note: LogicalCopyState): Promise<void> {
     return replaceDurably(this.#path, JSON.stringify(note));
   }
 }

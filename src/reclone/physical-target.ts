@@ -6,7 +6,7 @@ import type { Tablespace } from './base-backup/tablespaces.ts';
 import type { CopyRequest } from '../cluster/messages.ts';
 import type { CopyReceiver, CopyTarget } from './copy-target.ts';
 import type { DataDirectory } from './data-directory.ts';
-import { checkRoom } from './room.ts';
+import { checkFreeSpace } from './room.ts';
 
 type PlaceTablespaces = (donors: readonly Tablespace[]) => Promise<readonly Tablespace[]>;
 
@@ -28,12 +28,12 @@ export class PhysicalTarget implements CopyTarget {
     return this.#data.copy;
   }
 
-  isDue(): Promise<boolean> {
-    return this.#data.isDue();
+  isInstallPending(): Promise<boolean> {
+    return this.#data.isInstallPending();
   }
 
   /** Always true, because installing a physical copy does not need a running server. */
-  isReady(): Promise<boolean> {
+  canInstall(): Promise<boolean> {
     return Promise.resolve(true);
   }
 
@@ -53,7 +53,7 @@ export class PhysicalTarget implements CopyTarget {
     const receiver = new BackupReceiver(this.#data.copy, async (found) => {
       const places = found.length === 0 ? [] : await this.#placeTablespaces(found);
       const directories = await this.#data.beginTablespaces(places);
-      await checkRoom(total, [this.#data.copy, ...directories.values()]);
+      await checkFreeSpace(total, [this.#data.copy, ...directories.values()]);
       return directories;
     });
     let manifest: Manifest = [];

@@ -3,8 +3,8 @@ import { join } from 'node:path';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { periodically } from '../runtime/periodic.ts';
-import type { Hopeless } from '../cluster/catch-up/catch-up-troubles.ts';
-import { UnlikeDonor, type CloneClient } from './clone-client.ts';
+import type { LostHistory } from '../cluster/catch-up/catch-up-troubles.ts';
+import { IncompatibleDonor, type CloneClient } from './clone-client.ts';
 import { chooseCopy, type Choice, type CopyMethod, type CopyReceiver, type CopyTarget } from './copy-target.ts';
 import { describeSlots } from './foreign-slots.ts';
 import { commandText } from '../runtime/command-text.ts';
@@ -57,11 +57,11 @@ export interface RecloneOptions {
   /** The other nodes with data. */
   readonly others: readonly NodeId[];
   readonly client: CloneClient;
-  readonly hopeless: () => Hopeless | undefined;
+  readonly hopeless: () => LostHistory | undefined;
   /** Returns the reachable members, the preferred donor first. */
   readonly donors: () => readonly Donor[];
   /** Returns the reason why only an operator may discard this node's data, or undefined if nothing would be lost. */
-  readonly worthKeeping: () => string | undefined;
+  readonly dataLossRisk: () => string | undefined;
   /** Lists the replication slots that a copy would drop (foreign-slots.ts). Any such slot blocks an automatic copy. */
   readonly slots?: () => Promise<readonly string[] | Error>;
   readonly isMember: () => boolean;
@@ -71,8 +71,9 @@ export interface RecloneOptions {
 }
 
 const ASKED = 'a copy of the data was requested';
-const HOPELESS = 'no other node still has the history that this node lacks';
-const byHand = (): string => `copy another node's data with "${commandText('reclone')}" (docs/how-to/reclone.md)`;
+const HISTORY_LOST = 'no other node still has the history that this node lacks';
+const manualRecloneHint = (): string =>
+  `copy another node's data with "${commandText('reclone')}" (docs/how-to/reclone.md)`;
 /** Milliseconds between checks whether a copy is needed, and before a retry after a failure. */
 const INTERVAL = 1000;
 const RETRY_DELAY = 5000;
@@ -85,15 +86,15 @@ const RETRY_DELAY = 5000;
 export class Recloner {
   readonly #options: RecloneOptions;
   #status: RecloneStatus | null = null;
-  #standsAt: LogIndex | undefined;
+  #copyIndex: LogIndex | undefined;
   #running: Promise<void> | undefined;
-  #stopLooking: (() => void) | undefined;
-  #again: NodeJS.Timeout | undefined;
+  #stopPolling: (() => void) | undefined;
+  #installTimer: NodeJS.Timeout | undefined;
   #notBefore = 0;
   readonly #failed = new Set<NodeId>();
   /** The pairs of method and donor that have proved incompatible. `#lastIncompatibility` has the latest error. */
-  readonly #unlike = new Set<string>();
-  #difference = '';
+  readonly #incompatible = new Set<string>();
+  #lastIncompatibility = '';
   #receiver: CopyReceiver | undefined;
   #stopped = false;
 
@@ -109,13 +110,13 @@ export class Recloner {
    * A lower bound for the log index of the copy in progress; undefined if there is no copy. Until the copy is
    * installed, the other nodes must retain their history after this index, even if this node has already committed it.
    */
-  get standsAt(): LogIndex | undefined {
-    return this.#standsAt;
+  get copyIndex(): LogIndex | undefined {
+    return this.#copyIndex;
   }
 
   start(): void {
     this.#running = this.#resume().finally(() => (this.#running = undefined));
-    this.#stopLooking = periodically(INTERVAL, () => this.#look());
+    this.#stopPolling = periodically(INTERVAL, () => this.#poll());
   }
 
   /** Schedules another attempt to install a complete copy that an earlier run could not install. */
@@ -123,7 +124,7 @@ export class Recloner {
     const { targets, log } = this.#options;
     for (const target of targets) {
       try {
-        if (!(await target.isDue())) continue;
+        if (!(await target.isInstallPending())) continue;
       } catch (error) {
         log.error(
           { err: error },
@@ -131,15 +132,15 @@ export class Recloner {
         );
         continue;
       }
-      this.#status = { ...NOTHING, state: 'complete', method: target.method };
+      this.#status = { ...EMPTY_STATUS, state: 'complete', method: target.method };
       this.#completeLater(target);
       return;
     }
   }
 
   #completeLater(target: CopyTarget): void {
-    this.#again = setTimeout(() => {
-      void target.isReady().then((isReady) => {
+    this.#installTimer = setTimeout(() => {
+      void target.canInstall().then((isReady) => {
         if (this.#stopped) return;
         if (isReady) this.#options.complete();
         else this.#completeLater(target);
@@ -149,14 +150,14 @@ export class Recloner {
 
   async stop(): Promise<void> {
     this.#stopped = true;
-    this.#stopLooking?.();
-    clearTimeout(this.#again);
+    this.#stopPolling?.();
+    clearTimeout(this.#installTimer);
     this.#options.client.stop();
     this.#receiver?.abandon();
     await this.#running;
   }
 
-  #look(): void {
+  #poll(): void {
     const now = performance.now();
     if (this.#running !== undefined || this.#status?.state === 'complete' || now < this.#notBefore) return;
     const need = this.#need(now);
@@ -165,10 +166,10 @@ export class Recloner {
       return;
     }
     const { targets, unusable } = this.#options;
-    if (targets.length === 0) return this.#hold(`${need.reason}, but ${unusable}`);
+    if (targets.length === 0) return this.#reportBlocked(`${need.reason}, but ${unusable}`);
     const objection = this.#objection(need);
-    if (objection !== undefined) return this.#hold(objection);
-    const choice = this.#choice(need);
+    if (objection !== undefined) return this.#reportBlocked(objection);
+    const choice = this.#chooseDonor(need);
     if (choice === undefined) return;
     const target = targets.find(({ method }) => method === choice.method)!;
     this.#running = this.#copy(target, choice.donor, need).finally(() => (this.#running = undefined));
@@ -185,48 +186,48 @@ export class Recloner {
     }
     const lost = hopeless();
     if (lost === undefined || isMember()) return undefined;
-    const nobodyLeft = others.every((node) => lost.gone.has(node));
-    return nobodyLeft || now - lost.since >= wait ? { asked: false, reason: HOPELESS } : undefined;
+    const noHistoryLeft = others.every((node) => lost.gone.has(node));
+    return noHistoryLeft || now - lost.since >= wait ? { asked: false, reason: HISTORY_LOST } : undefined;
   }
 
   /** Returns the reason why the copy must wait for an operator's request, or undefined if it may proceed. */
   #objection({ asked, reason }: Need): string | undefined {
-    const { automatic, worthKeeping } = this.#options;
+    const { automatic, dataLossRisk } = this.#options;
     if (asked) return undefined;
-    if (!automatic) return `${reason}: ${byHand()}`;
-    const worth = worthKeeping();
-    return worth === undefined ? undefined : `${reason}, but ${worth}`;
+    if (!automatic) return `${reason}: ${manualRecloneHint()}`;
+    const risk = dataLossRisk();
+    return risk === undefined ? undefined : `${reason}, but ${risk}`;
   }
 
   /**
    * Chooses a donor and a method that is compatible with it. Donors that have failed come last. A donor with writes
    * that bypassed its proxy is used only if an operator has requested the copy and there is no other donor.
    */
-  #choice({ asked, reason, from }: Need): Choice | undefined {
+  #chooseDonor({ asked, reason, from }: Need): Choice | undefined {
     const donors = this.#options.donors().filter(({ node }) => from === undefined || node === from);
     if (from !== undefined && donors.length === 0) {
-      this.#hold(`${reason} from node ${from}, which is not a reachable member`);
+      this.#reportBlocked(`${reason} from node ${from}, which is not a reachable member`);
       return undefined;
     }
     const clean = donors.filter(({ bypassed }) => !bypassed);
     const usable = clean.length > 0 || !asked ? clean : donors;
     if (usable.length === 0) {
       const bypassed = donors.map(({ node }) => node).join(' and ');
-      this.#hold(
+      this.#reportBlocked(
         donors.length === 0
           ? `${reason}, but no member of the cluster is reachable`
           : `${reason}, but writes may have bypassed the proxy of node ${bypassed}, and a copy would contain them: ` +
-              byHand(),
+              manualRecloneHint(),
       );
       return undefined;
     }
     const methods = this.#options.targets.map(({ method }) => method);
     const nodes = usable.map(({ node }) => node);
-    const choice = chooseCopy(methods, nodes, this.#failed, (one) => this.#unlike.has(nameOf(one)));
+    const choice = chooseCopy(methods, nodes, this.#failed, (one) => this.#incompatible.has(nameOf(one)));
     if (choice === undefined) {
-      this.#hold(`${reason}, but no member has data that can be copied here: ${this.#difference}`);
+      this.#reportBlocked(`${reason}, but no member has data that can be copied here: ${this.#lastIncompatibility}`);
       // Try all donors again later, because a server may have been replaced by a compatible one.
-      this.#unlike.clear();
+      this.#incompatible.clear();
       this.#notBefore = performance.now() + RETRY_DELAY;
     } else if (usable.some(({ node, bypassed }) => node === choice.donor && bypassed))
       this.#options.log.warn(`the copy will contain any writes that bypassed the proxy of node ${choice.donor}`);
@@ -234,9 +235,9 @@ export class Recloner {
   }
 
   /** Shows in the status that a needed copy is blocked. The problem is logged only when it changes. */
-  #hold(problem: string): void {
+  #reportBlocked(problem: string): void {
     if (this.#status?.problem !== problem) this.#options.log.error(problem);
-    this.#status = { ...NOTHING, state: 'held', problem };
+    this.#status = { ...EMPTY_STATUS, state: 'held', problem };
   }
 
   async #copy(target: CopyTarget, donor: NodeId, need: Need): Promise<void> {
@@ -245,7 +246,7 @@ export class Recloner {
     const slots = need.asked ? undefined : await this.#options.slots?.();
     if (slots !== undefined && !(slots instanceof Error) && slots.length > 0) {
       this.#notBefore = performance.now() + RETRY_DELAY;
-      this.#hold(`${need.reason}, but a copy would drop ${describeSlots(slots)}: ${byHand()}`);
+      this.#reportBlocked(`${need.reason}, but a copy would drop ${describeSlots(slots)}: ${manualRecloneHint()}`);
       return;
     }
     log[need.asked ? 'info' : 'warn'](
@@ -253,19 +254,19 @@ export class Recloner {
       `${need.reason}: taking a ${method} copy of the data of node ${donor}`,
     );
     try {
-      this.#standsAt = this.#options.donors().find(({ node }) => node === donor)?.committed;
+      this.#copyIndex = this.#options.donors().find(({ node }) => node === donor)?.committed;
       const bytes = await this.#receive(target, donor, need);
       log.info({ donor, bytes }, `the copy of node ${donor} is complete`);
       this.#status = { ...this.#status!, state: 'complete' };
       complete();
     } catch (error) {
-      this.#standsAt = undefined;
+      this.#copyIndex = undefined;
       const problem = (error as Error).message;
       if (!this.#stopped) log.error({ donor, err: error }, `could not copy the data of node ${donor}: ${problem}`);
-      this.#status = { ...(this.#status ?? NOTHING), state: 'failed', method, donor, problem };
-      if (error instanceof UnlikeDonor) {
-        this.#unlike.add(nameOf({ method, donor }));
-        this.#difference = problem;
+      this.#status = { ...(this.#status ?? EMPTY_STATUS), state: 'failed', method, donor, problem };
+      if (error instanceof IncompatibleDonor) {
+        this.#incompatible.add(nameOf({ method, donor }));
+        this.#lastIncompatibility = problem;
       } else {
         this.#notBefore = performance.now() + RETRY_DELAY;
         this.#failed.add(donor);
@@ -309,4 +310,4 @@ export class Recloner {
 
 const nameOf = ({ method, donor }: Choice): string => `${method} ${donor}`;
 
-const NOTHING: RecloneStatus = { state: 'failed', method: null, donor: null, bytes: 0, total: 0, problem: null };
+const EMPTY_STATUS: RecloneStatus = { state: 'failed', method: null, donor: null, bytes: 0, total: 0, problem: null };

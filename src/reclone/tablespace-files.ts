@@ -34,7 +34,7 @@ export async function stageTablespaces(
   await mkdir(join(data.copy, 'pg_tblspc'), { mode: 0o700 });
   const staged = new Map<string, string>();
   for (const { oid, name, location } of places) {
-    const real = await makeLocation(location, name, data.path);
+    const real = await ensureLocation(location, name, data.path);
     if (isWithin(real, await realPath(data.path)))
       throw new Error(`tablespace "${name}" would go to ${location}, in the data directory: set reclone.tablespaces`);
     const isTaken = !present.has(real) && (await readdir(real)).some((entry) => entry.startsWith(prefix));
@@ -52,7 +52,7 @@ export async function stageTablespaces(
 }
 
 /** Creates a tablespace's location if it is missing, and returns its real path. The parent directory must exist. */
-async function makeLocation(location: string, name: string, data: string): Promise<string> {
+async function ensureLocation(location: string, name: string, data: string): Promise<string> {
   if (!(await exists(location))) {
     if (!(await exists(dirname(location))))
       throw new Error(

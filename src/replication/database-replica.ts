@@ -1,5 +1,5 @@
 import { fixGuard, switchGuard } from '../catalog/guard.ts';
-import { forgetTemplate, installCatalog } from '../catalog/install.ts';
+import { clearTemplateRecords, installCatalog } from '../catalog/install.ts';
 import { CHECKSUMS_SINCE } from '../commit/core/protocol-version.ts';
 import { FLUSH_WAL } from '../postgres/flush-wal.ts';
 import type { SafetyNames } from '../sql/names.ts';
@@ -19,19 +19,19 @@ import { OriginCommitConnection, type CommitHelpers } from './commit/commit-conn
 import {
   commitOrigin,
   hasRoomForLanes,
-  noteCommitted,
+  persistCommitted,
   prepareLanes,
   readCommitPositions,
 } from './commit/commit-origins.ts';
 import { ControlClient } from '../postgres/control-client.ts';
-import { countChangedRows, isWritten } from './databases/database-activity.ts';
+import { countChangedRows, hasWriters } from './databases/database-activity.ts';
 import type { OwnTransactions } from './decode/own-transactions.ts';
 import type { ReplicaEvents } from './events.ts';
 import { DatabaseHistory } from './history/database-history.ts';
 import { DatabaseSlots, type SlotUser } from './slots/database-slots.ts';
 import type { Retention } from './history/history-slot.ts';
-import type { HeldTransactions } from './commit/held-transactions.ts';
-import { APPLICATION_NAME, applyOrigins, endWriters, holdOrigin } from './commit/origins.ts';
+import type { UnpreparedTransactions } from './commit/held-transactions.ts';
+import { APPLICATION_NAME, applyOrigins, terminateWriters, holdOrigin } from './commit/origins.ts';
 import type { LockSchema } from '../sql/scopes/schema.ts';
 import { KnownSchema } from './databases/known-schema.ts';
 import { settleLentOrigins } from './commit/lent-origins.ts';
@@ -67,11 +67,11 @@ export interface DatabaseReplicaOptions {
   readonly committers: number;
   readonly spool: TransactionSpool;
   readonly notifications: Notifications;
-  readonly held: HeldTransactions;
+  readonly unprepared: UnpreparedTransactions;
   readonly standIns: ApplyPoolOptions['standIns'];
   /** The directory for the state file of the history slot. */
   readonly directory: string;
-  readonly handedOut: () => LogIndex;
+  readonly dispatched: () => LogIndex;
   /** Returns the protocol version that all nodes support; see commit/core/protocol-version.ts. */
   readonly protocolVersion: () => number;
   /** Returns the log index up to which all entries are committed locally. */
@@ -119,8 +119,8 @@ export class DatabaseReplica {
   readonly #jobs: OpenJobs;
   readonly #locks: LockCompletion;
   /** The replayed transactions that change the allocation of sequence blocks. */
-  readonly #claiming = new Set<Gid>();
-  #spare: Promise<ServerConnection> | undefined;
+  readonly #sequenceAllocations = new Set<Gid>();
+  #rollbackServer: Promise<ServerConnection> | undefined;
   /** The connection that delivers notifications. It is opened when first needed. */
   #notifier: Promise<ServerConnection> | undefined;
   #committers: readonly OriginCommitConnection[] = [];
@@ -157,7 +157,7 @@ export class DatabaseReplica {
     this.#locks = new LockCompletion({
       connection: this.#surveyConnection,
       slot: () => this.#slots.live,
-      connected: (connection) => this.#keep(connection),
+      connected: (connection) => this.#track(connection),
       key,
       spool,
       own,
@@ -187,23 +187,23 @@ export class DatabaseReplica {
     const { admission } = this.#options;
     const clients = [this.#control, this.#watch, this.#keeper];
     for (const client of clients) client.on('error', (error) => this.#onClosed(error));
-    if (this.#isFrugal) this.#watch.defer();
+    if (this.#connectsOnDemand) this.#watch.defer();
     // Connect in parallel. Connecting to a busy server is slow, and during a reconnect the other nodes are waiting for
     // this node.
     await Promise.all(
-      clients.filter((client) => client !== this.#watch || !this.#isFrugal).map((one) => one.connect()),
+      clients.filter((client) => client !== this.#watch || !this.#connectsOnDemand).map((one) => one.connect()),
     );
     await admission?.examine(this.#control);
     if (admission !== undefined) await this.refuseOwnStandby();
-    if (this.#options.isNew === true) await forgetTemplate(this.#control);
+    if (this.#options.isNew === true) await clearTemplateRecords(this.#control);
     await installCatalog(this.#control, { nodeId: node, stride, hasPassword: Boolean(this.#control.password) });
     await admission?.adopt(this.#control);
     await switchGuard((sql, values) => this.#control.ask(sql, values), this.#options.guard);
     const oid = (await this.#control.ask<{ oid: number }>(OWN_OID)).rows[0].oid.toString();
     this.#oid = oid;
-    await endWriters(this.#control);
+    await terminateWriters(this.#control);
     await settleLentOrigins(this.#control);
-    if (!this.#isFrugal) await this.#rollbackConnection();
+    if (!this.#connectsOnDemand) await this.#rollbackConnection();
     await this.readJobs();
     await this.#openPool(oid);
     this.#lockQueries = new LockQueries(this.#watch, this.#pool);
@@ -223,7 +223,7 @@ export class DatabaseReplica {
   }
 
   #createHistory(preparedAtStart: readonly string[]): DatabaseHistory {
-    const { server, database, handedOut, committed, retention, log } = this.#options;
+    const { server, database, dispatched, committed, retention, log } = this.#options;
     return new DatabaseHistory({
       connection: { ...server, database, applicationName: `${APPLICATION_NAME} history` },
       control: this.#control,
@@ -232,7 +232,7 @@ export class DatabaseReplica {
       preparedAtStart,
       preparedNow: () => this.preparedGids(),
       flushedNow: () => this.#flushedNow(),
-      handedOut,
+      dispatched,
       committed,
       retention,
       log,
@@ -273,16 +273,16 @@ export class DatabaseReplica {
    * Whether connections are opened only on demand. This applies to all databases but the first, because there may be
    * dozens of idle databases.
    */
-  get #isFrugal(): boolean {
+  get #connectsOnDemand(): boolean {
     return this.#options.admission === undefined;
   }
 
   #rollbackConnection(): Promise<ServerConnection> {
-    this.#spare ??= this.#connect('rollback').catch((error: unknown) => {
-      this.#spare = undefined;
+    this.#rollbackServer ??= this.#connect('rollback').catch((error: unknown) => {
+      this.#rollbackServer = undefined;
       throw error;
     });
-    return this.#spare;
+    return this.#rollbackServer;
   }
 
   get #surveyConnection(): ConnectionOptions {
@@ -310,12 +310,12 @@ export class DatabaseReplica {
       connection.end();
       throw new PgError('08003', `the connections to database "${database}" were closed`);
     }
-    this.#keep(connection);
+    this.#track(connection);
     return connection;
   }
 
   /** Ties a connection to this replica: closing the replica closes it, and losing it closes the replica. */
-  #keep(connection: ServerConnection): void {
+  #track(connection: ServerConnection): void {
     connection.onClose((error) => this.#onClosed(error));
     this.#connections.push(connection);
   }
@@ -343,7 +343,7 @@ export class DatabaseReplica {
       const helpers: CommitHelpers = () => this.#pool.helpers();
       const originLost = (error: Error): void => this.#onClosed(error);
       committers.push(
-        new OriginCommitConnection({ connection, origin, helpers, originLost, held: this.#options.held }),
+        new OriginCommitConnection({ connection, origin, helpers, originLost, unprepared: this.#options.unprepared }),
       );
     }
     this.#committers = committers;
@@ -356,7 +356,7 @@ export class DatabaseReplica {
     const statements = new SignedStatements(
       secret,
       (gid, statement) => this.#jobs.onStatement(gid, statement),
-      (gid) => this.#claiming.add(gid),
+      (gid) => this.#sequenceAllocations.add(gid),
     );
     await loadParser();
     this.#pool = await ApplyPool.connect({
@@ -364,7 +364,7 @@ export class DatabaseReplica {
       sessions: apply.sessions,
       standIns: this.#options.standIns,
       roomForStandIns: () => roomForStandIns(this.#control),
-      atFirst: this.#isFrugal ? 1 : apply.sessions,
+      initialSessions: this.#connectsOnDemand ? 1 : apply.sessions,
       statementCache: apply.statementCache,
       originPrefix: applyOrigins(oid),
       holdOrigin: (connection, origin) => holdOrigin(connection, this.#control, origin),
@@ -384,11 +384,11 @@ export class DatabaseReplica {
       applied: (gid, result) => {
         if (result.type === 'failed') {
           notifications.forget(gid);
-          this.#claiming.delete(gid);
+          this.#sequenceAllocations.delete(gid);
         }
         applied(gid, result);
       },
-      notGrown: (error) =>
+      onGrowthFailed: (error) =>
         log.warn(
           { err: error, database },
           'transactions wait because PostgreSQL accepts no more connections to replay them',
@@ -407,7 +407,7 @@ export class DatabaseReplica {
 
   /** Whether the database has a job whose end is not yet committed on this node. */
   get hasJobs(): boolean {
-    return this.#jobs.areLeft;
+    return this.#jobs.hasAny;
   }
 
   #createReader(): LiveReader {
@@ -419,10 +419,10 @@ export class DatabaseReplica {
       receivedBefore,
       decoding: () => events.decoding(key),
       log,
-      mayRest: this.#isFrugal,
+      maySuspend: this.#connectsOnDemand,
       control: this.#control,
       flushed: () => this.#flushedNow(),
-      isWritten: () => isWritten(this.#control),
+      hasWriters: () => hasWriters(this.#control),
       changedRows: () => countChangedRows(this.#control, this.#oid),
       decoder: (slot, closed) =>
         spoolingDecoder({
@@ -436,7 +436,7 @@ export class DatabaseReplica {
           own,
           events,
           closed,
-          held: this.#options.held,
+          unprepared: this.#options.unprepared,
           secret: this.#options.secret,
           subtransactions: subtransactionsOf(this.#watch),
           control: this.#control,
@@ -448,8 +448,8 @@ export class DatabaseReplica {
   }
 
   /** Whether decoding is suspended because the database is not being written to. */
-  get rests(): boolean {
-    return this.#reader.rests;
+  get isSuspended(): boolean {
+    return this.#reader.isSuspended;
   }
 
   /** Resumes decoding if it is suspended, because a local transaction is about to be prepared in this database. */
@@ -525,8 +525,8 @@ export class DatabaseReplica {
   }
 
   /** Records in PostgreSQL that all log entries up to `index` are committed, in all databases. */
-  noteCommitted(index: LogIndex): Promise<void> {
-    return noteCommitted(this.#control, this.#oid, index);
+  persistCommitted(index: LogIndex): Promise<void> {
+    return persistCommitted(this.#control, this.#oid, index);
   }
 
   /** Returns the gids of the transactions that the proxy has prepared in this database. */
@@ -542,7 +542,7 @@ export class DatabaseReplica {
     this.#options.notifications.forget(gid);
     this.#jobs.forget(gid);
     this.#schema.forget(gid);
-    this.#claiming.delete(gid);
+    this.#sequenceAllocations.delete(gid);
     try {
       await (await this.#rollbackConnection()).query(`ROLLBACK PREPARED ${literal(gid)}`);
     } catch (error) {
@@ -564,7 +564,7 @@ export class DatabaseReplica {
   /** Called when the transaction and all earlier log entries are committed locally. */
   async onCommitted(gid: Gid): Promise<void> {
     if (this.#jobs.committed(gid)) this.#options.events.jobsChanged(this.key);
-    if (this.#claiming.delete(gid)) this.#options.events.sequencesChanged(this.key);
+    if (this.#sequenceAllocations.delete(gid)) this.#options.events.sequencesChanged(this.key);
     this.#options.notifications.committed(gid);
     this.#notify();
     await this.#schema.committed(gid);

@@ -15,7 +15,7 @@ export interface HousekeepingOptions {
   /** Whether a local prepared transaction has no waiting session, and can no longer be committed by the log. */
   readonly isAbandoned: SweeperOptions['isAbandoned'];
   readonly neededHistory: () => LogIndex;
-  readonly noteCommitted: () => Promise<void>;
+  readonly persistCommitted: () => Promise<void>;
   /**
    * Returns a callback that reports PostgreSQL as unusable. The callback does nothing if the proxy has reconnected in
    * the meantime.
@@ -32,7 +32,7 @@ const DEADLOCK_INTERVAL = 1000;
  * A database whose decoding is suspended is maintained only once in this many rounds. Otherwise the queries for dozens
  * of idle databases would keep PostgreSQL busy.
  */
-const RESTING_ROUNDS = 6;
+const SUSPENDED_ROUNDS = 6;
 
 type Databases = ReadonlyMap<string, DatabaseReplica>;
 
@@ -57,22 +57,24 @@ export class Housekeeping {
   }
 
   start(): void {
-    this.#stops.push(periodically(INTERVAL, () => this.#seeToAll()));
+    this.#stops.push(periodically(INTERVAL, () => this.#runRound()));
     this.#stops.push(periodically(STANDBY_INTERVAL, () => void this.#checkStandbys()));
     this.#stops.push(periodically(DEADLOCK_INTERVAL, () => void this.#unblockDecoders()));
   }
 
-  #seeToAll(): void {
+  #runRound(): void {
     this.#round += 1;
     void this.#sweeper.sweep();
     void this.#advanceHistory();
     void this.fixGuards((databases) => this.#due(databases));
-    void this.#noteProgress();
+    void this.#persistProgress();
   }
 
   /** Returns the databases to maintain in this round. */
   #due(databases: Databases): Databases {
-    return new Map([...databases].filter(([, { rests }], i) => !rests || (this.#round + i) % RESTING_ROUNDS === 0));
+    return new Map(
+      [...databases].filter(([, { isSuspended }], i) => !isSuspended || (this.#round + i) % SUSPENDED_ROUNDS === 0),
+    );
   }
 
   stop(): void {
@@ -99,11 +101,11 @@ export class Housekeeping {
     }
   }
 
-  async #noteProgress(): Promise<void> {
-    const { databases, isKnown, noteCommitted, log } = this.#options;
+  async #persistProgress(): Promise<void> {
+    const { databases, isKnown, persistCommitted, log } = this.#options;
     if (databases() === undefined || !isKnown()) return;
     try {
-      await noteCommitted();
+      await persistCommitted();
     } catch (error) {
       log.warn({ err: error }, 'could not record the commit position');
     }
@@ -114,9 +116,9 @@ export class Housekeeping {
    * and writes would then hang without an error.
    */
   async #checkStandbys(): Promise<void> {
-    const [home] = this.#options.databases()?.values() ?? [];
+    const [firstDatabase] = this.#options.databases()?.values() ?? [];
     const unusable = this.#options.unusable();
-    await (home as DatabaseReplica | undefined)?.refuseOwnStandby().catch((error: unknown) => {
+    await (firstDatabase as DatabaseReplica | undefined)?.refuseOwnStandby().catch((error: unknown) => {
       if (error instanceof PgError && error.sqlstate === '55000') unusable(error);
     });
   }

@@ -3,20 +3,20 @@ import type { LockSchema } from '../sql/scopes/schema.ts';
 import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import { ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
-import type { HeldTransaction } from '../ports/commits.ts';
+import type { UnpreparedTransaction } from '../ports/commits.ts';
 import { deadline } from '../runtime/deadline.ts';
 import type { RecordSource } from './apply/pieces.ts';
-import { BackendsInTheWay } from './apply/backends-in-the-way.ts';
-import { CommitHolds, type HeldLook } from './commit/commit-holds.ts';
-import { Connector, type Created } from './databases/connector.ts';
+import { BlockingBackends } from './apply/backends-in-the-way.ts';
+import { CommitPauses, type PausedRead } from './commit/commit-holds.ts';
+import { Connector, type NewDatabaseOptions } from './databases/connector.ts';
 import type { DatabaseReplica, DatabaseReplicaOptions } from './database-replica.ts';
 import { DatabasesInUse } from './databases/databases-in-use.ts';
-import { HeldTransactions } from './commit/held-transactions.ts';
+import { UnpreparedTransactions } from './commit/held-transactions.ts';
 import { DatabaseDropped, HistoryServer, type HistoryAnswer, type HistoryRequest } from './history/history-server.ts';
 import { Housekeeping } from './housekeeping.ts';
 import type { KnownDatabase } from './databases/known-databases.ts';
 import { Notifications } from './notifications.ts';
-import { OpenRequests, type Found } from './commit/open-requests.ts';
+import { OpenRequests, type ServerCommitState } from './commit/open-requests.ts';
 import { OwnTransactions } from './decode/own-transactions.ts';
 import { ProvenCommits } from './commit/proven-commits.ts';
 import { Replays } from './apply/replays.ts';
@@ -42,13 +42,13 @@ export class LocalReplica {
   readonly #connector: Connector;
   readonly #databases: DatabasesInUse = new DatabasesInUse({
     isUp: () => this.#connector.isUp && !this.#connector.isStopped,
-    connect: (database) => this.#connector.connectAnew(database),
+    connect: (database) => this.#connector.reconnect(database),
   });
   readonly #requests = new OpenRequests();
   readonly #own: OwnTransactions;
-  readonly #held = new HeldTransactions();
+  readonly #unprepared = new UnpreparedTransactions();
   readonly #recovery: Recovery;
-  readonly #holds: CommitHolds;
+  readonly #pauses: CommitPauses;
   readonly #history = new HistoryServer((database) => this.#databases.get(database)?.history.source);
   readonly #replays: Replays;
   readonly #rollbacks: Rollbacks;
@@ -56,7 +56,7 @@ export class LocalReplica {
   readonly #notifications = new Map<string, Notifications>();
   readonly #commits: ProvenCommits;
   readonly #housekeeping: Housekeeping;
-  readonly #inTheWay: BackendsInTheWay;
+  readonly #blockingBackends: BlockingBackends;
 
   constructor(options: LocalReplicaOptions) {
     this.#options = options;
@@ -68,11 +68,11 @@ export class LocalReplica {
       isBusy: (replica) => this.#isBusy(replica),
       isRecovering: () => this.#recovery.current !== undefined,
       stopCommits: () => void this.#committer.stop(),
-      becomesQuiet: () => this.#recovery.becomesQuiet(),
-      findOut: (opening) => this.#recovery.findOut(opening),
+      quiesce: () => this.#recovery.quiesce(),
+      resolveInterrupted: (opening) => this.#recovery.resolveInterrupted(opening),
       connected: (found) => {
         if (found === undefined) this.recover();
-        else this.#goOn(found);
+        else this.#resumeRequests(found);
         void this.#housekeeping.fixGuards();
       },
       readinessChanged: () => this.#onReadiness(),
@@ -86,12 +86,12 @@ export class LocalReplica {
     });
     this.#commits = new ProvenCommits({
       lanes: () => this.#connector.lanes,
-      note: async (index) => {
+      persist: async (index) => {
         const [database] = this.#databases.values();
-        await database.noteCommitted(index);
+        await database.persistCommitted(index);
       },
     });
-    this.#holds = new CommitHolds({
+    this.#pauses = new CommitPauses({
       committer: this.#committer,
       generation: () =>
         this.#connector.isUp && this.#recovery.current === undefined ? this.#connector.generation : undefined,
@@ -113,7 +113,7 @@ export class LocalReplica {
     this.#own = new OwnTransactions({ isOwn: options.isOwn, replays: this.#replays, events: options.events });
     this.#rollbacks = new Rollbacks({
       rollBack: (gid, database) => this.#rollBack(gid, database),
-      over: () => {
+      watchReset: () => {
         const { generation } = this.#connector;
         // A rollback becomes obsolete after a reconnect or when a new recovery begins. The current recovery does not
         // count, because the core requests rollbacks from within its `up` event.
@@ -134,22 +134,22 @@ export class LocalReplica {
       commits: this.#commits,
       requests: this.#requests,
       rollbacks: this.#rollbacks,
-      held: this.#held,
+      unprepared: this.#unprepared,
     });
     this.#housekeeping = new Housekeeping({
       databases: () => (this.#connector.isUp ? this.#databases.all : undefined),
       isKnown: () => this.#recovery.current === undefined,
       isAbandoned: options.isAbandoned,
       neededHistory: options.neededHistory,
-      noteCommitted: () => this.#commits.noteLast(),
-      abortBackend: (pid, error) => this.overruleBackend(pid, error),
+      persistCommitted: () => this.#commits.persistLast(),
+      abortBackend: (pid, error) => this.abortBackend(pid, error),
       unusable: () => {
         const { generation } = this.#connector;
         return (error) => this.#connector.onClosed(error, generation, false);
       },
       log: options.log,
     });
-    this.#inTheWay = new BackendsInTheWay({
+    this.#blockingBackends = new BlockingBackends({
       databases: () => this.#databases.values(),
       victim,
       log: options.log,
@@ -169,7 +169,7 @@ export class LocalReplica {
 
   /** An LSN up to which the WAL is known to be flushed. */
   get flushed(): Lsn | undefined {
-    return this.#databases.home?.history.flushed;
+    return this.#databases.firstDatabase?.history.flushed;
   }
 
   get isUp(): boolean {
@@ -207,7 +207,7 @@ export class LocalReplica {
    * and drop the others.
    */
   hasJobs(key: string): boolean {
-    return this.#databases.lastKnown(key)?.hasJobs === true || this.#databases.home?.hasJobs === true;
+    return this.#databases.lastKnown(key)?.hasJobs === true || this.#databases.firstDatabase?.hasJobs === true;
   }
 
   /** The number of transactions that wait for an apply session, and the number of busy apply sessions. */
@@ -233,7 +233,7 @@ export class LocalReplica {
       database: name,
       spool,
       notifications: this.notificationsOf(key),
-      held: this.#held,
+      unprepared: this.#unprepared,
       standIns: this.standIns,
       log,
       committed: () => this.#commits.last,
@@ -247,7 +247,7 @@ export class LocalReplica {
         if (generation === this.#connector.generation) this.#replays.onApplied(gid, result);
       },
       slots: {
-        inTheWay: (pid) => this.#inTheWay.endForSlot(pid),
+        abortBlocker: (pid) => this.#blockingBackends.abortForSlot(pid),
         readiness: () => {
           if (generation === this.#connector.generation && this.#connector.isUp) this.#onReadiness();
         },
@@ -268,8 +268,8 @@ export class LocalReplica {
 
   // ---- Handling lost connections
 
-  #goOn({ progress }: Found): void {
-    this.#commits.goOnFrom(progress);
+  #resumeRequests({ progress }: ServerCommitState): void {
+    this.#commits.resumeFrom(progress);
     const { commits, replays, rollbacks } = this.#requests;
     this.#options.log.info(
       { commits: commits.size, replays: replays.size, rollbacks: rollbacks.size },
@@ -291,7 +291,9 @@ export class LocalReplica {
   }
 
   #isBusy({ key, pool, unready }: DatabaseReplica): boolean {
-    return pool.busy + pool.queued > 0 || unready !== undefined || this.#own.areIn(key) || this.#requests.areIn(key);
+    return (
+      pool.busy + pool.queued > 0 || unready !== undefined || this.#own.hasAnyIn(key) || this.#requests.hasAnyIn(key)
+    );
   }
 
   // ---- Adding and removing databases
@@ -300,7 +302,7 @@ export class LocalReplica {
    * Adds a database that no session writes to yet. `created` is given if the database is new, and has never been
    * written to. Leaves no connection open if it rejects.
    */
-  async add(database: KnownDatabase, created?: Created): Promise<void> {
+  async add(database: KnownDatabase, created?: NewDatabaseOptions): Promise<void> {
     if (!this.#connector.isUp) throw new Error('the local PostgreSQL is not connected');
     if (this.#databases.lastKnown(database.key) === undefined) await this.#connector.add(database, created);
   }
@@ -322,7 +324,7 @@ export class LocalReplica {
 
   commit(entry: DueCommit): void {
     this.#requests.commits.set(entry.index, entry);
-    if (this.#connector.mending === undefined) this.#commit(entry);
+    if (this.#connector.reconnectWindow === undefined) this.#commit(entry);
   }
 
   #commit(entry: DueCommit): void {
@@ -332,25 +334,26 @@ export class LocalReplica {
 
   apply(gid: Gid, database: string, source: RecordSource): void {
     this.#requests.replays.set(gid, { database, source, since: performance.now(), isCancelled: false });
-    if (this.#connector.mending === undefined) this.#replays.begin(gid);
+    if (this.#connector.reconnectWindow === undefined) this.#replays.begin(gid);
   }
 
   cancelApply(gid: Gid): void {
     const replay = this.#requests.replays.get(gid);
     if (replay !== undefined) replay.isCancelled = true;
     this.#replays.release(gid);
-    if (this.#connector.mending === undefined) for (const { pool } of this.#databases.values()) pool.cancel(gid);
+    if (this.#connector.reconnectWindow === undefined)
+      for (const { pool } of this.#databases.values()) pool.cancel(gid);
   }
 
   rollbackPrepared(gid: Gid, database: string): void {
     this.#requests.rollbacks.set(gid, database);
-    if (this.#connector.mending === undefined) this.#rollbacks.begin(gid, database);
+    if (this.#connector.reconnectWindow === undefined) this.#rollbacks.begin(gid, database);
   }
 
   async #rollBack(gid: Gid, database: string): Promise<void> {
-    if (await this.#held.rollBack(gid)) return;
+    if (await this.#unprepared.rollBack(gid)) return;
     await this.#databases.lost.need(database);
-    const replica = this.#databases.getOrHome(database);
+    const replica = this.#databases.getOrFirst(database);
     if (replica === undefined) throw new Error('the local PostgreSQL is not connected');
     await replica.rollbackPrepared(gid);
   }
@@ -391,8 +394,8 @@ export class LocalReplica {
     return new OpenTransactionLocks(() => this.#databases.get(database)?.surveys, backend, from);
   }
 
-  overruleBackend(pid: number, error: ErrorReport): Promise<boolean> {
-    return this.#inTheWay.overrule(pid, error);
+  abortBackend(pid: number, error: ErrorReport): Promise<boolean> {
+    return this.#blockingBackends.abort(pid, error);
   }
 
   /** Makes sure that the database is being decoded, because a local transaction is about to be prepared in it. */
@@ -402,25 +405,25 @@ export class LocalReplica {
     this.#databases.get(database)?.expectWrite();
   }
 
-  hold(gid: Gid, database: string, held: HeldTransaction): void {
-    this.#held.hold(gid, database, held);
+  registerUnprepared(gid: Gid, database: string, held: UnpreparedTransaction): void {
+    this.#unprepared.register(gid, database, held);
   }
 
-  confirmHeld(gid: Gid, isOpen: () => void): void {
-    this.#held.get(gid)?.confirm(isOpen);
+  confirmUnprepared(gid: Gid, isOpen: () => void): void {
+    this.#unprepared.get(gid)?.confirm(isOpen);
   }
 
-  letGo(gid: Gid): void {
-    this.#held.letGo(gid);
+  unregisterUnprepared(gid: Gid): void {
+    this.#unprepared.unregister(gid);
   }
 
   /**
    * Flushes the WAL so that the decoder sees an unprepared transaction. A walsender reads only flushed WAL, and such a
    * transaction has no PREPARE TRANSACTION that would flush it.
    */
-  showHeld(gid: Gid): void {
+  flushUnprepared(gid: Gid): void {
     this.#databases
-      .getOrHome(this.#held.databaseOf(gid) ?? '')
+      .getOrFirst(this.#unprepared.databaseOf(gid) ?? '')
       ?.flushWal()
       .catch((error: unknown) => {
         this.#options.log.warn({ err: error, gid }, 'could not flush the WAL, so the transaction is decoded later');
@@ -477,8 +480,8 @@ export class LocalReplica {
   }
 
   /** Runs `read` while commits are paused; see CommitPauses. */
-  holdCommits<T>(limit: number, look: () => Promise<T>): Promise<HeldLook<T>> {
-    return this.#holds.run(limit, look);
+  pauseCommits<T>(limit: number, read: () => Promise<T>): Promise<PausedRead<T>> {
+    return this.#pauses.run(limit, read);
   }
 
   // ---- Results from PostgreSQL

@@ -13,21 +13,21 @@ const LONGEST_CHANNEL = 64;
 const LONGEST_PAYLOAD = 8000;
 
 /** The maximum number of notifications in one VALUES list. */
-const AT_ONCE = 1000;
+const BATCH_SIZE = 1000;
 
 /**
  * The maximum milliseconds that a session waits for the delivery of its notifications, and that a deferred delivery
  * waits for its session.
  */
-const PATIENCE = 1000;
+const WAIT_TIMEOUT = 1000;
 
 /** A one-time event. A wait for it ends after WAIT_TIMEOUT at the latest. */
-class Moment {
+class Signal {
   readonly #waiters: (() => void)[] = [];
 
-  awaited(): Promise<void> {
+  wait(): Promise<void> {
     return new Promise((resolve) => {
-      const timer = setTimeout(resolve, PATIENCE);
+      const timer = setTimeout(resolve, WAIT_TIMEOUT);
       this.#waiters.push(() => {
         clearTimeout(timer);
         resolve();
@@ -35,13 +35,13 @@ class Moment {
     });
   }
 
-  come(): void {
+  fire(): void {
     for (const waiter of this.#waiters.splice(0)) waiter();
   }
 }
 
 /** The notifications of one transaction. */
-interface Said {
+interface TransactionNotifications {
   /**
    * The contents of the logical messages: channel, a zero byte, and payload. This is a set because NOTIFY delivers
    * identical notifications of one transaction only once.
@@ -58,10 +58,10 @@ interface Said {
  */
 export class Notifications {
   readonly #log: Logger;
-  readonly #waiting = new Map<Gid, Said>();
+  readonly #waiting = new Map<Gid, TransactionNotifications>();
   /** The undelivered notifications of committed transactions, in commit order. */
-  readonly #due = new Map<Gid, Said & { readonly delivery: Moment }>();
-  readonly #heldBack = new Map<Gid, Moment>();
+  readonly #due = new Map<Gid, TransactionNotifications & { readonly delivery: Signal }>();
+  readonly #deferred = new Map<Gid, Signal>();
   #delivering = false;
 
   constructor(log: Logger) {
@@ -84,35 +84,35 @@ export class Notifications {
     if (isNotification(message)) this.#of(gid).messages.add(message.toString());
   }
 
-  #of(gid: Gid): Said {
-    const said = this.#waiting.get(gid) ?? { messages: new Set() };
-    this.#waiting.set(gid, said);
-    return said;
+  #of(gid: Gid): TransactionNotifications {
+    const pending = this.#waiting.get(gid) ?? { messages: new Set() };
+    this.#waiting.set(gid, pending);
+    return pending;
   }
 
   /** Discards a transaction's notifications, because it is being rolled back or its replay has failed. */
   forget(gid: Gid): void {
     this.#waiting.delete(gid);
-    this.#letGo(gid);
+    this.#endDeferral(gid);
   }
 
   /**
    * Defers the delivery of a transaction's notifications until `release`, because the transaction's LISTEN or UNLISTEN
    * must take effect first.
    */
-  holdBack(gid: Gid): void {
-    this.#heldBack.set(gid, new Moment());
+  deferDelivery(gid: Gid): void {
+    this.#deferred.set(gid, new Signal());
   }
 
   /** Allows a deferred delivery, and waits for it as `delivery` does. */
   async release(gid: Gid): Promise<void> {
-    this.#letGo(gid);
+    this.#endDeferral(gid);
     await this.delivery(gid);
   }
 
-  #letGo(gid: Gid): void {
-    this.#heldBack.get(gid)?.come();
-    this.#heldBack.delete(gid);
+  #endDeferral(gid: Gid): void {
+    this.#deferred.get(gid)?.fire();
+    this.#deferred.delete(gid);
   }
 
   /**
@@ -120,15 +120,15 @@ export class Notifications {
    * undefined if none are due, or if their delivery is deferred.
    */
   delivery(gid: Gid): Promise<void> | undefined {
-    return this.#heldBack.has(gid) ? undefined : this.#due.get(gid)?.delivery.awaited();
+    return this.#deferred.has(gid) ? undefined : this.#due.get(gid)?.delivery.wait();
   }
 
   /** Queues a committed transaction's notifications for delivery. Calls must be in commit order. */
   committed(gid: Gid): void {
-    const said = this.#waiting.get(gid);
-    if (said === undefined) return this.#letGo(gid);
+    const pending = this.#waiting.get(gid);
+    if (pending === undefined) return this.#endDeferral(gid);
     this.#waiting.delete(gid);
-    this.#due.set(gid, { ...said, delivery: new Moment() });
+    this.#due.set(gid, { ...pending, delivery: new Signal() });
   }
 
   get areDue(): boolean {
@@ -146,17 +146,17 @@ export class Notifications {
     try {
       const connection = await connected;
       // A Map iterator also visits the entries that are added during the loop.
-      for (const [gid, said] of this.#due) {
-        await this.#heldBack.get(gid)?.awaited();
-        this.#letGo(gid);
+      for (const [gid, pending] of this.#due) {
+        await this.#deferred.get(gid)?.wait();
+        this.#endDeferral(gid);
         try {
-          await connection.query(notify(withSender(said)));
+          await connection.query(notify(withSender(pending)));
         } catch (error) {
           if (connection.closed !== undefined) throw error;
           this.#log.error({ err: error }, 'could not deliver the notifications of a transaction on this node');
         }
         this.#due.delete(gid);
-        said.delivery.come();
+        pending.delivery.fire();
       }
     } finally {
       this.#delivering = false;
@@ -182,7 +182,7 @@ const isShorter = (text: string, limit: number): boolean => text.length < limit 
 const senderIn = (message: Buffer): string | undefined =>
   message[0] === 0 ? /^\d{1,10}$/.exec(message.toString('latin1', 1))?.[0] : undefined;
 
-const withSender = ({ messages, sender }: Said): string[] =>
+const withSender = ({ messages, sender }: TransactionNotifications): string[] =>
   sender === undefined ? [...messages] : [`${SENDER_CHANNEL}\0${sender}`, ...messages, `${SENDER_CHANNEL}\0`];
 
 /**
@@ -190,8 +190,8 @@ const withSender = ({ messages, sender }: Said): string[] =>
  */
 function notify(messages: readonly string[]): string {
   const statements: string[] = [];
-  for (let from = 0; from < messages.length; from += AT_ONCE) {
-    const values = messages.slice(from, from + AT_ONCE).map((message) => {
+  for (let from = 0; from < messages.length; from += BATCH_SIZE) {
+    const values = messages.slice(from, from + BATCH_SIZE).map((message) => {
       const [channel, payload] = message.split('\0');
       return `(${literal(channel)}, ${literal(payload)})`;
     });

@@ -2,18 +2,18 @@ import type { Committer } from '../commit/committer.ts';
 import { CommitProgress, type LanePositions } from '../commit/core/commit-progress.ts';
 import { parseGid } from '../commit/gid.ts';
 import type { Gid, LogIndex } from '../runtime/ids.ts';
-import { furthest } from './commit/commit-origins.ts';
+import { highestPositions } from './commit/commit-origins.ts';
 import { OPENED_AT_ONCE, type Connector } from './databases/connector.ts';
 import type { DatabaseReplica } from './database-replica.ts';
 import type { DatabasesInUse } from './databases/databases-in-use.ts';
-import type { HeldTransactions } from './commit/held-transactions.ts';
-import { remainder, type Found, type OpenRequests } from './commit/open-requests.ts';
+import type { UnpreparedTransactions } from './commit/held-transactions.ts';
+import { remainder, type ServerCommitState, type OpenRequests } from './commit/open-requests.ts';
 import type { ProvenCommits } from './commit/proven-commits.ts';
 import type { Rollbacks } from './commit/rollbacks.ts';
 import type { LocalReplicaOptions } from './replica-options.ts';
 
 /** The commit state of PostgreSQL. All entries up to `committed` are committed; `progress` may list later ones too. */
-interface Recovered extends Found {
+interface Recovered extends ServerCommitState {
   readonly committed: LogIndex;
 }
 
@@ -24,7 +24,7 @@ interface RecoveryParts {
   readonly commits: ProvenCommits;
   readonly requests: OpenRequests;
   readonly rollbacks: Rollbacks;
-  readonly held: HeldTransactions;
+  readonly unprepared: UnpreparedTransactions;
 }
 
 /** Finds out what the local PostgreSQL has committed and prepared, after a start or a loss of connections. */
@@ -71,7 +71,7 @@ export class Recovery {
     }
     if (generation !== this.#parts.connector.generation) return;
     const { committed, progress, prepared } = found;
-    this.#parts.commits.goOnFrom(progress);
+    this.#parts.commits.resumeFrom(progress);
     this.#parts.requests.clear();
     this.#parts.committer.reset(this.#parts.connector.lanes);
     this.#options.log.info({ committed, prepared: prepared.size }, 'recovered commit state from PostgreSQL');
@@ -80,16 +80,16 @@ export class Recovery {
   }
 
   async #readState(generation: number): Promise<Recovered> {
-    await this.becomesQuiet();
+    await this.quiesce();
     await this.#parts.databases.lost.needAll(OPENED_AT_ONCE);
     this.#parts.connector.mustBeCurrent(generation);
     const databases = [...this.#parts.databases.values()];
     for (const database of databases) await database.readJobs();
-    const found = await this.#ask(databases);
-    return { ...found, committed: await this.#parts.commits.complete(found.progress) };
+    const found = await this.#queryState(databases);
+    return { ...found, committed: await this.#parts.commits.reconcile(found.progress) };
   }
 
-  async #ask(databases: readonly DatabaseReplica[]): Promise<Found> {
+  async #queryState(databases: readonly DatabaseReplica[]): Promise<ServerCommitState> {
     const positions: ReadonlyMap<number, LanePositions>[] = [];
     const prepared = new Map<Gid, string>();
     for (const database of databases) {
@@ -98,12 +98,12 @@ export class Recovery {
         if (parseGid(gid)?.cluster === this.#options.cluster) prepared.set(gid as Gid, database.key);
       }
     }
-    for (const [gid, database] of this.#parts.held.all) prepared.set(gid, database);
-    return { progress: new CommitProgress(furthest(positions)), prepared };
+    for (const [gid, database] of this.#parts.unprepared.all) prepared.set(gid, database);
+    return { progress: new CommitProgress(highestPositions(positions)), prepared };
   }
 
   /** Stops the committer, and resolves when no commit, replay or rollback is in progress, even on a lost connection. */
-  async becomesQuiet(): Promise<void> {
+  async quiesce(): Promise<void> {
     await this.#parts.committer.stop();
     await Promise.all([...this.#parts.databases.values()].map(({ pool }) => pool.quiesce()));
     await this.#parts.rollbacks.settled();
@@ -113,17 +113,17 @@ export class Recovery {
    * Reads the commit state after a reconnect, and adjusts the interrupted requests so that they can be resumed. Returns
    * undefined if a full recovery is needed instead.
    */
-  async findOut(opening: ReadonlyMap<string, DatabaseReplica>): Promise<Found | undefined> {
-    const { mending } = this.#parts.connector;
+  async resolveInterrupted(opening: ReadonlyMap<string, DatabaseReplica>): Promise<ServerCommitState | undefined> {
+    const { reconnectWindow } = this.#parts.connector;
     const opened = [...opening.values()];
-    if (mending === undefined || opened.some(({ unready }) => unready !== undefined)) return undefined;
+    if (reconnectWindow === undefined || opened.some(({ unready }) => unready !== undefined)) return undefined;
     // This wait is short, because opening the new connections has terminated the backends of the old ones.
-    await this.becomesQuiet();
-    const found = await this.#ask(opened);
+    await this.quiesce();
+    const found = await this.#queryState(opened);
     const { progress, prepared } = found;
     if (this.#parts.commits.isMissingIn(progress)) return undefined;
     for (const [index, entry] of this.#parts.requests.commits) {
-      if (!mending.isInDoubt(index)) continue;
+      if (!reconnectWindow.isInDoubt(index)) continue;
       const rest = remainder(entry, found);
       if (rest === undefined) return undefined;
       this.#parts.requests.commits.set(index, rest);
@@ -134,6 +134,6 @@ export class Recovery {
       const database = prepared.get(gid);
       if (database !== undefined) await opening.get(database)?.rollbackPrepared(gid);
     }
-    return this.#parts.connector.mending === mending ? found : undefined;
+    return this.#parts.connector.reconnectWindow === reconnectWindow ? found : undefined;
   }
 }

@@ -22,7 +22,7 @@ export interface LocalReplicaOptions {
     | 'safetyChanged'
     | 'committers'
     | 'directory'
-    | 'handedOut'
+    | 'dispatched'
     | 'protocolVersion'
     | 'retention'
     | 'guard'
@@ -35,7 +35,7 @@ export interface LocalReplicaOptions {
   /** The milliseconds after which an unfinished replay is checked for lock waits. */
   readonly conflictCheckAfter: number;
   /** Milliseconds to reconnect before PostgreSQL is reported as down. Other nodes wait for votes meanwhile. */
-  readonly mendingLimit: number;
+  readonly reconnectTimeout: number;
   readonly log: Logger;
   readonly events: ReplicaEvents;
   readonly admission: ServerCheck;

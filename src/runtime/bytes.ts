@@ -2,7 +2,7 @@
 export const viewOf = ({ buffer, byteOffset, length }: Buffer): DataView => new DataView(buffer, byteOffset, length);
 
 /** The length from which `Buffer.copy` is faster than a loop, although it allocates an object on each call. */
-const LONG = 512;
+const NATIVE_COPY_THRESHOLD = 512;
 
 /** Copies many short ranges from one buffer to another. The DataViews of the last source and target are cached. */
 export class Copier {
@@ -11,7 +11,7 @@ export class Copier {
   #views: readonly [source: DataView, target: DataView] | undefined;
 
   copy(source: Buffer, start: number, end: number, target: Buffer, at: number): void {
-    if (end - start >= LONG) return void source.copy(target, at, start, end);
+    if (end - start >= NATIVE_COPY_THRESHOLD) return void source.copy(target, at, start, end);
     if (this.#views === undefined || source !== this.#source || target !== this.#target) {
       [this.#source, this.#target] = [source, target];
       this.#views = [viewOf(source), viewOf(target)];

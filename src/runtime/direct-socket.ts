@@ -5,17 +5,17 @@ import { TLSSocket } from 'node:tls';
 /** The maximum number of bytes in one read. */
 const READ_SIZE = 64 * 1024;
 /** A read of up to this many bytes is delivered in a cached view of the shared buffer, which avoids an allocation. */
-const SHORT = 2048;
+const MAX_CACHED_VIEW = 2048;
 
 /**
  * The read buffer of all sockets. Sharing is safe because the event loop handles one read at a time, and it means that
  * an idle socket needs no buffer.
  */
 const SHARED = Buffer.allocUnsafeSlow(READ_SIZE);
-const VIEWS = new Array<Buffer | undefined>(SHORT + 1).fill(undefined);
+const VIEWS = new Array<Buffer | undefined>(MAX_CACHED_VIEW + 1).fill(undefined);
 
 const firstBytes = (length: number): Buffer =>
-  length <= SHORT ? (VIEWS[length] ??= SHARED.subarray(0, length)) : SHARED.subarray(0, length);
+  length <= MAX_CACHED_VIEW ? (VIEWS[length] ??= SHARED.subarray(0, length)) : SHARED.subarray(0, length);
 
 /**
  * The undocumented native handle of a Node.js socket. If it is unavailable, DirectSocket falls back to the stream API.
@@ -49,9 +49,9 @@ export class DirectSocket {
   /** The socket's file descriptor; negative if it is not available, as with TLS or on Windows. */
   readonly #descriptor: number;
   /** Whether the stream may still have queued data. A direct write must not overtake that data. */
-  #mayBeBehind = true;
+  #mayHaveQueuedData = true;
   /** The callback for direct reads; undefined if the socket is read through its stream. */
-  #take: ((chunk: Buffer) => void) | undefined;
+  #onData: ((chunk: Buffer) => void) | undefined;
 
   constructor(socket: Socket) {
     this.#socket = socket;
@@ -63,25 +63,25 @@ export class DirectSocket {
    * Passes incoming data to the callback without copying. A chunk is valid only during the call, because the next read
    * overwrites it.
    */
-  lend(take: (chunk: Buffer) => void): void {
+  readBorrowed(onData: (chunk: Buffer) => void): void {
     const socket = this.#socket;
     // If the stream has already buffered some data, keep using the stream, so that the data arrives in order.
     const isDirect = socket.readableLength === 0 && this.#handle?.useUserBuffer !== undefined;
     if (!isDirect || BUFFER === undefined || ON_READ === undefined) {
-      socket.on('data', take);
+      socket.on('data', onData);
       return;
     }
-    Object.assign(socket, { [BUFFER]: SHARED, [ON_READ]: (length: number): void => take(firstBytes(length)) });
+    Object.assign(socket, { [BUFFER]: SHARED, [ON_READ]: (length: number): void => onData(firstBytes(length)) });
     this.#handle.useUserBuffer(SHARED);
-    this.#take = take;
+    this.#onData = onData;
     // An ordinary paused stream keeps reading until its buffer is full. Now that `onread` is set, pausing again really
     // stops the reads.
     if (socket.isPaused()) socket.pause();
   }
 
   /** Passes incoming data to the callback in chunks that the callback may keep. */
-  give(take: (chunk: Buffer) => void): void {
-    this.lend((chunk) => take(lasting(chunk)));
+  readOwned(onData: (chunk: Buffer) => void): void {
+    this.readBorrowed((chunk) => onData(copyIfShared(chunk)));
   }
 
   /**
@@ -89,7 +89,7 @@ export class DirectSocket {
    * data, or if the socket can only be read through its stream.
    */
   readNow(): boolean {
-    if (this.#take === undefined || !this.#hasDescriptor) return false;
+    if (this.#onData === undefined || !this.#hasDescriptor) return false;
     let length = 0;
     // readSync throws EAGAIN if there is no data. Capturing that error's stack trace would cost as much as several
     // reads.
@@ -102,7 +102,7 @@ export class DirectSocket {
     } finally {
       Error.stackTraceLimit = stackTraceLimit;
     }
-    if (length > 0) this.#take(firstBytes(length));
+    if (length > 0) this.#onData(firstBytes(length));
     return length > 0;
   }
 
@@ -111,17 +111,17 @@ export class DirectSocket {
    * socket's 'drain' event.
    */
   write(bytes: Buffer, start: number, end: number): boolean {
-    const from = start + this.#writeAtOnce(bytes, start, end);
+    const from = start + this.#writeDirectly(bytes, start, end);
     if (from === end) return true;
-    this.#mayBeBehind = true;
-    return this.#socket.write(lasting(bytes.subarray(from, end)));
+    this.#mayHaveQueuedData = true;
+    return this.#socket.write(copyIfShared(bytes.subarray(from, end)));
   }
 
   /** Writes directly to the file descriptor if possible, and returns how many bytes the kernel accepted. */
-  #writeAtOnce(bytes: Buffer, start: number, end: number): number {
+  #writeDirectly(bytes: Buffer, start: number, end: number): number {
     if (!this.#hasDescriptor) return 0;
-    this.#mayBeBehind &&= this.#socket.writableLength > 0;
-    if (this.#mayBeBehind) return 0;
+    this.#mayHaveQueuedData &&= this.#socket.writableLength > 0;
+    if (this.#mayHaveQueuedData) return 0;
     try {
       return writeSync(this.#descriptor, bytes, start, end - start);
     } catch (error) {
@@ -142,7 +142,7 @@ export class DirectSocket {
 }
 
 /** Returns bytes that no later read can overwrite: a copy, if they lie in the shared read buffer. */
-function lasting(bytes: Buffer): Buffer {
+function copyIfShared(bytes: Buffer): Buffer {
   if (bytes.buffer !== SHARED.buffer) return bytes;
   const copy = Buffer.allocUnsafe(bytes.length);
   copy.set(bytes);

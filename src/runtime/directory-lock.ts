@@ -37,7 +37,7 @@ export function lockDirectory(directory: string, { reloads = false } = {}): () =
   const path = join(directory, FILE);
   const own = JSON.stringify({
     pid: process.pid,
-    began: beganAt(process.pid),
+    began: processStartTime(process.pid),
     boot: bootId(),
     reloads,
   } satisfies Holder);
@@ -84,7 +84,7 @@ function readHolder(path: string): Holder | undefined {
 
 function isAlive({ pid, began, boot }: Holder, path: string): boolean {
   if (boot !== undefined && boot !== (bootId() ?? boot)) return false;
-  const now = beganAt(pid);
+  const now = processStartTime(pid);
   if (began !== null && now !== null) return now === began;
   try {
     process.kill(pid, 0);
@@ -104,7 +104,7 @@ const bootId = (): string | undefined => readProc('sys/kernel/random/boot_id');
  * Returns a process's `starttime`, field 22 of /proc/PID/stat. Fields are counted from the end of the command name
  * (field 2), because that name can contain spaces.
  */
-function beganAt(pid: number): string | null {
+function processStartTime(pid: number): string | null {
   const stat = readProc(`${pid}/stat`);
   return stat?.slice(stat.lastIndexOf(')') + 2).split(' ')[19] ?? null;
 }

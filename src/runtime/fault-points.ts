@@ -39,7 +39,7 @@ type GroupFaultPoint = 'coordinator.group.begun';
  * The fault point at which the committer has released its replication origin, so that a client's session can commit an
  * unprepared transaction under it.
  */
-type HeldFaultPoint = 'coordinator.origin.lent';
+type UnpreparedFaultPoint = 'coordinator.origin.lent';
 /** The fault point just before a large, partly decoded transaction is announced to the members. */
 type LargeFaultPoint = 'coordinator.changes.partly-decoded';
 /**
@@ -52,7 +52,7 @@ type FaultPoint =
   | { [R in Role]: `${R}.${(typeof FAULT_POINTS)[R][number]}` }[Role]
   | CopyFaultPoint
   | GroupFaultPoint
-  | HeldFaultPoint
+  | UnpreparedFaultPoint
   | JobFaultPoint
   | LargeFaultPoint;
 
@@ -73,10 +73,10 @@ export function armFaultPoints(node: number): void {
 
 /** Kills the process with SIGKILL if a test has requested a fault at this point. */
 export function faultPoint(point: FaultPoint): void {
-  if (armed !== undefined) strike(armed, point);
+  if (armed !== undefined) killIfRequested(armed, point);
 }
 
-function strike(file: string, point: string): void {
+function killIfRequested(file: string, point: string): void {
   let wanted: string[];
   try {
     wanted = readFileSync(file, 'utf8').trim().split(' ');

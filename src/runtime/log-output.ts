@@ -1,12 +1,12 @@
 import fs from 'node:fs';
 
 /** The maximum number of buffered characters. Further log lines are dropped. */
-const MOST_WAITING = 16 << 20;
+const MAX_BUFFERED = 16 << 20;
 /**
  * The delay in milliseconds before a write to a full pipe is retried, and, below, the number of retries at process
  * exit.
  */
-const RETRY = 20;
+const RETRY_DELAY = 20;
 const TRIES_AT_EXIT = 50;
 
 const NEWLINE = 10;
@@ -23,7 +23,7 @@ export class LogOutput {
   #waiting = '';
   #isWriting = false;
   /** The bytes of the last write that a full pipe did not accept. */
-  #refused: Buffer = Buffer.alloc(0);
+  #unwritten: Buffer = Buffer.alloc(0);
   #loss: { readonly lines: number; readonly error: Error } | undefined;
 
   /** After lines have been dropped, the callback receives their number as soon as a write succeeds again. */
@@ -33,7 +33,7 @@ export class LogOutput {
   }
 
   write(line: string): void {
-    if (this.#waiting.length > MOST_WAITING) return this.#lose(1, new Error('the log is read too slowly'));
+    if (this.#waiting.length > MAX_BUFFERED) return this.#lose(1, new Error('the log is read too slowly'));
     this.#waiting += line;
     if (this.#isWriting) return;
     this.#isWriting = true;
@@ -54,15 +54,15 @@ export class LogOutput {
   }
 
   #send(bytes: Buffer): void {
-    this.#refused = Buffer.alloc(0);
+    this.#unwritten = Buffer.alloc(0);
     fs.write(this.#fd, bytes, (error, written) => {
       if (error === null && written < bytes.length) return this.#send(bytes.subarray(written));
       if (error !== null && isFullPipe(error)) {
-        this.#refused = bytes;
-        setTimeout(() => this.#send(bytes), RETRY);
+        this.#unwritten = bytes;
+        setTimeout(() => this.#send(bytes), RETRY_DELAY);
         return;
       }
-      if (error === null) this.#tellLoss();
+      if (error === null) this.#reportLoss();
       else this.#lose(bytes.subarray(1).filter((byte) => byte === NEWLINE).length, error);
       this.#next();
     });
@@ -72,14 +72,14 @@ export class LogOutput {
     this.#loss = { lines: lines + (this.#loss?.lines ?? 0), error };
   }
 
-  #tellLoss(): void {
+  #reportLoss(): void {
     const loss = this.#loss;
     this.#loss = undefined;
     if (loss !== undefined) this.#lost(loss.lines, loss.error);
   }
 
   readonly #flush = (): void => {
-    let bytes = Buffer.concat([this.#refused, Buffer.from(this.#waiting)]);
+    let bytes = Buffer.concat([this.#unwritten, Buffer.from(this.#waiting)]);
     for (let left = TRIES_AT_EXIT; bytes.length > 0 && left > 0;) {
       try {
         bytes = bytes.subarray(fs.writeSync(this.#fd, bytes));
@@ -87,7 +87,7 @@ export class LogOutput {
         // The log itself has failed and the process is exiting, so the error cannot be reported anywhere.
         if (!isFullPipe(error)) return;
         left -= 1;
-        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, RETRY);
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, RETRY_DELAY);
       }
     }
   };

@@ -1,5 +1,5 @@
 /** Above this many bytes, the native `indexOf` is faster despite the overhead of calling it. */
-const LONG = 512;
+const NATIVE_SEARCH_THRESHOLD = 512;
 
 /**
  * Searches buffers for a fixed word with Horspool's algorithm, which skips most bytes and allocates nothing. Used for
@@ -21,7 +21,7 @@ export class Needle {
   /** Returns the offset of the word's first occurrence between `start` and `end`, or -1. */
   find(bytes: Buffer, start: number, end: number): number {
     const word = this.#word;
-    if (end - start > LONG) return bytes.subarray(0, end).indexOf(word, start);
+    if (end - start > NATIVE_SEARCH_THRESHOLD) return bytes.subarray(0, end).indexOf(word, start);
     const last = word.length - 1;
     for (let at = start; at + last < end; at += this.#shifts[bytes[at + last]]) {
       let i = last;

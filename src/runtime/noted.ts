@@ -9,7 +9,7 @@ export const count = z.int().nonnegative();
  * with the path if the file is invalid, because a damaged file must not be mistaken for a missing file, or for a file
  * with fewer fields. The schema should keep unknown fields, which newer versions may have added.
  */
-export function readNoted<T>(path: string, schema: z.ZodType<T>): T | undefined {
+export function readStateFile<T>(path: string, schema: z.ZodType<T>): T | undefined {
   let text: string;
   try {
     text = readFileSync(path, 'utf8');

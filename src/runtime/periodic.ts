@@ -1,30 +1,30 @@
-interface Round {
+interface SharedTimer {
   readonly timer: NodeJS.Timeout;
-  readonly acts: Set<{ readonly act: () => void }>;
+  readonly callbacks: Set<{ readonly callback: () => void }>;
 }
 
 /** The shared timers, keyed by their interval. */
-const rounds = new Map<number, Round>();
+const timers = new Map<number, SharedTimer>();
 
 /**
  * Calls a function every `interval` milliseconds until the returned function is called. Callbacks with the same
  * interval share one timer, because waking up costs an idle proxy more than the callbacks do. The first call can
  * therefore come early.
  */
-export function periodically(interval: number, act: () => void): () => void {
-  const round = rounds.get(interval) ?? beginRound(interval);
-  const own = { act };
-  round.acts.add(own);
+export function periodically(interval: number, callback: () => void): () => void {
+  const shared = timers.get(interval) ?? startTimer(interval);
+  const own = { callback };
+  shared.callbacks.add(own);
   return () => {
-    if (!round.acts.delete(own) || round.acts.size > 0) return;
-    clearInterval(round.timer);
-    rounds.delete(interval);
+    if (!shared.callbacks.delete(own) || shared.callbacks.size > 0) return;
+    clearInterval(shared.timer);
+    timers.delete(interval);
   };
 }
 
-function beginRound(interval: number): Round {
-  const acts: Round['acts'] = new Set();
-  const round = { acts, timer: setInterval(() => acts.forEach(({ act }) => act()), interval) };
-  rounds.set(interval, round);
-  return round;
+function startTimer(interval: number): SharedTimer {
+  const callbacks: SharedTimer['callbacks'] = new Set();
+  const shared = { callbacks, timer: setInterval(() => callbacks.forEach(({ callback }) => callback()), interval) };
+  timers.set(interval, shared);
+  return shared;
 }

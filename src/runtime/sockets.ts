@@ -75,18 +75,18 @@ export function tuneSocket(socket: Socket, settings: KeepaliveSettings): void {
  * The interval between checks for unsent data, in milliseconds. A reader counts as slow if two consecutive checks find
  * unsent data. That must happen well before `userTimeout` expires.
  */
-const LOOK_INTERVAL = 1000;
+const CHECK_INTERVAL = 1000;
 /** The minimum number of checks within `userTimeout`. A short timeout therefore shortens the interval. */
-const LOOKS_PER_TIMEOUT = 8;
+const CHECKS_PER_TIMEOUT = 8;
 
 interface Watched {
   readonly userTimeout: number;
-  waited: boolean;
-  isPatient: boolean;
+  hadBacklog: boolean;
+  isTimeoutDisabled: boolean;
 }
 
 const watched = new Map<Socket, Watched>();
-let looking: NodeJS.Timeout | undefined;
+let checkTimer: NodeJS.Timeout | undefined;
 
 /**
  * Keeps TCP_USER_TIMEOUT from closing a connection whose other end merely reads slowly. Examples are a client that
@@ -97,20 +97,20 @@ let looking: NodeJS.Timeout | undefined;
  * (tcp_probe_timer in tcp_timer.c). The timeout is therefore disabled while the socket has a backlog of unsent data. If
  * the other machine fails during that time, TCP's own limit detects it (tcp_retries2, about 15 minutes).
  */
-export function waitForSlowReader(socket: Socket, { userTimeout }: KeepaliveSettings): void {
+export function tolerateSlowReader(socket: Socket, { userTimeout }: KeepaliveSettings): void {
   if (socket.remoteFamily === undefined || userTimeout === 0 || load() === undefined) return;
-  watched.set(socket, { userTimeout, waited: false, isPatient: false });
+  watched.set(socket, { userTimeout, hadBacklog: false, isTimeoutDisabled: false });
   socket.once('close', () => watched.delete(socket));
-  looking ??= setInterval(look, Math.min(LOOK_INTERVAL, userTimeout / LOOKS_PER_TIMEOUT)).unref();
+  checkTimer ??= setInterval(checkBacklogs, Math.min(CHECK_INTERVAL, userTimeout / CHECKS_PER_TIMEOUT)).unref();
 }
 
-function look(): void {
+function checkBacklogs(): void {
   for (const [socket, one] of watched) {
-    const waits = socket.writableLength > 0;
-    const isSlow = waits && one.waited;
-    one.waited = waits;
-    if (isSlow === one.isPatient || socket.destroyed) continue;
-    one.isPatient = isSlow;
+    const hasBacklog = socket.writableLength > 0;
+    const isSlow = hasBacklog && one.hadBacklog;
+    one.hadBacklog = hasBacklog;
+    if (isSlow === one.isTimeoutDisabled || socket.destroyed) continue;
+    one.isTimeoutDisabled = isSlow;
     try {
       load()?.setUserTimeout(socket, isSlow ? 0 : one.userTimeout);
     } catch {

@@ -52,13 +52,13 @@ export class TlsFiles {
     this.#files = files;
     this.#more = more;
     this.#report = report;
-    this.#stamp = this.#look();
+    this.#stamp = this.#readStamp();
     this.#current = readCredentials(files, more);
   }
 
   /** The current credentials. The same object is returned until a file changes. A failed reload does not throw. */
   get current(): Credentials {
-    const stamp = this.#look();
+    const stamp = this.#readStamp();
     if (stamp === this.#stamp) return this.#current;
     // Record the stamp even if the reload fails. The certificate and the key do not match while only one of them has
     // been replaced, and replacing the second file triggers another reload.
@@ -71,7 +71,7 @@ export class TlsFiles {
     return this.#current;
   }
 
-  #look(): string {
+  #readStamp(): string {
     const { cert, key, ca } = this.#files;
     return [cert, key, ca].map((file) => (file === undefined ? '' : stampOf(file.path))).join(' ');
   }

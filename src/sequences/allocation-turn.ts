@@ -12,7 +12,7 @@ const BLOCKS: Scope = { table: 'sequence_block', mode: 'update', equalities: [],
  * even load all nodes need new sequence blocks at once. Their allocations would conflict, and the loser could run past
  * the end of its block.
  */
-export async function inTurn<Result>(
+export async function withAllocationScope<Result>(
   { commits, log }: { readonly commits: Pick<Commits, 'lease' | 'allocate'>; readonly log: Logger },
   database: string,
   allocate: () => Promise<Result>,
@@ -23,7 +23,7 @@ export async function inTurn<Result>(
   // for this allocation.
   const request = { gid: commits.allocate(database), database: `${database}\0sequences`, backend: 0 };
   let begin!: () => void;
-  const turn = new Promise<void>((resolve) => (begin = resolve));
+  const granted = new Promise<void>((resolve) => (begin = resolve));
   const timer = setTimeout(() => {
     log.info({ database }, 'allocating values of a sequence although another node may be doing the same');
     begin();
@@ -32,7 +32,7 @@ export async function inTurn<Result>(
   const claim = claims.open(request, begin);
   try {
     claim.step({ type: 'ask', request: 1, scopes: [BLOCKS] });
-    await turn;
+    await granted;
     clearTimeout(timer);
     return await allocate();
   } finally {

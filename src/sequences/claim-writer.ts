@@ -1,4 +1,4 @@
-import { readClaims, type SequenceClaims } from '../catalog/sequence-message.ts';
+import { readAllocations, type SequenceAllocations } from '../catalog/sequence-message.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import type { Commits } from '../ports/commits.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
@@ -7,19 +7,19 @@ import { GID_PREFIX, SEQUENCES_PREFIX } from '../postgres/message-prefixes.ts';
 import { prepareAndCommit } from '../postgres/own-commit.ts';
 import type { Gid } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import { inTurn } from './allocation-turn.ts';
+import { withAllocationScope } from './allocation-turn.ts';
 
 /** Milliseconds for which `keepOpen` keeps a connection open. */
-const KEPT_FOR = 60_000;
+const KEEP_OPEN_TIME = 60_000;
 /** Attempts of an allocation, which conflicts if another node allocates from the same sequence at the same time. */
 const ATTEMPTS = 5;
 
 /** SQLSTATEs of expected errors: conflicts, lock timeouts, a dropped sequence, and loss of the server or cluster. */
-const PASSES = /^(?:40|55P03|42P01|57|08|25006)/;
+const EXPECTED_ERRORS = /^(?:40|55P03|42P01|57|08|25006)/;
 
-const NO_CLAIMS: SequenceClaims = { told: undefined, lost: undefined, due: [], apart: [] };
+const NO_ALLOCATIONS: SequenceAllocations = { toSend: undefined, lost: undefined, due: [], apart: [] };
 
-export interface ClaimWriterOptions {
+export interface AllocationWriterOptions {
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin' | 'lease'>;
   readonly objects: Pick<ServerObjects, 'ownWrite'>;
   readonly carry: (gid: Gid, claims: string) => string;
@@ -28,20 +28,20 @@ export interface ClaimWriterOptions {
 }
 
 /** A call of an SQL function that returns allocations in the format of multimaster.claim_values(). */
-export interface ClaimCall {
+export interface AllocationCall {
   readonly sql: string;
   readonly values: unknown[];
 }
 
 /** Runs the proxy's own transactions on sequences. Each database has one connection, and runs one task at a time. */
-export class ClaimWriter {
-  readonly #options: ClaimWriterOptions;
+export class AllocationWriter {
+  readonly #options: AllocationWriterOptions;
   readonly #clients = new Map<string, Promise<ControlClient>>();
   readonly #last = new Map<string, Promise<unknown>>();
   readonly #kept = new Map<string, NodeJS.Timeout>();
   #isStopped = false;
 
-  constructor(options: ClaimWriterOptions) {
+  constructor(options: AllocationWriterOptions) {
     this.#options = options;
   }
 
@@ -61,9 +61,9 @@ export class ClaimWriter {
   }
 
   /** Keeps the database's connection open for a while, because more tasks are likely to follow. */
-  keep(database: string): void {
+  keepOpen(database: string): void {
     clearTimeout(this.#kept.get(database));
-    this.#kept.set(database, setTimeout(() => void this.leave(database), KEPT_FOR).unref());
+    this.#kept.set(database, setTimeout(() => void this.leave(database), KEEP_OPEN_TIME).unref());
   }
 
   /** Disconnects from a database, unless `keepOpen` was called recently. */
@@ -79,7 +79,7 @@ export class ClaimWriter {
       try {
         return await objects.ownWrite(database, async () => await task(await this.#client(database)));
       } catch (error) {
-        const level = PASSES.test(errorCode(error)) ? 'debug' : 'warn';
+        const level = EXPECTED_ERRORS.test(errorCode(error)) ? 'debug' : 'warn';
         log[level]({ err: error, database }, 'could not allocate values of a sequence');
         return undefined;
       }
@@ -91,7 +91,7 @@ export class ClaimWriter {
   /**
    * Commits the call's allocations on all nodes, and retries after a failure. Returns undefined if all attempts fail.
    */
-  async write(database: string, call: ClaimCall): Promise<SequenceClaims | undefined> {
+  async write(database: string, call: AllocationCall): Promise<SequenceAllocations | undefined> {
     for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
       const claims = await this.run(database, (client) => this.commit(client, database, call));
       if (claims !== undefined) return claims;
@@ -100,20 +100,24 @@ export class ClaimWriter {
   }
 
   /** Makes one attempt to commit the call's allocations, and rejects if it fails. Call it from a task of `run`. */
-  commit(client: ControlClient, database: string, call: ClaimCall): Promise<SequenceClaims> {
-    return inTurn(this.#options, database, () => this.#commit(client, database, call));
+  commit(client: ControlClient, database: string, call: AllocationCall): Promise<SequenceAllocations> {
+    return withAllocationScope(this.#options, database, () => this.#commit(client, database, call));
   }
 
-  async #commit(client: ControlClient, database: string, { sql, values }: ClaimCall): Promise<SequenceClaims> {
+  async #commit(
+    client: ControlClient,
+    database: string,
+    { sql, values }: AllocationCall,
+  ): Promise<SequenceAllocations> {
     const { commits, carry } = this.#options;
     try {
       await client.ask('BEGIN');
       const { rows } = await client.ask<{ claims: string | null }>(`SELECT ${sql} AS claims`, values);
-      const claims = readClaims(rows[0].claims) ?? NO_CLAIMS;
-      if (claims.told === undefined) return claims;
+      const claims = readAllocations(rows[0].claims) ?? NO_ALLOCATIONS;
+      if (claims.toSend === undefined) return claims;
       const gid = commits.allocate(database);
       const emit = 'SELECT pg_catalog.pg_logical_emit_message(true, $1, $2::pg_catalog.bytea)';
-      await client.ask(emit, [SEQUENCES_PREFIX, Buffer.from(carry(gid, claims.told))]);
+      await client.ask(emit, [SEQUENCES_PREFIX, Buffer.from(carry(gid, claims.toSend))]);
       await client.ask(emit, [GID_PREFIX, Buffer.from(gid)]);
       // The outcome can be known before the server has replied to PREPARE. `ask` queues the next statement behind that
       // reply.

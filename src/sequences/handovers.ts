@@ -3,10 +3,10 @@ import type { HandoverMessage } from '../cluster/messages.ts';
 import { withTimeout } from '../runtime/deadline.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import { TokenBucket } from '../runtime/token-bucket.ts';
-import type { ClaimWriter } from './claim-writer.ts';
+import type { AllocationWriter } from './claim-writer.ts';
 
 /** Milliseconds that a statement waits for a handover. It then takes values from the node's reserve block instead. */
-export const PATIENCE = 2000;
+export const HANDOVER_TIMEOUT = 2000;
 /** Attempts to obtain a block. The node that is asked may already have handed the block to a third node. */
 const ATTEMPTS = 3;
 /** Milliseconds by which a handover is delayed, so that a statement that has just started can reach nextval(). */
@@ -20,11 +20,11 @@ const BACKOFF = 2000;
 const [BURST, PER_SECOND] = [50, 5];
 
 export interface HandoversOptions {
-  readonly writer: Pick<ClaimWriter, 'run' | 'commit' | 'keep'>;
+  readonly writer: Pick<AllocationWriter, 'run' | 'commit' | 'keepOpen'>;
   readonly isMember: (node: NodeId) => boolean;
   readonly send: (to: NodeId, message: HandoverMessage) => void;
   /** Called before this node hands a block to another node. */
-  readonly changing: () => void;
+  readonly beforeHandover: () => void;
 }
 
 interface Front {
@@ -104,13 +104,13 @@ export class Handovers {
   async #makeReserve(database: string, { sequence }: Front): Promise<boolean> {
     const { writer } = this.#options;
     const call = { sql: 'multimaster.make_reserve(pg_catalog.to_regclass($1))', values: [sequence] };
-    return (await writer.run(database, (client) => writer.commit(client, database, call)))?.told !== undefined;
+    return (await writer.run(database, (client) => writer.commit(client, database, call)))?.toSend !== undefined;
   }
 
   #ask(database: string, { sequence, node }: Front): Promise<boolean> {
     const id = ++this.#lastId;
     const answer = new Promise<boolean>((resolve) => this.#answers.set(id, resolve));
-    const isDone = withTimeout(answer, PATIENCE, false).finally(() => this.#answers.delete(id));
+    const isDone = withTimeout(answer, HANDOVER_TIMEOUT, false).finally(() => this.#answers.delete(id));
     const key = JSON.stringify([database, sequence]);
     const started = isDone.then(async () => {
       await sleep(HEAD_START);
@@ -123,16 +123,16 @@ export class Handovers {
 
   async onMessage(from: NodeId, message: HandoverMessage): Promise<void> {
     if (message.t === 'block-answer') return this.#answers.get(message.id)?.(message.isDone);
-    const { writer, send, changing } = this.#options;
+    const { writer, send, beforeHandover } = this.#options;
     const { id, database, sequence } = message;
     const call = { sql: 'multimaster.hand_over(pg_catalog.to_regclass($1), $2)', values: [sequence, from] };
     await this.#awaited.get(JSON.stringify([database, sequence]));
-    writer.keep(database);
-    const claims = await writer.run(database, async (client) => {
-      changing();
+    writer.keepOpen(database);
+    const allocations = await writer.run(database, async (client) => {
+      beforeHandover();
       await sleep(HEAD_START);
       return await writer.commit(client, database, call);
     });
-    send(from, { t: 'block-answer', id, isDone: claims?.told !== undefined });
+    send(from, { t: 'block-answer', id, isDone: allocations?.toSend !== undefined });
   }
 }

@@ -3,14 +3,14 @@ import { z } from 'zod';
 import type { ControlClient } from '../postgres/control-client.ts';
 import type { KnownDatabase } from '../replication/databases/known-databases.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
-import { readNoted } from '../runtime/noted.ts';
+import { readStateFile } from '../runtime/noted.ts';
 
 /**
  * Preserves this node's sequence positions across a reclone. Positions are not replicated, and each node takes values
  * from its own blocks (catalog/sql/sequences/blocks.sql), so the donor's data does not show how far this node had got.
  * The positions are saved before the old data is replaced, and applied to the copy before the node uses it.
  */
-export class OwnSequences {
+export class SavedSequencePositions {
   readonly #file: string;
   readonly #databases: readonly KnownDatabase[];
   readonly #node: number;
@@ -31,27 +31,27 @@ export class OwnSequences {
    * Saves the current positions. The proxy must not be running. They are merged with any positions saved earlier,
    * because this may be a retry after the copy was installed.
    */
-  async note(): Promise<void> {
-    const noted = this.#read();
+  async save(): Promise<void> {
+    const saved = this.#read();
     for (const { key, name: database } of this.#databases) {
-      const reached = (noted[key] ??= {});
-      await this.#within(database, async (client) => {
+      const reached = (saved[key] ??= {});
+      await this.#withClient(database, async (client) => {
         if (!(await this.#isOwn(client))) return;
-        const { rows } = await client.ask<Reached & { name: string }>(REACHED);
+        const { rows } = await client.ask<Position & { name: string }>(POSITIONS);
         for (const { name, last, ascending } of rows) reached[name] = further({ last, ascending }, reached[name]);
       });
       // Save after each database, because the next database may be unreachable.
-      await replaceDurably(this.#file, `${JSON.stringify(noted)}\n`);
+      await replaceDurably(this.#file, `${JSON.stringify(saved)}\n`);
     }
   }
 
   /** Advances the copy's sequences to the saved positions. It is idempotent. */
-  async goBeyond(): Promise<void> {
-    const noted = this.#read();
+  async restore(): Promise<void> {
+    const saved = this.#read();
     for (const { key, name: database } of this.#databases) {
-      const reached = Object.entries(noted[key] ?? {});
+      const reached = Object.entries(saved[key] ?? {});
       if (reached.length === 0) continue;
-      await this.#within(database, async (client) => {
+      await this.#withClient(database, async (client) => {
         await client.ask('SET session_replication_role = replica');
         await client.ask('SET synchronous_commit = on');
         // If the database still has the donor's node ID, the proxy aligns all its sequences at startup instead.
@@ -60,7 +60,7 @@ export class OwnSequences {
           `SELECT pg_catalog.to_regclass('multimaster.sequence_block') IS NOT NULL AS found`,
         );
         for (const [name, position] of reached) {
-          const isInBlocks = rows[0].found && (await this.#goOn(client, name, position));
+          const isInBlocks = rows[0].found && (await this.#restoreInBlock(client, name, position));
           if (!isInBlocks) await advance(client, name, position, isAligned);
         }
       });
@@ -71,7 +71,7 @@ export class OwnSequences {
    * Restores the position of a sequence that is allocated in blocks, if the copy shows that the position is in this
    * node's used block. Returns false for a sequence that counts in steps (interleaved values) instead.
    */
-  async #goOn(client: ControlClient, name: string, { last, ascending }: Reached): Promise<boolean> {
+  async #restoreInBlock(client: ControlClient, name: string, { last, ascending }: Position): Promise<boolean> {
     const { rows } = await client.ask<{ own: boolean }>(
       `SELECT b.node = $2 AND b.used AND b.held @> $3::pg_catalog.numeric AS own FROM multimaster.sequence_block b
        WHERE b.sequence = pg_catalog.to_regclass($1) AND NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = b.sequence)`,
@@ -93,7 +93,7 @@ export class OwnSequences {
     return (await client.ask('SELECT FROM multimaster.installation WHERE node_id = $1', [this.#node])).rowCount === 1;
   }
 
-  async #within(database: string, work: (client: ControlClient) => Promise<void>): Promise<void> {
+  async #withClient(database: string, work: (client: ControlClient) => Promise<void>): Promise<void> {
     const client = await this.#connect(database);
     client.on('error', () => undefined);
     try {
@@ -103,30 +103,30 @@ export class OwnSequences {
     }
   }
 
-  #read(): Noted {
-    return readNoted(this.#file, NOTED) ?? {};
+  #read(): SavedPositions {
+    return readStateFile(this.#file, FILE_SCHEMA) ?? {};
   }
 }
 
-const REACHED_SCHEMA = z.object({ last: z.string().regex(/^-?\d+$/), ascending: z.boolean() });
-const NOTED = z.record(z.string(), z.record(z.string(), REACHED_SCHEMA));
-type Reached = z.infer<typeof REACHED_SCHEMA>;
+const POSITION_SCHEMA = z.object({ last: z.string().regex(/^-?\d+$/), ascending: z.boolean() });
+const FILE_SCHEMA = z.record(z.string(), z.record(z.string(), POSITION_SCHEMA));
+type Position = z.infer<typeof POSITION_SCHEMA>;
 /** The saved positions, by database key and sequence name. */
-type Noted = z.infer<typeof NOTED>;
+type SavedPositions = z.infer<typeof FILE_SCHEMA>;
 
 /** Reads the positions of the sequences that have been used. CYCLE sequences are omitted: they repeat values anyway. */
-const REACHED = `
+const POSITIONS = `
 SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name, p.last::pg_catalog.text AS last, s.seqincrement > 0 AS ascending
 FROM pg_catalog.pg_sequence s
 JOIN pg_catalog.pg_class c ON c.oid = s.seqrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace,
   LATERAL (SELECT pg_catalog.pg_sequence_last_value(c.oid) AS last) p
 WHERE c.relpersistence <> 't' AND c.oid >= 16384 AND n.nspname <> 'multimaster' AND n.nspname NOT LIKE 'pg\\_temp\\_%' AND NOT s.seqcycle AND p.last IS NOT NULL`;
 
-function further(a: Reached, b: Reached | undefined): Reached {
+function further(a: Position, b: Position | undefined): Position {
   return b === undefined || (a.ascending ? BigInt(a.last) > BigInt(b.last) : BigInt(a.last) < BigInt(b.last)) ? a : b;
 }
 
-async function advance(client: ControlClient, name: string, { last, ascending }: Reached, align: boolean) {
+async function advance(client: ControlClient, name: string, { last, ascending }: Position, align: boolean) {
   const { rows } = await client.ask<{ low: string; high: string; as_noted: boolean }>(
     `SELECT s.seqmin::pg_catalog.text AS low, s.seqmax::pg_catalog.text AS high, (s.seqincrement > 0) = $2 AND NOT s.seqcycle AS as_noted
      FROM pg_catalog.pg_sequence s WHERE s.seqrelid = pg_catalog.to_regclass($1)`,

@@ -3,7 +3,7 @@ import { isCreated } from '../replication/databases/known-databases.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import { periodically } from '../runtime/periodic.ts';
 import { literal } from '../runtime/sql-text.ts';
-import { ClaimWriter, type ClaimWriterOptions } from './claim-writer.ts';
+import { AllocationWriter, type AllocationWriterOptions } from './claim-writer.ts';
 
 /**
  * Milliseconds between scans for sequences that must be converted from steps to blocks, and after a scan that found
@@ -13,13 +13,13 @@ const INTERVAL = 1000;
 const IDLE_INTERVAL = 60_000;
 const NODES = '$1::pg_catalog.int4[]';
 
-export interface SequenceKeeperOptions extends ClaimWriterOptions {
+export interface SequenceKeeperOptions extends AllocationWriterOptions {
   /** Returns the keys of the databases. */
   readonly databases: () => readonly string[];
   /** Returns all nodes that store data. */
   readonly nodes: () => readonly NodeId[];
   /** Whether every node's protocol version supports sequence blocks. */
-  readonly isDue: () => boolean;
+  readonly supportsBlocks: () => boolean;
 }
 
 /**
@@ -31,7 +31,7 @@ export interface SequenceKeeperOptions extends ClaimWriterOptions {
  * how far its steps go, and one node restarts the sequence beyond that, with its declared increment.
  */
 export class SequenceKeeper implements Sequences {
-  readonly writer: ClaimWriter;
+  readonly writer: AllocationWriter;
   readonly #options: SequenceKeeperOptions;
   readonly #extending = new Map<string, Promise<boolean>>();
   readonly #nextScan = new Map<string, number>();
@@ -39,7 +39,7 @@ export class SequenceKeeper implements Sequences {
 
   constructor(options: SequenceKeeperOptions) {
     this.#options = options;
-    this.writer = new ClaimWriter(options);
+    this.writer = new AllocationWriter(options);
   }
 
   start(): void {
@@ -67,43 +67,43 @@ export class SequenceKeeper implements Sequences {
   }
 
   inBlocks(): boolean {
-    return this.#options.isDue();
+    return this.#options.supportsBlocks();
   }
 
-  carry(gid: Gid, claims: string): string {
-    return this.#options.carry(gid, claims);
+  allocationMessage(gid: Gid, allocations: string): string {
+    return this.#options.carry(gid, allocations);
   }
 
   /** Allocates the next block of a sequence, by its OID. Never rejects: the next use of the sequence tries again. */
   extend(database: string, relation: number): Promise<boolean> {
-    return this.#once(database, `multimaster.extend_values(${relation}::pg_catalog.oid, ${NODES})`);
+    return this.#allocateShared(database, `multimaster.extend_values(${relation}::pg_catalog.oid, ${NODES})`);
   }
 
   /**
    * Allocates the values that this node has already taken from a sequence, and returns whether it could. Unlike
    * `extend`, it never joins a call in progress, which may have read the sequence before the caller took its values.
    */
-  async claim(database: string, relation: number, wasSet: boolean): Promise<boolean> {
+  async allocateUsed(database: string, relation: number, wasSet: boolean): Promise<boolean> {
     const sql = `multimaster.claim_apart(${relation}::pg_catalog.oid, ${wasSet}, ${NODES})`;
-    const claims = await this.writer.write(database, { sql, values: [this.nodes] });
-    for (const due of claims?.due ?? []) void this.extend(database, due);
-    return claims !== undefined && claims.lost === undefined;
+    const allocations = await this.writer.write(database, { sql, values: [this.nodes] });
+    for (const due of allocations?.due ?? []) void this.extend(database, due);
+    return allocations !== undefined && allocations.lost === undefined;
   }
 
   /** Checks after a duplicate key whether a sequence of the table has run into another node's values. */
-  suspect(database: string, schema: string, table: string): Promise<boolean> {
+  extendAfterDuplicate(database: string, schema: string, table: string): Promise<boolean> {
     const name = `${literal(schema)}, ${literal(table)}`;
-    return this.#once(database, `multimaster.extend_owned(${name}, ${NODES})`);
+    return this.#allocateShared(database, `multimaster.extend_owned(${name}, ${NODES})`);
   }
 
   /** Runs an allocation, or joins an identical call in progress. Returns whether any allocation was committed. */
-  #once(database: string, sql: string): Promise<boolean> {
+  #allocateShared(database: string, sql: string): Promise<boolean> {
     const key = `${database} ${sql}`;
     const known = this.#extending.get(key);
     if (known !== undefined) return known;
     const done = this.writer
       .write(database, { sql, values: [this.nodes] })
-      .then((claims) => claims?.told !== undefined)
+      .then((allocations) => allocations?.toSend !== undefined)
       .finally(() => this.#extending.delete(key));
     this.#extending.set(key, done);
     return done;
@@ -116,7 +116,7 @@ export class SequenceKeeper implements Sequences {
       // those of its template did not.
       const first = isCreated(database) ? now + IDLE_INTERVAL : 0;
       if (!this.#nextScan.has(database)) this.#nextScan.set(database, first);
-      if (!this.#options.isDue() || now < (this.#nextScan.get(database) ?? 0)) continue;
+      if (!this.#options.supportsBlocks() || now < (this.#nextScan.get(database) ?? 0)) continue;
       this.#nextScan.set(database, Infinity);
       void this.#convert(database);
     }
@@ -125,9 +125,10 @@ export class SequenceKeeper implements Sequences {
   async #convert(database: string): Promise<void> {
     const { writer } = this;
     const call = { sql: `multimaster.take_over_steps(${NODES})`, values: [this.nodes] };
-    const claims = await writer.run(database, (client) => writer.commit(client, database, call));
-    if (claims?.told !== undefined) this.#options.log.info({ database }, 'converting sequences from steps to blocks');
-    const isDone = claims !== undefined && claims.told === undefined;
+    const allocations = await writer.run(database, (client) => writer.commit(client, database, call));
+    if (allocations?.toSend !== undefined)
+      this.#options.log.info({ database }, 'converting sequences from steps to blocks');
+    const isDone = allocations !== undefined && allocations.toSend === undefined;
     // A database that was created after the upgrade has no sessions from before it, so it needs no more scans.
     const idle = isCreated(database) ? Infinity : IDLE_INTERVAL;
     this.#nextScan.set(database, performance.now() + (isDone ? idle : INTERVAL));

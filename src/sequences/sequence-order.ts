@@ -1,9 +1,9 @@
-import type { SequenceFronts } from '../ports/schema.ts';
+import type { SequenceMover } from '../ports/schema.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { withTimeout } from '../runtime/deadline.ts';
 import type { NodeId } from '../runtime/ids.ts';
-import type { ClaimWriter } from './claim-writer.ts';
-import { Handovers, PATIENCE, type HandoversOptions } from './handovers.ts';
+import type { AllocationWriter } from './claim-writer.ts';
+import { Handovers, HANDOVER_TIMEOUT, type HandoversOptions } from './handovers.ts';
 
 /** Milliseconds from another node's change of blocks until this node checks whether to move to a higher block. */
 const DELAY = 350;
@@ -16,7 +16,7 @@ const RETRY_DELAY = 1000;
 
 export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' | 'send'> {
   readonly self: NodeId;
-  readonly writer: Pick<ClaimWriter, 'run' | 'commit' | 'keep' | 'release'>;
+  readonly writer: Pick<AllocationWriter, 'run' | 'commit' | 'keepOpen' | 'release'>;
   readonly databases: () => readonly string[];
   /** True if `sequences.ordered` is on, and every node can replay a handover. */
   readonly isAvailable: () => boolean;
@@ -25,7 +25,7 @@ export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' 
 }
 
 /** Keeps the values of sequences in time order (catalog/sql/sequences/order.sql). */
-export class SequenceOrder implements SequenceFronts {
+export class SequenceOrder implements SequenceMover {
   readonly handovers: Handovers;
   edition = 0;
   readonly #options: SequenceOrderOptions;
@@ -36,7 +36,7 @@ export class SequenceOrder implements SequenceFronts {
 
   constructor(options: SequenceOrderOptions) {
     this.#options = options;
-    this.handovers = new Handovers({ ...options, changing: () => this.#newEdition() });
+    this.handovers = new Handovers({ ...options, beforeHandover: () => this.#newEdition() });
   }
 
   stop(): void {
@@ -49,14 +49,14 @@ export class SequenceOrder implements SequenceFronts {
   }
 
   fetch(database: string, targets: readonly string[]): Promise<void> {
-    return withTimeout(this.#fetch(database, targets), PATIENCE, undefined);
+    return withTimeout(this.#fetch(database, targets), HANDOVER_TIMEOUT, undefined);
   }
 
   async #fetch(database: string, targets: readonly string[]): Promise<void> {
     if (!this.#options.isAvailable()) return;
-    this.#options.writer.keep(database);
+    this.#options.writer.keepOpen(database);
     // Move lagging sequences first, because a node that was absent still uses its old, low blocks.
-    if (!this.#current.has(database)) await this.#round(database, 0);
+    if (!this.#current.has(database)) await this.#checkLagging(database, 0);
     const fetched = await Promise.all(targets.map((target) => this.handovers.fetch(database, target)));
     if (fetched.every(Boolean)) return;
     // A session requests a handover only once for each value of `edition`. The blocks may not change again by
@@ -82,11 +82,11 @@ export class SequenceOrder implements SequenceFronts {
     const [known, at] = [this.#timers.get(database), performance.now() + after];
     if (known !== undefined && known.at <= at) return;
     clearTimeout(known?.timer);
-    const timer = setTimeout(() => void this.#round(database, failures), after).unref();
+    const timer = setTimeout(() => void this.#checkLagging(database, failures), after).unref();
     this.#timers.set(database, { at, timer });
   }
 
-  async #round(database: string, failures: number): Promise<void> {
+  async #checkLagging(database: string, failures: number): Promise<void> {
     const { writer, databases, isAvailable } = this.#options;
     clearTimeout(this.#timers.get(database)?.timer);
     this.#timers.delete(database);
@@ -112,9 +112,9 @@ export class SequenceOrder implements SequenceFronts {
       (await client.ask<{ due: number[] }>('SELECT ARRAY(SELECT multimaster.lagging_sequences()) AS due')).rows[0].due;
     const due = await find();
     if (due.length === 0) return 'none';
-    writer.keep(database);
-    const { told } = await writer.commit(client, database, { sql: 'multimaster.move_ahead($1)', values: [due] });
-    if (told === undefined) return 'in use';
+    writer.keepOpen(database);
+    const { toSend } = await writer.commit(client, database, { sql: 'multimaster.move_ahead($1)', values: [due] });
+    if (toSend === undefined) return 'in use';
     this.#newEdition();
     for (const sequence of due) await client.ask('SELECT multimaster.enter_block($1::pg_catalog.oid)', [sequence]);
     return (await find()).length === 0 ? 'none' : 'in use';

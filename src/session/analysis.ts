@@ -4,9 +4,9 @@ import type { Classifier } from '../sql/classifier.ts';
 import { ScopeAnalyzer } from '../sql/scopes/analyzer.ts';
 
 /** Milliseconds that sessions wait for the schema to be reloaded. After that they use the previous analyzer. */
-const LONGEST_LOAD = 2000;
+const LOAD_TIMEOUT = 2000;
 /** The age, in milliseconds, that an analysis must have before `invalidateIfOld` discards it. */
-const TRUSTED = 10_000;
+const MIN_RELOAD_AGE = 10_000;
 
 /** The latest analysis of each database, shared by the sessions of this process. A database has one classifier. */
 const LATEST = new WeakMap<Classifier, Analysis>();
@@ -29,15 +29,15 @@ export class Analysis {
     const { edition, changingSince } = classifier;
     // While a schema change commits, the catalog can change although the edition stays the same. During that time an
     // analysis is shared only if it is still loading.
-    const isUsable = (one: Analysis): boolean =>
-      one.#edition === edition && (changingSince === undefined || one.#waiting !== undefined);
+    const isUsable = (candidate: Analysis): boolean =>
+      candidate.#edition === edition && (changingSince === undefined || candidate.#waiting !== undefined);
     if (latest !== undefined && isUsable(latest)) return latest;
     const analysis = new Analysis(edition, latest?.analyzer);
     LATEST.set(classifier, analysis);
     const timer = setTimeout(() => {
       log.info({ database }, 'could not reload the schema in time; lease scopes use the previous schema');
       analysis.#endWait();
-    }, LONGEST_LOAD).unref();
+    }, LOAD_TIMEOUT).unref();
     void claims.schema(database).then((schema) => {
       clearTimeout(timer);
       if (schema === undefined) LATEST.delete(classifier);
@@ -56,8 +56,8 @@ export class Analysis {
    * Forces a reload, unless the analysis is recent. Called when a role seems to lack a privilege, because the role may
    * have been created or altered from another database since the schema was loaded.
    */
-  doubt(): void {
-    if (performance.now() - this.#readAt > TRUSTED) this.#edition = undefined;
+  invalidateIfOld(): void {
+    if (performance.now() - this.#readAt > MIN_RELOAD_AGE) this.#edition = undefined;
   }
 
   #endWait(): void {

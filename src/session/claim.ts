@@ -14,7 +14,7 @@ export class SessionClaim {
   /** The scopes in which FETCH or COMMIT may take locks. */
   deferred: readonly Scope[] = [];
   /** The table for which the waiting statement's NOWAIT has failed. */
-  refusedIn: string | undefined;
+  refusedTable: string | undefined;
   readonly #handle: ClaimHandle;
   readonly #wake: () => void;
   /** The granted scopes, in which statements may take locks without a new request. */
@@ -53,7 +53,7 @@ export class SessionClaim {
    * session when the answer arrives.
    */
   take(scopes: readonly Scope[]): boolean {
-    while (!this.isWaiting && this.refusedIn === undefined) {
+    while (!this.isWaiting && this.refusedTable === undefined) {
       const missing = missingScopes(this.#held, scopes);
       if (missing.length === 0) {
         const deferred = scopes.filter(({ isDeferred }) => isDeferred === true);
@@ -78,7 +78,7 @@ export class SessionClaim {
   }
 
   /** The scopes of the pending request for whose rows the other unique keys have not been looked up. */
-  get unexplored(): readonly Scope[] {
+  get scopesWithoutKeys(): readonly Scope[] {
     return this.#wanted?.filter(({ otherKeys }) => otherKeys === undefined) ?? [];
   }
 
@@ -90,7 +90,7 @@ export class SessionClaim {
   }
 
   /** Records that the running statements have finished. A recalled claim reports this to the arbiter. */
-  settle(): void {
+  statementsEnded(): void {
     if (this.#running.length === 0) return;
     this.#running = [];
     if (this.#isRecalled) this.#report();
@@ -103,7 +103,7 @@ export class SessionClaim {
   /** Withdraws the pending request, because the waiting statement will not run. */
   withdraw(): void {
     const { isWaiting } = this;
-    this.#wanted = this.refusedIn = undefined;
+    this.#wanted = this.refusedTable = undefined;
     if (isWaiting) this.#handle.step({ type: 'withdraw' });
   }
 
@@ -127,7 +127,7 @@ export class SessionClaim {
     if (notice.type === 'granted') [this.#granted, this.#isRecalled] = [notice.request, false];
     if (notice.request !== this.#requests || this.#wanted === undefined) return;
     if (notice.type === 'granted') this.#held = withScopes(this.#held, this.#wanted);
-    else this.refusedIn = notice.table;
+    else this.refusedTable = notice.table;
     this.#wanted = undefined;
     if (!this.#isAsking) this.#wake();
   }

@@ -1,9 +1,9 @@
-import type { Turn } from '../commit/turns.ts';
+import type { RetrySlot } from '../commit/turns.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Classifier } from '../sql/classifier.ts';
-import type { Words } from '../sql/reach.ts';
+import type { WordHashes } from '../sql/reach.ts';
 import { commandComplete, errorResponse, readyForQuery } from '../wire/backend-messages.ts';
 import type { ClientStream } from '../wire/client-stream.ts';
 import { SessionLocks } from './features/advisory-locks/session-locks.ts';
@@ -164,7 +164,7 @@ export class Context implements ContextParts {
   }
 
   /** True if any query may take advisory locks through an object whose name the classifier does not know. */
-  get doubtsLocks(): boolean {
+  get queriesMayLock(): boolean {
     const { definesLocks, hasViews } = this.backend.temporary;
     return definesLocks || this.transaction.advisory.definesLocks || (hasViews && this.classifier.hidesAdvisoryLocks);
   }
@@ -173,12 +173,12 @@ export class Context implements ContextParts {
    * True if the classifier may not know all functions and views that write, so that an apparent read needs a read-write
    * transaction.
    */
-  get doubtsReads(): boolean {
+  get readsMayWrite(): boolean {
     return this.classifier.changingSince !== undefined || this.backend.temporary.hasViews;
   }
 
   /** True if the backend may have released advisory locks that the cluster still grants to this session. */
-  get hasLocksToSettle(): boolean {
+  get hasLocksToReconcile(): boolean {
     return this.advisoryIfUsed?.dirty === true;
   }
 
@@ -210,7 +210,7 @@ export class Context implements ContextParts {
 
   /** Opens the transaction block in which the proxy wraps a client's implicit transaction. */
   injectBegin(style: Style): InjectedSegment {
-    this.forgetTransaction();
+    this.resetTransaction();
     return this.injectFixed(style, this.link.clientReadOnly ? 'BEGIN READ ONLY' : 'BEGIN READ WRITE');
   }
 
@@ -227,12 +227,12 @@ export class Context implements ContextParts {
       offset: options.offset ?? 0,
       skip: options.skip ?? { left: 0 },
       repeatable: options.repeatable ?? false,
-      release: (held) => this.client.push(...held),
+      release: (buffered) => this.client.push(...buffered),
     });
   }
 
   /** Releases the lease and the other resources of the finished transaction, and resets its state. */
-  forgetTransaction(): void {
+  resetTransaction(): void {
     const { gid } = this.transaction;
     this.transaction.lease.release();
     if (this.transaction.isMarked('gid revealed') && gid !== undefined) this.commits.withdraw(gid);
@@ -251,10 +251,10 @@ export class Context implements ContextParts {
    * text may lock rows or tables, and `isSet` if it is SET or RESET. Without `words`, it is assumed to have any side
    * effect.
    */
-  willRun(byText: boolean, sets = false, words?: Words): void {
-    if (!sets) this.transaction.willRun(this.classifier.reach, words);
-    if (byText || this.classifier.hidesLocks) this.transaction.mark('may have locked');
-    if (this.transaction.runsSince === undefined) this.transaction.startsAt(this.locks.position(this.database));
+  willRun(mayLock: boolean, isSet = false, words?: WordHashes): void {
+    if (!isSet) this.transaction.willRun(this.classifier.sideEffects, words);
+    if (mayLock || this.classifier.hidesLocks) this.transaction.mark('may have locked');
+    if (this.transaction.startLsn === undefined) this.transaction.startsAt(this.locks.position(this.database));
   }
 
   /**
@@ -270,7 +270,7 @@ export class Context implements ContextParts {
   get locksSince(): Lsn | undefined {
     const { hidesLocks, changingSince } = this.classifier;
     const mayHaveLocked = this.transaction.isMarked('may have locked');
-    return mayHaveLocked || hidesLocks || changingSince !== undefined ? this.transaction.runsSince : undefined;
+    return mayHaveLocked || hidesLocks || changingSince !== undefined ? this.transaction.startLsn : undefined;
   }
 
   /** Called before SAVEPOINT, RELEASE or ROLLBACK TO SAVEPOINT is sent. */
@@ -284,12 +284,12 @@ export class Context implements ContextParts {
    * priority from this point on.
    */
   takeConflictPriority(): void {
-    this.transactionName();
+    this.ensureGid();
     this.transaction.willLockTables();
   }
 
   /** Returns the gid of the current transaction, and allocates it on first use. */
-  transactionName(): Gid {
+  ensureGid(): Gid {
     const { gid, lease } = this.transaction;
     if (gid !== undefined) return gid;
     return this.transaction.assignGid(this.commits.allocate(this.database, this.retries.firstLost, lease.hasPriority));
@@ -297,14 +297,14 @@ export class Context implements ContextParts {
 
   /** Records that the current transaction has lost a conflict. The session's next transactions inherit its priority. */
   recordLoss(): void {
-    this.retries.lost(this.retries.firstLost ?? this.transactionName());
+    this.retries.lost(this.retries.firstLost ?? this.ensureGid());
   }
 
   /**
    * Joins the node's retry queue before a transaction begins, if the session has lost a conflict and does not use the
    * lease. Returns the slot to wait for, if any.
    */
-  joinRetryQueue(): Turn | undefined {
+  joinRetryQueue(): RetrySlot | undefined {
     if (this.retries.firstLost === undefined || this.usesLease) return undefined;
     return this.retries.joinQueue(this.commits, this.wake);
   }
@@ -357,7 +357,7 @@ export function* answeredOrLost(context: Context, ...segments: readonly { readon
 }
 
 /** Waits until the proxy's own cancel requests are complete, so that they cannot cancel the next statement. */
-export function* uncancelled(context: Context): Procedure {
+export function* awaitOwnCancel(context: Context): Procedure {
   while (context.backend.ownCancel?.done === false) yield;
   context.backend.ownCancel = undefined;
 }
@@ -370,7 +370,7 @@ export function* settled(context: Context): Procedure {
 /**
  * Whether a BEGIN is expected to start a SERIALIZABLE transaction that may write, and so needs the lease on this node.
  */
-export function needsHome(
+export function beginsSerializable(
   { isSerializable }: Pick<Context, 'isSerializable'>,
   begin: { readonly serializable: boolean | undefined },
 ): boolean {

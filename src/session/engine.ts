@@ -2,19 +2,19 @@ import { PgError } from '../runtime/errors.ts';
 import { editError, errorResponse, readError } from '../wire/backend-messages.ts';
 import { Frontend } from '../wire/codes.ts';
 import { ClientStream } from '../wire/client-stream.ts';
-import type { Turn } from '../commit/turns.ts';
+import type { RetrySlot } from '../commit/turns.ts';
 import type { Gid } from '../runtime/ids.ts';
 import type { Classifier } from '../sql/classifier.ts';
 import type { Authentication } from './access/authentication.ts';
 import { INPUT_TOO_LARGE } from './access/limits.ts';
 import { LOCKS_LOST } from './features/advisory-locks/session-locks.ts';
-import { settleLocks } from './features/advisory-locks/taking.ts';
+import { reconcileLocks } from './features/advisory-locks/taking.ts';
 import { Context } from './context.ts';
 import type { Procedure, SessionHooks } from './context.ts';
 import { COPY_FAIL } from './backend/injected.ts';
 import { Dispatcher, type Dispatched } from './query/dispatch.ts';
 import { duplicateUnderLock } from './features/advisory-locks/unforeseen.ts';
-import { insteadError, withoutOwnBlock } from './backend/instead-error.ts';
+import { translateRewriteError, withoutOwnBlock } from './backend/instead-error.ts';
 import { isStatement } from './query/look-ahead.ts';
 import { ClientOutbox } from './frontend/client-outbox.ts';
 import type { Outbox } from './outbox.ts';
@@ -25,8 +25,8 @@ import type { CancelKey } from './backend/backend-socket.ts';
 import type { Backend } from './backend/backend.ts';
 import { takeOwnFailure, takeAbort } from './commit/rollback.ts';
 import { Batch } from './query/batch.ts';
-import { loseConflict, rearm } from './query/fail.ts';
-import { leaveDuplicates, noteDuplicate } from './features/sequences.ts';
+import { loseConflict, restoreReadOnlyDefault } from './query/fail.ts';
+import { moveSequenceAfterDuplicate, recordDuplicate } from './features/sequences.ts';
 import { beginReads } from './features/reads.ts';
 import { ClientSegment, PassSegment } from './backend/segments.ts';
 import type { Segment } from './backend/segments.ts';
@@ -41,7 +41,7 @@ const HIGH_WATER = 64 * 1024;
  */
 export const AUTHENTICATION_BYTES = 2 * HIGH_WATER;
 /** Milliseconds for which a transaction block that locks whole tables keeps its conflict priority while it is idle. */
-const STANDS_IDLE = 1000;
+const PRIORITY_IDLE_TIMEOUT = 1000;
 /** Zero bytes that complete a partly forwarded CopyData message when the proxy aborts a COPY. */
 const PADDING = Buffer.alloc(64 * 1024);
 
@@ -91,7 +91,7 @@ export class Engine implements ConflictVictim {
   readonly #dispatcher: Dispatcher;
   #retry: PassSegment | undefined;
   /** True if the retry queue has granted this session its slot, and the client's message has yet to be dispatched. */
-  #hasTurn = false;
+  #hasRetrySlot = false;
   #pumping = false;
   /** The time of the server's last reply in a transaction that has conflict priority, in monotonic milliseconds. */
   #answeredAt = 0;
@@ -135,10 +135,10 @@ export class Engine implements ConflictVictim {
   /** True if so much input is buffered that the client's socket should be paused. */
   get congested(): boolean {
     if (this.#context.activity.state === 'authenticating') return this.#stream.buffered > AUTHENTICATION_BYTES;
-    return this.#stream.buffered > HIGH_WATER && (this.#hasTooMuch || this.#stream.peek() !== undefined);
+    return this.#stream.buffered > HIGH_WATER && (this.#exceedsMaxInput || this.#stream.peek() !== undefined);
   }
 
-  get #hasTooMuch(): boolean {
+  get #exceedsMaxInput(): boolean {
     return this.#stream.buffered > (this.#options.maxInput ?? Infinity);
   }
 
@@ -167,7 +167,7 @@ export class Engine implements ConflictVictim {
   }
 
   /** True if the client has received the server's FATAL error, and so knows why the connection closes. */
-  get serverSaidGoodbye(): boolean {
+  get hasForwardedFatal(): boolean {
     return this.#link.fatal && !this.#context.backend.isFatalWithheld;
   }
 
@@ -179,10 +179,10 @@ export class Engine implements ConflictVictim {
   fromClient(chunk: Buffer): void {
     // If this process was stalled, the session's advisory locks may have expired before any event has reported it.
     const advisory = this.#context.advisoryIfUsed;
-    if (advisory?.isSure === false) return this.#options.onLost(LOCKS_LOST);
+    if (advisory?.areLocksValid === false) return this.#options.onLost(LOCKS_LOST);
     advisory?.resume();
     this.#stream.push(chunk);
-    if (this.#hasTooMuch) return this.#options.onLost(INPUT_TOO_LARGE);
+    if (this.#exceedsMaxInput) return this.#options.onLost(INPUT_TOO_LARGE);
     this.#pump();
   }
 
@@ -193,7 +193,7 @@ export class Engine implements ConflictVictim {
 
   serverClosed(): void {
     this.#context.backend.isLost = true;
-    this.#context.phase.interruptCommit(SERVER_GONE);
+    this.#context.phase.interruptCommit(SERVER_LOST);
     if (this.#context.phase.isCommitting) this.#pump();
     else this.toClient.release();
   }
@@ -210,7 +210,7 @@ export class Engine implements ConflictVictim {
     this.#context.phase.abortEnded();
     this.#context.activity.close();
     this.#context.retries.leaveQueue();
-    this.#context.forgetTransaction();
+    this.#context.resetTransaction();
     this.#context.advisoryIfUsed?.close();
     this.#context.call.end();
   }
@@ -236,7 +236,7 @@ export class Engine implements ConflictVictim {
     return handleCancel(this.#context);
   }
 
-  get held(): Gid | undefined {
+  get unpreparedGid(): Gid | undefined {
     return this.#context.phase.unprepared;
   }
 
@@ -248,7 +248,7 @@ export class Engine implements ConflictVictim {
     const { hasConflictPriority, gid, lease } = this.#context.transaction;
     if (lease.hasPriority && !this.#context.phase.isAborted()) return gid;
     if (!hasConflictPriority || this.#link.status !== 'T') return undefined;
-    return this.#isBusy || performance.now() - this.#answeredAt < STANDS_IDLE ? gid : undefined;
+    return this.#isBusy || performance.now() - this.#answeredAt < PRIORITY_IDLE_TIMEOUT ? gid : undefined;
   }
 
   abort(error: PgError): boolean {
@@ -319,24 +319,24 @@ export class Engine implements ConflictVictim {
     const context = this.#context;
     // A cancel request from the proxy is in flight, and could cancel any statement that is sent now.
     if (context.backend.ownCancel?.done === false) return 'wait';
-    const own = this.#link.queue.length === 0 ? this.#ownBusiness() : undefined;
+    const own = this.#link.queue.length === 0 ? this.#housekeeping() : undefined;
     if (own !== undefined) return own;
-    const place = !this.#hasTurn && this.#beginsSomething ? context.joinRetryQueue() : undefined;
-    if (place !== undefined) return this.#waitInRetryQueue(place);
+    const slot = !this.#hasRetrySlot && this.#beginsTransaction ? context.joinRetryQueue() : undefined;
+    if (slot !== undefined) return this.#waitInRetryQueue(slot);
     const next = this.#dispatcher.next();
-    if (next !== 'wait') this.#hasTurn = false;
-    else if (context.isSettled) context.transaction.lease.claim?.settle();
+    if (next !== 'wait') this.#hasRetrySlot = false;
+    else if (context.isSettled) context.transaction.lease.claim?.statementsEnded();
     return next;
   }
 
-  *#waitInRetryQueue(place: Turn): Procedure {
-    const error = yield* waitFor(this.#context, 'retry queue', { isOver: () => place.granted });
-    if (error === undefined) this.#hasTurn = true;
+  *#waitInRetryQueue(slot: RetrySlot): Procedure {
+    const error = yield* waitFor(this.#context, 'retry queue', { isOver: () => slot.granted });
+    if (error === undefined) this.#hasRetrySlot = true;
     else yield* this.#dispatcher.refuse(error);
   }
 
   /** True if the client's next message begins a transaction, implicit or explicit. */
-  get #beginsSomething(): boolean {
+  get #beginsTransaction(): boolean {
     const { queue, open, status } = this.#link;
     if (status !== 'I' || queue.length > 0 || open !== undefined) return false;
     const type = this.#stream.peek();
@@ -357,27 +357,27 @@ export class Engine implements ConflictVictim {
   }
 
   /** Cleans up while no reply is outstanding. Returns a procedure if one must run before the client's next message. */
-  #ownBusiness(): Procedure | undefined {
+  #housekeeping(): Procedure | undefined {
     const context = this.#context;
     // An idle session has no transaction left to roll back.
     if (this.idle) context.phase.abortEnded();
     if (this.#link.status === 'I') {
       context.phase.blockEnded();
-      if (!this.#hasTurn) context.retries.leaveQueue();
-      if (context.transaction.needsCleanup) context.forgetTransaction();
+      if (!this.#hasRetrySlot) context.retries.leaveQueue();
+      if (context.transaction.needsCleanup) context.resetTransaction();
       context.advisoryIfUsed?.transactionEnded();
-      context.advisoryIfUsed?.unfollow();
+      context.advisoryIfUsed?.stopTracking();
     }
     // Without savepoints, PostgreSQL releases the locks of a failed transaction at once.
     if (this.#link.status === 'E' && !context.transaction.isMarked('savepoints')) context.transaction.lease.release();
-    if (context.hasLocksToSettle && this.#link.status !== 'E' && !context.backend.isLost)
-      return settleLocks(context, 'extended');
+    if (context.hasLocksToReconcile && this.#link.status !== 'E' && !context.backend.isLost)
+      return reconcileLocks(context, 'extended');
     if (context.sequenceFailures.hasDuplicate && this.#link.status === 'I' && !context.backend.isLost)
-      return leftDuplicates(context);
+      return afterDuplicateKey(context);
     const retry = this.#retry;
     this.#retry = undefined;
     if (retry !== undefined) return this.#dispatcher.repeat(retry);
-    return !this.#link.netArmed && this.#link.status === 'I' ? rearm(context) : undefined;
+    return !this.#link.serverReadOnly && this.#link.status === 'I' ? restoreReadOnlyDefault(context) : undefined;
   }
 
   /** Forwards the client's password messages, and nothing else, until the server's first ReadyForQuery. */
@@ -396,7 +396,7 @@ export class Engine implements ConflictVictim {
   }
 
   #onAuthentication(message: Buffer): Buffer | undefined {
-    const refusal = this.#options.authentication.take(message);
+    const refusal = this.#options.authentication.fromServer(message);
     if (refusal !== undefined) this.#options.onLost(refusal);
     return refusal === undefined ? this.#options.authentication.forClient(message) : undefined;
   }
@@ -417,11 +417,11 @@ export class Engine implements ConflictVictim {
     }
     if (segment === undefined) return undefined;
     if (segment === context.gate) {
-      noteDuplicate(context, sqlstate, message);
+      recordDuplicate(context, sqlstate, message);
       // The code that runs the CALL reports the error later, and may replace it with a more precise cause.
       return 'drop';
     }
-    const cause = sqlstate === '25P02' && segment.ofClient ? takeOwnFailure(context) : undefined;
+    const cause = sqlstate === '25P02' && segment.isFromClient ? takeOwnFailure(context) : undefined;
     if (cause !== undefined) return cause;
     if (context.phase.isAborted() && (sqlstate === '57014' || segment === this.#padded)) {
       if (segment instanceof ClientSegment && segment.repeatable) {
@@ -432,15 +432,15 @@ export class Engine implements ConflictVictim {
     }
     const lost = context.phase.reportDoomed(sqlstate);
     if (lost !== undefined) return errorResponse(lost);
-    noteDuplicate(context, sqlstate, message);
+    recordDuplicate(context, sqlstate, message);
     const conflict = duplicateUnderLock(context, sqlstate, message);
     if (conflict !== undefined) return errorResponse(conflict);
     if (sqlstate === '25006' && segment instanceof PassSegment && segment.implicit)
-      return this.#wroteAfterAll(segment, message);
+      return this.#onMisclassifiedRead(segment, message);
     if (sqlstate === '25001' && segment instanceof ClientSegment && segment.after !== undefined)
       return withoutOwnBlock(message);
-    if (segment instanceof ClientSegment && segment.instead !== undefined)
-      return insteadError(message, segment.instead, segment.offset);
+    if (segment instanceof ClientSegment && segment.rewrite !== undefined)
+      return translateRewriteError(message, segment.rewrite, segment.offset);
     if (segment instanceof ClientSegment && segment.offset > 0) return shiftPosition(message, segment.offset);
     return undefined;
   }
@@ -449,9 +449,9 @@ export class Engine implements ConflictVictim {
    * Handles error 25006 from a statement that was forwarded as a read but tried to write. If possible, drops the error
    * so that the statement is run again as a write.
    */
-  #wroteAfterAll(segment: PassSegment, message: Buffer): Buffer | 'drop' | undefined {
+  #onMisclassifiedRead(segment: PassSegment, message: Buffer): Buffer | 'drop' | undefined {
     if (this.#link.clientReadOnly) return undefined;
-    this.#dispatcher.learn(segment);
+    this.#dispatcher.reclassifyAsWrite(segment);
     const repeatable = segment.retained !== undefined && !segment.rows && this.#link.queue.length === 1;
     if (repeatable) {
       segment.retry = true;
@@ -465,8 +465,8 @@ export class Engine implements ConflictVictim {
   }
 }
 
-function* leftDuplicates(context: Context): Procedure {
-  yield* leaveDuplicates(context);
+function* afterDuplicateKey(context: Context): Procedure {
+  yield* moveSequenceAfterDuplicate(context);
 }
 
 /** Makes an error's position relative to the client's whole Query, of which the server saw only one part. */
@@ -476,6 +476,6 @@ function shiftPosition(message: Buffer, characters: number): Buffer {
 }
 
 /** The error for a client whose backend closed the connection without sending a FATAL error itself. */
-export const SERVER_GONE = new PgError('57P01', 'the connection to the local PostgreSQL server was lost', {
+export const SERVER_LOST = new PgError('57P01', 'the connection to the local PostgreSQL server was lost', {
   severity: 'FATAL',
 });

@@ -5,7 +5,7 @@ import { errorResponse } from '../wire/backend-messages.ts';
 import { ProtocolViolation } from '../wire/codes.ts';
 import type { BackendSocket } from './backend/backend-socket.ts';
 import type { Backend } from './backend/backend.ts';
-import { Engine, SERVER_GONE } from './engine.ts';
+import { Engine, SERVER_LOST } from './engine.ts';
 import type { EngineOptions } from './engine.ts';
 import type { Reader } from './frontend/input-rounds.ts';
 
@@ -25,15 +25,15 @@ export class Session implements Reader {
   readonly #backend: Backend<BackendSocket>;
   readonly #directClient: DirectSocket;
   readonly #options: SessionOptions;
-  #clientGone = false;
+  #isClientClosed = false;
   #closed = false;
   /** True while the write buffer of the client's socket is full (backpressure). */
   #clientFull = false;
   #isClientPaused = true;
   /** True between `hold` and `release`, while neither socket is read. */
-  #isHeld = false;
+  #isThrottled = false;
   #draining: PgError | undefined;
-  #lost: PgError | undefined;
+  #terminationError: PgError | undefined;
 
   /** Both sockets must be connected, and the client's socket must be paused. */
   constructor(client: Socket, options: SessionOptions) {
@@ -41,7 +41,7 @@ export class Session implements Reader {
     this.#backend = options.backend;
     this.#directClient = new DirectSocket(client);
     this.#options = options;
-    this.engine = new Engine({ ...options, run: (step) => this.#guard(step) });
+    this.engine = new Engine({ ...options, run: (step) => this.#handleEvent(step) });
   }
 
   /**
@@ -52,8 +52,8 @@ export class Session implements Reader {
     this.#backend.socket.start(startup, {
       data: (chunk) => this.#fromServer(chunk),
       drain: () => this.#regulateClient(),
-      close: () => this.#onServerGone(),
-      stalled: () => this.#loseIfStalled(),
+      close: () => this.#onServerClosed(),
+      stalled: () => this.#terminateIfStalled(),
     });
     if (rest.length > 0) this.#fromClient(rest);
   }
@@ -65,18 +65,18 @@ export class Session implements Reader {
   }
 
   /** Ends the session with an error. If a commit is in progress, the client gets its outcome first. */
-  lose(error: PgError): void {
-    this.#lost ??= error;
-    this.#endIfLost();
+  terminate(error: PgError): void {
+    this.#terminationError ??= error;
+    this.#endIfTerminated();
   }
 
   /**
    * Ends the session if it has lost a conflict while its client is not reading. The backend is then blocked on output
    * and ignores cancel requests, so its locks would keep blocking the other node's transaction.
    */
-  #loseIfStalled(): void {
+  #terminateIfStalled(): void {
     const { conflict } = this.engine;
-    if (this.#clientFull && conflict !== undefined) this.lose(conflict);
+    if (this.#clientFull && conflict !== undefined) this.terminate(conflict);
   }
 
   /**
@@ -93,13 +93,13 @@ export class Session implements Reader {
   }
 
   hold(): void {
-    this.#isHeld = true;
+    this.#isThrottled = true;
     this.#regulateClient();
     this.#backend.socket.pause();
   }
 
   release(): void {
-    this.#isHeld = false;
+    this.#isThrottled = false;
     if (this.#closed) return;
     this.#regulateClient();
     this.#regulateServer();
@@ -107,28 +107,28 @@ export class Session implements Reader {
 
   #listenToClient(): void {
     const client = this.#client;
-    this.#directClient.give((chunk) => this.#fromClient(chunk));
+    this.#directClient.readOwned((chunk) => this.#fromClient(chunk));
     client.on('drain', () => {
       this.#clientFull = false;
       this.#regulateServer();
     });
     // A 'close' event follows every error, and its handler ends the session.
     client.on('error', () => undefined);
-    client.on('end', () => this.#onClientGone());
-    client.on('close', () => this.#onClientGone());
+    client.on('end', () => this.#onClientClosed());
+    client.on('close', () => this.#onClientClosed());
   }
 
   #fromClient(chunk: Buffer): void {
     this.#options.hooks.traffic.fromClients += chunk.length;
-    this.#guard(() => this.engine.fromClient(chunk));
+    this.#handleEvent(() => this.engine.fromClient(chunk));
   }
 
   #fromServer(chunk: Buffer): void {
     this.#options.hooks.traffic.fromServer += chunk.length;
-    this.#guard(() => this.engine.fromServer(chunk));
+    this.#handleEvent(() => this.engine.fromServer(chunk));
   }
 
-  #guard(handle: () => void): void {
+  #handleEvent(handle: () => void): void {
     if (this.#closed) return;
     this.#options.onWork?.();
     try {
@@ -150,13 +150,13 @@ export class Session implements Reader {
     this.#writeClient();
     this.#regulateClient();
     if (this.#clientFull) this.#regulateServer();
-    this.#endIfLost();
+    this.#endIfTerminated();
     this.#endWhenPossible();
     this.#endIfDrained();
   }
 
   #writeClient(): void {
-    if (this.#clientGone) {
+    if (this.#isClientClosed) {
       this.engine.toClient.take();
       return;
     }
@@ -166,8 +166,8 @@ export class Session implements Reader {
   }
 
   #regulateClient(): void {
-    if (this.#clientGone) return;
-    const pauses = this.#isHeld || this.#backend.socket.isFull || this.engine.congested;
+    if (this.#isClientClosed) return;
+    const pauses = this.#isThrottled || this.#backend.socket.isFull || this.engine.congested;
     if (pauses === this.#isClientPaused) return;
     this.#isClientPaused = pauses;
     if (pauses) this.#client.pause();
@@ -177,45 +177,45 @@ export class Session implements Reader {
   #regulateServer(): void {
     // Keep reading from the server while an unprepared transaction commits, even if the client is not reading. All
     // later commits on this node wait for that transaction.
-    const isRead = this.#clientGone || !this.#clientFull || this.engine.held !== undefined;
-    if (!this.#isHeld && isRead) this.#backend.socket.resume();
+    const isRead = this.#isClientClosed || !this.#clientFull || this.engine.unpreparedGid !== undefined;
+    if (!this.#isThrottled && isRead) this.#backend.socket.resume();
   }
 
-  #onClientGone(): void {
-    if (this.#clientGone || this.#closed) return;
-    this.#clientGone = true;
+  #onClientClosed(): void {
+    if (this.#isClientClosed || this.#closed) return;
+    this.#isClientClosed = true;
     this.engine.clientClosed();
     if (this.#clientFull) this.#regulateServer();
     this.#endWhenPossible();
   }
 
-  #onServerGone(): void {
+  #onServerClosed(): void {
     if (this.#backend.isLost || this.#closed) return;
     this.#backend.isLost = true;
-    this.#guard(() => this.engine.serverClosed());
+    this.#handleEvent(() => this.engine.serverClosed());
   }
 
   /** If one connection has closed, closes the other too, unless the outcome of a commit is still pending. */
   #endWhenPossible(): void {
     if (this.#closed || this.engine.committing) return;
-    if (this.#clientGone) {
+    if (this.#isClientClosed) {
       this.#closed = true;
       this.#client.destroy();
       this.#backend.socket.end();
       this.#options.onClose();
     } else if (this.#backend.isLost) {
-      const { serverSaidGoodbye, terminated, midMessage } = this.engine;
-      if (!serverSaidGoodbye && !terminated && !midMessage) this.#client.write(errorResponse(SERVER_GONE));
+      const { hasForwardedFatal, terminated, midMessage } = this.engine;
+      if (!hasForwardedFatal && !terminated && !midMessage) this.#client.write(errorResponse(SERVER_LOST));
       this.#closed = true;
       this.#client.destroySoon();
       this.#options.onClose();
     }
   }
 
-  #endIfLost(): void {
-    if (this.#lost === undefined || this.#closed || this.engine.committing) return;
+  #endIfTerminated(): void {
+    if (this.#terminationError === undefined || this.#closed || this.engine.committing) return;
     this.#closed = true;
-    if (!this.#clientGone && !this.engine.midMessage) this.#client.write(errorResponse(this.#lost));
+    if (!this.#isClientClosed && !this.engine.midMessage) this.#client.write(errorResponse(this.#terminationError));
     this.#client.destroySoon();
     this.#backend.socket.destroy();
     this.#options.onClose();

@@ -1,8 +1,8 @@
 import type { ClientName } from '../commit/core/types.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
-import type { HashedReach, Words } from '../sql/reach.ts';
+import type { HashedSideEffects, WordHashes } from '../sql/reach.ts';
 import type { InjectedSegment } from './backend/segments.ts';
-import { Confinement } from './commit/fast-path.ts';
+import { FastPath } from './commit/fast-path.ts';
 import { TransactionLocks } from './features/advisory-locks/transaction-locks.ts';
 import { SchemaChanges } from './features/ddl-state.ts';
 import { TransactionLease } from './features/lease-state.ts';
@@ -48,10 +48,10 @@ export class Transaction {
   readonly schema = new SchemaChanges();
   readonly advisory = new TransactionLocks();
   readonly sequenceFetch = new SequenceFetch();
-  readonly confinement = new Confinement();
+  readonly fastPath = new FastPath();
   #marks: Set<Mark> | undefined;
   #gid: Gid | undefined;
-  #runsSince: Lsn | undefined;
+  #startLsn: Lsn | undefined;
   #hasRun = false;
   #hasConflictPriority = false;
   #clientPrepared: ClientPrepared | undefined;
@@ -63,8 +63,8 @@ export class Transaction {
   }
 
   /** The WAL position before the first statement. */
-  get runsSince(): Lsn | undefined {
-    return this.#runsSince;
+  get startLsn(): Lsn | undefined {
+    return this.#startLsn;
   }
 
   /** True after a statement other than SET: the transaction may have written, and may have a snapshot. */
@@ -106,13 +106,13 @@ export class Transaction {
   }
 
   startsAt(position: Lsn): void {
-    this.#runsSince ??= position;
+    this.#startLsn ??= position;
   }
 
   /** Records that a statement other than SET is about to be sent. */
-  willRun(sideEffects: HashedReach | undefined, words: Words | undefined): void {
+  willRun(sideEffects: HashedSideEffects | undefined, words: WordHashes | undefined): void {
     this.#hasRun = true;
-    this.confinement.add(sideEffects, words);
+    this.fastPath.add(sideEffects, words);
   }
 
   willLockTables(): void {

@@ -16,7 +16,7 @@ import { WAIT_REASONS, type ReasonWith, type WaitReason } from './wait-reasons.t
  * The longest delay of one timer, in milliseconds. Longer waits use several, because a timer keeps a closed session in
  * memory.
  */
-const LONGEST_TIMER = 10_000;
+const MAX_TIMER_DELAY = 10_000;
 
 interface Wait extends WaitCallbacks {
   /**
@@ -27,7 +27,7 @@ interface Wait extends WaitCallbacks {
   readonly cancelsSince?: number;
   /** A procedure that injects statements at the beginning of the wait. */
   readonly meanwhile?: Procedure | undefined;
-  readonly keepActive?: ActiveBackend;
+  readonly keepActive?: KeepActiveOptions;
   readonly timed?: TimedWait;
 }
 
@@ -42,7 +42,7 @@ interface TimedWait {
   /** Marks the lease request as urgent. Called if the session's timeout is short. */
   readonly hurry: () => void;
   /** Ends the open segment of a batch and waits for its replies, so that the proxy can inject statements. */
-  readonly cut?: (() => Procedure<boolean>) | undefined;
+  readonly awaitReplies?: (() => Procedure<boolean>) | undefined;
   /**
    * Runs once, after `LEASE_TIMES.briefWait` and when earlier statements have ended. If it returns an error, the wait
    * ends.
@@ -51,14 +51,14 @@ interface TimedWait {
 }
 
 /** The options of `keepActive`, which runs statements in the backend during a wait. */
-interface ActiveBackend {
+interface KeepActiveOptions {
   readonly style: Style;
   /** The text that pg_stat_activity shows during the wait. It is put into an SQL comment unescaped. */
   readonly comment: string;
   /** Milliseconds before pg_sleep() is used. Until then, an occasional SHOW keeps the idle timeouts from expiring. */
   readonly idlesFor?: number;
   /** True if the statements that keep the backend active must not take the transaction's snapshot. */
-  readonly sparesSnapshot: boolean;
+  readonly avoidsSnapshot: boolean;
 }
 
 /** The options for a given reason. With this type, the compiler checks that a wait supplies what its rules need. */
@@ -162,7 +162,7 @@ export function handleCancel(context: Context): boolean {
 
 /** In a pipeline, a statement can wait in the proxy while the server still runs the previous one. */
 const mayRunEarlierStatement = ({ isSettled, transaction, link }: Context): boolean =>
-  !isSettled && transaction.hasRun && link.queue.some(({ ofClient }) => ofClient);
+  !isSettled && transaction.hasRun && link.queue.some(({ isFromClient }) => isFromClient);
 
 export const refusesAbort = ({ activity: { wait } }: Context): boolean =>
   wait !== undefined && WAIT_REASONS[wait.reason].conflict === 'refused';
@@ -187,7 +187,7 @@ function* untilTimeout(context: Context, wait: TimedWait, isOver: () => boolean)
   const { style } = wait;
   const began = performance.now();
   yield* within(context, LEASE_TIMES.briefWait, isOver);
-  if (!isOver() && wait.cut !== undefined) yield* wait.cut();
+  if (!isOver() && wait.awaitReplies !== undefined) yield* wait.awaitReplies();
   while (!isOver() && !context.isSettled) yield;
   if (isOver()) return undefined;
 
@@ -205,10 +205,10 @@ function* untilTimeout(context: Context, wait: TimedWait, isOver: () => boolean)
   const mayIdle = idleTimeout.rows.at(0)?.[0] === '0';
   if (mayIdle) yield* within(context, began + Math.min(limit, activeAfter) - performance.now(), isOver);
 
-  const backend: ActiveBackend = {
+  const backend: KeepActiveOptions = {
     style,
     comment: 'waiting for a transaction on another node',
-    sparesSnapshot: !context.transaction.hasRun,
+    avoidsSnapshot: !context.transaction.hasRun,
     idlesFor: mayIdle ? 0 : activeAfter,
   };
   const failure = yield* keepActive(context, backend, () => isOver() || performance.now() - began >= limit);
@@ -228,7 +228,7 @@ function* onServer<T>({ activity }: Context, statements: Procedure<T>): Procedur
 function* within(context: Context, milliseconds: number, isOver: () => boolean): Procedure {
   const end = performance.now() + milliseconds;
   for (let left = milliseconds; left > 0 && !isOver(); left = end - performance.now()) {
-    const timer = setTimeout(context.wake, Math.min(Math.ceil(left), LONGEST_TIMER)).unref();
+    const timer = setTimeout(context.wake, Math.min(Math.ceil(left), MAX_TIMER_DELAY)).unref();
     yield;
     clearTimeout(timer);
   }
@@ -269,13 +269,13 @@ const MAY_SLEEP = `SELECT pg_catalog.has_function_privilege('pg_catalog.pg_sleep
  */
 function* keepActive(
   context: Context,
-  options: ActiveBackend,
+  options: KeepActiveOptions,
   isWaitOver: () => boolean,
 ): Procedure<PgError | undefined> {
   const sent: InjectedSegment[] = [];
   const send = (sql: string): InjectedSegment => context.inject(options.style, `/* ${options.comment} */ ${sql}`);
   const isOver = (): boolean => isWaitOver() || context.backend.isLost || sent.some(hasFailed);
-  function* ask(sql: string): Procedure<string | null | undefined> {
+  function* query(sql: string): Procedure<string | null | undefined> {
     if (isOver()) return undefined;
     sent[0] = send(sql);
     yield* answeredOrLost(context, ...sent);
@@ -284,15 +284,15 @@ function* keepActive(
 
   yield* within(context, LEASE_TIMES.backendSleep, isOver);
   for (let left = options.idlesFor ?? 0; left > 0 && !isOver(); left -= LEASE_TIMES.backendSleep) {
-    yield* ask(ISOLATION);
+    yield* query(ISOLATION);
     yield* within(context, LEASE_TIMES.backendSleep, isOver);
   }
-  const mayQuery = !options.sparesSnapshot || (yield* ask(ISOLATION)) === 'read committed';
-  const maySleep = mayQuery && (yield* ask(MAY_SLEEP)) === 't';
+  const mayQuery = !options.avoidsSnapshot || (yield* query(ISOLATION)) === 'read committed';
+  const maySleep = mayQuery && (yield* query(MAY_SLEEP)) === 't';
   while (!isOver()) {
     if (!maySleep) {
       yield* within(context, LEASE_TIMES.backendSleep, isOver);
-      yield* ask(ISOLATION);
+      yield* query(ISOLATION);
     } else if (sent.at(0)?.done === true) sent.shift();
     // Keep a second pg_sleep() queued, so that the backend is not idle between two of them.
     else if (sent.length < 2) sent.push(send(SLEEP));

@@ -135,7 +135,7 @@ export function classifyLocks(
     const body = textOfBlock(node);
     if (releasesWhatItTakes(body)) return RELEASED;
     return mentionsLocks(body) || hides.length > 0
-      ? { type: 'locking', byOid: byOid || mayNameByOid(body) }
+      ? { type: 'locking', byOid: byOid || mayDeriveKeyFromOid(body) }
       : undefined;
   }
   const calls = [...descendants(node, 'FuncCall')].filter((call) => FUNCTION.test(nameOf(call)));
@@ -143,14 +143,17 @@ export function classifyLocks(
     hides.length > 0 || [...descendants(node, 'RangeVar')].some(({ relname = '' }) => hidden.relations.has(relname));
   if (calls.length === 0 && !isHidden) return undefined;
   if (name === 'PrepareStmt' || name === 'DeclareCursorStmt') return PREPARED;
-  if (calls.some(namesByOid)) return BY_OID;
+  if (calls.some(derivesKeyFromOid)) return BY_OID;
   const known =
     name === 'SelectStmt' && !isHidden && isPlain(node)
       ? new LockReader(statement, sql, charset).read(node, calls)
       : undefined;
   if (known !== undefined) return known;
   if (releasesWhatItTakes(calls.map((call) => `${nameOf(call)}(`).join(' '))) return RELEASED;
-  return { type: 'locking', byOid: byOid || mayNameByOid(sql.toString('latin1', statement.start, statement.end)) };
+  return {
+    type: 'locking',
+    byOid: byOid || mayDeriveKeyFromOid(sql.toString('latin1', statement.start, statement.end)),
+  };
 }
 
 const textOfBlock = (node: DoStmt): string => scalarsIn(node).join(' ');
@@ -159,7 +162,7 @@ const textOfBlock = (node: DoStmt): string => scalarsIn(node).join(' ');
 export const mentionsLocks = (source: string): boolean => /pg_(?:try_)?advisory_/i.test(source);
 
 /** Whether source code mentions an advisory lock function, or any of the `functions` that lock indirectly. */
-export const reachesLocks = (source: string, functions: ReadonlySet<string>): boolean =>
+export const mayCallLockFunction = (source: string, functions: ReadonlySet<string>): boolean =>
   mentionsLocks(source) || (functions.size > 0 && [...wordsOf(source)].some((word) => functions.has(word)));
 
 export const SESSION_LOCK = /pg_(?:try_)?advisory_lock/i;
@@ -169,7 +172,8 @@ export const UNLOCK = /pg_advisory_unlock/i;
 export const releasesWhatItTakes = (source: string): boolean => SESSION_LOCK.test(source) && UNLOCK.test(source);
 
 /** Whether source code may compute a lock key from an OID. */
-export const mayNameByOid = (source: string): boolean => /\b(?:\w*oid|(?:to_)?reg[a-z]+|\w*relid)\b/i.test(source);
+export const mayDeriveKeyFromOid = (source: string): boolean =>
+  /\b(?:\w*oid|(?:to_)?reg[a-z]+|\w*relid)\b/i.test(source);
 
 /** Yields every possible identifier in a text, both as written and in lower case. */
 export function* wordsOf(body: string): Iterable<string> {
@@ -236,7 +240,7 @@ class LockReader {
     const count = all !== undefined ? 0 : nodes.length;
     const isCall = nodes.length === count && (all !== undefined || count === 1 || count === 2);
     const hasModifier = node.func_variadic === true || node.over !== undefined || node.agg_filter !== undefined;
-    if (!isCall || hasModifier || !nodes.every(isKnown)) return undefined;
+    if (!isCall || hasModifier || !nodes.every(isPrecomputable)) return undefined;
     const range = this.#arguments((node.location ?? 0) - this.#statement.start);
     if (range?.args.length !== count) return undefined;
     return {
@@ -296,7 +300,7 @@ const OID_TYPE = /^(?:oid|reg[a-z]+)$/;
 const OID_FUNCTION =
   /^(?:(?:to_)?reg(?:class|proc|procedure|oper|operator|type|role|namespace|collation)|oid|pg_typeof|pg_relation_filenode)$/;
 
-function namesByOid(call: FuncCall): boolean {
+function derivesKeyFromOid(call: FuncCall): boolean {
   const casts = [...descendants(call, 'TypeCast')];
   // A value such as a regclass that is cast to text is a name, which is the same on all nodes.
   const named = new Set(casts.filter((cast) => TEXT_TYPE.test(typeOf(cast))).map(({ arg }) => tagged(arg).node));
@@ -310,7 +314,7 @@ const TEXT_TYPE = /^(?:text|varchar|bpchar)$/;
 const typeOf = ({ typeName }: TypeCast): string => stringOf(typeName?.names?.at(-1));
 
 /** Whether an expression can be evaluated in advance: it reads no row, and gives the same result again. */
-function isKnown(expression: Node | undefined): boolean {
+function isPrecomputable(expression: Node | undefined): boolean {
   const { name, node } = tagged(expression);
   switch (name) {
     case undefined:
@@ -318,13 +322,13 @@ function isKnown(expression: Node | undefined): boolean {
     case 'ParamRef':
       return true;
     case 'TypeCast':
-      return isKnown(node.arg);
+      return isPrecomputable(node.arg);
     case 'A_Expr':
-      return isKnown(node.lexpr) && isKnown(node.rexpr);
+      return isPrecomputable(node.lexpr) && isPrecomputable(node.rexpr);
     case 'CoalesceExpr':
-      return (node.args ?? []).every(isKnown);
+      return (node.args ?? []).every(isPrecomputable);
     case 'FuncCall':
-      return SAFE_FUNCTIONS.has(nameOf(node)) && (node.args ?? []).every(isKnown);
+      return SAFE_FUNCTIONS.has(nameOf(node)) && (node.args ?? []).every(isPrecomputable);
     default:
       return false;
   }

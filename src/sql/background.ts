@@ -2,7 +2,7 @@ import { createRequire } from 'node:module';
 import { Worker } from 'node:worker_threads';
 import type { Statement } from './classify.ts';
 import type { SafetyNames } from './names.ts';
-import type { Reading } from './reading.ts';
+import type { LexicalSettings } from './reading.ts';
 
 /** Gives the thread the current catalog names of one classifier's database. */
 export interface NamesMessage {
@@ -22,7 +22,7 @@ export interface Request {
   readonly id: number;
   readonly classifier: number;
   readonly text: Uint8Array;
-  readonly reading: Reading;
+  readonly reading: LexicalSettings;
 }
 
 export type Answer =
@@ -32,28 +32,28 @@ export type Answer =
   | { readonly id: number; readonly type: 'failed'; readonly reason: string };
 
 /** The classified statements of a text, or undefined for a syntax error. */
-export type Judged = readonly Statement[] | undefined;
+export type BackgroundResult = readonly Statement[] | undefined;
 
 /** The background thread could not classify a text. */
-class NotJudged extends Error {}
+class ClassificationFailure extends Error {}
 
 interface Waiting {
   readonly statements: Statement[];
-  readonly resolve: (judged: Judged) => void;
-  readonly reject: (error: NotJudged) => void;
+  readonly resolve: (classified: BackgroundResult) => void;
+  readonly reject: (error: ClassificationFailure) => void;
 }
 
 /**
  * The thread's stack size in megabytes. PostgreSQL accepts expressions some thousand levels deep (max_stack_depth), and
  * the parser needs about 300 bytes for each level.
  */
-const STACK = 64;
+const STACK_SIZE_MB = 64;
 
 /** The idle time in milliseconds after which the thread is terminated to free its memory. */
-const IDLE = 30_000;
+const IDLE_TIMEOUT_MS = 30_000;
 
-function begin(): Worker {
-  const options = { resourceLimits: { stackSizeMb: STACK } };
+function startWorker(): Worker {
+  const options = { resourceLimits: { stackSizeMb: STACK_SIZE_MB } };
   if (!import.meta.url.endsWith('.ts')) return new Worker(new URL('./classifier-thread.js', import.meta.url), options);
   // When run from TypeScript sources, the thread must register tsx itself: it does not inherit the loader.
   const tsx = createRequire(import.meta.url)
@@ -75,13 +75,13 @@ export class BackgroundThread {
   #id = 0;
   #idle: NodeJS.Timeout | undefined;
 
-  judge(
+  classify(
     classifier: number,
     names: { readonly safety: SafetyNames; readonly followsLocks: boolean },
     text: Uint8Array,
-    reading: Reading,
-  ): Promise<Judged> {
-    const worker = (this.#worker ??= this.#begin());
+    reading: LexicalSettings,
+  ): Promise<BackgroundResult> {
+    const worker = (this.#worker ??= this.#start());
     clearTimeout(this.#idle);
     if (this.#known.get(classifier) !== names.safety) {
       this.#known.set(classifier, names.safety);
@@ -97,17 +97,17 @@ export class BackgroundThread {
       this.#worker?.postMessage({ type: 'release', classifier } satisfies ReleaseMessage);
   }
 
-  #begin(): Worker {
-    const worker = begin();
+  #start(): Worker {
+    const worker = startWorker();
     // An idle thread must not keep the process alive.
     worker.unref();
-    worker.on('message', (answer: Answer) => this.#take(answer));
-    worker.on('error', (error) => this.#lose(worker, error instanceof Error ? error.message : String(error)));
-    worker.on('exit', () => this.#lose(worker, 'the thread that parses long queries has exited'));
+    worker.on('message', (answer: Answer) => this.#onAnswer(answer));
+    worker.on('error', (error) => this.#onWorkerLost(worker, error instanceof Error ? error.message : String(error)));
+    worker.on('exit', () => this.#onWorkerLost(worker, 'the thread that parses long queries has exited'));
     return worker;
   }
 
-  #take(answer: Answer): void {
+  #onAnswer(answer: Answer): void {
     const waiting = this.#waiting.get(answer.id);
     if (waiting === undefined) return;
     if (answer.type === 'some') {
@@ -115,9 +115,9 @@ export class BackgroundThread {
       return;
     }
     this.#waiting.delete(answer.id);
-    if (answer.type === 'failed') waiting.reject(new NotJudged(answer.reason));
+    if (answer.type === 'failed') waiting.reject(new ClassificationFailure(answer.reason));
     else waiting.resolve(answer.type === 'all' ? waiting.statements : undefined);
-    if (this.#waiting.size === 0) this.#idle = setTimeout(() => this.#end(), IDLE).unref();
+    if (this.#waiting.size === 0) this.#idle = setTimeout(() => this.#end(), IDLE_TIMEOUT_MS).unref();
   }
 
   #end(): void {
@@ -127,12 +127,12 @@ export class BackgroundThread {
     void worker.terminate();
   }
 
-  #lose(worker: Worker, reason: string): void {
+  #onWorkerLost(worker: Worker, reason: string): void {
     if (worker !== this.#worker) return;
     this.#forget();
     const waiting = [...this.#waiting.values()];
     this.#waiting.clear();
-    for (const { reject } of waiting) reject(new NotJudged(reason));
+    for (const { reject } of waiting) reject(new ClassificationFailure(reason));
   }
 
   #forget(): void {

@@ -1,5 +1,5 @@
 import type { DeleteStmt, DoStmt, InsertStmt, MergeStmt, UpdateStmt } from '@pgsql/types';
-import { DDL, MAYBE, unsupported, WRITE, type StatementKind } from './kinds.ts';
+import { DDL, POSSIBLE_WRITE, unsupported, WRITE, type StatementKind } from './kinds.ts';
 import { contains, scalarsIn, unwrapAll } from './tree.ts';
 
 /** The per-database catalogs that store the schema. Changes to shared catalogs are detected at COMMIT. */
@@ -63,4 +63,4 @@ function setsOnlyStatistics(node: WriteStmt): boolean {
 }
 
 export const classifyDo = (node: DoStmt): StatementKind =>
-  scalarsIn(node).some((part) => IN_BODY.test(part)) ? REFUSED : MAYBE;
+  scalarsIn(node).some((part) => IN_BODY.test(part)) ? REFUSED : POSSIBLE_WRITE;

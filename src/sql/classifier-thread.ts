@@ -10,11 +10,11 @@ import { loadParser } from './parser.ts';
 /** The entry point of the thread that classifies long or deeply nested texts; see background.ts. */
 
 /** The maximum number of statements in one reply, so that the receiver can serve its sessions between replies. */
-const STATEMENTS = 500;
+const STATEMENTS_PER_REPLY = 500;
 
 const names = new Map<number, KnownNames>();
 
-function judge({ classifier, text, reading }: Request): Statement[] | undefined | string {
+function classifyRequest({ classifier, text, reading }: Request): Statement[] | undefined | string {
   const known = names.get(classifier);
   if (known === undefined) return 'could not find the catalog names of the database';
   try {
@@ -24,7 +24,7 @@ function judge({ classifier, text, reading }: Request): Statement[] | undefined 
   }
 }
 
-async function take(message: NamesMessage | ReleaseMessage | Request): Promise<void> {
+async function handleMessage(message: NamesMessage | ReleaseMessage | Request): Promise<void> {
   if (message.type === 'release') return void names.delete(message.classifier);
   if (message.type === 'names') {
     const { safety, followsLocks } = message;
@@ -33,19 +33,19 @@ async function take(message: NamesMessage | ReleaseMessage | Request): Promise<v
     return;
   }
   await loadParser();
-  const result = judge(message);
+  const result = classifyRequest(message);
   const answer = (one: Answer): void => parentPort?.postMessage(one);
   const { id } = message;
   if (typeof result === 'string') answer({ id, type: 'failed', reason: result });
   else if (result === undefined) answer({ id, type: 'syntax-error' });
   else {
-    for (let at = 0; at < result.length; at += STATEMENTS)
-      answer({ id, type: 'some', statements: result.slice(at, at + STATEMENTS) });
+    for (let at = 0; at < result.length; at += STATEMENTS_PER_REPLY)
+      answer({ id, type: 'some', statements: result.slice(at, at + STATEMENTS_PER_REPLY) });
     answer({ id, type: 'all' });
   }
 }
 
 let last = Promise.resolve();
 parentPort?.on('message', (message: NamesMessage | ReleaseMessage | Request) => {
-  last = last.then(() => take(message));
+  last = last.then(() => handleMessage(message));
 });

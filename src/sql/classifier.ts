@@ -2,23 +2,23 @@ import type { LRUCache } from 'lru-cache';
 import type { Lsn } from '../runtime/ids.ts';
 import { lruCache } from '../runtime/lru.ts';
 import { BackgroundThread } from './background.ts';
-import type { Judged } from './background.ts';
+import type { BackgroundResult } from './background.ts';
 import { NOTHING_HIDDEN } from './advisory.ts';
 import { classify } from './classify.ts';
 import type { Statement } from './classify.ts';
 import { GrammarFailure } from './grammar.ts';
 import type { Charset } from './grammar.ts';
-import { isSafe } from './encodings.ts';
+import { isAsciiSafe } from './encodings.ts';
 import { examine } from './lexer.ts';
 import type { Verdict } from './lexer.ts';
 import { hashNames } from './names.ts';
 import type { DefersTriggers, NameHashes, SafetyNames, SessionDependence } from './names.ts';
-import { HashedReach } from './reach.ts';
-import type { Words } from './reach.ts';
+import { HashedSideEffects } from './reach.ts';
+import type { WordHashes } from './reach.ts';
 import { UnsafeSince } from './unsafe-since.ts';
 import { charsetOf, lenient } from './reading.ts';
-import type { Reading } from './reading.ts';
-import { MOST_REPEATED_WORDS, repeatedWords } from './repeated-words.ts';
+import type { LexicalSettings } from './reading.ts';
+import { MAX_REPEATED_WORDS, repeatedWords } from './repeated-words.ts';
 
 /** Longer texts are not cached. They seldom repeat, and would only evict useful entries. */
 const MAX_CACHED_LENGTH = 8192;
@@ -36,7 +36,7 @@ export type Classified =
   /** The text is too long or too deeply nested for this thread. The caller must use `classifyLater`. */
   | { readonly type: 'later' };
 
-const STANDARD: Reading = { encoding: 'UTF8', standardStrings: true };
+const STANDARD: LexicalSettings = { encoding: 'UTF8', standardStrings: true };
 
 const THREAD = new BackgroundThread();
 let count = 0;
@@ -55,7 +55,7 @@ export class Classifier {
   readonly #unsafeSince = new UnsafeSince();
   #hashedFrom: SafetyNames | undefined;
   #hashes: NameHashes | undefined;
-  #reach: HashedReach | undefined;
+  #sideEffects: HashedSideEffects | undefined;
 
   /**
    * `safety` returns the current catalog names, and must return a new object whenever they change. `followLocks` is
@@ -120,18 +120,23 @@ export class Classifier {
   }
 
   /** Returns the hashed words of a text, or undefined if the text is too long or needs the parser. */
-  words(bytes: Buffer, start: number, end: number, { encoding, standardStrings }: Reading): Words | undefined {
-    if (end - start > MAX_EXAMINED || !standardStrings || !isSafe(encoding)) return undefined;
+  words(
+    bytes: Buffer,
+    start: number,
+    end: number,
+    { encoding, standardStrings }: LexicalSettings,
+  ): WordHashes | undefined {
+    if (end - start > MAX_EXAMINED || !standardStrings || !isAsciiSafe(encoding)) return undefined;
     const words: number[] = [];
     return examine(bytes, start, end, this.#names(), words) === 'parse' ? undefined : words;
   }
 
   /** The side-effect analysis of the schema. The object is stable between schema changes, and undefined during one. */
-  get reach(): HashedReach | undefined {
-    const { reach, changingSince } = this.#safety();
-    if (reach === undefined || changingSince !== undefined) return undefined;
-    if (this.#reach?.source !== reach) this.#reach = new HashedReach(reach);
-    return this.#reach;
+  get sideEffects(): HashedSideEffects | undefined {
+    const { sideEffects, changingSince } = this.#safety();
+    if (sideEffects === undefined || changingSince !== undefined) return undefined;
+    if (this.#sideEffects?.source !== sideEffects) this.#sideEffects = new HashedSideEffects(sideEffects);
+    return this.#sideEffects;
   }
 
   /** Records that the server refused a presumed read because it tried to write, so that it next runs as a write. */
@@ -140,7 +145,7 @@ export class Classifier {
   }
 
   /** Parses and classifies a text, which must already have passed through `readable` (reading.ts). */
-  classify(text: Uint8Array, reading: Reading = STANDARD): Classified {
+  classify(text: Uint8Array, reading: LexicalSettings = STANDARD): Classified {
     if (text.length > MAX_PARSED) return { type: 'later' };
     // Refresh the catalog names first, which clears cached results that depend on the old names.
     this.#names();
@@ -162,13 +167,13 @@ export class Classifier {
    * Classifies a text of any size in the background thread. Resolves to undefined for a syntax error, and rejects with
    * ClassificationFailure if the thread fails.
    */
-  classifyLater(text: Uint8Array, reading: Reading): Promise<Judged> {
+  classifyLater(text: Uint8Array, reading: LexicalSettings): Promise<BackgroundResult> {
     const names = { safety: this.#safety(), followsLocks: this.#followLocks };
-    return THREAD.judge(this.#number, names, text, reading);
+    return THREAD.classify(this.#number, names, text, reading);
   }
 
   #parse(text: Uint8Array, charset: Charset): Classified {
-    if (repeatedWords(text) > MOST_REPEATED_WORDS) return { type: 'later' };
+    if (repeatedWords(text) > MAX_REPEATED_WORDS) return { type: 'later' };
     const hidden = this.#followLocks ? (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN) : undefined;
     try {
       const { migrating } = this.#safety();

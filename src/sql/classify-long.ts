@@ -3,13 +3,13 @@ import { classify } from './classify.ts';
 import type { Statement } from './classify.ts';
 import { countCharacters } from './encodings.ts';
 import type { Charset } from './grammar.ts';
-import { MAYBE, WRITE, isPlainWrite } from './kinds.ts';
+import { POSSIBLE_WRITE, WRITE, isPlainWrite } from './kinds.ts';
 import type { StatementKind } from './kinds.ts';
 import { examine } from './lexer.ts';
 import type { NameHashes } from './names.ts';
 import { mayBeAccepted } from './parser.ts';
 import { charsetOf, lenient, readable } from './reading.ts';
-import type { Reading } from './reading.ts';
+import type { LexicalSettings } from './reading.ts';
 import { split } from './split.ts';
 import type { Piece } from './split.ts';
 
@@ -24,7 +24,7 @@ export interface KnownNames {
  * the lexer cannot classify it. Adjacent statements that need no special handling are merged, because they are sent to
  * the server together. Returns undefined for a syntax error, and throws GrammarFailure if the parser fails.
  */
-export function classifyLong(text: Uint8Array, reading: Reading, names: KnownNames): Statement[] | undefined {
+export function classifyLong(text: Uint8Array, reading: LexicalSettings, names: KnownNames): Statement[] | undefined {
   const statements = new LongText(readable(text, reading), charsetOf(reading), names).read();
   let before = 0;
   let counted = 0;
@@ -44,7 +44,7 @@ class LongText {
   readonly #names: KnownNames;
   readonly #found: Statement[] = [];
   /** The statements that only the lexer has classified, so their syntax is unchecked. */
-  readonly #unread: Piece[] = [];
+  readonly #unparsed: Piece[] = [];
 
   constructor(text: Uint8Array, charset: Charset, names: KnownNames) {
     this.#text = Buffer.from(text.buffer, text.byteOffset, text.length);
@@ -56,30 +56,30 @@ class LongText {
     let end = 0;
     for (const piece of split(this.#text, 0, this.#text.length)) {
       end = piece.end;
-      const quick = this.#quickLook(piece);
+      const quick = this.#classifyByLexer(piece);
       if (quick !== undefined) {
-        this.#unread.push(piece);
+        this.#unparsed.push(piece);
         this.#add(quick);
         continue;
       }
       const parsed = this.#parse(piece.start, piece.end);
       if (parsed !== undefined) parsed.forEach((statement) => this.#add(statement));
       // `split` may have cut inside a statement, so parse the rest of the text as a whole.
-      else return this.#readRest(piece.start) ? this.#sound() : undefined;
+      else return this.#readRest(piece.start) ? this.#checkSyntax() : undefined;
     }
     // An unterminated comment after the last semicolon is a syntax error too.
     const hasEnd = !this.#text.includes('/*', end) || this.#mayBeAccepted(end, this.#text.length);
-    return hasEnd ? this.#sound() : undefined;
+    return hasEnd ? this.#checkSyntax() : undefined;
   }
 
   /** Classifies a statement with the lexer. Returns undefined if the parser is needed. */
-  #quickLook({ start, end }: Piece): Statement | undefined {
+  #classifyByLexer({ start, end }: Piece): Statement | undefined {
     const verdict = examine(this.#text, start, end, this.#names.hashes);
     if (verdict === 'parse') return undefined;
     const writes = FIRST_WORD.test(this.#text.toString('latin1', start, start + 8));
     return {
       // Never classify as a read: a text this long is not kept, so it could not be retried as a write.
-      kind: writes ? WRITE : MAYBE,
+      kind: writes ? WRITE : POSSIBLE_WRITE,
       locks: verdict === 'locking',
       query: true,
       start,
@@ -108,7 +108,7 @@ class LongText {
       return;
     }
     this.#found[this.#found.length - 1] = {
-      kind: isCertain(last) || isCertain(statement) ? WRITE : MAYBE,
+      kind: isCertain(last) || isCertain(statement) ? WRITE : POSSIBLE_WRITE,
       locks: last.locks || statement.locks,
       query: false,
       setsReads: false,
@@ -121,10 +121,10 @@ class LongText {
    * Returns the statements, or undefined if one has a syntax error. PostgreSQL runs no part of a text with a syntax
    * error, so a text that is sent in several parts must be checked in full first.
    */
-  #sound(): Statement[] | undefined {
+  #checkSyntax(): Statement[] | undefined {
     const isOne = this.#found.length < 2;
-    const isSound = isOne || this.#unread.every(({ start, end }) => this.#mayBeAccepted(start, end));
-    return isSound ? this.#found : undefined;
+    const isValid = isOne || this.#unparsed.every(({ start, end }) => this.#mayBeAccepted(start, end));
+    return isValid ? this.#found : undefined;
   }
 
   #mayBeAccepted(start: number, end: number): boolean {

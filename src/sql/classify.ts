@@ -28,8 +28,8 @@ import {
   COPY_IN,
   LOCAL,
   LOCAL_COMMIT,
-  MAYBE,
-  OF_SESSION,
+  POSSIBLE_WRITE,
+  TEMPORARY_DDL,
   READ,
   TRUNCATE,
   WRITE,
@@ -43,7 +43,7 @@ import type { Charset } from './grammar.ts';
 import { parseBytes } from './parser.ts';
 import type { RawStatement } from './parser.ts';
 import { mayEndTransactions } from './procedure-text.ts';
-import { hasComputedBound, toldAfterwards } from './partition-bounds.ts';
+import { hasComputedBound, asNestedStatement } from './partition-bounds.ts';
 import { isTemporaryReleasing } from './releasing-routines.ts';
 import { foreseeLocks } from './table-locks.ts';
 import { temporaryFunction } from './temporary-functions.ts';
@@ -86,7 +86,7 @@ const RULES: StatementRules<StatementKind> = {
   ...DDL_RULES,
   SelectStmt: (node) => {
     const into = intoClause(node);
-    return into === undefined ? MAYBE : fillTable(into, { SelectStmt: node });
+    return into === undefined ? POSSIBLE_WRITE : fillTable(into, { SelectStmt: node });
   },
   InsertStmt: classifyWrite,
   UpdateStmt: classifyWrite,
@@ -94,9 +94,9 @@ const RULES: StatementRules<StatementKind> = {
   MergeStmt: classifyWrite,
   TruncateStmt: TRUNCATE,
   CopyStmt: classifyCopy,
-  CallStmt: MAYBE,
+  CallStmt: POSSIBLE_WRITE,
   DoStmt: classifyDo,
-  ExecuteStmt: MAYBE,
+  ExecuteStmt: POSSIBLE_WRITE,
   ExplainStmt: classifyExplain,
   TransactionStmt: classifyTransaction,
   VariableSetStmt: classifySet,
@@ -141,12 +141,12 @@ export function classify(
   const bytes = typeof sql === 'string' ? Buffer.from(sql) : Buffer.from(sql.buffer, sql.byteOffset, sql.length);
   const namesReads = READ_SETTINGS.test(bytes.toString('latin1'));
   return parseBytes(bytes, charset)?.map((statement) => ({
-    kind: withTables(inProtocol(classifyStatement(statement, bytes, charset, hidden), charset), () =>
+    kind: withTables(withProtocolName(classifyStatement(statement, bytes, charset, hidden), charset), () =>
       foreseeLocks(statement, () => textOf(statement, bytes, charset), routines),
     ),
     locks: takesLocks(statement),
     query: QUERIES.has(statement.name),
-    ...(statement.name === 'ExecuteStmt' && { executes: asProtocolReads(statement.node.name ?? '', charset) }),
+    ...(statement.name === 'ExecuteStmt' && { executes: toProtocolName(statement.node.name ?? '', charset) }),
     setsReads: namesReads && READ_SETTINGS.test(bytes.toString('latin1', statement.start, statement.end)),
     start: statement.start,
     end: statement.end,
@@ -154,11 +154,11 @@ export function classify(
 }
 
 /** Converts a name to the form that names from protocol messages have: Latin-1, whatever client_encoding is. */
-const asProtocolReads = (name: string, charset: Charset): string => Buffer.from(name, charset).toString('latin1');
+const toProtocolName = (name: string, charset: Charset): string => Buffer.from(name, charset).toString('latin1');
 
-function inProtocol(kind: StatementKind, charset: Charset): StatementKind {
+function withProtocolName(kind: StatementKind, charset: Charset): StatementKind {
   if (kind.type !== 'local' || kind.forgets.what !== 'statement') return kind;
-  return { ...kind, forgets: { what: 'statement', name: asProtocolReads(kind.forgets.name, charset) } };
+  return { ...kind, forgets: { what: 'statement', name: toProtocolName(kind.forgets.name, charset) } };
 }
 
 function withTables(kind: StatementKind, foresee: () => StatementKind['tables']): StatementKind {
@@ -185,11 +185,11 @@ function classifyStatement(
   if (kind.type === 'ddl' && namesTemporarySchema(statement)) {
     const definition = instead?.sql ?? textOf(statement, sql, charset);
     if (hidden !== undefined && isTemporaryReleasing(statement, definition, hidden.releasing)) return RELEASED;
-    return temporaryFunction(definition) ?? OF_SESSION;
+    return temporaryFunction(definition) ?? TEMPORARY_DDL;
   }
   if (kind.type === 'ddl' && instead !== undefined) return { ...kind, instead };
   if (kind.type === 'ddl' && hasComputedBound(statement))
-    return toldAfterwards(statement, textOf(statement, sql, charset));
+    return asNestedStatement(statement, textOf(statement, sql, charset));
   if (!mayCall(kind)) return kind;
   const calling = (hidden === undefined ? undefined : classifyLocks(statement, sql, charset, hidden)) ?? kind;
   if (calling.type !== 'write' && calling.type !== 'locking') return calling;
@@ -246,7 +246,7 @@ function classifyCopy(node: CopyStmt): StatementKind {
   if (node.is_from) return (node.filename ?? '') === '' && !node.is_program ? COPY_IN : WRITE;
   if (node.query === undefined) return COPY_OUT;
   const select = unwrap(node.query, 'SelectStmt');
-  return select !== undefined && select.withClause === undefined && !namesLocks(select) ? COPY_OUT : MAYBE;
+  return select !== undefined && select.withClause === undefined && !namesLocks(select) ? COPY_OUT : POSSIBLE_WRITE;
 }
 
 /**

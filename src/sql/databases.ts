@@ -12,7 +12,7 @@ import type { JobStatement } from './jobs.ts';
 import { stringOf, unwrapAll } from './tree.ts';
 
 /** Whether a job concerns a database or tablespace as a whole, and so belongs to no single database. */
-export const isOfServer = ({ shared }: JobStatement): boolean => shared !== undefined;
+export const isServerWide = ({ shared }: JobStatement): boolean => shared !== undefined;
 
 const optionIn = (options: readonly Node[] | undefined, name: string): DefElem | undefined =>
   unwrapAll(options, 'DefElem').findLast(({ defname }) => defname === name);

@@ -22,7 +22,7 @@ import {
 import { alterEventTrigger } from './event-triggers.ts';
 import { createIndexJob, detachJob, dropIndexJob } from './jobs.ts';
 import { asJob, DDL, LOCAL_COMMIT, TRUNCATE, unsupported, WRITE } from './kinds.ts';
-import { dropOfOwn } from './own-objects.ts';
+import { skipDropOfOwnObjects } from './own-objects.ts';
 import { perform } from './perform.ts';
 import { alterSubscription, createSubscription, dropSubscription } from './subscriptions.ts';
 import { callsTemporary } from './temporary-tables.ts';
@@ -75,7 +75,8 @@ const UNANNOUNCED: StatementKind = {
 export const DDL_RULES = {
   CreateStmt: createTable,
   AlterTableStmt: alterTable,
-  DropStmt: (node) => (node.concurrent ? asJob(dropIndexJob(node)) : (dropOfOwn(node) ?? byObject(node.removeType))),
+  DropStmt: (node) =>
+    node.concurrent ? asJob(dropIndexJob(node)) : (skipDropOfOwnObjects(node) ?? byObject(node.removeType)),
   RenameStmt: (node) =>
     node.renameType === 'OBJECT_DATABASE' ? asJob(renameDatabaseJob(node)) : byObject(node.renameType),
   AlterObjectSchemaStmt: (node) => byObject(node.objectType),
@@ -227,8 +228,8 @@ function createSchema({ schemaElts = [] }: CreateSchemaStmt): StatementKind {
  */
 export function fillTable(into: IntoClause | undefined, query: Node | undefined): StatementKind {
   if (isTemporary(into?.rel)) return TEMPORARY;
-  const isOfClient = tagged(query).name === 'ExecuteStmt' || contains(query, 'ParamRef');
-  return isOfClient || callsTemporary(query) ? UNANNOUNCED : DDL;
+  const needsClientState = tagged(query).name === 'ExecuteStmt' || contains(query, 'ParamRef');
+  return needsClientState || callsTemporary(query) ? UNANNOUNCED : DDL;
 }
 
 function alterTable(node: AlterTableStmt): StatementKind {

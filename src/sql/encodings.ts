@@ -25,10 +25,10 @@ const LENGTHS: Readonly<Partial<Record<string, LengthOf>>> = {
 const UNSAFE = new Set(['SJIS', 'SHIFT_JIS_2004', 'BIG5', 'GBK', 'GB18030', 'UHC', 'JOHAB']);
 
 /** Whether every byte below 0x80 is an ASCII character in this encoding. */
-export const isSafe = (encoding: string): boolean => !UNSAFE.has(encoding);
+export const isAsciiSafe = (encoding: string): boolean => !UNSAFE.has(encoding);
 
 /** Sets the high bit of each trailing byte of a multibyte character, in place, so that no lexer takes it for ASCII. */
-export function hideTails(text: Uint8Array, encoding: string): void {
+export function maskTrailingBytes(text: Uint8Array, encoding: string): void {
   const lengthOf = LENGTHS[encoding];
   if (lengthOf === undefined) return;
   for (let at = 0; at < text.length;) {

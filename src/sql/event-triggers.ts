@@ -6,7 +6,7 @@ import type { StatementKind } from './kinds.ts';
 const TAG = 'ALTER EVENT TRIGGER';
 /** Matches the names of the proxy's own event triggers (catalog/sql/triggers/event-triggers.ts). */
 const OWN_NAME = /^_?multimaster_\d\d_/;
-const OF_PROXY: StatementKind = {
+const OWN_TRIGGER_REFUSED: StatementKind = {
   ...unsupported(`cannot execute ${TAG} on an object of pgmm`, 'Do not change its event triggers.'),
   sqlstate: '42501',
 };
@@ -26,7 +26,7 @@ export const keptAsNotice = (name: string, clause: string): string =>
  * enabled triggers whatever its session_replication_role.
  */
 export function alterEventTrigger({ trigname: name = '', tgenabled = '' }: AlterEventTrigStmt): StatementKind {
-  if (OWN_NAME.test(name)) return OF_PROXY;
+  if (OWN_NAME.test(name)) return OWN_TRIGGER_REFUSED;
   const clause = KEPT_AS[tgenabled];
   if (clause === undefined) return DDL;
   const body = `BEGIN ${TAG} ${quote(name)} ${clause}; ${keptAsNotice(plainLiteral(name), plainLiteral(clause))}; END`;

@@ -22,14 +22,14 @@ export interface RawToken {
 }
 
 /** The PostgreSQL source files that report errors in the text. An error from any other file is a parser failure. */
-const OF_THE_TEXT = /gram\.y|scan\.l|parser_parser\.c|mb_mbutils\.c/;
+const SYNTAX_ERROR_SOURCES = /gram\.y|scan\.l|parser_parser\.c|mb_mbutils\.c/;
 
 /** WASM memory never shrinks, so an instance that has grown beyond this many bytes is replaced. */
-const MEMORY_KEPT = 160 << 20;
+const MAX_INSTANCE_MEMORY = 160 << 20;
 
 /** A test statement, and the value that a healthy instance puts in its parse tree. */
-const KNOWN = Buffer.from('ROLLBACK');
-const KNOWN_KIND = 'TRANS_STMT_ROLLBACK';
+const SELF_TEST_SQL = Buffer.from('ROLLBACK');
+const SELF_TEST_KIND = 'TRANS_STMT_ROLLBACK';
 
 /**
  * PostgreSQL's parser, compiled to WebAssembly by libpg-query. After a stack overflow, a trap or a failed allocation,
@@ -84,8 +84,8 @@ export class Grammar {
   }
 
   #check(): void {
-    const tree = this.#guarded((module) => readTree(module, KNOWN, 'latin1'));
-    if (JSON.stringify(tree ?? {}).includes(KNOWN_KIND)) return;
+    const tree = this.#guarded((module) => readTree(module, SELF_TEST_SQL, 'latin1'));
+    if (JSON.stringify(tree ?? {}).includes(SELF_TEST_KIND)) return;
     this.#replace();
     throw new GrammarFailure('the SQL parser rejects every text');
   }
@@ -95,7 +95,7 @@ export class Grammar {
     if (module === undefined) throw new GrammarFailure('the SQL parser is being loaded');
     try {
       const result = use(module);
-      if (module.HEAPU8.length > MEMORY_KEPT) this.#replace();
+      if (module.HEAPU8.length > MAX_INSTANCE_MEMORY) this.#replace();
       return result;
     } catch (error) {
       this.#replace();
@@ -155,7 +155,7 @@ function withResult<Result>(
   const error = module.getValue(result + 8, 'i32');
   if (error !== 0) {
     const file = readString(module, module.getValue(error + 8, 'i32'), 'latin1');
-    if (!OF_THE_TEXT.test(file)) throw new Error(readString(module, module.getValue(error, 'i32'), 'latin1'));
+    if (!SYNTAX_ERROR_SOURCES.test(file)) throw new Error(readString(module, module.getValue(error, 'i32'), 'latin1'));
   }
   const used = error === 0 ? use(module.getValue(result, 'i32')) : undefined;
   module._wasm_free_parse_result(result);

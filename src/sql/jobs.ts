@@ -104,7 +104,7 @@ export interface JobStatement {
 }
 
 /** True if PostgreSQL always runs the statement in several transactions, unless it names a temporary table. */
-export const commitsOnItsWay = ({ action, tag, sweep }: JobStatement): boolean =>
+export const commitsInternally = ({ action, tag, sweep }: JobStatement): boolean =>
   ['create-index', 'reindex', 'detach-partition'].includes(action) || tag === 'VACUUM' || sweep !== undefined;
 
 export function createIndexJob(node: IndexStmt): JobStatement {
@@ -134,7 +134,7 @@ function isOn(options: readonly DefElem[], name: string): boolean {
 }
 
 /** Formats options as a parenthesized SQL list, omitting the options named in `without`. */
-function written(options: readonly DefElem[], without: readonly string[] = []): string {
+function formatOptions(options: readonly DefElem[], without: readonly string[] = []): string {
   const parts = options.flatMap(({ defname = '', arg }) => {
     if (without.includes(defname)) return [];
     const [integer, word] = [unwrap(arg, 'Integer'), stringOf(arg)];
@@ -152,7 +152,7 @@ export function vacuumJob(node: VacuumStmt): JobStatement | undefined {
   const options = unwrapAll(node.options, 'DefElem');
   const isFull = isOn(options, 'full');
   if (!node.is_vacuumcmd || !(isFull || isOn(options, 'parallel'))) return undefined;
-  const each = `VACUUM${written(options)}`;
+  const each = `VACUUM${formatOptions(options)}`;
   const targets = unwrapAll(node.rels, 'VacuumRelation').map((target) => {
     const columns = stringsOf(target.va_cols).map(quote);
     return `${quotedName(target.relation)}${columns.length === 0 ? '' : ` (${columns.join(', ')})`}`;
@@ -163,7 +163,7 @@ export function vacuumJob(node: VacuumStmt): JobStatement | undefined {
 }
 
 export function clusterJob(node: ClusterStmt): JobStatement {
-  const each = `CLUSTER${written(unwrapAll(node.params, 'DefElem'))}`;
+  const each = `CLUSTER${formatOptions(unwrapAll(node.params, 'DefElem'))}`;
   const base = { action: 'rewrite', tag: 'CLUSTER', each } as const;
   if (node.relation === undefined) return { ...base, sweep: { over: 'clustered' }, inBlocks: false };
   const index = node.indexname ?? '';
@@ -178,7 +178,7 @@ export function reindexJob(node: ReindexStmt): JobStatement {
   const tag = 'REINDEX';
   if (isOn(options, 'concurrently'))
     return { action: 'reindex', tag, ...(relation !== undefined && { target: relation }), inBlocks: false };
-  const each = `REINDEX${written(options, ['concurrently'])} ${kind}`;
+  const each = `REINDEX${formatOptions(options, ['concurrently'])} ${kind}`;
   const base = { action: 'rewrite', tag, each } as const;
   if (relation !== undefined) return { ...base, targets: [relation], inBlocks: true };
   const name = node.name ?? '';

@@ -28,7 +28,7 @@ export interface LockStatement {
 export const TAG_NOTICE = '00M01';
 
 /** The SQL that is sent in place of a client's statement, and the command tag that the client expects if it differs. */
-export interface Instead {
+export interface Rewrite {
   readonly sql: string;
   readonly tag?: string;
   /**
@@ -71,7 +71,7 @@ type Handling =
       readonly certain: boolean;
       readonly copyIn: boolean;
       readonly locksTable?: true;
-      readonly instead?: Instead;
+      readonly instead?: Rewrite;
       /** Set for a statement about a temporary object. `actsAtCommit` means ON COMMIT DROP or DELETE ROWS. */
       readonly temporary?: { readonly actsAtCommit: boolean; readonly isView?: boolean };
       /** LISTEN or UNLISTEN; see listening.ts. */
@@ -109,10 +109,10 @@ type Handling =
       readonly byOid: boolean;
       readonly releases?: true;
       readonly mayCommit?: true;
-      readonly instead?: Instead;
+      readonly instead?: Rewrite;
     }
   /** Replayed on the other nodes as a statement. */
-  | { readonly type: 'ddl'; readonly instead?: Instead }
+  | { readonly type: 'ddl'; readonly instead?: Rewrite }
   /** Runs outside a transaction, separately on every node. The client waits for all nodes. */
   | { readonly type: 'job'; readonly job: JobStatement }
   /**
@@ -158,7 +158,7 @@ export type Forgets =
 
 export const READ: StatementKind = { type: 'read' };
 /** A statement that may change data, such as a SELECT that calls a function. */
-export const MAYBE: StatementKind = { type: 'write', certain: false, copyIn: false };
+export const POSSIBLE_WRITE: StatementKind = { type: 'write', certain: false, copyIn: false };
 /** A statement whose purpose is to change data, such as INSERT. */
 export const WRITE: StatementKind = { type: 'write', certain: true, copyIn: false };
 export const TRUNCATE = {
@@ -178,7 +178,7 @@ export function unsupported(reason: string, hint: string): Extract<StatementKind
 }
 
 /** A schema statement about the session's temporary objects. */
-export const OF_SESSION: StatementKind = {
+export const TEMPORARY_DDL: StatementKind = {
   type: 'write',
   certain: false,
   copyIn: false,
@@ -216,7 +216,7 @@ export const isPlainWrite = (kind: StatementKind): kind is Write =>
   kind.serializes === undefined &&
   kind.asksReadOnly === undefined;
 
-export const insteadOf = (kind: StatementKind): Instead | undefined => ('instead' in kind ? kind.instead : undefined);
+export const rewriteOf = (kind: StatementKind): Rewrite | undefined => ('instead' in kind ? kind.instead : undefined);
 
 export const serializesOf = (kind: StatementKind): Serializes | undefined =>
   'serializes' in kind ? kind.serializes : undefined;

@@ -152,7 +152,7 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
     }
     if (c === 0x28) {
       if (name !== 0) {
-        if (names.unsupported.has(name)) return 'parse';
+        if (names.needsParser.has(name)) return 'parse';
         if (names.volatile.has(name)) reading = false;
       }
       at++;

@@ -8,7 +8,7 @@ import { perform } from './perform.ts';
  * hex-encoded UTF-8. The check is needed because a client can write anything into the setting that stores these
  * records.
  */
-export const isListening = (change: string): boolean => /^(?:[+-](?:[\da-f]{2})+|-)$/.test(change);
+export const isListenChange = (change: string): boolean => /^(?:[+-](?:[\da-f]{2})+|-)$/.test(change);
 
 export const channelIn = (change: string): string => Buffer.from(change.slice(1), 'hex').toString();
 

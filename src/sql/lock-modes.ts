@@ -37,7 +37,7 @@ export interface Routine {
   readonly body: string;
 }
 
-const MOST_CHARACTERS = 16 * 1024;
+const MAX_BODY_LENGTH = 16 * 1024;
 const ALTERS = /\balter\s+table\b/i;
 const LOCKS = /\b(?:truncate|drop\s+(?:table|index)|create\s+(?:unique\s+)?index|refresh\s+materialized)\b/i;
 
@@ -46,7 +46,7 @@ const LOCKS = /\b(?:truncate|drop\s+(?:table|index)|create\s+(?:unique\s+)?index
  * that are called often but seldom lock a permanent table, such as those that add a missing partition, are excluded.
  */
 export function migrates({ body }: Routine): boolean {
-  if (body.length > MOST_CHARACTERS || !(ALTERS.test(body) || LOCKS.test(body))) return false;
+  if (body.length > MAX_BODY_LENGTH || !(ALTERS.test(body) || LOCKS.test(body))) return false;
   if (/\b(?:temp|temporary|pg_temp|partition|inherits?)\b/i.test(body)) return false;
   return ALTERS.test(body) || !/\b(?:then|loop)\b/i.test(body);
 }

@@ -3,7 +3,7 @@ import type { HiddenLocks } from './advisory.ts';
 import { LOCK_FUNCTIONS } from './advisory.ts';
 import { hashName } from './hash-name.ts';
 import type { Routine } from './lock-modes.ts';
-import type { Reach } from './reach.ts';
+import type { SideEffects } from './reach.ts';
 
 /** The session state that constraints, generated columns, indexes and domains read when a row is written. */
 export interface SessionDependence {
@@ -36,7 +36,7 @@ export interface SafetyNames {
   readonly dependsOnSession?: SessionDependence | undefined;
   readonly defersTriggers?: DefersTriggers;
   /** The side-effect analysis. Undefined shortly after a schema change, and if no statement can take the fast path. */
-  readonly reach?: Reach | undefined;
+  readonly sideEffects?: SideEffects | undefined;
   /**
    * The LSN since which the other fields may be out of date. Set from the commit of a schema change until the catalogs
    * have been read again.
@@ -79,7 +79,7 @@ export interface NameHashes {
   /** The volatile operators. They are not hashed, because the lexer skips operators. */
   readonly operators: readonly string[];
   /** The functions whose calls need the parser: they take advisory locks or are migrations. */
-  readonly unsupported: ReadonlySet<number>;
+  readonly needsParser: ReadonlySet<number>;
   /** The tainted relations that need the parser, because reading them takes advisory locks. */
   readonly locking: ReadonlySet<number>;
 }
@@ -95,7 +95,7 @@ export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
     // Temporary functions are not among the catalog names, but every call must qualify them with pg_temp.
     tainted: new Set([...names.taintedRelations, ...(names.volatileTypes ?? []), 'pg_temp'].map(hashName)),
     operators: [...(names.volatileOperators ?? [])],
-    unsupported: new Set([...advisory, ...(names.migrating ?? []).map(({ name }) => name)].map(hashName)),
+    needsParser: new Set([...advisory, ...(names.migrating ?? []).map(({ name }) => name)].map(hashName)),
     locking: followLocks && hidden !== undefined ? new Set([...hidden.relations].map(hashName)) : NONE,
   };
 }

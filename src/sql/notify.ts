@@ -1,6 +1,6 @@
 import type { NotifyStmt, RuleStmt } from '@pgsql/types';
 import { plainLiteral } from '../runtime/sql-text.ts';
-import type { Instead, StatementKind } from './kinds.ts';
+import type { Rewrite, StatementKind } from './kinds.ts';
 import { parse, scan } from './parser.ts';
 import type { RawStatement, Token } from './parser.ts';
 import { perform } from './perform.ts';
@@ -38,7 +38,7 @@ export const notify = (node: NotifyStmt): StatementKind => ({
 });
 
 /** Rewrites each NOTIFY inside DO, CREATE FUNCTION or CREATE RULE. Returns undefined if nothing is rewritten. */
-export function withoutNotify({ name, node }: RawStatement, written: () => string): Instead | undefined {
+export function withoutNotify({ name, node }: RawStatement, written: () => string): Rewrite | undefined {
   if (name === 'RuleStmt') return ruleWithoutNotify(node, written());
   if (name !== 'DoStmt' && name !== 'CreateFunctionStmt') return undefined;
   const { body = '', language } = bodyIn(node);
@@ -68,7 +68,7 @@ export const RULE_COLUMN = 'pgmm: in the place of NOTIFY';
  */
 const asAction = (node: NotifyStmt): string => `SELECT 1 AS "${RULE_COLUMN}" WHERE (SELECT ${callOf(node)}) IS NULL`;
 
-function ruleWithoutNotify(node: RuleStmt, statement: string): Instead | undefined {
+function ruleWithoutNotify(node: RuleStmt, statement: string): Rewrite | undefined {
   // PostgreSQL refuses NOTIFY in conditional and ON SELECT rules. A rewrite would hide that error.
   if (!MAY_NOTIFY.test(statement) || node.whereClause !== undefined || node.event === 'CMD_SELECT') return undefined;
   // WITH and COPY refuse a lone INSTEAD NOTIFY, but would run a lone query in place of the statement.

@@ -14,7 +14,7 @@ const NOTICE = `DO $$ BEGIN RAISE NOTICE 'schema "multimaster" belongs to pgmm, 
  * such statements for every schema that their models lack, in the same script as the changes that the application
  * needs.
  */
-export function dropOfOwn(node: DropStmt): StatementKind | undefined {
+export function skipDropOfOwnObjects(node: DropStmt): StatementKind | undefined {
   const tag = node.removeType && TAGS[node.removeType];
   if (tag === undefined || !node.missing_ok || !node.objects?.every(isOwn)) return undefined;
   return { type: 'write', certain: true, copyIn: false, instead: { sql: NOTICE, tag } };

@@ -30,7 +30,7 @@ export function hasComputedBound(statement: StatementNode): boolean {
  * Rewrites a statement to run inside a function. The event triggers then report it to the other nodes after it has run,
  * when its partition bounds are known.
  */
-export function toldAfterwards({ name }: RawStatement, text: string): StatementKind {
+export function asNestedStatement({ name }: RawStatement, text: string): StatementKind {
   const sql = perform(executeNested(plainLiteral(`/* pgmm */${text}`)));
   return { ...TRUNCATE, instead: { sql, tag: TAGS[name] ?? '', own: { before: 0, length: charactersOf(text) } } };
 }

@@ -5,7 +5,7 @@ import { hashName } from './hash-name.ts';
  * fast-path statement runs only built-in code on the rows of its tables. It changes no catalog or large object, and
  * uses only known sequences. Names are unqualified, because their schema depends on the session's search_path.
  */
-export interface Reach {
+export interface SideEffects {
   /**
    * Functions with unknown effects, and relations that may run such functions through a trigger, default or cascade.
    */
@@ -15,17 +15,17 @@ export interface Reach {
 }
 
 /** The names and key words of a statement, hashed with `hashName`. */
-export type Words = readonly number[];
+export type WordHashes = readonly number[];
 
 const USES_DEFAULTS: ReadonlySet<number> = new Set(['insert', 'default'].map(hashName));
 
 /** The side-effect analysis, indexed by hashed name. If two names collide, the hash has the effects of both. */
-export class HashedReach {
-  readonly source: Reach;
+export class HashedSideEffects {
+  readonly source: SideEffects;
   readonly #unbounded: ReadonlySet<number>;
   readonly #sequences = new Map<number, readonly number[]>();
 
-  constructor(source: Reach) {
+  constructor(source: SideEffects) {
     this.source = source;
     this.#unbounded = new Set(source.unbounded.map(hashName));
     for (const [table, sequences] of source.sequences) {
@@ -34,12 +34,12 @@ export class HashedReach {
     }
   }
 
-  confines(words: Words): boolean {
+  allowsFastPath(words: WordHashes): boolean {
     return !words.some((word) => this.#unbounded.has(word));
   }
 
   /** Returns the OIDs of the sequences that a fast-path statement may use. */
-  sequencesOf(words: Words): readonly number[] {
+  sequencesOf(words: WordHashes): readonly number[] {
     if (!words.some((word) => USES_DEFAULTS.has(word))) return [];
     return words.flatMap((word) => this.#sequences.get(word) ?? []);
   }

@@ -1,29 +1,29 @@
 import type { Charset } from './grammar.ts';
-import { hideTails, isSafe } from './encodings.ts';
+import { maskTrailingBytes, isAsciiSafe } from './encodings.ts';
 import { Words } from './words.ts';
 
 /** The session settings that affect how the server tokenizes a client's SQL. */
-export interface Reading {
+export interface LexicalSettings {
   readonly encoding: string;
   /** The value of standard_conforming_strings. If true, a backslash in '…' is an ordinary character. */
   readonly standardStrings: boolean;
 }
 
-export const charsetOf = ({ encoding }: Reading): Charset => (encoding === 'UTF8' ? 'utf8' : 'latin1');
+export const charsetOf = ({ encoding }: LexicalSettings): Charset => (encoding === 'UTF8' ? 'utf8' : 'latin1');
 
 const BACKSLASH = 0x5c;
-const BLANK = 0x5f;
+const UNDERSCORE = 0x5f;
 
 /**
  * Normalizes a text for the proxy's lexer and parser, which assume standard strings and that every byte below 0x80 is
  * ASCII. The length is unchanged, so offsets also apply to the original. Returns the same array if no change is needed.
  */
-export function readable(text: Uint8Array, reading: Reading): Uint8Array {
-  const isPlain = isSafe(reading.encoding) && (reading.standardStrings || !text.includes(BACKSLASH));
+export function readable(text: Uint8Array, reading: LexicalSettings): Uint8Array {
+  const isPlain = isAsciiSafe(reading.encoding) && (reading.standardStrings || !text.includes(BACKSLASH));
   if (isPlain) return text;
   const result = Uint8Array.from(text);
-  hideTails(result, reading.encoding);
-  if (!reading.standardStrings) hideEscapes(result, false, ['string']);
+  maskTrailingBytes(result, reading.encoding);
+  if (!reading.standardStrings) maskEscapes(result, false, ['string']);
   return result;
 }
 
@@ -51,23 +51,23 @@ const NEW_KEYWORDS = [
  */
 export function lenient(text: Uint8Array): Uint8Array {
   const result = Uint8Array.from(text);
-  hideEscapes(result, true, ['escaped', 'other', 'name']);
+  maskEscapes(result, true, ['escaped', 'other', 'name']);
   const words = new Words(result, 0, result.length);
   while (words.next()) if (NEW_KEYWORDS.some((word) => words.is(word))) result[words.end - 1] = 0x24;
   return result;
 }
 
 /** Overwrites each backslash escape with underscores, in tokens of the given kinds. */
-function hideEscapes(text: Uint8Array, standardStrings: boolean, kinds: readonly string[]): void {
+function maskEscapes(text: Uint8Array, standardStrings: boolean, kinds: readonly string[]): void {
   if (!text.includes(BACKSLASH)) return;
   const words = new Words(text, 0, text.length, standardStrings);
   while (words.next()) {
     if (!kinds.includes(words.kind)) continue;
     for (let at = words.start; at < words.end - 1; at++) {
       if (text[at] !== BACKSLASH) continue;
-      text[at] = BLANK;
+      text[at] = UNDERSCORE;
       // In U&'…' and U&"…", a backslash cannot escape the closing quote, so the next byte is kept.
-      if (words.kind !== 'other' && words.kind !== 'name') text[++at] = BLANK;
+      if (words.kind !== 'other' && words.kind !== 'name') text[++at] = UNDERSCORE;
     }
   }
 }

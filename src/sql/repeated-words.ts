@@ -1,7 +1,7 @@
 import { Words } from './words.ts';
 
 /** The limit on `repeatedWords` for the sessions' thread. Parsing this many words takes tens of milliseconds. */
-export const MOST_REPEATED_WORDS = 20_000;
+export const MAX_REPEATED_WORDS = 20_000;
 
 /** The text within one pair of brackets. */
 interface Level {

@@ -6,7 +6,7 @@ import { isOneOf, quotedName, unwrapAll } from './tree.ts';
 /** The options of ALTER SEQUENCE that leave the bounds unchanged. */
 const WITHIN_BOUNDS = new Set(['restart', 'owned_by', 'cache', 'cycle']);
 /** The subcommands that can change the bounds of an identity sequence, whose type follows the column's type. */
-const OF_IDENTITY: readonly AlterTableType[] = ['AT_SetIdentity', 'AT_AlterColumnType'];
+const CHANGES_IDENTITY: readonly AlterTableType[] = ['AT_SetIdentity', 'AT_AlterColumnType'];
 
 /**
  * Returns the calls that prepare a node's sequences for a statement that may change their bounds
@@ -22,7 +22,7 @@ export function readyForBounds(statement: string): string[] {
   }
   if (only?.name !== 'AlterTableStmt') return [];
   return unwrapAll(only.node.cmds, 'AlterTableCmd')
-    .filter(({ subtype }) => isOneOf(subtype, OF_IDENTITY))
+    .filter(({ subtype }) => isOneOf(subtype, CHANGES_IDENTITY))
     .map(({ name }) => call(only.node.relation, name));
 }
 

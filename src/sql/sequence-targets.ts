@@ -1,8 +1,8 @@
 import type { StatementKind } from './kinds.ts';
 
 /** The number of bytes to search. The table name is near the start, after a WITH clause at most. */
-const SEARCHED = 4096;
-const MOST_TARGETS = 8;
+const SEARCHED_BYTES = 4096;
+const MAX_TARGETS = 8;
 
 const PART = String.raw`(?:"(?:[^"]|"")+"|[a-z_\u0080-\uffff][\w$\u0080-\uffff]*)`;
 const BEFORE = [
@@ -20,10 +20,10 @@ export const NO_TARGETS: readonly string[] = [];
  */
 export function sequenceTargets(kind: StatementKind, bytes: Buffer, start: number, end: number): readonly string[] {
   if (kind.type !== 'write' && kind.type !== 'locking') return NO_TARGETS;
-  const text = bytes.toString('utf8', start, Math.min(end, start + SEARCHED));
+  const text = bytes.toString('utf8', start, Math.min(end, start + SEARCHED_BYTES));
   const targets: string[] = [];
   TARGET.lastIndex = 0;
-  for (let found; targets.length < MOST_TARGETS && (found = TARGET.exec(text)) !== null;)
+  for (let found; targets.length < MAX_TARGETS && (found = TARGET.exec(text)) !== null;)
     if (!targets.includes(found[1])) targets.push(found[1]);
   return targets;
 }

@@ -10,7 +10,7 @@ export interface SessionValue {
 }
 
 const MAY_HAVE = /\bfrom\s+current\b|\bvalid\s+until\b/i;
-const MOMENT = /\b(now|today|tomorrow|yesterday)\b/i;
+const RELATIVE_TIME = /\b(now|today|tomorrow|yesterday)\b/i;
 
 /**
  * Finds relative times such as `VALID UNTIL 'tomorrow'`, and `SET … FROM CURRENT`. Settings in `sent` are skipped,
@@ -21,7 +21,7 @@ export function sessionValues(statement: string, sent: readonly string[]): Sessi
   const tokens = scan(statement);
   const word = (at: number): string | undefined => tokens.at(at)?.text.toLowerCase();
   return tokens.flatMap(({ start, end, text }, at) => {
-    if (word(at - 2) === 'valid' && word(at - 1) === 'until' && MOMENT.test(text))
+    if (word(at - 2) === 'valid' && word(at - 1) === 'until' && RELATIVE_TIME.test(text))
       return [{ start, end, expression: `pg_catalog.quote_literal(${text}::pg_catalog.timestamptz)` }];
     if (word(at) !== 'from' || word(at + 1) !== 'current') return [];
     let first = at - 1;

@@ -34,7 +34,7 @@ const SUMMARY_LENGTH = 200;
  * The maximum number of locks listed for a statement. The connection that resolves their names also detects the
  * conflicts of replays, so it must not be kept busy.
  */
-const MOST_LOCKS = 500;
+const MAX_LOCKS = 500;
 
 /**
  * Predicts from a statement's text the table locks that will block writers. Doubtful locks are omitted: a missing lock
@@ -50,7 +50,7 @@ export function foreseeLocks(
   const summary = sql()
     .slice(0, SUMMARY_LENGTH)
     .replace(/[^\w"'$(),.;]+/g, ' ');
-  return { locks: locks.slice(0, MOST_LOCKS), when, noWait: fieldsOf(statement).nowait ?? false, summary };
+  return { locks: locks.slice(0, MAX_LOCKS), when, noWait: fieldsOf(statement).nowait ?? false, summary };
 }
 
 type Found = Pick<ForeseenLocks, 'locks' | 'when'>;

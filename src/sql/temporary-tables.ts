@@ -1,6 +1,6 @@
 import type { CreateStmt, OnCommitAction, RangeVar } from '@pgsql/types';
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
-import { OF_SESSION, WRITE } from './kinds.ts';
+import { TEMPORARY_DDL, WRITE } from './kinds.ts';
 import type { StatementKind } from './kinds.ts';
 import { parse, tokens } from './parser.ts';
 import { executeNested, perform } from './perform.ts';
@@ -34,23 +34,23 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
   if (only === undefined) return undefined;
   const { name, node } = only;
   const relation = createdRelation(only) ?? {};
-  if (needsOwnKind(only, relation)) return OF_SESSION;
+  if (needsNativeTemporary(only, relation)) return TEMPORARY_DDL;
   const source = new Source(statement, tokens(statement));
   switch (name) {
     case 'CreateStmt': {
       // The rewrite creates an unlogged table, and since PostgreSQL 18 a partitioned table cannot be unlogged.
-      if (node.partspec || node.partbound) return OF_SESSION;
+      if (node.partspec || node.partbound) return TEMPORARY_DDL;
       const rest = afterName(relation, source);
       const clause = node.oncommit;
       const at = rest.tokens.findLastIndex((_, i) => rest.is(i, 'on') && rest.is(i + 1, 'commit'));
-      const made = table(
+      const rewritten = table(
         relation,
         node.if_not_exists ?? false,
         withoutClause(rest, clause, at),
         clause,
         'CREATE TABLE',
       );
-      return node.inhRelations ? asHeir(made, node, rest) : made;
+      return node.inhRelations ? withInheritance(rewritten, node, rest) : rewritten;
     }
     case 'CreateTableAsStmt': {
       const rest = afterName(relation, source);
@@ -72,12 +72,12 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
       const view = source.tokens.findIndex((_, i) => source.is(i, 'view'));
       const kind = source.is(view - 1, 'recursive') ? 'RECURSIVE VIEW' : 'VIEW';
       const rest = afterName(relation, source);
-      return make('view', relation, [String(node.replace ?? false), kind], withoutClause(rest), 'CREATE VIEW');
+      return rewriteCreate('view', relation, [String(node.replace ?? false), kind], withoutClause(rest), 'CREATE VIEW');
     }
     case 'CreateSeqStmt': {
       const rest = afterName(relation, source);
       const ifNotExists = String(node.if_not_exists ?? false);
-      return make('sequence', relation, [ifNotExists], withoutClause(rest), 'CREATE SEQUENCE');
+      return rewriteCreate('sequence', relation, [ifNotExists], withoutClause(rest), 'CREATE SEQUENCE');
     }
     default:
       return undefined;
@@ -88,7 +88,7 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
  * Whether a statement must reach PostgreSQL unchanged. The rewrite uses EXECUTE, which cannot see the client's
  * parameters. UNLOGGED in pg_temp is an error that PostgreSQL should report.
  */
-function needsOwnKind({ name, node }: StatementNode, created: RangeVar): boolean {
+function needsNativeTemporary({ name, node }: StatementNode, created: RangeVar): boolean {
   return (name !== 'ViewStmt' && created.relpersistence === 'u') || contains(node, 'ParamRef');
 }
 
@@ -96,20 +96,20 @@ function needsOwnKind({ name, node }: StatementNode, created: RangeVar): boolean
  * Makes the rewrite of a table with INHERITS depend on its parents. The child of a permanent table must be a native
  * temporary table, or other sessions would see its rows through the parent.
  */
-function asHeir(made: StatementKind, node: CreateStmt, rest: Source): StatementKind {
-  if (made.type !== 'write' || made.instead === undefined) return made;
+function withInheritance(rewritten: StatementKind, node: CreateStmt, rest: Source): StatementKind {
+  if (rewritten.type !== 'write' || rewritten.instead === undefined) return rewritten;
   const parents = unwrapAll(node.inhRelations, 'RangeVar').map(
     (parent) => `pg_catalog.to_regclass(${plainLiteral(quotedName(parent))})`,
   );
   const name = quote(node.relation?.relname ?? '');
   const create = `CREATE TEMPORARY TABLE ${node.if_not_exists ? 'IF NOT EXISTS ' : ''}${name} ${rest.between(0)}`;
   const chosen = `CASE WHEN multimaster.has_other_kind(ARRAY[${parents.join(', ')}])
-    THEN ${plainLiteral(create)} ELSE ${plainLiteral(made.instead.sql)} END`;
-  return { ...made, instead: { ...made.instead, sql: perform(executeNested(chosen)) } };
+    THEN ${plainLiteral(create)} ELSE ${plainLiteral(rewritten.instead.sql)} END`;
+  return { ...rewritten, instead: { ...rewritten.instead, sql: perform(executeNested(chosen)) } };
 }
 
 /** A fragment of the client's statement, and the number of characters before that fragment. */
-interface Own {
+interface ClientFragment {
   readonly words: string;
   /** The fragment including its ON COMMIT clause. */
   readonly asWritten?: string;
@@ -123,7 +123,7 @@ const afterName = (relation: RangeVar, source: Source): Source =>
   source.from(nameEnd(source, startOf(relation, source)));
 
 /** Returns the text after the relation's name without ON COMMIT, which only native temporary tables accept. */
-function withoutClause(rest: Source, clause: OnCommitAction = 'ONCOMMIT_NOOP', at = 0): Own {
+function withoutClause(rest: Source, clause: OnCommitAction = 'ONCOMMIT_NOOP', at = 0): ClientFragment {
   const words = clause === 'ONCOMMIT_NOOP' ? 0 : clause === 'ONCOMMIT_DROP' ? 3 : 4;
   return { words: rest.without(at, at + words), asWritten: rest.between(0), before: rest.before(0) };
 }
@@ -131,13 +131,13 @@ function withoutClause(rest: Source, clause: OnCommitAction = 'ONCOMMIT_NOOP', a
 function table(
   relation: RangeVar,
   ifNotExists: boolean,
-  own: Own,
+  own: ClientFragment,
   clause: OnCommitAction | undefined,
   tag: string,
   as = '',
 ): StatementKind {
   const atCommit = (clause && AT_COMMIT[clause]) ?? '';
-  return make(
+  return rewriteCreate(
     'table',
     relation,
     [String(ifNotExists), atCommit, as, own.asWritten ?? own.words],
@@ -147,11 +147,11 @@ function table(
   );
 }
 
-function make(
+function rewriteCreate(
   kind: 'table' | 'view' | 'sequence',
   relation: RangeVar,
   how: readonly string[],
-  { words, before }: Own,
+  { words, before }: ClientFragment,
   tag: string,
   actsAtCommit = false,
 ): StatementKind {

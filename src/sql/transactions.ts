@@ -1,6 +1,6 @@
 import type { Node, TransactionStmt, VariableSetKind, VariableSetStmt } from '@pgsql/types';
 import type { Serializes, StatementKind } from './kinds.ts';
-import { CHECK_SETTING, MAYBE, READ_SETTING, SETTING } from './kinds.ts';
+import { CHECK_SETTING, POSSIBLE_WRITE, READ_SETTING, SETTING } from './kinds.ts';
 import { unwrap } from './tree.ts';
 
 /** Classifies BEGIN, COMMIT and the other transaction control statements. */
@@ -31,12 +31,12 @@ export function classifyTransaction({ kind, options = [], chain = false, gid = '
 
 function begin(verb: string, options: readonly Node[]): StatementKind {
   const modes = transactionModes(options);
-  const says = options.some((option) => modeName(option) === 'transaction_read_only');
+  const hasAccessMode = options.some((option) => modeName(option) === 'transaction_read_only');
   const write = (all: readonly string[]): string => [verb, all.join(', ')].join(' ').trim();
   const level = modes.find((mode) => mode.startsWith('ISOLATION LEVEL'));
-  const said = level === undefined ? undefined : level.endsWith('SERIALIZABLE');
-  const serializable = modes.includes('READ ONLY') ? false : said;
-  const readWrite = write(says ? modes : [...modes, 'READ WRITE']);
+  const isSerializableLevel = level === undefined ? undefined : level.endsWith('SERIALIZABLE');
+  const serializable = modes.includes('READ ONLY') ? false : isSerializableLevel;
+  const readWrite = write(hasAccessMode ? modes : [...modes, 'READ WRITE']);
   return { type: 'begin', unchanged: write(modes), readWrite, serializable };
 }
 
@@ -104,7 +104,7 @@ function classifySetting(node: VariableSetStmt): StatementKind {
   const { kind, args = [] } = node;
   if (kind === 'VAR_RESET_ALL') return { type: 'set-read-only', value: 'reset', tag: 'RESET', sql: 'RESET ALL' };
   if (kind === 'VAR_SET_MULTI') return classifyModes(name, args);
-  if (name === 'transaction_read_only') return MAYBE;
+  if (name === 'transaction_read_only') return POSSIBLE_WRITE;
   if (name === 'session_replication_role') return CHECK_SETTING;
   if (name === 'multimaster.read_after') return READ_SETTING;
   if (name === 'multimaster.write_lease') return classifyWriteLease(kind, args.map(constant).join());
@@ -121,7 +121,7 @@ function classifyModes(name: string, modes: readonly Node[]): StatementKind {
   const access = modes.filter((mode) => modeName(mode) === 'transaction_read_only');
   if (access.length === 0) return SETTING;
   const readOnly = transactionModes(access).at(-1) === 'READ ONLY';
-  if (name !== 'session characteristics') return readOnly ? SETTING : MAYBE;
+  if (name !== 'session characteristics') return readOnly ? SETTING : POSSIBLE_WRITE;
   const others = transactionModes(modes.filter((mode) => !access.includes(mode)));
   const sql = others.length === 0 ? undefined : `SET SESSION CHARACTERISTICS AS TRANSACTION ${others.join(', ')}`;
   return { type: 'set-read-only', value: readOnly, tag: 'SET', sql };

@@ -1,5 +1,5 @@
 import type { NameHashes } from './names.ts';
-import type { Words } from './reach.ts';
+import type { WordHashes } from './reach.ts';
 
 /**
  * Records when each name became unsafe for reads, as when a function is made volatile. A prepared read can then be
@@ -22,7 +22,7 @@ export class UnsafeSince {
   }
 
   /** Whether a statement that was classified as a read at `edition` may write under the current schema. */
-  affects(edition: number, words: Words | undefined): boolean {
+  affects(edition: number, words: WordHashes | undefined): boolean {
     if (edition === this.edition) return false;
     return this.#operators > edition || (words?.some((word) => (this.#words.get(word) ?? 0) > edition) ?? true);
   }

@@ -54,7 +54,7 @@ export class Words {
     const c = bytes[at];
     if (isLetter(c)) this.#word(at);
     else if (c === QUOTE) this.#string('string', at, !this.#standardStrings);
-    else if (c === DOUBLE_QUOTE) this.#take('name', this.#behind(at + 1, DOUBLE_QUOTE, false));
+    else if (c === DOUBLE_QUOTE) this.#take('name', this.#afterClosingQuote(at + 1, DOUBLE_QUOTE, false));
     else if (c === DOLLAR) this.#take('dollar', this.#dollar(at));
     else if (isDigit(c))
       this.#take(
@@ -100,24 +100,25 @@ export class Words {
     if (next === QUOTE && (prefix === 0x62 || prefix === 0x78)) return this.#string('other', end, false);
     if (next === 0x26 && prefix === 0x75 && end + 1 < this.#limit) {
       if (bytes[end + 1] === QUOTE) return this.#string('other', end + 1, false);
-      if (bytes[end + 1] === DOUBLE_QUOTE) return this.#take('name', this.#behind(end + 2, DOUBLE_QUOTE, false));
+      if (bytes[end + 1] === DOUBLE_QUOTE)
+        return this.#take('name', this.#afterClosingQuote(end + 2, DOUBLE_QUOTE, false));
     }
     this.#take('word', end);
   }
 
   /** Reads a string constant, including its continuations on later lines. */
   #string(kind: WordKind, quote: number, escapes: boolean): void {
-    let end = this.#behind(quote + 1, QUOTE, escapes);
+    let end = this.#afterClosingQuote(quote + 1, QUOTE, escapes);
     for (;;) {
       const next = this.#skipBlank(end, true);
       if (next === end || next >= this.#limit || this.#bytes[next] !== QUOTE) break;
-      end = this.#behind(next + 1, QUOTE, escapes);
+      end = this.#afterClosingQuote(next + 1, QUOTE, escapes);
     }
     this.#take(kind, end);
   }
 
   /** Returns the offset after the closing quote, searching from inside the token. A doubled quote does not close it. */
-  #behind(from: number, quote: number, escapes: boolean): number {
+  #afterClosingQuote(from: number, quote: number, escapes: boolean): number {
     const bytes = this.#bytes;
     let at = from;
     while (at < this.#limit) {

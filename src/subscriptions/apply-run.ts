@@ -20,13 +20,13 @@ export interface ApplyRunOptions {
   readonly session: SubscriberSession;
   readonly publisher: Publisher;
   /** Transactions up to this LSN are committed individually, to find out which transaction of a batch has failed. */
-  readonly aloneUntil: Lsn;
+  readonly unbatchedUntil: Lsn;
   readonly signal: AbortSignal;
   readonly log: Logger;
 }
 
 /** The `part` in multimaster.subscription_progress for the change stream. Each initial table copy has its own part. */
-const ALL = '';
+const ALL_TABLES = '';
 
 const slotOf = (name: string): string => createHash('sha256').update(name).digest('hex').slice(0, 8);
 
@@ -36,7 +36,7 @@ const slotOf = (name: string): string => createHash('sha256').update(name).diges
  */
 export class ApplyRun {
   /** The commit LSN of the latest publisher transaction in the open local transaction; undefined if none is open. */
-  underWay: Lsn | undefined;
+  uncommittedLsn: Lsn | undefined;
   readonly #options: ApplyRunOptions;
   readonly #rows: SubscribedRows;
   readonly #relations = new Map<number, { readonly relation: Relation; readonly since: Lsn | undefined }>();
@@ -92,9 +92,9 @@ export class ApplyRun {
     for (const one of received) {
       const position = Buffer.isBuffer(one) ? await this.#onMessage(one) : one;
       if (position === undefined || this.#commitLsn !== undefined) continue;
-      if (this.underWay !== undefined && (one === last || this.underWay <= this.#options.aloneUntil))
-        await this.#commit(ALL, position);
-      if (this.underWay === undefined && position > changes.confirmed) changes.confirmed = position;
+      if (this.uncommittedLsn !== undefined && (one === last || this.uncommittedLsn <= this.#options.unbatchedUntil))
+        await this.#commit(ALL_TABLES, position);
+      if (this.uncommittedLsn === undefined && position > changes.confirmed) changes.confirmed = position;
     }
   }
 
@@ -104,7 +104,7 @@ export class ApplyRun {
       case Message.begin:
         this.#commitLsn = readLsn(message, 1);
         this.#isSkipped =
-          this.#commitLsn < this.#positionOf(ALL) || this.#commitLsn === parseLsn(this.#options.definition.skip);
+          this.#commitLsn < this.#positionOf(ALL_TABLES) || this.#commitLsn === parseLsn(this.#options.definition.skip);
         break;
       case Message.commit:
         this.#commitLsn = undefined;
@@ -132,7 +132,7 @@ export class ApplyRun {
   async #onRelation(relation: Relation): Promise<void> {
     const part = this.#options.definition.tables[tableName(relation)];
     if (part === undefined) await this.#checkSkipped(relation);
-    const since = part === undefined ? undefined : this.#positionOf(part ?? ALL);
+    const since = part === undefined ? undefined : this.#positionOf(part ?? ALL_TABLES);
     this.#relations.set(relation.id, { relation, since });
   }
 
@@ -169,8 +169,8 @@ export class ApplyRun {
       return known.since !== undefined && at >= known.since ? [known.relation] : [];
     });
     if (wanted.length === 0) return wanted;
-    if (this.underWay === undefined) await this.#options.session.begin();
-    this.underWay = at;
+    if (this.uncommittedLsn === undefined) await this.#options.session.begin();
+    this.uncommittedLsn = at;
     return wanted;
   }
 
@@ -185,7 +185,7 @@ export class ApplyRun {
     const values = [definition.key ?? '', part, formatLsn(this.#positionOf(part)), formatLsn(position)];
     await session.commit(`SELECT multimaster.advance_subscription(${values.map(plainLiteral).join(', ')})`);
     this.#progress.set(part, position);
-    this.underWay = undefined;
+    this.uncommittedLsn = undefined;
     if (this.#rows.missing > 0)
       log.warn({ rows: this.#rows.missing }, 'a subscription could not find rows that the publisher has changed');
     this.#rows.missing = 0;

@@ -50,9 +50,13 @@ export class SubscriptionCommand {
   }
 
   async #create({ sql, createsSlot, hasFailover = false, enables }: SubscriptionStatement): Promise<void> {
-    const definition = (await this.#rehearse(sql))!;
+    const definition = (await this.#dryRun(sql))!;
     const publisher = await this.#connect(definition);
-    const statements = [sql, `${this.#alter} OWNER TO ${quote(this.#options.role)}`, await this.#takeTables(publisher)];
+    const statements = [
+      sql,
+      `${this.#alter} OWNER TO ${quote(this.#options.role)}`,
+      await this.#subscribeTablesSql(publisher),
+    ];
     if (enables === true) statements.push(`${this.#alter} ENABLE`);
     const slot = createsSlot === true ? definition.slot : null;
     if (slot === null) return this.#commit(statements);
@@ -63,28 +67,28 @@ export class SubscriptionCommand {
       if (asPgError(error).sqlstate !== '08007') await publisher.dropSlot(slot);
       throw error;
     });
-    this.#tell('NOTICE', `created replication slot "${slot}" on publisher`);
+    this.#sendNotice('NOTICE', `created replication slot "${slot}" on publisher`);
   }
 
   async #enable({ sql }: SubscriptionStatement): Promise<void> {
-    requireSuperuser((await this.#rehearse(sql))!);
-    await this.#commit([this.#take('NULL'), sql]);
+    requireSuperuser((await this.#dryRun(sql))!);
+    await this.#commit([this.#takeOverSql('NULL'), sql]);
   }
 
   async #refresh({ sql }: SubscriptionStatement): Promise<void> {
     if ((await this.#definition())?.enabled === false)
       throw new PgError('55000', 'ALTER SUBSCRIPTION ... REFRESH is not allowed for disabled subscriptions');
-    const publisher = await this.#connect((await this.#rehearse(sql))!);
-    await this.#commit([await this.#takeTables(publisher), sql]);
+    const publisher = await this.#connect((await this.#dryRun(sql))!);
+    await this.#commit([await this.#subscribeTablesSql(publisher), sql]);
   }
 
   async #drop({ name, sql }: SubscriptionStatement): Promise<void> {
     const definition = await this.#definition();
     const slot = definition?.slot ?? null;
     const detach = slot === null ? [] : [`${this.#alter} DISABLE`, `${this.#alter} SET (slot_name = NONE)`];
-    await this.#rehearse([...detach, sql].join('; '));
+    await this.#dryRun([...detach, sql].join('; '));
     if (definition === null) {
-      this.#tell('NOTICE', `subscription "${name}" does not exist, skipping`);
+      this.#sendNotice('NOTICE', `subscription "${name}" does not exist, skipping`);
       return;
     }
     if (slot !== null) await this.#dropSlot(definition, slot);
@@ -100,13 +104,13 @@ export class SubscriptionCommand {
         hint: 'Use ALTER SUBSCRIPTION ... DISABLE, and then ALTER SUBSCRIPTION ... SET (slot_name = NONE).',
       });
     }
-    this.#tell('NOTICE', `dropped replication slot "${slot}" on publisher`);
+    this.#sendNotice('NOTICE', `dropped replication slot "${slot}" on publisher`);
   }
 
   /** Runs `sql` under the client's role and rolls it back. Returns the definition that would have resulted. */
-  async #rehearse(sql: string): Promise<Definition | null> {
+  async #dryRun(sql: string): Promise<Definition | null> {
     const { session } = this.#options;
-    await session.run(`BEGIN; ${this.#take('NULL')}`);
+    await session.run(`BEGIN; ${this.#takeOverSql('NULL')}`);
     await session.runAsClient(sql);
     const definition = await this.#definition();
     await session.run('ROLLBACK');
@@ -123,17 +127,17 @@ export class SubscriptionCommand {
   }
 
   /** Returns the statement that subscribes to the published tables. Rejects if a table does not exist locally. */
-  async #takeTables(publisher: Publisher): Promise<string> {
+  async #subscribeTablesSql(publisher: Publisher): Promise<string> {
     const { session, statement } = this.#options;
     for (const name of await publisher.missingPublications())
-      this.#tell('WARNING', `publication "${name}" does not exist on the publisher`);
+      this.#sendNotice('WARNING', `publication "${name}" does not exist on the publisher`);
     const names = (await publisher.tables()).map(({ name }) => name);
     await session.run('SELECT pg_catalog.unnest($1::pg_catalog.text[])::pg_catalog.regclass', [names]);
     const parts = names.map((name, i) => [name, statement.copiesData === true ? `${this.#key}/${i}` : null]);
-    return this.#take(plainLiteral(JSON.stringify(Object.fromEntries(parts))));
+    return this.#takeOverSql(plainLiteral(JSON.stringify(Object.fromEntries(parts))));
   }
 
-  #take(tables: string): string {
+  #takeOverSql(tables: string): string {
     return `SELECT multimaster.take_subscription(${plainLiteral(this.#options.statement.name)}, '${this.#key}', ${tables})`;
   }
 
@@ -141,7 +145,7 @@ export class SubscriptionCommand {
     return commitEverywhere(this.#options.node, this.#options.database, statements.join('; '));
   }
 
-  #tell(severity: 'NOTICE' | 'WARNING', message: string): void {
+  #sendNotice(severity: 'NOTICE' | 'WARNING', message: string): void {
     this.#options.notice(new PgError(severity === 'NOTICE' ? '00000' : '01000', message, { severity }));
   }
 }

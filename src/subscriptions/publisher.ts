@@ -57,15 +57,15 @@ export class Publisher {
     const port = invalidPort(definition.conninfo);
     if (port !== undefined) throw cannotConnect(definition, `invalid port number: "${port}"`);
     const failures = new Set<string>();
-    for (const way of readConninfo(definition.conninfo, definition.name)) {
+    for (const candidate of readConninfo(definition.conninfo, definition.name)) {
       const connection = await ServerConnection.connect({
-        ...way,
+        ...candidate,
         settings: SETTINGS,
         replication: true,
         isForeign: true,
         ...(keepalive && { keepalive }),
       }).catch((error: unknown) => void failures.add((error as Error).message));
-      if (connection !== undefined) return new Publisher(until(signal, connection), definition);
+      if (connection !== undefined) return new Publisher(closeOnAbort(signal, connection), definition);
     }
     throw cannotConnect(definition, [...failures].join('; '));
   }
@@ -114,7 +114,7 @@ export class Publisher {
   }
 }
 
-function until(signal: AbortSignal, connection: ServerConnection): ServerConnection {
+function closeOnAbort(signal: AbortSignal, connection: ServerConnection): ServerConnection {
   if (signal.aborted) connection.destroy();
   else signal.addEventListener('abort', () => connection.destroy());
   return connection;

@@ -53,10 +53,10 @@ export class SubscribedRows {
   async change(relation: Relation, message: Buffer): Promise<void> {
     const table = await this.#table(relation);
     if (!this.#inserts.add(table, message)) this.#send(table, readRowChange(message));
-    await this.#room();
+    await this.#awaitCapacity();
   }
 
-  async #room(): Promise<void> {
+  async #awaitCapacity(): Promise<void> {
     await this.#pipeline.room();
     if (this.#pipeline.error !== undefined) throw this.#pipeline.error;
   }
@@ -80,7 +80,7 @@ export class SubscribedRows {
     for await (const chunk of chunks) {
       for (let at = chunk.indexOf('\n'); at >= 0; at = chunk.indexOf('\n', at + 1)) rows += 1;
       this.#sinkFor(table).copy(table, chunk);
-      await this.#room();
+      await this.#awaitCapacity();
     }
     return rows;
   }

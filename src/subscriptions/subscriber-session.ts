@@ -9,7 +9,7 @@ import { plainLiteral } from '../runtime/sql-text.ts';
 import type { Commits } from '../ports/commits.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import type { Sequences } from '../ports/schema.ts';
-import { readClaims } from '../catalog/sequence-message.ts';
+import { readAllocations } from '../catalog/sequence-message.ts';
 import { valuesLost } from '../session/features/sequences.ts';
 import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
 import { definitionSql, type Definition } from './definition.ts';
@@ -20,7 +20,7 @@ export interface SubscriberNode {
   /** Returns the current name of a database, given its key in the decision log. */
   readonly nameOf: (database: string) => string;
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
-  readonly sequences: Pick<Sequences, 'nodes' | 'carry' | 'extend'>;
+  readonly sequences: Pick<Sequences, 'nodes' | 'allocationMessage' | 'extend'>;
   readonly objects: Pick<ServerObjects, 'ownWrite'>;
   readonly registry: VictimRegistry;
   readonly log: Logger;
@@ -33,7 +33,7 @@ const SETTINGS = { ...APPLY_SETTINGS, client_connection_check_interval: '100ms' 
  * Sends the checksums of generated columns to the other nodes, if the transaction has written to a table whose
  * generated columns are compared (catalog/sql/replay/generated-columns.sql).
  */
-const TELL_CHECKSUMS = `SELECT multimaster.tell_checksums() WHERE current_setting('multimaster.checksums', true) <> ''`;
+const SEND_CHECKSUMS = `SELECT multimaster.tell_checksums() WHERE current_setting('multimaster.checksums', true) <> ''`;
 
 const emit = (prefix: string, content: string): string =>
   `SELECT pg_logical_emit_message(true, '${prefix}', multimaster.to_utf8(${plainLiteral(content)}))`;
@@ -124,12 +124,13 @@ export class SubscriberSession implements ConflictVictim {
     // Columns that the publisher lacks may take their defaults from sequences.
     const [, [answer]] = await this.connection.query(`SELECT multimaster.run_for_origin(${plainLiteral(statement)});
       SELECT multimaster.claim_values('{${sequences.nodes.join(',')}}', '{}')`);
-    const { told, lost, due = [] } = readClaims(answer) ?? {};
+    const { toSend, lost, due = [] } = readAllocations(answer) ?? {};
     for (const relation of due) void sequences.extend(this.#database, relation);
     if (lost !== undefined) throw valuesLost(lost);
-    if (told !== undefined) await this.connection.query(emit(SEQUENCES_PREFIX, sequences.carry(gid, told)));
+    if (toSend !== undefined)
+      await this.connection.query(emit(SEQUENCES_PREFIX, sequences.allocationMessage(gid, toSend)));
     await this.connection.query(
-      `SET CONSTRAINTS ALL IMMEDIATE; ${TELL_CHECKSUMS}; ${emit(UNCHECKED_PREFIX, '')}; ${emit(GID_PREFIX, gid)}`,
+      `SET CONSTRAINTS ALL IMMEDIATE; ${SEND_CHECKSUMS}; ${emit(UNCHECKED_PREFIX, '')}; ${emit(GID_PREFIX, gid)}`,
     );
     this.#isCommitting = true;
     const error = await prepareAndCommit(this.connection, commits, gid, this.#database);

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { SUBSCRIPTIONS_SINCE } from '../commit/core/protocol-version.ts';
-import { Waiting } from '../jobs/job-center.ts';
+import { JobWaiter } from '../jobs/job-center.ts';
 import type { JobCommand } from '../jobs/job.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import { WorkSession } from '../jobs/work-session.ts';
@@ -39,7 +39,7 @@ export interface SubscriptionsOptions extends SubscriberNode {
   readonly version: () => number;
 }
 
-const TOO_EARLY = new PgError('0A000', 'this statement is not supported until all nodes are upgraded', {
+const UPGRADE_REQUIRED = new PgError('0A000', 'this statement is not supported until all nodes are upgraded', {
   hint: 'Upgrade the proxies of all nodes.',
 });
 const CANCELLED = new PgError('57014', 'canceling statement due to user request');
@@ -51,17 +51,17 @@ const CANCELLED = new PgError('57014', 'canceling statement due to user request'
 export class Subscriptions implements ClusterJobs {
   readonly #options: SubscriptionsOptions;
   readonly #known = new Map<number, FoundSubscription & { readonly worker: SubscriptionWorker | undefined }>();
-  #looking: Promise<void> | undefined;
+  #polling: Promise<void> | undefined;
 
   constructor(options: SubscriptionsOptions) {
     this.#options = options;
   }
 
-  order(database: string, job: JobStatement, as: AnnouncedDdl, wake: () => void): JobWait {
+  submit(database: string, job: JobStatement, as: AnnouncedDdl, wake: () => void): JobWait {
     const { subscription: statement } = job;
-    if (statement === undefined) return this.#options.jobs.order(database, job, as, wake);
+    if (statement === undefined) return this.#options.jobs.submit(database, job, as, wake);
     const end = new AbortController();
-    const wait = new Waiting(wake, () => end.abort());
+    const wait = new JobWaiter(wake, () => end.abort());
     const notice = (one: PgError): void => wait.notice(one);
     this.#run({ ...as, job, finishes: false, undoable: false }, { database, statement, notice, signal: end.signal })
       .then(() => wait.finish(undefined))
@@ -76,7 +76,7 @@ export class Subscriptions implements ClusterJobs {
 
   async #run(command: JobCommand, order: Omit<CommandOptions, 'node' | 'role' | 'session'>): Promise<void> {
     const node = this.#options;
-    const refusal = node.commits.refusal() ?? (node.version() < SUBSCRIPTIONS_SINCE ? TOO_EARLY : undefined);
+    const refusal = node.commits.refusal() ?? (node.version() < SUBSCRIPTIONS_SINCE ? UPGRADE_REQUIRED : undefined);
     if (refusal !== undefined) throw refusal;
     const [database, applicationName] = [node.nameOf(order.database), `${APPLICATION_NAME} subscription`];
     const session = await WorkSession.open({
@@ -95,13 +95,13 @@ export class Subscriptions implements ClusterJobs {
   }
 
   /** Starts and stops workers to match the current subscriptions. Call it periodically. */
-  look(): void {
-    this.#looking ??= this.#look()
+  poll(): void {
+    this.#polling ??= this.#poll()
       .catch((error: unknown) => this.#options.log.warn({ err: error }, 'could not read the subscriptions'))
-      .finally(() => (this.#looking = undefined));
+      .finally(() => (this.#polling = undefined));
   }
 
-  async #look(): Promise<void> {
+  async #poll(): Promise<void> {
     const node = this.#options;
     const found = node.isSubscriber() ? await node.find() : [];
     await this.#forget(({ oid }) => !found.some((one) => one.oid === oid));
@@ -119,8 +119,8 @@ export class Subscriptions implements ClusterJobs {
     }
   }
 
-  async #forget(isOver: (subscription: FoundSubscription) => boolean): Promise<void> {
-    for (const { oid, worker } of [...this.#known.values()].filter(isOver)) {
+  async #forget(shouldStop: (subscription: FoundSubscription) => boolean): Promise<void> {
+    for (const { oid, worker } of [...this.#known.values()].filter(shouldStop)) {
       this.#known.delete(oid);
       await worker?.stop();
     }
@@ -128,12 +128,12 @@ export class Subscriptions implements ClusterJobs {
 
   /** Stops the workers of a database, which closes their connections. `poll` restarts them once it is open again. */
   async leave(database: string): Promise<void> {
-    await this.#looking;
+    await this.#polling;
     await this.#forget((one) => one.database === database);
   }
 
   async stop(): Promise<void> {
-    await this.#looking;
+    await this.#polling;
     await this.#forget(() => true);
   }
 }

@@ -9,13 +9,13 @@ import { Publisher } from './publisher.ts';
 import { SubscriberSession, type SubscriberNode } from './subscriber-session.ts';
 
 /** Milliseconds before a retry: after an error (the default of wal_retrieve_retry_interval), and after a conflict. */
-const RETRY = 5000;
-const SOON = 100;
+const RETRY_DELAY = 5000;
+const CONFLICT_RETRY_DELAY = 100;
 /**
  * SQLSTATE classes of errors that the replicated data did not cause: lost connections, insufficient resources, a slot
  * in use, and nodes that start or stop.
  */
-const PASSES = /^(08|53|55|57|58)/;
+const TRANSIENT_ERRORS = /^(08|53|55|57|58)/;
 
 /** Runs one subscription on this node, and restarts it after errors. A changed definition needs a new worker. */
 export class SubscriptionWorker {
@@ -26,7 +26,7 @@ export class SubscriptionWorker {
   #end = new AbortController();
   #attempt: Promise<void>;
   #timer: NodeJS.Timeout | undefined;
-  #aloneUntil: Lsn = ZERO_LSN;
+  #unbatchedUntil: Lsn = ZERO_LSN;
   #isStopped = false;
 
   constructor(node: SubscriberNode, database: string, definition: Definition) {
@@ -52,28 +52,39 @@ export class SubscriptionWorker {
     try {
       await SubscriberSession.run(this.#node, this.#database, this.#end, async (session) => {
         const publisher = await Publisher.connect(definition, this.#node.server.keepalive, signal);
-        run = new ApplyRun({ definition, session, publisher, signal, aloneUntil: this.#aloneUntil, log: this.#log });
+        run = new ApplyRun({
+          definition,
+          session,
+          publisher,
+          signal,
+          unbatchedUntil: this.#unbatchedUntil,
+          log: this.#log,
+        });
         await run.run();
       });
     } catch (error) {
       if (this.#isStopped) return;
-      this.#timer = setTimeout(() => void (this.#attempt = this.#run()), await this.#onFailure(error, run?.underWay));
+      this.#timer = setTimeout(
+        () => void (this.#attempt = this.#run()),
+        await this.#onFailure(error, run?.uncommittedLsn),
+      );
     }
   }
 
   /** Handles a failed run, and returns the milliseconds to wait before the retry. */
-  async #onFailure(error: unknown, underWay: Lsn | undefined): Promise<number> {
+  async #onFailure(error: unknown, uncommittedLsn: Lsn | undefined): Promise<number> {
     const { sqlstate, message, detail } = asPgError(error);
-    const isAmongSeveral = underWay !== undefined && underWay > this.#aloneUntil && !PASSES.test(sqlstate);
-    if (isAmongSeveral) this.#aloneUntil = underWay;
-    if (isAmongSeveral || sqlstate.startsWith('40')) {
+    const mayBeBatched =
+      uncommittedLsn !== undefined && uncommittedLsn > this.#unbatchedUntil && !TRANSIENT_ERRORS.test(sqlstate);
+    if (mayBeBatched) this.#unbatchedUntil = uncommittedLsn;
+    if (mayBeBatched || sqlstate.startsWith('40')) {
       this.#log.debug({ sqlstate }, `retrying a subscription: ${message}`);
-      return SOON;
+      return CONFLICT_RETRY_DELAY;
     }
-    const lsn = underWay === undefined ? undefined : formatLsn(underWay);
+    const lsn = uncommittedLsn === undefined ? undefined : formatLsn(uncommittedLsn);
     this.#log.error({ sqlstate, detail, lsn }, `a subscription has failed: ${message}`);
-    if (this.definition.disablesOnError && !PASSES.test(sqlstate)) await this.#disable();
-    return RETRY;
+    if (this.definition.disablesOnError && !TRANSIENT_ERRORS.test(sqlstate)) await this.#disable();
+    return RETRY_DELAY;
   }
 
   async #disable(): Promise<void> {

@@ -6,14 +6,14 @@ const HEADER = 5;
  * A message of more than this many bytes is assembled in shared memory as it arrives, so that other threads can read
  * it; see sql/background.ts.
  */
-const LARGE = 256 * 1024;
+const LARGE_MESSAGE = 256 * 1024;
 
 /**
  * PostgreSQL's PQ_SMALL_MESSAGE_LIMIT. It applies to all message types except LONG_MESSAGE_TYPES, which carry SQL text
  * or data.
  */
-const SMALL = 10_000;
-const LONG: ReadonlySet<number> = new Set([
+const SMALL_MESSAGE_LIMIT = 10_000;
+const LONG_MESSAGE_TYPES: ReadonlySet<number> = new Set([
   ...[Frontend.query, Frontend.parse, Frontend.bind, Frontend.functionCall, Frontend.copyData, Frontend.password],
 ]);
 
@@ -33,7 +33,7 @@ export class ClientStream {
   /** The number of bytes of the current CopyData message that have not been exposed yet. */
   #rest = 0;
   /** The number of bytes to discard on arrival, because `dropRest` abandoned their CopyData message. */
-  #dropped = 0;
+  #toDiscard = 0;
   #tail: Buffer[] = [];
   #tailLength = 0;
   /** The full-size buffer for a large message that is still arriving. `bytes` is the part that has been filled. */
@@ -62,9 +62,9 @@ export class ClientStream {
 
   /** Appends received bytes. The stream keeps a reference to the chunk, so the caller must not modify it afterwards. */
   push(chunk: Buffer): void {
-    if (this.#dropped > 0) {
-      const dropped = Math.min(this.#dropped, chunk.length);
-      this.#dropped -= dropped;
+    if (this.#toDiscard > 0) {
+      const dropped = Math.min(this.#toDiscard, chunk.length);
+      this.#toDiscard -= dropped;
       chunk = chunk.subarray(dropped);
     }
     if (this.#large !== undefined) chunk = this.#fill(this.#large, chunk);
@@ -106,7 +106,7 @@ export class ClientStream {
     const here = Math.min(this.#rest, this.buffered);
     if (here > 0) this.#gather();
     this.#position += here;
-    this.#dropped += this.#rest - here;
+    this.#toDiscard += this.#rest - here;
     this.#rest = 0;
   }
 
@@ -117,7 +117,7 @@ export class ClientStream {
     const at = this.#position;
     const type = this.bytes[at];
     const length = this.#lengthAt(at);
-    if (!this.#have(length) && type !== Frontend.copyData) return this.#expect(length);
+    if (!this.#have(length) && type !== Frontend.copyData) return this.#allocateLarge(length);
     this.#expose(type, length);
     return true;
   }
@@ -130,7 +130,7 @@ export class ClientStream {
     if (type === Frontend.copyData) return type;
     const length = this.#lengthAt(this.#position);
     if (this.#have(length)) return type;
-    this.#expect(length);
+    this.#allocateLarge(length);
     return undefined;
   }
 
@@ -141,7 +141,7 @@ export class ClientStream {
   lookAhead(visit: (type: number, bytes: Buffer, start: number, end: number) => boolean): boolean {
     // If `bytes` is large and starts at the current position, join the later chunks only on demand, to avoid copying a
     // large message. The position is 0 in that case, so joining them within the loop changes no offsets.
-    if (this.#position > 0 || this.bytes.length <= LARGE) this.#gather();
+    if (this.#position > 0 || this.bytes.length <= LARGE_MESSAGE) this.#gather();
     let at = this.#position;
     for (;;) {
       const length = at + HEADER <= this.bytes.length ? this.#lengthAt(at) : HEADER;
@@ -162,7 +162,7 @@ export class ClientStream {
 
   #lengthAt(at: number): number {
     const length = lengthAt(this.bytes, at + 1);
-    const isTooLong = length > this.#limit || (length > SMALL && !LONG.has(this.bytes[at]));
+    const isTooLong = length > this.#limit || (length > SMALL_MESSAGE_LIMIT && !LONG_MESSAGE_TYPES.has(this.bytes[at]));
     if (length < 4 || isTooLong) throw new ProtocolViolation('invalid message length');
     return length + 1;
   }
@@ -171,8 +171,8 @@ export class ClientStream {
    * Allocates the buffer for a large incomplete message, but only after LARGE_MESSAGE bytes of it have arrived. The
    * length in the header is not enough, because a client can declare any length without sending the data.
    */
-  #expect(length: number): false {
-    if (length <= LARGE || this.buffered < LARGE || this.#large !== undefined) return false;
+  #allocateLarge(length: number): false {
+    if (length <= LARGE_MESSAGE || this.buffered < LARGE_MESSAGE || this.#large !== undefined) return false;
     const large = Buffer.from(new SharedArrayBuffer(length));
     let filled = 0;
     for (const part of [this.bytes.subarray(this.#position), ...this.#tail]) filled += part.copy(large, filled);

@@ -28,7 +28,7 @@ const FIRST_SIZE = 4096;
  * Above this many bytes, `take` returns the write buffer itself and allocates a new buffer. A copy would cost more, and
  * keeping such a large buffer would waste memory.
  */
-const LARGE = 256 * 1024;
+const MAX_COPIED_OUTPUT = 256 * 1024;
 
 /**
  * Encodes frontend messages into one growing buffer; see "Message Formats" in PostgreSQL's manual. `take` returns
@@ -67,7 +67,7 @@ export class FrontendWriter {
   #takeBuffer(): Buffer {
     const length = this.#length;
     this.#length = 0;
-    if (length > LARGE) {
+    if (length > MAX_COPIED_OUTPUT) {
       const large = this.#buffer.subarray(0, length);
       this.#buffer = Buffer.allocUnsafe(FIRST_SIZE);
       return large;
@@ -92,8 +92,8 @@ export class FrontendWriter {
   parse(name: Text, sql: Text, types: Buffer = NO_TYPES): this {
     const nameSize = Buffer.byteLength(name);
     const size = Buffer.byteLength(sql);
-    const apart = uncopied(name) + uncopied(sql) + uncopied(types);
-    this.#begin(Frontend.parse, nameSize + 1 + size + 1 + types.length, apart);
+    const uncopiedBytes = uncopied(name) + uncopied(sql) + uncopied(types);
+    this.#begin(Frontend.parse, nameSize + 1 + size + 1 + types.length, uncopiedBytes);
     this.#string(name, nameSize);
     this.#string(sql, size);
     if (types === NO_TYPES) this.#int16(0);
@@ -105,13 +105,13 @@ export class FrontendWriter {
   bind(statement: string, parameters: readonly Parameter[]): this {
     const nameSize = Buffer.byteLength(statement);
     let size = 1 + nameSize + 1 + 2 + 2 + 2;
-    let apart = 0;
+    let uncopiedBytes = 0;
     for (const parameter of parameters) {
       const length = parameter?.length ?? 0;
       size += 4 + length;
-      if (isLarge(length)) apart += length;
+      if (isLarge(length)) uncopiedBytes += length;
     }
-    this.#begin(Frontend.bind, size, apart);
+    this.#begin(Frontend.bind, size, uncopiedBytes);
     this.#buffer[this.#length++] = 0;
     this.#string(statement, nameSize);
     this.#int16(0);
@@ -244,8 +244,8 @@ export class FrontendWriter {
    * Writes a message header, and reserves space for a body of `size` bytes. No space is reserved for the
    * `uncopiedBytes` of the body that are added by reference.
    */
-  #begin(type: number, size: number, apart = 0): void {
-    const needed = this.#length + 5 + size - apart;
+  #begin(type: number, size: number, uncopiedBytes = 0): void {
+    const needed = this.#length + 5 + size - uncopiedBytes;
     if (needed > this.#buffer.length) {
       const larger = Buffer.allocUnsafe(Math.max(this.#buffer.length * 2, needed));
       this.#buffer.copy(larger, 0, 0, this.#length);

@@ -13,17 +13,17 @@ export type Verdict = boolean | { readonly before: Buffer; readonly passes: bool
  */
 export class MessageFilter extends Transform {
   readonly #headBytes: () => number;
-  readonly #judge: (head: Buffer) => Verdict;
+  readonly #decide: (head: Buffer) => Verdict;
   /** The buffered beginning of a message, which is still too short to pass to `decide`. */
   #head: Buffer = Buffer.alloc(0);
   /** The number of bytes of the current message that remain to be forwarded or dropped. */
   #left = 0;
   #isPassed = true;
 
-  constructor(headBytes: () => number, judge: (head: Buffer) => Verdict) {
+  constructor(headBytes: () => number, decide: (head: Buffer) => Verdict) {
     super();
     this.#headBytes = headBytes;
-    this.#judge = judge;
+    this.#decide = decide;
   }
 
   override _transform(chunk: Buffer, _encoding: string, done: (error?: Error) => void): void {
@@ -49,7 +49,7 @@ export class MessageFilter extends Transform {
       if (length < HEADER) throw new Error('a message has an invalid length');
       const end = at + Math.min(length, this.#headBytes());
       if (end > bytes.length) break;
-      const verdict = this.#judge(bytes.subarray(at, end));
+      const verdict = this.#decide(bytes.subarray(at, end));
       if (typeof verdict !== 'boolean') {
         this.push(Buffer.concat([bytes.subarray(from, at), verdict.before]));
         from = at;

@@ -50,12 +50,12 @@ export class ServerStream {
     if (this.#rest > 0) at = this.#passRest(chunk, 0);
     if (this.#partialLength > 0) at = this.#complete(chunk, at);
     while (at < chunk.length) {
-      if (at + HEADER > chunk.length) return this.#keep(chunk.subarray(at));
+      if (at + HEADER > chunk.length) return this.#bufferPartial(chunk.subarray(at));
       const end = at + 1 + lengthAt(chunk, at + 1);
       const type = chunk[at];
       if (end < at + HEADER) throw new MalformedMessage(type);
       if (this.#sink.wants(type, end - at)) {
-        if (end > chunk.length) return this.#keep(chunk.subarray(at));
+        if (end > chunk.length) return this.#bufferPartial(chunk.subarray(at));
         if (this.#sink.whole(type, chunk.subarray(at, end))) this.#sink.forward(chunk, at, end);
       } else {
         this.#forwarding = this.#sink.stream(type);
@@ -89,7 +89,7 @@ export class ServerStream {
   }
 
   /** Buffers a part of an incomplete message. The bytes are copied, because the next read overwrites the chunk. */
-  #keep(bytes: Buffer): void {
+  #bufferPartial(bytes: Buffer): void {
     if (bytes.length === 0) return;
     this.#partial.push(Buffer.from(bytes));
     this.#partialLength += bytes.length;
@@ -100,7 +100,7 @@ export class ServerStream {
     let at = from;
     if (this.#partialLength < HEADER) {
       at = Math.min(chunk.length, from + HEADER - this.#partialLength);
-      this.#keep(chunk.subarray(from, at));
+      this.#bufferPartial(chunk.subarray(from, at));
       if (this.#partialLength < HEADER) return at;
     }
     if (this.#partial[0].length < HEADER) this.#partial = [Buffer.concat(this.#partial)];
@@ -109,7 +109,7 @@ export class ServerStream {
     const type = head[0];
     if (length < HEADER) throw new MalformedMessage(type);
     if (!this.#sink.wants(type, length)) {
-      this.#forget();
+      this.#clearPartial();
       this.#forwarding = this.#sink.stream(type);
       if (this.#forwarding) this.#sink.forward(head, 0, head.length);
       this.#rest = length - head.length;
@@ -117,15 +117,15 @@ export class ServerStream {
     }
     const missing = length - this.#partialLength;
     const end = Math.min(chunk.length, at + missing);
-    this.#keep(chunk.subarray(at, end));
+    this.#bufferPartial(chunk.subarray(at, end));
     if (this.#partialLength < length) return end;
     const message = Buffer.concat(this.#partial);
-    this.#forget();
+    this.#clearPartial();
     if (this.#sink.whole(type, message)) this.#sink.forward(message, 0, message.length);
     return end;
   }
 
-  #forget(): void {
+  #clearPartial(): void {
     this.#partial = [];
     this.#partialLength = 0;
   }

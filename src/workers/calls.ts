@@ -1,10 +1,10 @@
 import type { ClientName } from '../commit/core/types.ts';
-import type { TurnEnd } from '../commit/turns.ts';
+import type { RetryResult } from '../commit/turns.ts';
 import type { Config } from '../config/schema.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Epoch, Gid, LogIndex, Lsn, NodeId } from '../runtime/ids.ts';
-import type { Doorkeeper } from '../session/access/doorkeeper.ts';
-import type { Places } from '../session/access/limits.ts';
+import type { AccessCheck } from '../session/access/doorkeeper.ts';
+import type { ConnectionCounters } from '../session/access/limits.ts';
 import type { ListenerTls } from '../session/frontend/client-tls.ts';
 import type { SessionEvent, Traffic } from '../session/context.ts';
 import type { CommitLevel } from '../ports/commit-level.ts';
@@ -13,7 +13,7 @@ import type { ClaimNotice, ClaimStep, LeaseRequest, TicketState } from '../ports
 import type { Migration, MigrationStep } from '../ports/migrations.ts';
 import type { AcquireOptions, HeldLock, LockWait } from '../ports/locks.ts';
 import type { Reads, ReadNeeds } from '../ports/reads.ts';
-import type { AnnouncedDdl, JobWait, SequenceFronts, Sequences, SharedObjects } from '../ports/schema.ts';
+import type { AnnouncedDdl, JobWait, SequenceMover, Sequences, SharedObjects } from '../ports/schema.ts';
 import type { TwoPhase } from '../ports/two-phase.ts';
 import type { LockSchema } from '../sql/scopes/schema.ts';
 import type { JobStatement } from '../sql/jobs.ts';
@@ -39,18 +39,18 @@ export const DESCRIPTORS = {
 } as const;
 
 /** The state of the node that sessions read before every statement. It rarely changes. */
-export interface Standing {
+export interface MirroredState {
   readonly isWritable: boolean;
   readonly isReadable: boolean;
   readonly epoch: Epoch;
-  readonly canHold: boolean;
+  readonly canCommitUnprepared: boolean;
   readonly hasLease: boolean;
   readonly hasScopes: boolean;
   /** The databases with pending migrations. Undefined while some proxy is too old to coordinate migrations. */
   readonly migrating: readonly string[] | undefined;
   readonly inBlocks: boolean;
   /**
-   * The value of `SequenceFronts.edition`. ServedState does not compare it, because each change advances the stamp
+   * The value of `SequenceMover.edition`. ServedState does not compare it, because each change advances the stamp
    * directly.
    */
   readonly frontsEdition: number;
@@ -64,13 +64,13 @@ export interface Settings {
 }
 
 /** A value with a version number that the core assigns. `value` is omitted if the worker already has that version. */
-export interface Edition<Value> {
+export interface Versioned<Value> {
   readonly number: number;
   readonly value?: Value;
 }
 
 /** Readings that change constantly, but are safe to use when stale. */
-export interface News {
+export interface Readings {
   readonly clock: number;
   /** A WAL position for each requested database; see LockCarrier. */
   readonly positions: readonly Lsn[];
@@ -89,42 +89,42 @@ export interface Begin {
   readonly serializable: LogIndex | undefined;
   /** The transaction ID, set only for an unprepared transaction. */
   readonly xid: bigint | undefined;
-  readonly parkAs: ClientName | undefined;
+  readonly clientName: ClientName | undefined;
   readonly timeout: Timeout | undefined;
 }
 
-export interface LifeCalls {
+export interface LifecycleCalls {
   /** Reports that the worker is ready to accept clients. */
   ready(): void;
   /** Reports that the worker has received the socket with this number, so the core may close its own copy. */
   accepted(socket: number): void;
   /** Reports that one of the worker's client sockets has closed. */
   left(): void;
-  report(report: Report, databases: readonly string[]): News;
+  report(report: Report, databases: readonly string[]): Readings;
 }
 
 export interface StateCalls {
   /** `settings` is the version number of the settings that the worker already has. */
   state(settings: number): {
-    readonly standing: Standing;
-    readonly settings: Edition<Settings>;
+    readonly state: MirroredState;
+    readonly settings: Versioned<Settings>;
     readonly clock: number;
   };
   /** Undefined while the database is not connected. */
-  safety(database: string, known: number): Edition<SafetyNames> | undefined;
-  news(databases: readonly string[]): News;
+  safety(database: string, known: number): Versioned<SafetyNames> | undefined;
+  readings(databases: readonly string[]): Readings;
 }
 
 export interface ClientCalls {
   findDatabase(name: string): Promise<string | undefined>;
-  judge: Doorkeeper['judge'];
+  checkAccess: AccessCheck['check'];
   closed(): PgError | undefined;
-  isFull: Places['isFull'];
-  takePlace: Places['take'];
-  leavePlace: Places['leave'];
+  isFull: ConnectionCounters['isFull'];
+  takePlace: ConnectionCounters['take'];
+  leavePlace: ConnectionCounters['leave'];
   /** Registers a session's backend, or updates its state; see ConflictVictim. */
-  victim(pid: number, precedence: Gid | undefined, held: Gid | undefined, usesLease: boolean): void;
-  victimGone(pid: number): void;
+  victim(pid: number, precedence: Gid | undefined, unprepared: Gid | undefined, usesLease: boolean): void;
+  removeVictim(pid: number): void;
   /** Forwards a cancel request to the worker that owns the backend. Resolves to false if no worker does. */
   routeCancel(pid: number, key: Buffer): Promise<boolean>;
 }
@@ -136,7 +136,7 @@ export interface CommitCalls
     Pick<Reads, 'token' | 'parseToken'>,
     Pick<LockCarrier, 'carry'> {
   /** Reserves `count` sequence numbers for the worker's gids, and returns the first number. */
-  reserveNames(count: number): number;
+  reserveGids(count: number): number;
   /** `after` is a time on the machine's clock; see machine-clock.ts. */
   admitSerializable(after: number): LogIndex | PgError;
   /** Requests a lease ticket. The core reports the ticket's states through `leaseChanged`. */
@@ -149,23 +149,23 @@ export interface CommitCalls
   awaitTables(migration: Migration): Promise<MigrationStep>;
   awaitContest(gid: Gid): Promise<void>;
   stopMigration(gid: Gid): void;
-  awaitTurn(turn: number, senior: Gid): Promise<void>;
-  endTurn(turn: number, how: TurnEnd): void;
+  awaitRetrySlot(turn: number, senior: Gid): Promise<void>;
+  endRetrySlot(turn: number, how: RetryResult): void;
   awaitRead(read: number, needs: ReadNeeds): Promise<'ready' | PgError>;
   cancelRead(read: number): void;
   /**
    * Registers a commit with the coordinator. The worker must wait for the reply before it sends PREPARE TRANSACTION.
    */
-  begin(begin: Begin): News;
+  begin(begin: Begin): Readings;
   prepared(gid: Gid, error: PgError | undefined): void;
   interrupt(gid: Gid, error: PgError, after: number | undefined): void;
   lost(gid: Gid, error: PgError): void;
   /** Confirms that an unprepared transaction is still open, in reply to the core's request with this number. */
-  stillHeld(gid: Gid, question: number): void;
-  parkingRefusal: TwoPhase['refusal'];
-  parked: TwoPhase['known'];
-  refreshParked: TwoPhase['refresh'];
-  finishParked: TwoPhase['finish'];
+  stillOpen(gid: Gid, question: number): void;
+  twoPhaseRefusal: TwoPhase['refusal'];
+  listClientPrepared: TwoPhase['known'];
+  refreshClientPrepared: TwoPhase['refresh'];
+  finishClientPrepared: TwoPhase['finish'];
 }
 
 export type LockResult = NonNullable<LockWait['result']>;
@@ -174,32 +174,32 @@ export type LockResult = NonNullable<LockWait['result']>;
  * Identifies one wait of a session for advisory locks. `grantsSeen` counts the `tookLock` calls that the session has
  * received.
  */
-export interface LockAsker {
+export interface LockWaitId {
   readonly session: number;
   readonly wait: number;
-  readonly heard: number;
+  readonly grantsSeen: number;
 }
 
 export interface LockCalls {
   openLocks(session: number, database: string): void;
-  acquire(asker: LockAsker, lock: HeldLock, options: AcquireOptions): void;
-  claim(asker: LockAsker, lock: HeldLock): void;
-  release(asker: LockAsker, locks: readonly (readonly [key: string, shared: boolean])[]): void;
+  acquire(waitId: LockWaitId, lock: HeldLock, options: AcquireOptions): void;
+  claim(waitId: LockWaitId, lock: HeldLock): void;
+  release(waitId: LockWaitId, locks: readonly (readonly [key: string, shared: boolean])[]): void;
   /** Cancels the session's last wait and returns its result. The wait may already have ended with a grant. */
   cancelLock(session: number, error: PgError): LockResult;
   /** Starts tracking a statement that may take unforeseen locks. Resolves when the statement may begin. */
   follow(session: number, backend: number): Promise<void>;
   unfollow(session: number): void;
   isContested(session: number): boolean;
-  isSure(session: number): boolean;
+  areLocksValid(session: number): boolean;
   closeLocks(session: number): void;
 }
 
 export interface SchemaCalls {
-  claimSequence: Sequences['claim'];
+  claimSequence: Sequences['allocateUsed'];
   extendSequence: Sequences['extend'];
-  suspectSequences: Sequences['suspect'];
-  fetchFronts: SequenceFronts['fetch'];
+  suspectSequences: Sequences['extendAfterDuplicate'];
+  fetchFronts: SequenceMover['fetch'];
   sharedObjects(database: string): Promise<SharedObjects>;
   /** Returns the number of the new mailbox. */
   openMailbox(database: string): number;
@@ -209,7 +209,7 @@ export interface SchemaCalls {
   cancelJob(job: number): void;
 }
 
-type CoreCalls = LifeCalls & StateCalls & ClientCalls & CommitCalls & LockCalls & SchemaCalls;
+type CoreCalls = LifecycleCalls & StateCalls & ClientCalls & CommitCalls & LockCalls & SchemaCalls;
 
 /** The calls that the core makes to a worker. The interfaces above list the calls in the other direction. */
 export interface WorkerCalls {
@@ -222,17 +222,17 @@ export interface WorkerCalls {
   claimNotice(gid: Gid, notice: ClaimNotice): void;
   blocked(gid: Gid): void;
   decided(gid: Gid, outcome: CommitOutcome): void;
-  confirmHeld(gid: Gid, question: number): void;
-  commitHeld(gid: Gid, origin: LentOrigin): Promise<void>;
-  rollBackHeld(gid: Gid): Promise<void>;
+  confirmUnprepared(gid: Gid, question: number): void;
+  commitUnprepared(gid: Gid, origin: LentOrigin): Promise<void>;
+  rollBackUnprepared(gid: Gid): Promise<void>;
   /** Reports that the core will make no more calls about an unprepared transaction. */
-  forgetHeld(gid: Gid): void;
+  forgetUnprepared(gid: Gid): void;
   lockAnswer(session: number, wait: number, result: LockResult): void;
   /** Reports that the cluster has granted a lock for which the running statement waited; see UnforeseenOptions. */
   tookLock(session: number, lock: HeldLock): void;
   lockFailed(session: number, error: PgError): void;
   locksLost(session: number, error: PgError): void;
-  jobNews(job: number, notices: readonly PgError[], result: JobWait['result']): void;
+  jobUpdate(job: number, notices: readonly PgError[], result: JobWait['result']): void;
 }
 
 export type ToCore = Channel<WorkerCalls, CoreCalls>;

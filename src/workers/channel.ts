@@ -10,7 +10,7 @@ type Message =
   | readonly [type: 'request', name: string, args: unknown[], number: number]
   | readonly [type: 'reply', number: number, result: Result];
 
-export interface ChannelEnds {
+export interface ChannelTransport {
   /** Sends a frame. The transport must preserve the order of frames. */
   readonly send: (frame: Buffer) => void;
   /** Sends the reply to a synchronous call, bypassing all other frames. Only the core provides this function. */
@@ -27,7 +27,7 @@ export interface ChannelEnds {
  * queue before the iteration ends.
  */
 export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
-  readonly #ends: ChannelEnds;
+  readonly #transport: ChannelTransport;
   readonly #reader = new FrameReader();
   readonly #calls = new Map<string, Call>();
   readonly #requests = new Map<number, (result: Result) => void>();
@@ -35,8 +35,8 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
   #number = 0;
   #closed: Error | undefined;
 
-  constructor(ends: ChannelEnds) {
-    this.#ends = ends;
+  constructor(transport: ChannelTransport) {
+    this.#transport = transport;
   }
 
   /** Registers functions that the other side may call. */
@@ -45,7 +45,7 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
   }
 
   /** Makes a one-way call, which has no reply. */
-  tell<Name extends keyof Other & string>(name: Name, ...args: Parameters<Other[Name]>): void {
+  notify<Name extends keyof Other & string>(name: Name, ...args: Parameters<Other[Name]>): void {
     this.#enqueue(['tell', name, args]);
   }
 
@@ -66,8 +66,8 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
   /**
    * Makes a call that blocks the whole process. The reply may overtake messages that the other side has sent earlier.
    */
-  ask<Name extends keyof Other & string>(name: Name, ...args: Parameters<Other[Name]>): ReturnType<Other[Name]> {
-    const { awaitAnswer } = this.#ends;
+  callSync<Name extends keyof Other & string>(name: Name, ...args: Parameters<Other[Name]>): ReturnType<Other[Name]> {
+    const { awaitAnswer } = this.#transport;
     if (awaitAnswer === undefined) throw new Error(`cannot call ${name} synchronously from this side`);
     this.#queue.push(['ask', name, args]);
     this.#flush();
@@ -79,9 +79,9 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
   /** Processes bytes received from the other side. */
   receive(chunk: Buffer): void {
     try {
-      for (const frame of this.#reader.push(chunk) as Message[][]) for (const message of frame) this.#take(message);
+      for (const frame of this.#reader.push(chunk) as Message[][]) for (const message of frame) this.#dispatch(message);
     } catch (error) {
-      this.#ends.failed(error);
+      this.#transport.failed(error);
     }
   }
 
@@ -93,14 +93,14 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
     this.#requests.clear();
   }
 
-  #take(message: Message): void {
+  #dispatch(message: Message): void {
     if (this.#closed !== undefined) return;
     switch (message[0]) {
       case 'tell':
         this.#call(message[1], message[2]);
         return;
       case 'ask':
-        return this.#ends.answer?.(encodeFrame(this.#attempt(message[1], message[2])));
+        return this.#transport.answer?.(encodeFrame(this.#attempt(message[1], message[2])));
       case 'request':
         return this.#reply(message[3], this.#attempt(message[1], message[2]));
       case 'reply':
@@ -140,9 +140,9 @@ export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
     if (frame.length === 0) return;
     this.#queue = [];
     try {
-      this.#ends.send(encodeFrame(frame));
+      this.#transport.send(encodeFrame(frame));
     } catch (error) {
-      this.#ends.failed(error);
+      this.#transport.failed(error);
     }
   }
 }

@@ -9,19 +9,19 @@ export interface Machine {
 }
 
 /** With fewer CPU cores, no workers are started: PostgreSQL and the main process can use all cores themselves. */
-const FEWEST_CORES = 4;
+const MIN_CORES = 4;
 /**
  * One worker keeps two cores of PostgreSQL busy, because a short read costs PostgreSQL about twice as much CPU time.
  */
 const CORES_PER_WORKER = 3;
 /** The machine memory required for each worker. A busy worker itself uses about 140 MB. */
 const MEMORY_PER_WORKER = 512 * 2 ** 20;
-const MOST = 8;
+const MAX_WORKERS = 8;
 
 /** Returns the number of workers for the setting `auto`. */
 export function automaticWorkers({ cores, memory }: Machine): number {
-  if (cores < FEWEST_CORES) return 0;
-  const count = Math.min(Math.ceil(cores / CORES_PER_WORKER), Math.floor(memory / MEMORY_PER_WORKER), MOST);
+  if (cores < MIN_CORES) return 0;
+  const count = Math.min(Math.ceil(cores / CORES_PER_WORKER), Math.floor(memory / MEMORY_PER_WORKER), MAX_WORKERS);
   return count < 2 ? 0 : count;
 }
 

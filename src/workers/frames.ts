@@ -2,7 +2,7 @@ import { deserialize, serialize } from 'node:v8';
 import { PgError } from '../runtime/errors.ts';
 
 /** The size in bytes of a frame's header, which contains the length of the body. */
-export const HEADER = 4;
+export const HEADER_SIZE = 4;
 
 /** The form of a PgError inside a frame. V8's serializer alone would keep only the error's message. */
 interface CarriedError {
@@ -14,21 +14,21 @@ interface CarriedError {
  * version.
  */
 export function encodeFrame(value: unknown): Buffer {
-  const body = serialize(mapDeep(value, carry));
-  const frame = Buffer.allocUnsafe(HEADER + body.length);
+  const body = serialize(mapDeep(value, encodeError));
+  const frame = Buffer.allocUnsafe(HEADER_SIZE + body.length);
   frame.writeUInt32BE(body.length);
-  frame.set(body, HEADER);
+  frame.set(body, HEADER_SIZE);
   return frame;
 }
 
 /** Decodes a frame whose header has been removed. */
-export const decodeBody = (body: Buffer): unknown => mapDeep(deserialize(body), restore);
+export const decodeBody = (body: Buffer): unknown => mapDeep(deserialize(body), decodeError);
 
 /** Cuts a stream into frames. */
 export class FrameReader {
   #chunks: Buffer[] = [];
   #length = 0;
-  #needed = HEADER;
+  #needed = HEADER_SIZE;
 
   /** Returns the values of the frames that this chunk completes. */
   push(chunk: Buffer): unknown[] {
@@ -38,9 +38,9 @@ export class FrameReader {
     let bytes = this.#chunks.length === 1 ? chunk : Buffer.concat(this.#chunks);
     const values: unknown[] = [];
     for (;;) {
-      this.#needed = bytes.length < HEADER ? HEADER : HEADER + bytes.readUInt32BE();
+      this.#needed = bytes.length < HEADER_SIZE ? HEADER_SIZE : HEADER_SIZE + bytes.readUInt32BE();
       if (bytes.length < this.#needed) break;
-      values.push(decodeBody(bytes.subarray(HEADER, this.#needed)));
+      values.push(decodeBody(bytes.subarray(HEADER_SIZE, this.#needed)));
       bytes = bytes.subarray(this.#needed);
     }
     this.#chunks = bytes.length === 0 ? [] : [bytes];
@@ -49,13 +49,13 @@ export class FrameReader {
   }
 }
 
-function carry(value: object): CarriedError | undefined {
+function encodeError(value: object): CarriedError | undefined {
   if (!(value instanceof PgError)) return undefined;
   const { sqlstate, message, severity, detail, hint, position, fields } = value;
   return { carriedError: [sqlstate, message, { severity, detail, hint, position, fields }] };
 }
 
-const restore = (value: object): PgError | undefined =>
+const decodeError = (value: object): PgError | undefined =>
   'carriedError' in value ? new PgError(...(value as CarriedError).carriedError) : undefined;
 
 /**

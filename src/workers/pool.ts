@@ -2,7 +2,7 @@ import type { Socket } from 'node:net';
 import { deadline } from '../runtime/deadline.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
-import { CountedPlaces } from '../session/access/limits.ts';
+import { LocalConnectionCounters } from '../session/access/limits.ts';
 import { ClientPort, type ClientAddress } from '../session/frontend/client-port.ts';
 import { secureContext } from '../session/frontend/client-tls.ts';
 import type { ListenerTls } from '../session/frontend/client-tls.ts';
@@ -36,9 +36,9 @@ export interface WorkerPoolOptions {
 }
 
 /** Milliseconds between two checks of the workers. Each check replaces the workers that have exited. */
-const LOOK_INTERVAL = 1000;
+const CHECK_INTERVAL = 1000;
 /** A worker is killed after this many checks without a report, because its sessions may be blocking the cluster. */
-const SILENT_LOOKS = 20;
+const MAX_SILENT_CHECKS = 20;
 /** Milliseconds, beyond the drain time, that a worker gets to confirm that it has stopped. */
 const STOP_MARGIN = 1000;
 
@@ -49,27 +49,27 @@ export class WorkerPool implements Listener {
   readonly traffic: Traffic = { fromClients: 0, fromServer: 0 };
   readonly #options: WorkerPoolOptions;
   readonly #port = new ClientPort((socket) => this.#accept(socket));
-  readonly #places: CountedPlaces;
+  readonly #places: LocalConnectionCounters;
   readonly #state: ServedState;
   readonly #stamp: Stamp;
   /** The workers in least-recently-used order, so that equally loaded workers get clients in rotation. */
   readonly #workers = new Set<WorkerProcess>();
   /** The clients that connected while no worker was ready. */
   readonly #waiting: Socket[] = [];
-  #looking: NodeJS.Timeout | undefined;
+  #checkTimer: NodeJS.Timeout | undefined;
   /** Whether the last check failed to start all missing workers. The failure is logged only once. */
-  #lacks = false;
+  #lacksWorkers = false;
   #isStopped = false;
 
   constructor(options: WorkerPoolOptions) {
     this.#options = options;
-    this.#places = new CountedPlaces(options.metrics.sessions);
+    this.#places = new LocalConnectionCounters(options.metrics.sessions);
     const settings = this.#settings(options.tls);
     this.#stamp = Stamp.create(settings.config.dataDir);
     this.#state = new ServedState(options.ports, settings, () => this.changed());
   }
 
-  get addresses(): CountedPlaces['addresses'] {
+  get addresses(): LocalConnectionCounters['addresses'] {
     return this.#places.addresses;
   }
 
@@ -92,13 +92,13 @@ export class WorkerPool implements Listener {
   #watch(failure: string | undefined): void {
     if (this.#isStopped) return;
     if (failure !== undefined) throw new Error(`a worker exited before it accepted clients: ${failure}`);
-    this.#looking = setInterval(() => this.#look(), LOOK_INTERVAL);
+    this.#checkTimer = setInterval(() => this.#checkWorkers(), CHECK_INTERVAL);
   }
 
   async stop(drain: number): Promise<void> {
     if (this.#isStopped) return;
     this.#isStopped = true;
-    clearInterval(this.#looking);
+    clearInterval(this.#checkTimer);
     await this.#port.close();
     for (const socket of this.#waiting.splice(0)) socket.destroy();
     await Promise.all([...this.#workers].map((worker) => this.#stopWorker(worker, drain)));
@@ -106,7 +106,7 @@ export class WorkerPool implements Listener {
   }
 
   drain(error: PgError): void {
-    for (const { channel, isReady } of this.#workers) if (isReady) channel.tell('drain', error);
+    for (const { channel, isReady } of this.#workers) if (isReady) channel.notify('drain', error);
   }
 
   /** Gives the workers the new TLS settings, together with the whole current configuration. */
@@ -116,7 +116,7 @@ export class WorkerPool implements Listener {
 
   /** Called after each step of the node core. */
   progressed(): void {
-    this.#state.look();
+    this.#state.refresh();
   }
 
   /** Invalidates the state that workers cache. After this call, they refresh it before they handle further input. */
@@ -169,10 +169,10 @@ export class WorkerPool implements Listener {
     return [...this.#workers].filter(({ isReady }) => isReady);
   }
 
-  #look(): void {
+  #checkWorkers(): void {
     const { count, log, program, failed } = this.#options;
     for (const worker of this.#workers) {
-      if (worker.countSilence() < SILENT_LOOKS) continue;
+      if (worker.countSilence() < MAX_SILENT_CHECKS) continue;
       log.error({ pid: worker.pid }, 'a worker does not answer; terminating it');
       worker.kill();
     }
@@ -180,9 +180,9 @@ export class WorkerPool implements Listener {
       while (this.#workers.size < count) this.#spawn();
     } catch (error) {
       if (this.#workers.size === 0 && program.isReplaced) failed(error as Error);
-      else if (!this.#lacks) log.error({ err: error }, 'could not start a worker');
+      else if (!this.#lacksWorkers) log.error({ err: error }, 'could not start a worker');
     }
-    this.#lacks = this.#workers.size < count;
+    this.#lacksWorkers = this.#workers.size < count;
   }
 
   #accept(socket: Socket): void {
@@ -194,7 +194,7 @@ export class WorkerPool implements Listener {
     const chosen = ready.reduce((best, worker) => (worker.sockets < best.sockets ? worker : best));
     this.#workers.delete(chosen);
     this.#workers.add(chosen);
-    chosen.hand(socket);
+    chosen.sendSocket(socket);
   }
 
   /** Forwards a cancel request to the worker that owns the backend. Rejects if that worker exits before it replies. */

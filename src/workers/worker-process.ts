@@ -4,7 +4,7 @@ import type { Socket } from 'node:net';
 import { DirectSocket } from '../runtime/direct-socket.ts';
 import type { Logger } from '../runtime/log.ts';
 import { DESCRIPTORS } from './calls.ts';
-import type { LifeCalls, Report, StateCalls, ToWorker } from './calls.ts';
+import type { LifecycleCalls, Report, StateCalls, ToWorker } from './calls.ts';
 import { Channel } from './channel.ts';
 import { ServedClients } from './served/clients.ts';
 import type { ServedClientsOptions } from './served/clients.ts';
@@ -41,8 +41,8 @@ export class WorkerProcess {
    * The sockets in transit to the worker, by number. The core closes its copy when the worker confirms receipt or
    * exits.
    */
-  readonly #handed = new Map<number, Socket>();
-  #lastHanded = 0;
+  readonly #inTransit = new Map<number, Socket>();
+  #lastSocketNumber = 0;
   #onAllArrived: (() => void) | undefined;
   #sockets = 0;
   #silence = 0;
@@ -64,7 +64,7 @@ export class WorkerProcess {
         this.kill();
       },
     });
-    directCalls?.give((chunk) => this.channel.receive(chunk));
+    directCalls?.readOwned((chunk) => this.channel.receive(chunk));
     for (const pipe of [calls, events]) pipe?.on('error', () => this.kill());
     this.clients = new ServedClients(this.channel, ports, options);
     this.#commits = new ServedCommits(this.channel, ports, state);
@@ -72,11 +72,11 @@ export class WorkerProcess {
     this.#schema = new ServedSchema(this.channel, ports.ddl);
     for (const served of [this.clients, this.#commits, this.#locks, this.#schema]) this.channel.serve(served.calls);
     this.channel.serve(state);
-    this.ready = new Promise((resolve) => this.channel.serve(this.#lifeCalls(resolve)));
+    this.ready = new Promise((resolve) => this.channel.serve(this.#lifecycleCalls(resolve)));
     this.ended = new Promise<string>((resolve) => {
       this.#child.on('exit', (code, signal) => resolve(signal ?? `exit code ${code ?? 0}`));
       this.#child.on('error', (error) => (this.pid === undefined ? resolve(error.message) : this.kill()));
-    }).finally(() => this.#settle());
+    }).finally(() => this.#onExit());
   }
 
   get pid(): number | undefined {
@@ -93,10 +93,10 @@ export class WorkerProcess {
   }
 
   /** Passes a client's socket to the worker. The caller must not have read from the socket. */
-  hand(socket: Socket): void {
-    this.#handed.set(++this.#lastHanded, socket);
+  sendSocket(socket: Socket): void {
+    this.#inTransit.set(++this.#lastSocketNumber, socket);
     this.#sockets++;
-    this.#child.send(this.#lastHanded, socket, { keepOpen: true });
+    this.#child.send(this.#lastSocketNumber, socket, { keepOpen: true });
   }
 
   /**
@@ -104,7 +104,7 @@ export class WorkerProcess {
    * overtaken.
    */
   async stop(drain: number): Promise<void> {
-    if (this.#handed.size > 0)
+    if (this.#inTransit.size > 0)
       await Promise.race([new Promise<void>((resolve) => (this.#onAllArrived = resolve)), this.ended]);
     await this.channel.request('stop', drain);
   }
@@ -119,16 +119,16 @@ export class WorkerProcess {
     if (!this.#child.killed) this.#child.kill('SIGKILL');
   }
 
-  #lifeCalls(ready: () => void): LifeCalls {
+  #lifecycleCalls(ready: () => void): LifecycleCalls {
     return {
       ready: () => {
         this.#isReady = !this.#child.killed;
         ready();
       },
       accepted: (number) => {
-        this.#handed.get(number)?.destroy();
-        this.#handed.delete(number);
-        if (this.#handed.size === 0) this.#onAllArrived?.();
+        this.#inTransit.get(number)?.destroy();
+        this.#inTransit.delete(number);
+        if (this.#inTransit.size === 0) this.#onAllArrived?.();
       },
       left: () => {
         this.#sockets--;
@@ -136,7 +136,7 @@ export class WorkerProcess {
       report: (report, databases) => {
         this.#silence = 0;
         this.#options.report(report);
-        return this.#options.state.news(databases);
+        return this.#options.state.readings(databases);
       },
     };
   }
@@ -145,13 +145,13 @@ export class WorkerProcess {
    * Cleans up after the worker. This must wait for the exit of the process, which until then could still send
    * statements to PostgreSQL.
    */
-  #settle(): void {
+  #onExit(): void {
     this.#isReady = false;
     this.channel.close(new Error('the worker has exited'));
-    for (const socket of this.#handed.values()) socket.destroy();
-    this.clients.settle();
-    this.#schema.settle();
+    for (const socket of this.#inTransit.values()) socket.destroy();
+    this.clients.onWorkerExit();
+    this.#schema.onWorkerExit();
     // Release the advisory locks last, because a lock's next holder must see the commits made under it.
-    void this.#commits.settle().then(() => this.#locks.settle());
+    void this.#commits.onWorkerExit().then(() => this.#locks.onWorkerExit());
   }
 }

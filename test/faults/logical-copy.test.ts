@@ -4,7 +4,7 @@ import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
-import { LOGICAL_COPY_NOTE } from '../../src/reclone/logical-target.ts';
+import { LOGICAL_COPY_FILE } from '../../src/reclone/logical-target.ts';
 import { REQUEST_FILE } from '../../src/reclone/recloner.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
@@ -189,7 +189,7 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
     return donor;
   }
 
-  const note = () => join(cluster.dir, 'node3', 'pgmm', LOGICAL_COPY_NOTE);
+  const note = () => join(cluster.dir, 'node3', 'pgmm', LOGICAL_COPY_FILE);
 
   async function expectSame(): Promise<void> {
     await back(3);

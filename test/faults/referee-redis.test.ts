@@ -161,11 +161,11 @@ describe.runIf(has('redis-server'))('a Redis that will do', () => {
   it('is refused once its settings are changed', async () => {
     await redis.ask('CONFIG', 'SET', 'appendfsync', 'everysec');
     try {
-      await expect(connection.examine(true)).rejects.toThrow('appendfsync is everysec: a crash would lose votes');
+      await expect(connection.validate(true)).rejects.toThrow('appendfsync is everysec: a crash would lose votes');
     } finally {
       await redis.ask('CONFIG', 'SET', 'appendfsync', 'always');
     }
-    await connection.examine(true);
+    await connection.validate(true);
   });
 });
 

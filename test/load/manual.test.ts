@@ -168,7 +168,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
   });
 
   it("upgrades each PostgreSQL's major version", async () => {
-    const { initdb } = await findBinaries({ bin: testedBin, user: runUser(), say: console.log });
+    const { initdb } = await findBinaries({ bin: testedBin, user: runUser(), print: console.log });
     const newServer = `cd; ln -s ${dirname(initdb)} next.bin
       next.bin/initdb --no-sync --pwfile <(echo PASSWORD) next; cp ${HBA} next
       echo "listen_addresses = '*'\nunix_socket_directories = '/var/run/postgresql'" >>next/postgresql.conf`;

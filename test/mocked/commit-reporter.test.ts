@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from 'vitest';
 import { CommitReporter } from '../../src/admin/commit-reporter.ts';
-import type { CommitCourse } from '../../src/cluster/clients/commit-course.ts';
+import type { CommitTimeline } from '../../src/cluster/clients/commit-course.ts';
 import type { CoordinatorOutcome } from '../../src/commit/core/coordinator.ts';
 import * as reports from '../../src/commit/core/reports.ts';
 import type { GidParts } from '../../src/commit/gid.ts';
@@ -19,10 +19,10 @@ const [one, two, three, leader] = [1, 2, 3, 4].map(nodeId);
 const gid = 'a-name' as Gid;
 const COMMITTED = { type: 'committed', index: logIndex(1) } as const;
 const TIMED_OUT = { type: 'aborted', error: reports.noMajority(gid) } as const;
-const LOST = { type: 'aborted', error: reports.overruled(gid, { node: three } as GidParts, 't') } as const;
+const LOST = { type: 'aborted', error: reports.lostConflict(gid, { node: three } as GidParts, 't') } as const;
 const UNKNOWN = { type: 'unknown', error: reports.unknown(gid) } as const;
 
-const begun: CommitCourse = {
+const begun: CommitTimeline = {
   gid,
   database: 'app',
   everywhere: false,
@@ -31,7 +31,7 @@ const begun: CommitCourse = {
   begun: 0,
 };
 const asked = { ...begun, prepared: 2, decoded: 1 };
-const voted = (at: number): CommitCourse => ({
+const voted = (at: number): CommitTimeline => ({
   ...asked,
   votes: [
     { node: three, at: 3 },
@@ -58,7 +58,7 @@ function create(telemetry: Config['telemetry'] = { sampleEvery: 1 }): { reporter
 }
 
 describe('the report of a commit', () => {
-  it.each<[string, CommitCourse, CoordinatorOutcome, string, number[]]>([
+  it.each<[string, CommitTimeline, CoordinatorOutcome, string, number[]]>([
     ['a late vote', { ...voted(1990), proposed: 1990, decided: 1995 }, COMMITTED, 'vote', [2]],
     ['a wait for a leader', { ...voted(4), proposed: 1990, decided: 1995 }, COMMITTED, 'precommit', [4]],
     ['a slow local commit', decided, COMMITTED, 'commit', [1]],

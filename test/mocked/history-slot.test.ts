@@ -42,7 +42,7 @@ describe('the note of what a history slot has', () => {
     };
     const options = {
       control: { ask } as never,
-      make: () => {
+      create: () => {
         done.push('made');
         server.hasSlot = true;
         return Promise.resolve();

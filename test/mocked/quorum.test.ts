@@ -1,7 +1,7 @@
 import { afterEach, expect, test, vi } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { refuseToBreakQuorum } from '../../src/cli/quorum.ts';
-import { askUnlessSilent } from '../../src/cli/status/ask.ts';
+import { tryAskOwnStatus } from '../../src/cli/status/ask.ts';
 import type { Config } from '../../src/config/schema.ts';
 
 vi.mock('../../src/cli/status/ask.ts');
@@ -22,12 +22,12 @@ function status(maintenance: string | null): ClusterStatus {
 }
 
 test("a node may stop when the end of a peer's maintenance is reported late", async () => {
-  vi.mocked(askUnlessSilent).mockResolvedValueOnce(status('2026-01-01')).mockResolvedValue(status(null));
+  vi.mocked(tryAskOwnStatus).mockResolvedValueOnce(status('2026-01-01')).mockResolvedValue(status(null));
   await expect(refuseToBreakQuorum(config, {})).resolves.toBeUndefined();
 });
 
 test('a node may not stop while a peer remains in maintenance', async () => {
-  vi.mocked(askUnlessSilent).mockResolvedValue(status('2026-01-01'));
+  vi.mocked(tryAskOwnStatus).mockResolvedValue(status('2026-01-01'));
   vi.spyOn(performance, 'now').mockReturnValueOnce(0).mockReturnValue(60_000);
   await expect(refuseToBreakQuorum(config, {})).rejects.toThrow('bring node 2 back first');
 });

@@ -1,6 +1,6 @@
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { loadReach } from '../../src/catalog/reach.ts';
+import { loadSideEffects } from '../../src/catalog/reach.ts';
 import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
 
@@ -26,7 +26,7 @@ describe.each(BOTH_VERSIONS)('what statements can reach, on $name', ({ postgresB
 
   const reachAfter = async (sql: string) => {
     await client.query(sql);
-    return await loadReach(client);
+    return await loadSideEffects(client);
   };
 
   it.each([
@@ -65,7 +65,7 @@ describe.each(BOTH_VERSIONS)('what statements can reach, on $name', ({ postgresB
 
   it('is anything by functions that may write, and by catalogs', async () => {
     const names = ['sly', 'lo_create', 'nextval', 'set_config', 'table_to_xml', 'pg_class', 'pg_temp', 'multimaster'];
-    expect((await loadReach(client))?.unbounded).toEqual(expect.arrayContaining(names));
+    expect((await loadSideEffects(client))?.unbounded).toEqual(expect.arrayContaining(names));
   });
 
   it.each([

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type pg from 'pg';
-import { RememberedAnswers } from '../../src/catalog/remembered-answers.ts';
+import { CatalogQueryCache } from '../../src/catalog/remembered-answers.ts';
 import { loadSafety } from '../../src/catalog/safety.ts';
 import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
@@ -126,7 +126,7 @@ describe.each(BOTH_VERSIONS)('function safety on $name', ({ postgresBin: bin }) 
   });
 
   it('finds the same with the answers that it has remembered, whatever has changed since', async () => {
-    const known = new RememberedAnswers(client);
+    const known = new CatalogQueryCache(client);
     let before = await loadSafety(client, known);
     for (const change of [
       'ALTER FUNCTION pure VOLATILE',

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import type { DueCommit } from '../../src/commit/core/commit-queue.ts';
 import { ApplyPool } from '../../src/replication/apply/apply-pool.ts';
-import { HeldTransactions } from '../../src/replication/commit/held-transactions.ts';
+import { UnpreparedTransactions } from '../../src/replication/commit/held-transactions.ts';
 import { OriginCommitConnection, type CommitHelpers } from '../../src/replication/commit/commit-connection.ts';
 import { CommitStatements } from '../../src/replication/commit/commit-statements.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
@@ -30,7 +30,7 @@ beforeAll(async () => {
   committer = new OriginCommitConnection({
     connection,
     origin: ORIGIN,
-    held: new HeldTransactions(),
+    unprepared: new UnpreparedTransactions(),
     originLost: () => expect.unreachable(),
     helpers: () => helpers(),
   });
@@ -100,7 +100,7 @@ it('its members are committed by idle apply sessions, all at the time of the dec
     onRoles: unused,
     applied: unused,
     cancelBackend: unused,
-    notGrown: unused,
+    onGrowthFailed: unused,
     closed: () => undefined,
   });
   helpers = () => pool.helpers();

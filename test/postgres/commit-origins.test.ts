@@ -3,7 +3,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import {
   commitOrigin,
   hasRoomForLanes,
-  noteCommitted,
+  persistCommitted,
   prepareLanes,
   readCommitPositions,
 } from '../../src/replication/commit/commit-origins.ts';
@@ -86,7 +86,7 @@ describe.each(versions)('the origins of new committers, on PostgreSQL %s', (_nam
     };
     const free = await count();
     expect(await hasRoomForLanes(control, free, 1)).toBe(false);
-    await noteCommitted(control, database, logIndex(9));
+    await persistCommitted(control, database, logIndex(9));
     await dropUnusedOrigins(control, LANES, logIndex(8));
     expect(await hasRoomForLanes(control, free, 1)).toBe(false);
     await dropUnusedOrigins(control, LANES, logIndex(9));
@@ -98,12 +98,12 @@ describe.each(versions)('the origins of new committers, on PostgreSQL %s', (_nam
   });
 
   it('let it be noted how far they are, though an earlier run still holds the origin', async () => {
-    await noteCommitted(control, String(oid), logIndex(3));
+    await persistCommitted(control, String(oid), logIndex(3));
     const leftover = await postgres.connect();
     const ended = new Promise((resolve) => leftover.once('error', resolve));
     await leftover.query("SET application_name = 'pgmm committer'");
     await leftover.query('SELECT pg_replication_origin_session_setup($1)', [commitOrigin(String(oid), 0, 1)]);
-    await noteCommitted(control, String(oid), logIndex(5));
+    await persistCommitted(control, String(oid), logIndex(5));
     expect((await readCommitPositions(control, String(oid))).get(1)).toEqual([5]);
     await ended;
   });

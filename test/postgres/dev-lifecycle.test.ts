@@ -185,11 +185,13 @@ describe('the life of a playground', () => {
     const user = runUser();
     const bin = temp();
     const say = (): void => undefined;
-    await expect(findBinaries({ bin, user, say })).rejects.toThrow(`--postgres-bin ${bin}: cannot be run`);
+    await expect(findBinaries({ bin, user, print: say })).rejects.toThrow(`--postgres-bin ${bin}: cannot be run`);
     for (const name of ['postgres', 'initdb']) {
       writeFileSync(join(bin, name), '#!/bin/sh\necho "postgres (PostgreSQL) 14.9 (Debian)"\n', { mode: 0o755 });
     }
-    await expect(findBinaries({ bin, user, say })).rejects.toThrow('it is PostgreSQL 14, but 15 or newer is required');
+    await expect(findBinaries({ bin, user, print: say })).rejects.toThrow(
+      'it is PostgreSQL 14, but 15 or newer is required',
+    );
   });
 
   it('takes an installed PostgreSQL that works and suits the data, else the one from npm', async () => {
@@ -201,7 +203,7 @@ describe('the life of a playground', () => {
     });
     const find = async (major?: number): Promise<string> => {
       const installed = [old, seventeen, eighteen];
-      return (await findBinaries({ installed, major, user: runUser(), say: () => undefined })).postgres;
+      return (await findBinaries({ installed, major, user: runUser(), print: () => undefined })).postgres;
     };
     expect(await find()).toBe(join(seventeen, 'postgres'));
     expect(await find(18)).toBe(join(eighteen, 'postgres'));
@@ -238,7 +240,7 @@ describe.runIf(process.getuid?.() === 0)('as root', () => {
   it("runs PostgreSQL from a copy when the servers' user can't reach the package", async () => {
     temp = makeTempDir('root');
     // A package as npm leaves it where install scripts don't run, below a closed home directory.
-    const { postgres } = await findBinaries({ bin: FROM_NPM, user: undefined, say: () => undefined });
+    const { postgres } = await findBinaries({ bin: FROM_NPM, user: undefined, print: () => undefined });
     const packaged = join(postgres, '../../..');
     const closed = join(temp, 'home/node_modules/@embedded-postgres/copy');
     mkdirSync(closed, { recursive: true });
@@ -252,7 +254,7 @@ describe.runIf(process.getuid?.() === 0)('as root', () => {
     const found = await findBinaries({
       bin: FROM_NPM,
       user: runUser(),
-      say: (line) => lines.push(line),
+      print: (line) => lines.push(line),
       packaged: closed,
       cacheParent: temp,
     });
@@ -262,7 +264,7 @@ describe.runIf(process.getuid?.() === 0)('as root', () => {
     const again = await findBinaries({
       bin: FROM_NPM,
       user: runUser(),
-      say: (line) => lines.push(line),
+      print: (line) => lines.push(line),
       packaged: closed,
       cacheParent: temp,
     });

@@ -4,7 +4,7 @@ import { installCatalog } from '../../src/catalog/install.ts';
 import { actionOf } from '../../src/jobs/actions.ts';
 import { checkDetach } from '../../src/jobs/detach.ts';
 import { nameIndex } from '../../src/jobs/index-name.ts';
-import { leaveInvalid } from '../../src/jobs/invalid-indexes.ts';
+import { ensureInvalidIndex } from '../../src/jobs/invalid-indexes.ts';
 import type { JobCommand } from '../../src/jobs/job.ts';
 import { WorkSession, type WorkSessionOptions } from '../../src/jobs/work-session.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
@@ -118,9 +118,13 @@ describe.each(BOTH_VERSIONS)("an ordinary role's job on $name", ({ postgresBin: 
     const index = `ON public.t (a) WHERE cardinality('{1}'::public.checked[]) > 0`;
     await inSession(`CREATE INDEX CONCURRENTLY ${index}`, async (session, command) => {
       expect((await nameIndex(session.run, command.job, command)).job.name).toBe('t_a_idx');
-      await leaveInvalid(session, { name: 'public.bad', definition: `CREATE INDEX bad ${index}`, tablespace: '' });
+      await ensureInvalidIndex(session, {
+        name: 'public.bad',
+        definition: `CREATE INDEX bad ${index}`,
+        tablespace: '',
+      });
       const definition = `CREATE INDEX kept ON public.t (a) WHERE mood = 'good'::public.mood`;
-      await leaveInvalid(session, { name: 'public.kept', definition, tablespace: '' });
+      await ensureInvalidIndex(session, { name: 'public.kept', definition, tablespace: '' });
     });
     expect(await value(`SELECT array_agg(indexrelid::regclass)::text FROM pg_index WHERE NOT indisvalid`)).toBe(
       '{kept}',

@@ -49,7 +49,7 @@ describe('the local PostgreSQL', () => {
         apply: { sessions: 1, statementCache: 10 },
         committers: 1,
         directory,
-        handedOut: () => logIndex(0),
+        dispatched: () => logIndex(0),
         protocolVersion: () => PROTOCOL_VERSION,
         retention: { wal: 1 << 30, time: 3_600_000 },
         guard: undefined,
@@ -58,7 +58,7 @@ describe('the local PostgreSQL', () => {
       neededHistory: () => logIndex(0),
       spool: await TransactionSpool.open({ directory: `${directory}/spool`, inline: 1000, memory: 1000 }),
       conflictCheckAfter: 1000,
-      mendingLimit: 5000,
+      reconnectTimeout: 5000,
       log: createLogger('silent'),
       admission: { examine: () => Promise.resolve(), adopt: () => Promise.resolve() },
       isOwn: (gid) => parseGid(gid)?.epoch === OWN_EPOCH,
@@ -407,7 +407,10 @@ describe('the local PostgreSQL', () => {
     replica.start();
     onTestFinished(() => replica.stop());
     await once(events, 'up');
-    await waitFor('it is ready', () => replica.database('postgres')?.unready === undefined && 'reach' in safety()!);
+    await waitFor(
+      'it is ready',
+      () => replica.database('postgres')?.unready === undefined && 'sideEffects' in safety()!,
+    );
 
     let sequence = 1000;
     async function isNoticed(statement: string, isInFunction: boolean, isReplayed: boolean): Promise<boolean> {

@@ -129,7 +129,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     );
     const question = { xid: Number(rows[0].xid), from, to: await position() };
     const queued = migration === undefined ? undefined : await queue(migration);
-    const records = await survey.look(question).finally(async () => {
+    const records = await survey.findLocks(question).finally(async () => {
       await client.query(`ROLLBACK PREPARED '${gid}'`);
       await queued?.done;
     });
@@ -168,7 +168,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     await client.query("PREPARE TRANSACTION 'old'");
     const { rows } = await other.query<{ xid: string }>('SELECT transaction::text AS xid FROM pg_prepared_xacts');
     const question = { xid: Number(rows[0].xid), from: lsn(1n), to: await position() };
-    const records = await survey.look(question).finally(() => client.query("ROLLBACK PREPARED 'old'"));
+    const records = await survey.findLocks(question).finally(() => client.query("ROLLBACK PREPARED 'old'"));
     expect(records.flatMap((record) => described(decodeLocks(record.subarray(4))))).toEqual(['t SHARE 3|k3']);
   });
 
@@ -271,7 +271,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
       return (await other.query(waits, [pid])).rows.length > 0;
     });
     const asked = vi.spyOn(connection, 'query');
-    const found = survey.look({ xid: Number(xid), from, to: await position() });
+    const found = survey.findLocks({ xid: Number(xid), from, to: await position() });
     await waitFor('it has been asked for often', () => asked.mock.calls.length > 15);
     asked.mockRestore();
     await other.query('SELECT pg_cancel_backend($1)', [pid]);
@@ -498,6 +498,6 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
   it('says so when the WAL is not there', async () => {
     const far = lsn((await position()) + (1n << 40n));
     const question = { xid: 5, from: far, to: lsn(far + 8192n), tables: false };
-    await expect(survey.look(question)).rejects.toThrow();
+    await expect(survey.findLocks(question)).rejects.toThrow();
   });
 });

@@ -6,9 +6,9 @@ import type { CopyHeader } from '../../src/reclone/logical-copy/frames.ts';
 import { CopyLoader } from '../../src/reclone/logical-copy/loader.ts';
 import { LogicalCopy } from '../../src/reclone/logical-copy/logical-copy.ts';
 import { copyName, oldName } from '../../src/reclone/logical-copy/names.ts';
-import { dropCopies, dropFormer, putInPlace } from '../../src/reclone/logical-copy/swap.ts';
+import { dropCopies, dropFormer, swapDatabases } from '../../src/reclone/logical-copy/swap.ts';
 import type { TargetServer } from '../../src/reclone/logical-copy/target-server.ts';
-import { noteCommitted } from '../../src/replication/commit/commit-origins.ts';
+import { persistCommitted } from '../../src/replication/commit/commit-origins.ts';
 import { logIndex, nodeId } from '../../src/runtime/ids.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -118,7 +118,7 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
       forMajor: target.major,
       toolsDirectory: installedBin,
       environment: { PGHOST: donor.host, PGPORT: String(donor.port), PGUSER: 'postgres' },
-      hold: async (_, look) => ({ index: INDEX, found: await look() }),
+      pauseCommits: async (_, look) => ({ index: INDEX, found: await look() }),
     });
 
   const server = (): TargetServer => ({
@@ -210,8 +210,8 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
   it('takes the place of what was there, as often as it is tried', async () => {
     const header = await load();
     expect(header.index).toBe(INDEX);
-    await putInPlace(server(), header, TIME);
-    await putInPlace(server(), header, TIME);
+    await swapDatabases(server(), header, TIME);
+    await swapDatabases(server(), header, TIME);
     expect(await databases()).toEqual(['app', `app_pgmm_old_${TIME}`]);
     const left = await dropFormer(server(), header, TIME, true);
     expect(left).toHaveLength(2);
@@ -284,7 +284,7 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
       await inside.end();
     }
     await admin.end();
-    await putInPlace(server(), header, TIME);
+    await swapDatabases(server(), header, TIME);
     const left = (await dropFormer(server(), header, TIME, true)).join();
     for (const name of names) expect(left).toContain(`database "${name}" are in "${oldName(name, TIME)}"`);
     await dropFormer(server(), header, TIME, false);
@@ -298,15 +298,18 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     await admin.connect();
     for (const name of [...former, 'app_renamed', copyName('app_new')]) await admin.ask(`CREATE DATABASE ${name}`);
     const replicated = `SELECT oid::text FROM pg_database WHERE datname IN ('app_dropped', 'app_renamed')`;
-    for (const { oid } of (await admin.ask<{ oid: string }>(replicated)).rows) await noteCommitted(admin, oid, INDEX);
+    for (const { oid } of (await admin.ask<{ oid: string }>(replicated)).rows)
+      await persistCommitted(admin, oid, INDEX);
     await admin.end();
     const inside = await target.connect({ database: 'app_dropped' });
     await inside.query(`BEGIN; PREPARE TRANSACTION 'foreign'`);
-    await expect(putInPlace(server(), header, TIME)).rejects.toThrow('"foreign" is prepared in database "app_dropped"');
+    await expect(swapDatabases(server(), header, TIME)).rejects.toThrow(
+      '"foreign" is prepared in database "app_dropped"',
+    );
     await inside.query(`COMMIT PREPARED 'foreign'`);
     await inside.end();
-    await putInPlace(server(), header, TIME);
-    await putInPlace(server(), header, TIME);
+    await swapDatabases(server(), header, TIME);
+    await swapDatabases(server(), header, TIME);
     await dropFormer(server(), header, TIME, false);
     expect((await databases()).filter((name) => name.startsWith('app_'))).toEqual(['app_local', 'app_new']);
   });

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
-import { OwnSequences } from '../../src/sequences/own-sequences.ts';
+import { SavedSequencePositions } from '../../src/sequences/own-sequences.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
 import { startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
@@ -13,7 +13,7 @@ const NODE = 2;
 let server: TestPostgres;
 let client: pg.Client;
 let dataDir: string;
-let sequences: OwnSequences;
+let sequences: SavedSequencePositions;
 
 beforeAll(async () => {
   server = await startPostgres({ settings: { fsync: 'off', max_prepared_transactions: '5' } });
@@ -31,17 +31,20 @@ beforeEach(async () => {
   await installCatalog(client, { nodeId: NODE, stride: 16 });
   await client.query('CREATE SEQUENCE s; CREATE SEQUENCE near MAXVALUE 40; CREATE SEQUENCE round CYCLE MAXVALUE 1000');
   dataDir = makeTempDir('sequences');
-  sequences = new OwnSequences({ dataDir, databases: [{ key: 'app', name: 'app' }], node: NODE }, async (database) => {
-    const control = new ControlClient({
-      host: server.host,
-      port: server.port,
-      user: 'postgres',
-      database,
-      applicationName: 'test',
-    });
-    await control.connect();
-    return control;
-  });
+  sequences = new SavedSequencePositions(
+    { dataDir, databases: [{ key: 'app', name: 'app' }], node: NODE },
+    async (database) => {
+      const control = new ControlClient({
+        host: server.host,
+        port: server.port,
+        user: 'postgres',
+        database,
+        applicationName: 'test',
+      });
+      await control.connect();
+      return control;
+    },
+  );
 });
 afterEach(async () => {
   await client.end();
@@ -67,15 +70,15 @@ const becomeOwn = () => installCatalog(client, { nodeId: NODE, stride: 16 });
 
 it('are noted before the data go, and again without harm when the copy is in their place', async () => {
   expect(await take('s', 100)).toBe(2 + 16 * 99);
-  await sequences.note();
+  await sequences.save();
   await copied(`SELECT setval('s', 17)`);
-  await sequences.note();
-  await sequences.goBeyond();
-  await sequences.goBeyond();
+  await sequences.save();
+  await sequences.restore();
+  await sequences.restore();
   await becomeOwn();
   expect(await take('s')).toBe(2 + 16 * 100);
   // Now it is this node's own, as that of a logical copy is from the beginning.
-  await sequences.goBeyond();
+  await sequences.restore();
   expect(await take('s')).toBe(2 + 16 * 101);
   await sequences.forget();
   expect(() => readFileSync(join(dataDir, 'sequences.json'))).toThrow('ENOENT');
@@ -83,9 +86,9 @@ it('are noted before the data go, and again without harm when the copy is in the
 
 it('stay where the cluster has put them since, if that is further', async () => {
   await take('s', 100);
-  await sequences.note();
+  await sequences.save();
   await copied('ALTER SEQUENCE s RESTART WITH 5000');
-  await sequences.goBeyond();
+  await sequences.restore();
   await becomeOwn();
   expect(await take('s')).toBe(5010);
 });
@@ -93,9 +96,9 @@ it('stay where the cluster has put them since, if that is further', async () => 
 it('are at their end when all values of the node have been handed out', async () => {
   expect(await take('near', 3)).toBe(34);
   expect(await take('round', 50)).toBeLessThan(1000);
-  await sequences.note();
+  await sequences.save();
   await copied('ALTER SEQUENCE near MAXVALUE 34', 'DROP SEQUENCE s');
-  await sequences.goBeyond();
+  await sequences.restore();
   await becomeOwn();
   await expect(take('near')).rejects.toThrow('reached maximum value');
   expect(await take('round')).toBe(2);
@@ -103,9 +106,9 @@ it('are at their end when all values of the node have been handed out', async ()
 
 it('have the class of a definition that is another one by now', async () => {
   await take('s', 100);
-  await sequences.note();
+  await sequences.save();
   await client.query('ALTER SEQUENCE s INCREMENT BY 3 RESTART WITH 1');
-  await sequences.goBeyond();
+  await sequences.restore();
   const value = await take('s');
   expect(value).toBeGreaterThan(2 + 16 * 99);
   expect(value % 48).toBe(4);

@@ -383,7 +383,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
           await pair.control.ask('SELECT pg_cancel_backend($1)', [pid]);
         },
         applied: (gid, result) => results.set(gid, result),
-        notGrown: () => undefined,
+        onGrowthFailed: () => undefined,
         closed: () => undefined,
       });
     });

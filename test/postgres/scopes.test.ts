@@ -8,7 +8,7 @@ import { Overlap, overlapOfAll } from '../../src/sql/core/scopes.ts';
 import type { Scope } from '../../src/sql/core/scopes.ts';
 import { NOTHING_KNOWN } from '../../src/sql/names.ts';
 import { loadParser } from '../../src/sql/parser.ts';
-import type { Reading } from '../../src/sql/reading.ts';
+import type { LexicalSettings } from '../../src/sql/reading.ts';
 import { ScopeAnalyzer } from '../../src/sql/scopes/analyzer.ts';
 import type { LockSchema } from '../../src/sql/scopes/schema.ts';
 import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
@@ -16,7 +16,7 @@ import type { TestPostgres } from '../support/postgres.ts';
 import { RUN_SEED } from '../support/seed.ts';
 import { CASES, MULTIPLIED, SCHEMA } from './scopes-cases.ts';
 
-const UTF8: Reading = { encoding: 'UTF8', standardStrings: true };
+const UTF8: LexicalSettings = { encoding: 'UTF8', standardStrings: true };
 const PAIRS = 800;
 
 const shown = ({ table, mode, index, equalities, isExact, policy, isOptional, isDeferred }: Scope): string =>

@@ -2,7 +2,7 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import type { Socket } from 'node:net';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import type pg from 'pg';
-import { Turns, type Turn, type TurnEnd } from '../../src/commit/turns.ts';
+import { RetryQueue, type RetrySlot, type RetryResult } from '../../src/commit/turns.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
 import { PgError } from '../../src/runtime/errors.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -30,7 +30,7 @@ describe('a client whose transaction is in the way of another node', () => {
     await admin.query('TRUNCATE t; INSERT INTO t VALUES (1, 0), (2, 0)');
     proxy.commits.prepared.length = 0;
     proxy.commits.decide = () => Promise.resolve(undefined);
-    proxy.commits.turns = new Turns(60_000);
+    proxy.commits.turns = new RetryQueue(60_000);
   });
 
   async function connect(): Promise<{ client: pg.Client; lose: () => void }> {
@@ -139,11 +139,11 @@ describe('a client whose transaction is in the way of another node', () => {
   it('waits for its turn to try again, and tells how that ended', async () => {
     const { client } = await connect();
     const { commits } = proxy;
-    const turns: { senior: Gid; grant: () => void; ends: TurnEnd[] }[] = [];
+    const turns: { senior: Gid; grant: () => void; ends: RetryResult[] }[] = [];
     commits.turns = {
       enter: (senior, wake) => {
-        const turn = { granted: false, end: (how: TurnEnd) => void ends.push(how) };
-        const ends: TurnEnd[] = [];
+        const turn = { granted: false, end: (how: RetryResult) => void ends.push(how) };
+        const ends: RetryResult[] = [];
         const grant = () => {
           turn.granted = true;
           wake();
@@ -183,16 +183,16 @@ describe('a client whose transaction is in the way of another node', () => {
   it('gives its turn up when it leaves', async () => {
     const { client } = await connect();
     const { commits } = proxy;
-    commits.turns = new Turns(60_000);
+    commits.turns = new RetryQueue(60_000);
     commits.decide = () => Promise.resolve({ type: 'aborted', error: new PgError('40001', 'lost') });
-    const others: Turn[] = [];
+    const others: RetrySlot[] = [];
     // Only one may try at a time, and somebody does.
     for (let n = 0; n < 10; n++) others.push(commits.turns.enter(commits.allocate(''), () => undefined));
     for (const turn of others) turn.end('lost');
     await expect(client.query('UPDATE t SET b = 1 WHERE a = 1')).rejects.toMatchObject({ code: '40001' });
     const holder = commits.turns.enter(commits.allocate(''), () => undefined);
     client.query('UPDATE t SET b = 2 WHERE a = 1').catch(() => undefined);
-    const turns = commits.turns as Turns;
+    const turns = commits.turns as RetryQueue;
     await waitFor('it waits', () => turns.waiting === 1);
     client.on('error', () => undefined);
     await client.end();

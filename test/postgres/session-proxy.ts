@@ -5,7 +5,7 @@ import { epoch, logIndex, nodeId, ZERO_LSN } from '../../src/runtime/ids.ts';
 import type { Gid, LogIndex } from '../../src/runtime/ids.ts';
 import { PgError } from '../../src/runtime/errors.ts';
 import type { SessionEvent } from '../../src/session/context.ts';
-import { HbaDoorkeeper } from '../../src/session/access/doorkeeper.ts';
+import { HbaAccessCheck } from '../../src/session/access/doorkeeper.ts';
 import { createListener } from '../../src/session/frontend/listener.ts';
 import type { Listener, ListenerOptions } from '../../src/session/frontend/listener.ts';
 import type { CommitOutcome, CommitRequest, Commits } from '../../src/ports/commits.ts';
@@ -13,7 +13,7 @@ import type { ConflictVictim } from '../../src/ports/conflicts.ts';
 import type { ReadLevel, ReadNeeds, Reads, ReadWait } from '../../src/ports/reads.ts';
 import type { AnnouncedDdl } from '../../src/ports/schema.ts';
 import type { SafetyNames } from '../../src/sql/names.ts';
-import { Turns, type Turn } from '../../src/commit/turns.ts';
+import { RetryQueue, type RetrySlot } from '../../src/commit/turns.ts';
 import { ServerConnection } from '../../src/postgres/connection.ts';
 import { createCatalog } from '../../src/catalog/install.ts';
 import type { Lease } from '../../src/ports/lease.ts';
@@ -72,14 +72,14 @@ class LocalCommits implements Commits {
   /** By the name of a transaction, the one whose priority it should have. */
   readonly seniors = new Map<Gid, Gid | undefined>();
   readonly reads = new HeldReads();
-  readonly usualLevel = 'on';
+  readonly defaultLevel = 'on';
   readonly lease: Lease = {
     isDefault: true,
     isAvailable: false,
     admit: () => this.refusingSerializable ?? logIndex(1),
     request: () => ({ state: 'granted', renew: () => undefined, hurry: () => undefined, end: () => undefined }),
   };
-  turns: Pick<Turns, 'enter'> = new Turns(60_000);
+  turns: Pick<RetryQueue, 'enter'> = new RetryQueue(60_000);
   refusing: PgError | undefined;
   refusingReads: PgError | undefined;
   refusingSerializable: PgError | undefined;
@@ -101,7 +101,7 @@ class LocalCommits implements Commits {
     return this.refusingReads;
   }
 
-  turn(senior: Gid, wake: () => void): Turn {
+  enterRetryQueue(senior: Gid, wake: () => void): RetrySlot {
     return this.turns.enter(senior, wake);
   }
 
@@ -210,7 +210,7 @@ export async function startProxyFor(
   const clients = new Set<pg.Client>();
   const names = { current: NO_NAMES };
   const log = pino({ level: process.env['PGMM_TEST_LOG'] ?? 'silent' });
-  const doorkeeper = new HbaDoorkeeper({
+  const doorkeeper = new HbaAccessCheck({
     connect: () =>
       ServerConnection.connect({
         host: postgres.socketDir,
@@ -226,7 +226,7 @@ export async function startProxyFor(
     listen: { host: '127.0.0.1', port: 0 },
     server: { host: postgres.socketDir, port: postgres.port },
     databases: { find: (name) => Promise.resolve(name === 'postgres' ? name : undefined) },
-    doorkeeper,
+    accessCheck: doorkeeper,
     commits,
     ddl: {
       announce: (_gid, ordinal, ddl) => {

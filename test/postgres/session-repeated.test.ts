@@ -1,7 +1,7 @@
 import { connect } from 'node:net';
 import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { Turns } from '../../src/commit/turns.ts';
+import { RetryQueue } from '../../src/commit/turns.ts';
 import { PgError } from '../../src/runtime/errors.ts';
 import type { CommitOutcome } from '../../src/ports/commits.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -46,7 +46,7 @@ describe('a single statement that loses a conflict, with session.statement_retri
     losses = 0;
     proxy.events.length = 0;
     proxy.commits.prepared.length = 0;
-    proxy.commits.turns = new Turns(60_000);
+    proxy.commits.turns = new RetryQueue(60_000);
     proxy.commits.decide = () => Promise.resolve(losses-- > 0 ? LOST : undefined);
   });
 
@@ -211,7 +211,7 @@ describe('a single statement that loses a conflict, with session.statement_retri
   });
 
   it('can be cancelled and left while it waits for its turn', async () => {
-    const turns = new Turns(60_000);
+    const turns = new RetryQueue(60_000);
     proxy.commits.turns = turns;
     // One may try at a time, and somebody does.
     const tickets = Array.from({ length: 10 }, () => turns.enter(proxy.commits.allocate(''), () => undefined));

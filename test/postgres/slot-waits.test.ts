@@ -2,7 +2,7 @@ import pino from 'pino';
 import { expect, onTestFinished, test } from 'vitest';
 import { ServerConnection } from '../../src/postgres/connection.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
-import { SlotMaker, type SlotWaits } from '../../src/replication/slots/slots.ts';
+import { SlotCreator, type SlotWaits } from '../../src/replication/slots/slots.ts';
 import { startPostgres } from '../support/postgres.ts';
 
 test("a new slot tells the proxy's own transactions from others that it waits for", async () => {
@@ -12,7 +12,7 @@ test("a new slot tells the proxy's own transactions from others that it waits fo
   const options = { host, port, user: 'postgres', database: 'postgres', applicationName: 'pgmm watch' };
   const watch = new ControlClient(options);
   await watch.connect();
-  const maker = new SlotMaker(() => ServerConnection.connect(options), watch, pino({ level: 'silent' }));
+  const maker = new SlotCreator(() => ServerConnection.connect(options), watch, pino({ level: 'silent' }));
 
   for (const name of ['pgmm control', 'psql']) {
     const writer = await server.connect();

@@ -65,7 +65,7 @@ describe('stand-ins', () => {
       roomForStandIns: () => roomForStandIns(pair.control),
       cancelBackend: () => Promise.resolve(),
       applied: (_gid, result) => onApplied(result),
-      notGrown: (error) => lost.push(error),
+      onGrowthFailed: (error) => lost.push(error),
       closed: (error) => lost.push(error),
     });
     return async () => {

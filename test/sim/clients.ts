@@ -1,5 +1,5 @@
 import type { CoordinatorOutcome } from '../../src/commit/core/coordinator.ts';
-import { HOME_MOVES, LEASE_SINCE, PARKED_SINCE } from '../../src/commit/core/protocol-version.ts';
+import { LEASE_MOVES_SINCE, LEASE_SINCE, CLIENT_PREPARED_SINCE } from '../../src/commit/core/protocol-version.ts';
 import { PgError } from '../../src/runtime/errors.ts';
 import type { Gid, LogIndex } from '../../src/runtime/ids.ts';
 import type { Tx, Write } from './locks.ts';
@@ -167,7 +167,8 @@ class Client {
     }
     if (core.refusal !== undefined || !replica.isUp) return this.#failed('57P03');
     const serializable = this.#serializable;
-    const term = serializable && core.leases.tenure.admit(serializable.since, core.logState.version >= HOME_MOVES);
+    const term =
+      serializable && core.leases.tenure.admit(serializable.since, core.logState.version >= LEASE_MOVES_SINCE);
     if (term instanceof PgError) return this.#failed(term.sqlstate);
     const gid = this.#gid ?? this.#node.allocate(this.#senior);
     this.#gid = gid;
@@ -177,15 +178,15 @@ class Client {
     if (held) this.#hold(gid, backend);
     if (serializable !== undefined) world.oracle.begunSerializable(gid, this.#node.id, serializable.seen);
     world.count('commits asked for');
-    const mayPark = !held && !this.#stands && core.logState.version >= PARKED_SINCE;
+    const mayPark = !held && !this.#stands && core.logState.version >= CLIENT_PREPARED_SINCE;
     const parkAs = mayPark ? world.manager.draw(gid) : undefined;
     this.#node.feed({
       type: 'begin',
       gid,
       database: 'app',
       everywhere: this.#everywhere,
-      held,
-      parkAs,
+      isUnprepared: held,
+      clientName: parkAs,
       serializable: term,
     });
     const command = (reply: Reply<Tx>): void => {

@@ -183,7 +183,7 @@ export class LeaseClients {
     if (locker.hasLease) this.#protect(locker, key);
     this.#rows.set(key, locker.gid);
     locker.keys.shift();
-    this.#claims.get(locker.gid)?.settle();
+    this.#claims.get(locker.gid)?.statementsEnded();
     if (locker.pause !== Infinity) this.#later(locker.pause, () => this.#next(locker));
   }
 

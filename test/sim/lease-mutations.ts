@@ -38,7 +38,9 @@ export const LEASE_MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'lets one node keep a scope for which another waits',
-    edits: [[`${LEASE}/claim-table.ts`, 'if (!queues.leads(earlier.entry.claim.gid, claim.gid)) return earlier;', '']],
+    edits: [
+      [`${LEASE}/claim-table.ts`, 'if (!queues.hasPath(earlier.entry.claim.gid, claim.gid)) return earlier;', ''],
+    ],
   },
   {
     name: 'grants a scope between two rounds although another node holds it',

@@ -113,7 +113,7 @@ class LockClient {
     const request = { type: 'acquire', session: this.session, lock, shared, wait } as const;
     this.#node.feed({
       type: 'lock-request',
-      request: since === undefined ? request : { ...request, claim: { since } },
+      request: since === undefined ? request : { ...request, localGrant: { since } },
     });
   }
 
@@ -177,7 +177,7 @@ class LockClient {
     const shared = this.held.get(lock) === true;
     this.held.delete(lock);
     // One that was paused has believed in it no longer than its lease.
-    if (now >= core.lockLeaseEnd) return;
+    if (now >= core.locksValidUntil) return;
     const ends = world.lockEnds.get(lock)?.filter((one) => one.node !== id || one.shared !== shared) ?? [];
     world.lockEnds.set(lock, [...ends, { node: id, shared, at: world.loop.now }]);
   }
@@ -294,7 +294,7 @@ export class LockClients {
     if (this.#clients.every(({ held }) => held.size === 0)) return;
     const { process, core, now } = this.#node;
     if (!process.alive) return;
-    const isOver = Number.isFinite(core.lockLeaseEnd) && now >= core.lockLeaseEnd;
+    const isOver = Number.isFinite(core.locksValidUntil) && now >= core.locksValidUntil;
     if (isOver) return;
     for (const { held, session } of this.#clients) for (const [lock, shared] of held) each(lock, shared, session);
   }

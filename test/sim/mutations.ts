@@ -67,15 +67,25 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'proposes what may have taken the rows of a session that is gone',
-    edits: [[COORDINATOR, 'return [...this.#held].some((held) => held !== t && held.order < order);', 'return false;']],
+    edits: [
+      [COORDINATOR, 'return [...this.#unprepared].some((held) => held !== t && held.order < order);', 'return false;'],
+    ],
   },
   {
     name: 'counts votes for what a session may have lost before',
-    edits: [[COORDINATOR, 'if (!t.held || event.error !== undefined) return', 'if (event.gid === t.gid) return']],
+    edits: [
+      [COORDINATOR, 'if (!t.isUnprepared || event.error !== undefined) return', 'if (event.gid === t.gid) return'],
+    ],
   },
   {
     name: 'commits what only a session holds',
-    edits: [[COORDINATOR, 'if (!repeated && t.held && t.votes.size === 0)', 'if (!repeated && t.held && false)']],
+    edits: [
+      [
+        COORDINATOR,
+        'if (!repeated && t.isUnprepared && t.votes.size === 0)',
+        'if (!repeated && t.isUnprepared && false)',
+      ],
+    ],
   },
   {
     name: 'writes on without what a lost session had',
@@ -96,12 +106,16 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'commits SERIALIZABLE transactions of a node that does not take them any more',
-    edits: [[LOG_STATE, 'return this.#home?.node === node && this.#home.term === term;', 'return true;']],
+    edits: [[LOG_STATE, 'return this.#leaseHolder?.node === node && this.#leaseHolder.term === term;', 'return true;']],
   },
   {
     name: 'commits SERIALIZABLE transactions from before its node lost them and got them back',
     edits: [
-      [LOG_STATE, 'return this.#home?.node === node && this.#home.term === term;', 'return this.#home?.node === node;'],
+      [
+        LOG_STATE,
+        'return this.#leaseHolder?.node === node && this.#leaseHolder.term === term;',
+        'return this.#leaseHolder?.node === node;',
+      ],
     ],
   },
   {
@@ -126,7 +140,7 @@ export const MUTATIONS: readonly Mutation[] = [
         "if (!membership.isLeaving) this.#node.emit({ type: 'recover' });",
         "this.#node.emit({ type: 'recover' });",
       ],
-      [MEMBERSHIP, ' || this.#isHistoryGone || this.#isLeaving) return;', ' || this.#isHistoryGone) return;'],
+      [MEMBERSHIP, ' || this.#isHistoryLost || this.#isLeaving) return;', ' || this.#isHistoryLost) return;'],
     ],
   },
   {
@@ -152,8 +166,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       [
         PARTICIPANT,
-        'if (t.index === 0 && precedence !== undefined && comparePriority(precedence, t.name) < 0) {',
-        'if (t.index !== 0 && precedence !== undefined && comparePriority(precedence, t.name) < 0) {',
+        'if (t.index === 0 && precedence !== undefined && comparePriority(precedence, t.gidParts) < 0) {',
+        'if (t.index !== 0 && precedence !== undefined && comparePriority(precedence, t.gidParts) < 0) {',
       ],
     ],
   },
@@ -240,8 +254,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       [
         COORDINATOR,
-        "if (!repeated && (t.phase !== 'collecting' || this.#missing(t).length > 0 || this.#isBehindHeld(t))) return;",
-        "if ((!repeated && t.phase !== 'collecting') || this.#missing(t).length > 0 || this.#isBehindHeld(t)) return;",
+        "if (!repeated && (t.phase !== 'collecting' || this.#missingVoters(t).length > 0 || this.#isBehindUnprepared(t))) return;",
+        "if ((!repeated && t.phase !== 'collecting') || this.#missingVoters(t).length > 0 || this.#isBehindUnprepared(t)) return;",
       ],
     ],
   },
@@ -251,7 +265,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'hands out nothing again after a crash',
-    edits: [[QUEUE, '    this.done(committed);\n    this.#handedOut = committed;', '    this.done(committed);']],
+    edits: [[QUEUE, '    this.done(committed);\n    this.#dispatched = committed;', '    this.done(committed);']],
   },
   {
     name: 'commits once more what was committed out of order',
@@ -266,8 +280,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       [
         LANES,
-        'const reported = this.#underWay.splice(0, count);',
-        'this.#underWay.splice(0, count);\n    const reported = [index];',
+        'const reported = this.#inProgress.splice(0, count);',
+        'this.#inProgress.splice(0, count);\n    const reported = [index];',
       ],
     ],
   },
@@ -277,11 +291,11 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'depends on less than what it can have seen out of order',
-    edits: [[QUEUE, 'return Math.max(this.#handedOut, this.#found.highest) as LogIndex;', 'return this.#handedOut;']],
+    edits: [[QUEUE, 'return Math.max(this.#dispatched, this.#found.highest) as LogIndex;', 'return this.#dispatched;']],
     because: 'what it overtook is handed out before the node is a member again, and locks hold up who depends on it',
     noticedBy: 'test/unit/commit/commit-queue.test.ts',
   },
-  { name: 'claims what a snapshot hides', edits: [[QUEUE, 'return this.#committed >= this.#from;', 'return true;']] },
+  { name: 'claims what a snapshot hides', edits: [[QUEUE, 'return this.#committed >= this.#gapEnd;', 'return true;']] },
   {
     name: 'tells no coordinator of a decision while PostgreSQL is down',
     edits: [
@@ -331,7 +345,7 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       [
         LOG_STATE,
-        "if (namesIn(command).some((name) => this.#recent.has(name))) return { type: 'already-committed' };",
+        "if (gidsIn(command).some((name) => this.#recent.has(name))) return { type: 'already-committed' };",
         '',
       ],
       [LOG_STATE, 'if (this.#recent.has(name)) throw new Error(`the log has COMMIT of ${name} twice`);', ''],
@@ -367,7 +381,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'answers before the local commit',
-    edits: [[COORDINATOR, 'if (!this.#reached(this.#settings.self, t.index)) return;', '']],
+    edits: [[COORDINATOR, 'if (!this.#hasCommitted(this.#settings.self, t.index)) return;', '']],
   },
   {
     name: 'answers a whole group with its first member',
@@ -381,7 +395,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'answers remote_apply with a member of a group',
-    edits: [[COORDINATOR, 'if (!t.everywhere && this.#reached(', 'if (this.#reached(']],
+    edits: [[COORDINATOR, 'if (!t.everywhere && this.#hasCommitted(', 'if (this.#hasCommitted(']],
   },
   {
     name: 'answers remote_apply after the local commit',
@@ -419,7 +433,9 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'the winner of a conflict waits',
-    edits: [[PARTICIPANT, 'if (comparePriority(t.name, other) < 0) {', 'if (comparePriority(t.name, other) > 0) {']],
+    edits: [
+      [PARTICIPANT, 'if (comparePriority(t.gidParts, other) < 0) {', 'if (comparePriority(t.gidParts, other) > 0) {'],
+    ],
   },
   {
     name: 'priority differs from node to node',
@@ -451,7 +467,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'a new member is silent from before its admission',
-    edits: [[DUTIES, "if (command.type === 'admit') this.#lastGood.set(command.node, now);", '']],
+    edits: [[DUTIES, "if (command.type === 'admit') this.#lastHealthyAt.set(command.node, now);", '']],
   },
   {
     name: 'nobody is excluded for silence',
@@ -482,7 +498,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'sessions keep locks when the lease is over',
-    edits: [[AGENT, 'session.held.size > 0 && this.#now >= this.leaseEnd', 'session.held.size > 1000']],
+    edits: [[AGENT, 'session.held.size > 0 && this.#now >= this.validUntil', 'session.held.size > 1000']],
     because: 'the model of a session looks at the lease itself, as the proxy does before it acts',
     noticedBy: 'test/unit/cluster-core',
   },
@@ -504,7 +520,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'what a statement has seen before it had its lock counts',
-    edits: [[AGENT, 'claim !== undefined && this.#wasElsewhere(waitsFor.lock, claim)', 'false']],
+    edits: [[AGENT, 'localGrant !== undefined && this.#wasHeldElsewhere(waitsFor.lock, localGrant)', 'false']],
   },
   {
     name: 'who claims a lock waits for other nodes',
@@ -527,7 +543,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'what was withdrawn is not let go of',
     because: 'the session lets go of it in the end, and sessions of the model are short',
     noticedBy: 'test/unit/cluster-core',
-    edits: [[AGENT, 'session.held.has(nameOf(lock, shared)) ? [] : [[lock, shared]]', '[]']],
+    edits: [[AGENT, 'session.held.has(lockKey(lock, shared)) ? [] : [[lock, shared]]', '[]']],
   },
   {
     name: 'a copy of a request counts once more',
@@ -537,7 +553,7 @@ export const MUTATIONS: readonly Mutation[] = [
       [LOCKS, '    if (this.has(command)) return NONE;\n', ''],
       [
         LOCKS,
-        'return (this.#sessions.get(keyOf(node, epoch, session))?.last ?? -1) >= request;',
+        'return (this.#sessions.get(keyOf(node, epoch, session))?.lastRequest ?? -1) >= request;',
         'return node === 0 && epoch === 0 && session === request;',
       ],
     ],
@@ -570,7 +586,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'waits in PostgreSQL are not heard of',
-    edits: [[AGENT, 'if (!this.#view.knows(waits)) this.#view.propose(waits);', '']],
+    edits: [[AGENT, 'if (!this.#view.hasWaits(waits)) this.#view.propose(waits);', '']],
   },
   {
     name: 'a wait in PostgreSQL is believed when it is over',
@@ -584,7 +600,7 @@ export const MUTATIONS: readonly Mutation[] = [
       [
         LOCKS,
         '    this.#wake(name, lock, outcomes);\n  }\n\n  // ---- one lock',
-        '    this.#tidy(name, lock);\n  }\n\n  // ---- one lock',
+        '    this.#removeIfUnused(name, lock);\n  }\n\n  // ---- one lock',
       ],
     ],
   },
@@ -600,11 +616,11 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'asks to be let in though what it lacks is gone',
-    edits: [[MEMBERSHIP, ' || this.#isHistoryGone ||', ' ||']],
+    edits: [[MEMBERSHIP, ' || this.#isHistoryLost ||', ' ||']],
   },
   {
     name: 'stays a member though what it lacks is gone',
-    edits: [[MEMBERSHIP, 'const needsCopy = this.#isHistoryGone ?', 'const needsCopy = false ?']],
+    edits: [[MEMBERSHIP, 'const needsCopy = this.#isHistoryLost ?', 'const needsCopy = false ?']],
     noticedBy: 'test/unit/cluster-core/node-core.test.ts',
   },
   {
@@ -628,7 +644,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'commits once more what a crash left of a group',
-    edits: [[COORDINATOR, 't.left = t.left.filter((gid) => prepared.has(gid));', '']],
+    edits: [[COORDINATOR, 't.gidsToCommit = t.gidsToCommit.filter((gid) => prepared.has(gid));', '']],
   },
   {
     name: 'does not know its own group after a restart',
@@ -646,11 +662,11 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'a group waits for clients that do not come back',
-    edits: [[RETURNING, 'if (!haveCome && now < awaited.until) {', 'if (!haveCome) {']],
+    edits: [[RETURNING, 'if (!haveReturned && now < awaited.until) {', 'if (!haveReturned) {']],
   },
   {
     name: 'a group waits for as long as its proxy is busy',
-    edits: [[RETURNING, 'at: now + this.#longest,', 'at: Infinity,']],
+    edits: [[RETURNING, 'at: now + this.#maxWait,', 'at: Infinity,']],
   },
   {
     name: 'counts on a holder that has not confirmed its epoch',
@@ -670,7 +686,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'a group that waits for long is waited for',
-    edits: [[COORDINATOR, 'waited >= Math.min(voteTimeout / 2, GROUP_PATIENCE)', 'waited >= 1e9']],
+    edits: [[COORDINATOR, 'waited >= Math.min(voteTimeout / 2, GROUP_VOTE_TIMEOUT)', 'waited >= 1e9']],
     because: 'its members vote for it in the end, or are excluded for that they do not',
     noticedBy: 'test/unit/commit',
   },
@@ -702,11 +718,17 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'raft: a follower counts its own log before it is durable',
-    edits: [[FOLLOWER, 'Math.min(this.#stored, replica.durable)', 'Math.min(this.#stored, replica.log.lastIndex)']],
+    edits: [
+      [
+        FOLLOWER,
+        'Math.min(this.#leaderStored, replica.durable)',
+        'Math.min(this.#leaderStored, replica.log.lastIndex)',
+      ],
+    ],
   },
   {
     name: 'raft: reads without what followers may have taken for committed',
-    edits: [[LEADER, 'at(Math.max(this.#log.commit, this.#toldStored))', 'this.#log.commit']],
+    edits: [[LEADER, 'at(Math.max(this.#log.commit, this.#sentStored))', 'this.#log.commit']],
   },
   {
     name: 'raft: leads before its no-op is committed',
@@ -738,7 +760,7 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       [
         RAFT,
-        "this.#promise(from, { type: 'voteReply', term: this.#term, granted: true });",
+        "this.#sendAfterSync(from, { type: 'voteReply', term: this.#term, granted: true });",
         "this.#send(from, { type: 'voteReply', term: this.#term, granted: true });",
       ],
     ],
@@ -748,8 +770,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       [
         RAFT,
-        'promise: (reply) => this.#promise(leader, this.#toLeader(reply)),',
-        'promise: (reply) => this.#send(leader, this.#toLeader(reply)),',
+        'sendAfterSync: (reply) => this.#sendAfterSync(leader, this.#toLeader(reply)),',
+        'sendAfterSync: (reply) => this.#send(leader, this.#toLeader(reply)),',
       ],
     ],
   },

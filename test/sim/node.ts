@@ -7,7 +7,7 @@ import type { LogCommand } from '../../src/commit/core/types.ts';
 import { formatGid, parseGid } from '../../src/commit/gid.ts';
 import { priorityOf } from '../../src/commit/seniority.ts';
 import type { Message } from '../../src/consensus/core/messages.ts';
-import type { Founders, Memory } from '../../src/consensus/core/standing.ts';
+import type { Founders, VoterState } from '../../src/consensus/core/standing.ts';
 import { RaftCore } from '../../src/consensus/core/raft-core.ts';
 import { DEFAULT_LIMITS, type Effects, type RaftEvent } from '../../src/consensus/core/types.ts';
 import { HybridClock } from '../../src/runtime/hybrid-clock.ts';
@@ -66,7 +66,7 @@ export class SimNode implements Endpoint {
   diskSlowness = 1;
   refuses = false;
   /** Durable, like the log. */
-  memory: Memory;
+  memory: VoterState;
   #memories = 0;
 
   constructor(world: World, id: number) {
@@ -109,7 +109,7 @@ export class SimNode implements Endpoint {
         role: raft.role,
         term: raft.term,
         leader: raft.leader,
-        voiceless: core.voiceless,
+        voiceless: core.votingRightProblem,
         ready: raft.ready,
         commit: raft.commitIndex,
         last: raft.lastIndex,
@@ -212,7 +212,7 @@ export class SimNode implements Endpoint {
     this.locks.start();
   }
 
-  #newMemory(counts: boolean): Memory {
+  #newMemory(counts: boolean): VoterState {
     return { name: `n${this.id}.${++this.#memories}`, counts, founders: null };
   }
 
@@ -252,7 +252,7 @@ export class SimNode implements Endpoint {
         clock: this.clock.next(),
         committed: core.committed,
         epoch: core.epoch,
-        votes: core.voiceless === undefined,
+        votes: core.votingRightProblem === undefined,
         postgres: this.replica.isUp,
         bypassed: false,
         ...(this.version !== FIRST_VERSION && { version: this.version }),

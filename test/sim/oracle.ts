@@ -1,7 +1,7 @@
 import { PROXY_STOPPED } from '../../src/cluster/core/proposals.ts';
 import type { PeerMessage } from '../../src/cluster/messages.ts';
 import { COMMIT_WINDOW } from '../../src/commit/core/commit-progress.ts';
-import { namesIn } from '../../src/commit/core/commit-queue.ts';
+import { gidsIn } from '../../src/commit/core/commit-queue.ts';
 import type { CoordinatorOutcome } from '../../src/commit/core/coordinator.ts';
 import type { LogSnapshot } from '../../src/commit/core/log-state.ts';
 import { canRead } from '../../src/commit/core/protocol-version.ts';
@@ -192,7 +192,7 @@ export class Oracle {
 
   #newCommit(index: number, command: Commit, members: ReadonlyMap<number, number>): void {
     const { gid } = command;
-    for (const name of namesIn(command)) {
+    for (const name of gidsIn(command)) {
       if (this.commits.has(name))
         throw new Violation('one COMMIT', `COMMIT(${name}) stands at ${this.commits.get(name)} and at ${index}`);
       if (!this.parked.asked.has(gid)) this.#noCommitAfterEpoch(index, name, members);
@@ -314,7 +314,7 @@ export class Oracle {
    */
   rolledBack(node: number, gid: Gid): void {
     this.parked.rolledBack(node, gid);
-    const done = this.#nodes()[node - 1].postgres.history.some((entry) => namesIn(entry).includes(gid));
+    const done = this.#nodes()[node - 1].postgres.history.some((entry) => gidsIn(entry).includes(gid));
     if (this.commits.has(gid) && !done)
       throw new Violation('I1', `node ${node} rolls back ${gid}, which the log commits at ${this.commits.get(gid)}`);
   }

@@ -8,11 +8,11 @@ const FINISHER = 'src/cluster/core/finisher.ts';
 export const PARKED_MUTATIONS = [
   {
     name: 'parked: ends with its epoch',
-    edits: [[PARTICIPANT, "if (t.state === 'prepared' && this.#view.isParked(t.gid)) return;", '']],
+    edits: [[PARTICIPANT, "if (t.state === 'prepared' && this.#view.isClientPrepared(t.gid)) return;", '']],
   },
   {
     name: 'parked: is left out of snapshots',
-    edits: [[LOG_STATE, 'new ParkedTransactions(snapshot.parked)', 'new ParkedTransactions()']],
+    edits: [[LOG_STATE, 'new ClientPreparedTransactions(snapshot.parked)', 'new ClientPreparedTransactions()']],
   },
   {
     name: 'parked: others commit while no holder votes',
@@ -28,11 +28,11 @@ export const PARKED_MUTATIONS = [
   },
   {
     name: 'parked: SERIALIZABLE transactions go on at another node',
-    edits: [[LOG_STATE, 'if (!this.#parked.areJudgedBy(node)) return false;', '']],
+    edits: [[LOG_STATE, 'if (!this.#clientPrepared.areReadsKnownTo(node)) return false;', '']],
   },
   {
     name: 'parked: two have one name',
-    edits: [[LOG_STATE, 'this.#parked.named(name) !== undefined', 'false']],
+    edits: [[LOG_STATE, 'this.#clientPrepared.named(name) !== undefined', 'false']],
   },
   {
     name: 'parked: two clients are told that they have ended it',

@@ -1,5 +1,5 @@
 /** "pgmm nodes remove" on one node, with the product's own list of nodes. */
-import { nodeNames, type Beat } from '../../src/cluster/messages.ts';
+import { formatNodeIds, type Heartbeat } from '../../src/cluster/messages.ts';
 import { NodeList } from '../../src/cluster/node-list.ts';
 import type { NodeId } from '../../src/runtime/ids.ts';
 import type { Logger } from '../../src/runtime/log.ts';
@@ -11,13 +11,13 @@ export function nodeListOf(node: SimNode): NodeList {
     self: node.id,
     configured: () => node.configured,
     voters: node.configured,
-    heardOf: (id) => {
+    lastHeartbeatOf: (id) => {
       const { configured, core } = other(id);
-      const nodes = nodeNames(configured);
-      return { nodes, voters: nodes, votes: true, decided: core.logState.index } as Beat;
+      const nodes = formatNodeIds(configured);
+      return { nodes, voters: nodes, votes: true, decided: core.logState.index } as Heartbeat;
     },
     isUp: (id) => other(id).process.alive,
-    hasArrived: () => true,
+    hasJoined: () => true,
     isExcluded: (id) => !node.core.logState.members.has(id),
     decided: () => node.core.logState.index,
     raft: { changeVoters: (voters, observers) => void node.stepRaft({ type: 'voters', voters, observers }) },

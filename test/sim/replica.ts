@@ -1,5 +1,5 @@
 import { CommitLanes, type Assigned } from '../../src/commit/core/commit-lanes.ts';
-import { CatchUpTroubles } from '../../src/cluster/catch-up/catch-up-troubles.ts';
+import { CatchUpProblems } from '../../src/cluster/catch-up/catch-up-troubles.ts';
 import { CommitProgress } from '../../src/commit/core/commit-progress.ts';
 import type { DecidedCommit, DueCommit } from '../../src/commit/core/commit-queue.ts';
 import type { Gid, LogIndex, NodeId } from '../../src/runtime/ids.ts';
@@ -53,7 +53,7 @@ export class Replica {
   /** When the committer's origin was taken. */
   #origin = 0;
   #parkedFetches = 0;
-  readonly #troubles: CatchUpTroubles;
+  readonly #troubles: CatchUpProblems;
   #order: CommitLanes;
   readonly #lanes: { commits: DueCommit[]; committing: boolean }[];
   /** Everything up to here was seen to be committed, and was noted in the server. */
@@ -73,11 +73,11 @@ export class Replica {
     const lanes = node.world.rng.pick(node.world.settings.lanes);
     this.#order = new CommitLanes(lanes);
     this.#lanes = Array.from({ length: lanes }, () => ({ commits: [], committing: false }));
-    this.#troubles = new CatchUpTroubles(
+    this.#troubles = new CatchUpProblems(
       () => node.now,
       (isSo) => {
         if (isSo) node.world.count('found that what it lacks is gone');
-        node.feed({ type: 'history-gone', isSo });
+        node.feed({ type: 'history-gone', isLost: isSo });
       },
     );
   }
@@ -256,7 +256,7 @@ export class Replica {
     if (catchUp !== undefined) {
       catchUp.cancelled = true;
       this.#catchUps.delete(gid);
-      this.#troubles.over(String(catchUp.index));
+      this.#troubles.resolved(String(catchUp.index));
     }
     const backend = this.#replays.get(gid) ?? catchUp?.backend;
     if (backend !== undefined) this.#cancel(backend);
@@ -579,7 +579,7 @@ export class Replica {
       }
       const found = read(donor.postgres, (index) => world.oracle.hasAll(donor.postgres, index));
       if (found === undefined) continue;
-      this.#troubles.over(String(first));
+      this.#troubles.resolved(String(first));
       return found;
     }
     this.#troubles.failed(String(first), 'no donor', gone);
@@ -588,13 +588,13 @@ export class Replica {
   }
 
   get lacksHistory(): boolean {
-    return this.#troubles.hopeless !== undefined;
+    return this.#troubles.lostHistory !== undefined;
   }
 
   /** As Recloner does: nobody is left who has what this node lacks, or whoever has it is away for long. */
   #takeCopyIfHopeless(others: number): void {
     const { world, core, now, id } = this.#node;
-    const lost = this.#troubles.hopeless;
+    const lost = this.#troubles.lostHistory;
     if (lost === undefined || core.state === 'member') return;
     if (lost.gone.size < others && now - lost.since < COPY_AFTER) return;
     // The proxy stays there meanwhile, as in a small cluster nothing is decided without it.

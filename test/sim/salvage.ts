@@ -26,7 +26,7 @@ export function checkSalvage(node: SimNode, oracle: Oracle): void {
   const entries = storage.durable.entries.map(({ index, payload }) => ({ index, command: commandOf(payload) }));
   const plan = planSalvage({
     entries,
-    parked: [],
+    clientPrepared: [],
     decided: core.logState.index,
     hasCommitted: (index) => postgres.has(index),
     prepared: [...postgres.prepared.keys()],

@@ -56,9 +56,9 @@ function* newArbiter(world: World, one: SimNode): Steps {
   yield* holding(one, 'new a');
   for (const node of world.nodes) if (node !== one) node.leases.runLong(['new a'], 5);
   for (let moves = 0; moves < 2; moves++) {
-    const term = one.core.logState.home?.term;
+    const term = one.core.logState.leaseHolder?.term;
     for (const node of world.nodes) node.feed({ type: 'lease-yield' });
-    yield ['the lease moves', () => world.nodes.every(({ core }) => core.logState.home?.term !== term)];
+    yield ['the lease moves', () => world.nodes.every(({ core }) => core.logState.leaseHolder?.term !== term)];
   }
   one.leases.endAll();
 }

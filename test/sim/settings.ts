@@ -81,7 +81,7 @@ export function drawSettings(rng: Rng): SimSettings {
     groups: {
       members: rng.pick([1, 2, 100, 100]),
       bytes: 1e9,
-      patience: rng.pick([20, 100, 100]),
+      maxDelay: rng.pick([20, 100, 100]),
       conflicts: rng.pick([0.15, Infinity, Infinity]),
     },
     serializable: rng.pick([0, 0, 0.3, 1]),

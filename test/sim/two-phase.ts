@@ -41,7 +41,7 @@ export class TransactionManager {
     const node = rng.pick(nodes);
     if (this.isAway || !node.process.alive) return;
     loop.in(node.process, 0.1, () => {
-      if (this.#requests.has(keyOf(node, gid)) || !node.core.logState.parked.has(gid)) return;
+      if (this.#requests.has(keyOf(node, gid)) || !node.core.logState.clientPrepared.has(gid)) return;
       const [commit, everywhere] = [rng.chance(0.7), rng.chance(settings.everywhere)];
       const request: FinishRequest = { type: 'finish', gid, name, commit, everywhere };
       this.#requests.set(keyOf(node, gid), request);

@@ -37,7 +37,7 @@ export async function inSingleUserMode(
   database = 'postgres',
 ): Promise<string[]> {
   const user = runUser();
-  const { postgres } = await findBinaries({ bin, user, say: console.log });
+  const { postgres } = await findBinaries({ bin, user, print: console.log });
   const options = ['--single', '-F', '--exit-on-error=on', '--config-file=/dev/null', '-D', dataDir, database];
   const running = promisify(execFile)(postgres, options, { cwd: dataDir, uid: user?.uid, gid: user?.gid });
   running.child.stdin?.end(`${sql}\n`);
@@ -51,7 +51,7 @@ export async function createOwner(bin: string, dataDir: string, role: string): P
 
 async function initdb(bin: string, dataDir: string): Promise<void> {
   const user = runUser();
-  const binaries = await findBinaries({ bin, user, say: console.log });
+  const binaries = await findBinaries({ bin, user, print: console.log });
   const unused = { logFile: '', port: 0, socketDir: undefined, settings: {} };
   await new PostgresServer({ name: dataDir, binaries, user, dataDir, ...unused }).init();
 }

@@ -92,7 +92,7 @@ export class Machine {
   /** Starts an empty PostgreSQL, in the place of the one before. */
   async install(bin: string = testedBin, settings: Readonly<Record<string, string>> = {}): Promise<void> {
     await this.stopPostgres();
-    const { initdb, major } = await findBinaries({ bin, user, say: console.log });
+    const { initdb, major } = await findBinaries({ bin, user, print: console.log });
     this.#bin = dirname(initdb);
     this.#installations += 1;
     await shell(this.#command('initdb', '-U postgres --auth=trust -E UTF8 --locale=C --no-sync'));
@@ -193,7 +193,7 @@ export class Machine {
   }
 
   async stopPostgres(): Promise<void> {
-    if (await new DataDirectory(this.postgresData).isServed()) await shell(`${this.control.stop} -m immediate`);
+    if (await new DataDirectory(this.postgresData).isServerRunning()) await shell(`${this.control.stop} -m immediate`);
   }
 
   async remove(): Promise<void> {

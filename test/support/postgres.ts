@@ -5,7 +5,7 @@ import { FROM_NPM, findBinaries } from '../../src/cli/dev/binaries.ts';
 import { shortTempDirectory } from '../../src/cli/dev/control.ts';
 import { PostgresServer, nodeSettings } from '../../src/cli/dev/postgres-server.ts';
 import { HOST } from '../../src/cli/dev/ports.ts';
-import { canReach, runUser } from '../../src/cli/dev/run-user.ts';
+import { canAccess, runUser } from '../../src/cli/dev/run-user.ts';
 import { freePort } from './free-ports.ts';
 import { copyDataDirectory } from './initdb.ts';
 import { DEBIAN_BIN, has } from './programs.ts';
@@ -107,9 +107,9 @@ export class TestPostgres {
 
 export async function startPostgres(options: TestPostgresOptions = {}): Promise<TestPostgres> {
   const user = runUser();
-  const binaries = await findBinaries({ bin: options.bin ?? testedBin, user, say: console.log });
+  const binaries = await findBinaries({ bin: options.bin ?? testedBin, user, print: console.log });
   const dir = makeTempDir('postgres');
-  const socketDir = shortTempDirectory((path) => canReach(user, path));
+  const socketDir = shortTempDirectory((path) => canAccess(user, path));
   if (user !== undefined) chownSync(socketDir, user.uid, user.gid);
   const server = new PostgresServer({
     name: 'the test server',

@@ -2,21 +2,21 @@
 import { fragment } from './library.ts';
 
 export const HAS_HAD_TEMPORARY = fragment('has_had_temporary');
-export const MADE_VIEW = fragment('created_temporary_view');
+export const CREATED_TEMPORARY_VIEW = fragment('created_temporary_view');
 export const DEFERS_TRIGGERS = fragment('defers_triggers');
-export const DEFERRED_MAKERS = fragment('deferred_temporary_triggers');
-export const CLIENTS_GIDS = fragment('client_prepared_gids');
+export const DEFERRED_TEMPORARY_TRIGGERS = fragment('deferred_temporary_triggers');
+export const CLIENT_PREPARED_GIDS = fragment('client_prepared_gids');
 export const FIRING_ON_REPLAY = fragment('firing_on_replay');
-export const CALLED = fragment('called_names');
+export const CALLED_NAMES = fragment('called_names');
 export const NOT_BUILT_IN = fragment('not_built_in');
-export const EXPRESSIONS = fragment('row_expressions');
-export const SHOW_WORK_SQL = fragment('take_job_lock');
-export const SET_GUARD_SQL = fragment('set_job_guard');
+export const ROW_EXPRESSIONS = fragment('row_expressions');
+export const TAKE_JOB_LOCK_SQL = fragment('take_job_lock');
+export const SET_JOB_GUARD_SQL = fragment('set_job_guard');
 
 export const isOwnRow = (row: string): string => fragment('is_own_row', row);
 export const fullXid = (xid: string, first: string): string => fragment('full_xid', xid, first);
 export const isSuperuser = (role: string): string => fragment('is_superuser', role);
-export const reachesAllRows = (role: string, table: string): string => fragment('may_access_all_rows', role, table);
+export const mayAccessAllRows = (role: string, table: string): string => fragment('may_access_all_rows', role, table);
 export const callsUserFunction = (tree: string): string => fragment('calls_user_function', tree);
 export const sessionDependence = (only = 'true'): string => fragment('session_dependence', only);
 export const checksOf = (table: string): string => fragment('checks_of', table);

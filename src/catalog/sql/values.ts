@@ -7,7 +7,7 @@ import {
   END_PREFIX,
   GENERATED_PREFIX,
   GID_PREFIX,
-  HELD_PREFIX,
+  UNPREPARED_PREFIX,
   MAY_SKIP_PREFIX,
   NOTIFY_PREFIX,
   RESERVED_PREFIX,
@@ -20,7 +20,7 @@ import { RELEASED, SESSION_LOCK, UNLOCK } from '../../sql/advisory.ts';
 import { keptAsNotice } from '../../sql/event-triggers.ts';
 import { TAG_NOTICE } from '../../sql/kinds.ts';
 import { IS_UNKNOWN_CODE } from '../compiled-functions.ts';
-import { STREAM_FROM } from '../held-message.ts';
+import { STREAMING_THRESHOLD } from '../held-message.ts';
 import type { Values } from '../module.ts';
 import { SEQUENCES, STATEMENT_SETTINGS } from '../statement-settings.ts';
 import { changedRows, LARGE_OBJECT_ROWS, PROBED_CATALOGS, SCHEMA_CATALOGS, SHARED_ROWS } from './commit/row-counts.ts';
@@ -54,7 +54,7 @@ export const VALUES: Values = {
   END_PREFIX,
   GENERATED_PREFIX,
   GID_PREFIX,
-  HELD_PREFIX,
+  HELD_PREFIX: UNPREPARED_PREFIX,
   MAY_SKIP_PREFIX,
   NOTIFY_PREFIX,
   RESERVED_PREFIX,
@@ -88,7 +88,7 @@ export const VALUES: Values = {
   RELEASED_REASON: literal(RELEASED.reason),
   SESSION_LOCK: SESSION_LOCK.source,
   STATEMENT_SETTINGS: `{${STATEMENT_SETTINGS.join(',')}}`,
-  STREAM_FROM_KB: STREAM_FROM / 1024,
+  STREAM_FROM_KB: STREAMING_THRESHOLD / 1024,
   UNLOCK: UNLOCK.source,
 
   ALIAS_CLASS,

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 import { dataOf, fileOf, readDescription, tablespaceOf, writeDescription } from '../../backup/description.ts';
 import type { BackupDescription } from '../../backup/description.ts';
 import { checkFile, filesBelow, forEachFile, sync } from '../../reclone/files.ts';
-import { checkRoom } from '../../reclone/room.ts';
+import { checkFreeSpace } from '../../reclone/room.ts';
 import type { Config } from '../../config/schema.ts';
 import { ownServer } from '../../proxy/reclone-parts.ts';
 import { BackupReceiver } from '../../reclone/base-backup/backup-receiver.ts';
@@ -16,7 +16,7 @@ import { examineSource } from './source.ts';
 
 /** This file marks the directory of an unfinished backup, which a second attempt may therefore clear. */
 const UNFINISHED = 'backup-unfinished';
-const PIECE = 1024 * 1024;
+const CHUNK_BYTES = 1024 * 1024;
 
 /** Takes a base backup of this node into `directory`, without blocking writes. Never overwrites a complete backup. */
 export async function takeBackup(config: Config, directory: string, dryRun: boolean, print: Print): Promise<void> {
@@ -40,7 +40,7 @@ export async function takeBackup(config: Config, directory: string, dryRun: bool
   try {
     for (const left of [dataOf(directory), tablespaceOf(directory, '')])
       await rm(left, { recursive: true, force: true });
-    await checkRoom(bytes, [directory]);
+    await checkFreeSpace(bytes, [directory]);
     const contents = await receive(config, directory, print);
     const { committed: after } = await examineSource(config);
     const takenAt = new Date().toISOString();
@@ -73,7 +73,7 @@ async function receive(config: Config, directory: string, print: Print): Promise
   const progress = new ByteProgress('backup', print);
   try {
     for (let done = 0; ;) {
-      const { bytes, total, end } = await source.take(PIECE);
+      const { bytes, total, end } = await source.take(CHUNK_BYTES);
       await receiver.push(bytes);
       done += bytes.length;
       progress.update(done, total);

@@ -6,21 +6,21 @@ import type { Print } from '../progress.ts';
 import { askOwnStatus } from '../status/ask.ts';
 import { examineSource } from './source.ts';
 
-const PATIENCE = { timeoutMs: 120_000, everyMs: 100 };
+const POLL_OPTIONS = { timeoutMs: 120_000, everyMs: 100 };
 
-const MAKE_POINT = 'SELECT pg_catalog.pg_walfile_name(pg_catalog.pg_create_restore_point($1)) AS segment';
+const CREATE_RESTORE_POINT = 'SELECT pg_catalog.pg_walfile_name(pg_catalog.pg_create_restore_point($1)) AS segment';
 /**
  * Returns rows while any WAL segment up to $1 is not archived. PostgreSQL keeps a file `SEGMENT.ready` until the
  * archiver has copied the segment.
  */
-const WAITING = `SELECT FROM pg_catalog.pg_ls_archive_statusdir()
+const UNARCHIVED_SEGMENTS = `SELECT FROM pg_catalog.pg_ls_archive_statusdir()
   WHERE name LIKE '%.ready' AND pg_catalog.left(name, 24) COLLATE "C" <= $1`;
 
 /**
  * Creates a restore point in this node's WAL that names the newest committed log index, and waits until the point is
  * archived. Writes need not be paused, because a log index identifies the same state on all nodes.
  */
-export async function makePoint(config: Config, name: string, dryRun: boolean, print: Print): Promise<void> {
+export async function createRestorePoint(config: Config, name: string, dryRun: boolean, print: Print): Promise<void> {
   const { node } = config;
   const { leader, log } = await askOwnStatus(config);
   if (leader === null) throw new Error(`node ${node} has no leader, so it may lack the newest commits`);
@@ -34,16 +34,16 @@ export async function makePoint(config: Config, name: string, dryRun: boolean, p
   // With `commit.order: relaxed`, the commits of earlier entries may still be in progress.
   await untilCommitted(config, index);
   await inDatabase(config, config.postgres.database, async (client) => {
-    const [{ segment }] = (await client.ask<{ segment: string }>(MAKE_POINT, [pointLabel(name, index)])).rows;
+    const [{ segment }] = (await client.ask<{ segment: string }>(CREATE_RESTORE_POINT, [pointLabel(name, index)])).rows;
     await client.ask('SELECT pg_catalog.pg_switch_wal()');
-    const isArchived = async (): Promise<boolean> => (await client.ask(WAITING, [segment])).rowCount === 0;
-    await poll(`archive_command of node ${node} copies WAL segment ${segment}`, isArchived, PATIENCE);
+    const isArchived = async (): Promise<boolean> => (await client.ask(UNARCHIVED_SEGMENTS, [segment])).rowCount === 0;
+    await poll(`archive_command of node ${node} copies WAL segment ${segment}`, isArchived, POLL_OPTIONS);
   });
   print(`restore point "${name}" is entry ${index} on all nodes, and is in the WAL archive of node ${node}`);
 }
 
 async function untilCommitted(config: Config, index: number): Promise<void> {
-  const isThere = async (): Promise<boolean> =>
+  const isCommitted = async (): Promise<boolean> =>
     (await askOwnStatus(config)).nodes.some(({ id, committed }) => id === config.node && (committed ?? -1) >= index);
-  await poll(`node ${config.node} commits entry ${index}`, isThere, PATIENCE);
+  await poll(`node ${config.node} commits entry ${index}`, isCommitted, POLL_OPTIONS);
 }

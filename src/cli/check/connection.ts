@@ -9,7 +9,7 @@ export function hbaLine({ host, user, ssl }: PostgresConfig, database: string): 
 }
 
 /** Returns the advice for the operator after a failed connection attempt. */
-export function connectionCure(error: unknown, postgres: PostgresConfig, database: string): string {
+export function connectionFix(error: unknown, postgres: PostgresConfig, database: string): string {
   const { user, host, port } = postgres;
   switch ((error as { code?: string }).code) {
     case 'ECONNREFUSED':

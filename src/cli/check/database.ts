@@ -2,7 +2,7 @@ import type pg from 'pg';
 import { findFiringOnReplay, findLoginTriggers } from '../../catalog/firing.ts';
 import type { Config } from '../../config/schema.ts';
 import { connectToCheck } from './client.ts';
-import { connectionCure, hbaLine, quoteIdentifier } from './connection.ts';
+import { connectionFix, hbaLine, quoteIdentifier } from './connection.ts';
 import { checkExtensions } from './extensions.ts';
 import { checkKeys } from './keys.ts';
 import { checkNotify } from './notify.ts';
@@ -20,12 +20,12 @@ export async function checkDatabase(client: pg.Client, config: Config, name: str
     [name],
   );
   if (rows.length === 0) {
-    const cure =
+    const fix =
       config.nodes.length === 1
         ? `CREATE DATABASE ${quoteIdentifier(name)};`
         : `If the cluster has it, run "${commandText('reclone')}". Otherwise remove it from "databases", and run ` +
           `"${commandText(`import ${shellWord(name)}`)}" on the node that has it, or CREATE DATABASE through a proxy.`;
-    return [failed(title, 'does not exist', cure)];
+    return [failed(title, 'does not exist', fix)];
   }
   const [{ encoding, allowed }] = rows;
   if (!allowed) {
@@ -34,11 +34,11 @@ export async function checkDatabase(client: pg.Client, config: Config, name: str
   const results: CheckResult[] = [];
   if (encoding === 'UTF8') results.push(ok(title, 'UTF8'));
   else {
-    const cure =
+    const fix =
       'Make sure that it has the same encoding on every node; better, dump it and restore it into a UTF8 database.';
-    results.push(warning(title, `is encoded in ${encoding}`, cure));
+    results.push(warning(title, `is encoded in ${encoding}`, fix));
   }
-  results.push(await checkReplication(config, name), ...(await checkTriggers(config, name)));
+  results.push(await checkReplication(config, name), ...(await checkObjects(config, name)));
   return results;
 }
 
@@ -46,7 +46,7 @@ export async function checkDatabase(client: pg.Client, config: Config, name: str
  * Checks the triggers, NOTIFY statements, extensions, unlogged tables and key ranges of a database. Returns no results
  * if the connection fails, because `checkReplication` reports that.
  */
-async function checkTriggers(config: Config, name: string): Promise<CheckResult[]> {
+async function checkObjects(config: Config, name: string): Promise<CheckResult[]> {
   const title = `triggers of ${name}`;
   let client: pg.Client;
   try {
@@ -92,15 +92,15 @@ async function checkReplication(config: Config, name: string): Promise<CheckResu
     const { code, message } = error as { code?: string; message: string };
     const { user } = config.postgres;
     // 42501 means that the role lacks the privilege, and 28000 that pg_hba.conf rejects the connection.
-    const cure =
+    const fix =
       code === '42501'
         ? `ALTER ROLE ${quoteIdentifier(user)} REPLICATION;`
         : code === '28000'
           ? `Add to pg_hba.conf, then SELECT pg_reload_conf();\n  ${hbaLine(config.postgres, name)}`
           : code === '53300'
             ? 'Raise max_wal_senders, then restart PostgreSQL.'
-            : connectionCure(error, config.postgres, name);
-    return failed(title, message, cure);
+            : connectionFix(error, config.postgres, name);
+    return failed(title, message, fix);
   } finally {
     await client?.end().catch(() => undefined);
   }

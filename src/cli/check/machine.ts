@@ -46,8 +46,8 @@ async function checkDataDir(dataDir: string): Promise<CheckResult> {
     return warning('data_dir', found, 'Every commit waits for at least one fsync here: use a faster disk.');
   } catch (error) {
     const user = process.env['USER'] ?? 'the user of pgmm';
-    const cure = `mkdir -p ${dataDir} && chown ${user} ${dataDir}`;
-    return failed('data_dir', error instanceof Error ? error.message : String(error), cure);
+    const fix = `mkdir -p ${dataDir} && chown ${user} ${dataDir}`;
+    return failed('data_dir', error instanceof Error ? error.message : String(error), fix);
   }
 }
 

@@ -2,7 +2,7 @@ import { namedDatabases } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
 
 /** The amounts of PostgreSQL's limited resources that a node requires. */
-export interface Needs {
+export interface RequiredResources {
   /** The minimum: one prepared transaction for each local client and for each apply session. */
   readonly preparedTransactions: number;
   /** The worst case, in which every client of every node commits at the same time. */
@@ -28,7 +28,7 @@ const SHARED_CONNECTIONS = 2;
  * configuration does not name. `leftOrigins` is the number of replication origins that other programs use, or that an
  * earlier configuration left behind.
  */
-export function needs(config: Config, created = 0, leftOrigins = 0): Needs {
+export function requiredResources(config: Config, created = 0, leftOrigins = 0): RequiredResources {
   const { nodes, session, apply, commit } = config;
   const databases = namedDatabases(config);
   const sessions = apply.sessions * databases.length;

@@ -33,6 +33,6 @@ export async function checkNotify(client: pg.Client, database: string): Promise<
   const notifying = await findNotifying(client);
   if (notifying.length === 0) return [];
   const found = `${notifying.map(({ name }) => name).join(', ')}: their NOTIFY is refused in a transaction that writes`;
-  const cure = ['Define them again, in psql through a proxy:', ...notifying.map(({ again }) => `${again} \\gexec`)];
-  return [warning(`NOTIFY in ${database}`, found, cure.join('\n'))];
+  const fix = ['Define them again, in psql through a proxy:', ...notifying.map(({ again }) => `${again} \\gexec`)];
+  return [warning(`NOTIFY in ${database}`, found, fix.join('\n'))];
 }

@@ -1,4 +1,4 @@
-import { LINK_TLS, ownProblem } from '../../cluster/links/link-tls.ts';
+import { LINK_TLS, ownCertificateProblem } from '../../cluster/links/link-tls.ts';
 import type { Config } from '../../config/schema.ts';
 import { certificateName, peerTlsFiles } from '../../config/tls.ts';
 import { readCredentials } from '../../runtime/tls-files.ts';
@@ -7,7 +7,7 @@ import type { CheckResult } from './result.ts';
 
 const DAY = 86_400_000;
 /** The check warns this many days before the certificate expires. */
-const SOON = 30;
+const EXPIRY_WARNING_DAYS = 30;
 
 /** Checks that the other nodes will accept this node's certificate. */
 export async function checkPeerTls({ peerTls, node, nodes }: Config): Promise<CheckResult[]> {
@@ -20,10 +20,10 @@ export async function checkPeerTls({ peerTls, node, nodes }: Config): Promise<Ch
   }
   const credentials = readCredentials(peerTlsFiles(peerTls), LINK_TLS);
   const name = certificateName(self);
-  const problem = await ownProblem(credentials, node, name);
-  const cure = `Put a certificate for "${name}" into ${peerTls.certFile}, from an authority in ${peerTls.caFile}.`;
-  if (problem !== undefined) return [(peerTls.mode === 'require' ? failed : warning)(title, problem, cure)];
+  const problem = await ownCertificateProblem(credentials, node, name);
+  const fix = `Put a certificate for "${name}" into ${peerTls.certFile}, from an authority in ${peerTls.caFile}.`;
+  if (problem !== undefined) return [(peerTls.mode === 'require' ? failed : warning)(title, problem, fix)];
   const end = new Date(credentials.own?.validTo ?? 0);
   const found = `${peerTls.mode}; ${peerTls.certFile} names "${name}" and is valid to ${end.toISOString().slice(0, 10)}`;
-  return [end.getTime() - Date.now() < SOON * DAY ? warning(title, found, cure) : ok(title, found)];
+  return [end.getTime() - Date.now() < EXPIRY_WARNING_DAYS * DAY ? warning(title, found, fix) : ok(title, found)];
 }

@@ -12,7 +12,7 @@ export async function checkReferee({ referee }: Pick<Config, 'referee'>): Promis
     return [ok('referee', `${name} stores votes durably`)];
   } catch (error) {
     const { message } = error as Error;
-    if (error instanceof RefereeRefused) return [failed('referee', `${name}: ${message}`, error.cure)];
+    if (error instanceof RefereeRefused) return [failed('referee', `${name}: ${message}`, error.fix)];
     // This is only a warning, because the two nodes do not need the referee while both are running.
     return [warning('referee', `${name}: ${message}`, 'Start Redis there, open its port, or correct referee.url.')];
   }

@@ -2,14 +2,14 @@ import type pg from 'pg';
 import { parseGid } from '../../commit/gid.ts';
 import type { Config } from '../../config/schema.ts';
 import { isInUse } from '../../replication/commit/commit-origins.ts';
-import { countsOwnReaders, NAME_STANDBYS, waitsForItself } from '../../replication/slots/standby-names.ts';
+import { matchesOwnWalsenders, NAME_STANDBYS, waitsForItself } from '../../replication/slots/standby-names.ts';
 import { quoteIdentifier } from './connection.ts';
 import { checkDumpTools } from './dump-tools.ts';
-import { needs, type Needs } from './needs.ts';
+import { requiredResources, type RequiredResources } from './needs.ts';
 import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
 
-const OLDEST = 150_000;
+const MIN_SERVER_VERSION = 150_000;
 const RESTART = 'then restart PostgreSQL.';
 const RELOAD = 'SELECT pg_reload_conf();';
 /**
@@ -26,10 +26,10 @@ export async function checkServer(client: pg.Client, config: Config, created: nu
   const settings = await readSettings(client);
   const version = Number(settings.get('server_version_num'));
   const results = [
-    version >= OLDEST
+    version >= MIN_SERVER_VERSION
       ? ok('version', settings.get('server_version') ?? '')
       : failed('version', settings.get('server_version') ?? '', 'PostgreSQL 15 or newer is needed: use pg_upgrade.'),
-    ...checkLimits(settings, config, version, created, await countLeftOrigins(client, config)),
+    ...checkLimits(settings, config, version, created, await countOtherOrigins(client, config)),
     ...checkModes(settings),
   ];
   results.push(await checkRole(client, config), await checkRecovery(client), await checkClock(client));
@@ -48,7 +48,7 @@ async function readSettings(client: pg.Client): Promise<Settings> {
  * Counts the replication origins that count toward the server's limit but are not used by this configuration. They
  * belong to subscriptions, or were left by an earlier configuration.
  */
-async function countLeftOrigins(client: pg.Client, { commit }: Config): Promise<number> {
+async function countOtherOrigins(client: pg.Client, { commit }: Config): Promise<number> {
   const { rows: may } = await client.query<{ read: boolean }>(
     `SELECT pg_catalog.current_setting('is_superuser') = 'on' AS read`,
   );
@@ -68,7 +68,7 @@ function checkLimits(
   created: number,
   leftOrigins: number,
 ): CheckResult[] {
-  const need = needs(config, created, leftOrigins);
+  const need = requiredResources(config, created, leftOrigins);
   const atLeast = (name: string, wanted: number): CheckResult => {
     const found = Number(settings.get(name));
     if (found >= wanted) return ok(name, `${found} (needs ${wanted})`);
@@ -83,12 +83,17 @@ function checkLimits(
     atLeast('max_replication_slots', Math.max(need.replicationSlots, version >= 180_000 ? 0 : need.replicationOrigins)),
     ...(version >= 180_000 ? [atLeast(origins, need.replicationOrigins)] : []),
     atLeast('max_connections', need.connections + reserved),
-    checkRoom(settings, need, version, reserved),
+    checkDatabaseCapacity(settings, need, version, reserved),
   ];
 }
 
 /** Reports how many more databases can be created before slots, WAL senders, origins or connections run out. */
-function checkRoom(settings: Settings, need: Needs, version: number, reserved: number): CheckResult {
+function checkDatabaseCapacity(
+  settings: Settings,
+  need: RequiredResources,
+  version: number,
+  reserved: number,
+): CheckResult {
   const { each } = need;
   const free = (name: string, taken: number): number => Number(settings.get(name)) - taken;
   const slots = free('max_replication_slots', need.replicationSlots) / each.slots;
@@ -103,13 +108,13 @@ function checkRoom(settings: Settings, need: Needs, version: number, reserved: n
 
 function checkMaxPrepared(settings: Settings, config: Config): CheckResult {
   const name = 'max_prepared_transactions';
-  const { preparedTransactions: least, preparedTransactionsAtMost: most } = needs(config);
+  const { preparedTransactions: least, preparedTransactionsAtMost: most } = requiredResources(config);
   const found = Number(settings.get(name));
-  const cure = `ALTER SYSTEM SET ${name} = ${Math.max(least, most)};  ${RESTART}`;
-  if (found === 0) return failed(name, '0: PREPARE TRANSACTION is disabled, and every write needs it', cure);
-  if (found < least) return failed(name, `${found}, at least ${least} needed`, cure);
+  const fix = `ALTER SYSTEM SET ${name} = ${Math.max(least, most)};  ${RESTART}`;
+  if (found === 0) return failed(name, '0: PREPARE TRANSACTION is disabled, and every write needs it', fix);
+  if (found < least) return failed(name, `${found}, at least ${least} needed`, fix);
   if (found < most) {
-    return warning(name, `${found}, too few if all ${most} clients of all nodes commit at once`, cure);
+    return warning(name, `${found}, too few if all ${most} clients of all nodes commit at once`, fix);
   }
   return ok(name, `${found} (needs ${most})`);
 }
@@ -123,32 +128,32 @@ function checkModes(settings: Settings): CheckResult[] {
       : failed('wal_level', setting('wal_level'), `ALTER SYSTEM SET wal_level = logical;  ${RESTART}`),
   );
   if (setting('event_triggers') === 'off') {
-    const cure = `ALTER SYSTEM SET event_triggers = on;  ${RELOAD}`;
-    results.push(failed('event_triggers', 'off: schema changes inside functions would not be detected', cure));
+    const fix = `ALTER SYSTEM SET event_triggers = on;  ${RELOAD}`;
+    results.push(failed('event_triggers', 'off: schema changes inside functions would not be detected', fix));
   }
   if (setting('default_transaction_read_only') === 'on') {
-    const cure = `ALTER SYSTEM SET default_transaction_read_only = off;  ${RELOAD}`;
-    results.push(failed('default_transaction_read_only', 'on: transactions could not be replayed', cure));
+    const fix = `ALTER SYSTEM SET default_transaction_read_only = off;  ${RELOAD}`;
+    results.push(failed('default_transaction_read_only', 'on: transactions could not be replayed', fix));
   }
   for (const name of ['fsync', 'full_page_writes']) {
     if (setting(name) === 'on') continue;
-    const cure = `ALTER SYSTEM SET ${name} = on;  ${RELOAD}`;
-    results.push(warning(name, 'off: acknowledged commits can be lost in a power failure', cure));
+    const fix = `ALTER SYSTEM SET ${name} = on;  ${RELOAD}`;
+    results.push(warning(name, 'off: acknowledged commits can be lost in a power failure', fix));
   }
   // This setting of PostgreSQL 18 would invalidate the history slot, which is idle unless a node is catching up.
   if (!['', '0'].includes(setting('idle_replication_slot_timeout'))) {
-    const cure = `ALTER SYSTEM SET idle_replication_slot_timeout = 0;  ${RELOAD}`;
+    const fix = `ALTER SYSTEM SET idle_replication_slot_timeout = 0;  ${RELOAD}`;
     const found =
       'set: PostgreSQL would remove WAL that absent nodes need, or that this node needs while its proxy is down';
-    results.push(warning('idle_replication_slot_timeout', found, cure));
+    results.push(warning('idle_replication_slot_timeout', found, fix));
   }
   const standbys = setting('synchronous_standby_names');
-  if (countsOwnReaders(standbys))
+  if (matchesOwnWalsenders(standbys))
     results.push(failed('synchronous_standby_names', waitsForItself(standbys), NAME_STANDBYS));
   else if (standbys !== '') {
-    const cure = `ALTER SYSTEM SET synchronous_standby_names = '';  ${RELOAD}`;
+    const fix = `ALTER SYSTEM SET synchronous_standby_names = '';  ${RELOAD}`;
     const found = `'${standbys}': every prepare and commit also waits for that standby`;
-    results.push(warning('synchronous_standby_names', found, cure));
+    results.push(warning('synchronous_standby_names', found, fix));
   }
   return results;
 }
@@ -199,8 +204,8 @@ async function checkPrepared(client: pg.Client, { cluster }: Config): Promise<Ch
   }
   const shown = foreign.slice(0, 5);
   const found = `${foreign.length} of other programs: they hold locks, and block the creation of replication slots`;
-  const cure = shown.map(
+  const statements = shown.map(
     ({ gid, database }) => `In ${database}: COMMIT PREPARED or ROLLBACK PREPARED '${gid.replaceAll("'", "''")}';`,
   );
-  return [warning('prepared transactions', found, cure.join('\n'))];
+  return [warning('prepared transactions', found, statements.join('\n'))];
 }

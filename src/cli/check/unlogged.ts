@@ -23,11 +23,11 @@ export async function findUnlogged(client: pg.Client): Promise<string[]> {
 export async function checkUnlogged(client: pg.Client, database: string): Promise<CheckResult[]> {
   const tables = await findUnlogged(client);
   if (tables.length === 0) return [];
-  const cure = [
+  const fix = [
     'Through the proxy of the node whose rows are to be kept:',
     ...tables.map((table) => `ALTER TABLE ${table} SET LOGGED;`),
   ];
   return [
-    warning(`unlogged tables of ${database}`, `${tables.join(', ')}: each node has its own rows`, cure.join('\n')),
+    warning(`unlogged tables of ${database}`, `${tables.join(', ')}: each node has its own rows`, fix.join('\n')),
   ];
 }

@@ -7,7 +7,7 @@ import { basename, dirname, join, relative, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { DevError, errorCode, reason } from './dev-error.ts';
 import { installedDirectories } from './installed-postgres.ts';
-import { asUser, canReach } from './run-user.ts';
+import { asUser, canAccess } from './run-user.ts';
 import type { RunUser } from './run-user.ts';
 
 export interface PostgresBinaries {
@@ -29,7 +29,7 @@ export interface FindOptions {
   /** The major version that the existing data directories require. */
   readonly major?: number | undefined;
   readonly user: RunUser | undefined;
-  readonly say: (line: string) => void;
+  readonly print: (line: string) => void;
   /** Only tests set the next two: the directory of the npm package, and the parent directory for a copy of it. */
   readonly packaged?: string;
   readonly cacheParent?: string;
@@ -138,32 +138,32 @@ function hydrateSymlinks(packaged: string): void {
  * Returns a copy of the package that `user` can access. The copy is needed when pgmm is installed below a private
  * directory such as /root. It is created once per version, and reused only if no other user can have modified it.
  */
-async function copiedDirectory(packaged: string, { user, say, cacheParent }: FindOptions): Promise<string> {
+async function copiedDirectory(packaged: string, { user, print, cacheParent }: FindOptions): Promise<string> {
   const { version } = JSON.parse(readFileSync(join(packaged, 'package.json'), 'utf8')) as { version: string };
   const parents = cacheParent === undefined ? [tmpdir(), '/var/tmp', '/tmp'] : [cacheParent];
-  const parent = parents.find((directory) => canReach(user, directory));
+  const parent = parents.find((directory) => canAccess(user, directory));
   if (parent === undefined) throw new DevError(`user ${user?.name ?? ''} cannot access ${tmpdir()} or /tmp`);
   const uid = process.getuid?.() ?? 0;
   const cache = join(parent, `pgmm-postgres-${version}-${basename(packaged)}-${uid}`);
-  if (isOurs(cache, uid)) return cache;
-  say(`copying PostgreSQL to ${cache}, because ${user?.name ?? 'this user'} cannot run it from ${packaged}`);
+  if (isTrustedCache(cache, uid)) return cache;
+  print(`copying PostgreSQL to ${cache}, because ${user?.name ?? 'this user'} cannot run it from ${packaged}`);
   const work = mkdtempSync(`${cache}-`);
   try {
     await cp(join(packaged, 'native'), join(work, 'native'), { recursive: true, verbatimSymlinks: true });
     await cp(join(packaged, 'package.json'), join(work, 'package.json'));
     hydrateSymlinks(work);
-    openToAll(work);
+    makeWorldReadable(work);
     renameSync(work, cache);
   } catch (error) {
     rmSync(work, { recursive: true, force: true });
     // The error does not matter if a concurrent `pgmm dev up` has created the copy first.
-    if (!isOurs(cache, uid)) throw error;
+    if (!isTrustedCache(cache, uid)) throw error;
   }
   return cache;
 }
 
 /** Whether the cache directory exists. Throws if another user could have created it or could modify it. */
-function isOurs(cache: string, uid: number): boolean {
+function isTrustedCache(cache: string, uid: number): boolean {
   const found = lstatSync(cache, { throwIfNoEntry: false });
   if (found === undefined) return false;
   if (!found.isDirectory() || found.uid !== uid || (found.mode & 0o022) !== 0) {
@@ -173,11 +173,11 @@ function isOurs(cache: string, uid: number): boolean {
 }
 
 /** Makes a tree readable by all and writable only by its owner, regardless of the umask under which npm unpacked it. */
-function openToAll(directory: string): void {
+function makeWorldReadable(directory: string): void {
   chmodSync(directory, 0o755);
   for (const entry of readdirSync(directory, { withFileTypes: true })) {
     const path = join(directory, entry.name);
-    if (entry.isDirectory()) openToAll(path);
+    if (entry.isDirectory()) makeWorldReadable(path);
     else if (entry.isFile()) chmodSync(path, (lstatSync(path).mode & 0o111) === 0 ? 0o644 : 0o755);
   }
 }

@@ -17,12 +17,12 @@ import { shellWord } from '../../runtime/command-text.ts';
  * JSON.
  */
 const node = z.number().int();
-export const WHATS = ['proxy', 'postgres', 'both'] as const;
+export const COMPONENTS = ['proxy', 'postgres', 'both'] as const;
 const requestSchema = z.discriminatedUnion('command', [
   z.object({ command: z.literal('status') }),
   z.object({ command: z.literal('heal') }),
   z.object({ command: z.literal('down') }),
-  z.object({ command: z.enum(['kill', 'start', 'pause', 'resume']), node, what: z.enum(WHATS) }),
+  z.object({ command: z.enum(['kill', 'start', 'pause', 'resume']), node, what: z.enum(COMPONENTS) }),
   z.object({ command: z.literal('delay'), node, milliseconds: z.number().min(0) }),
   z.object({
     command: z.literal('partition'),
@@ -32,7 +32,7 @@ const requestSchema = z.discriminatedUnion('command', [
   }),
 ]);
 export type Request = z.output<typeof requestSchema>;
-export type What = (typeof WHATS)[number];
+export type Component = (typeof COMPONENTS)[number];
 
 export interface NodeStatus {
   readonly id: number;

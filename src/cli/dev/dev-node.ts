@@ -1,4 +1,4 @@
-import type { NodeStatus, What } from './control.ts';
+import type { NodeStatus, Component } from './control.ts';
 import { DevError } from './dev-error.ts';
 import type { PostgresServer } from './postgres-server.ts';
 import type { ProxyProcess } from './proxy-process.ts';
@@ -47,10 +47,10 @@ export class DevNode {
    * Runs a command, and returns a message that describes the result. Commands for the same node run one at a time;
    * commands for different nodes run concurrently.
    */
-  async run(command: NodeCommand, what: What, signal: AbortSignal): Promise<string> {
-    const turn = this.#queue.then(() => this.#run(command, what, signal));
-    this.#queue = turn.catch(() => undefined);
-    return await turn;
+  async run(command: NodeCommand, what: Component, signal: AbortSignal): Promise<string> {
+    const result = this.#queue.then(() => this.#run(command, what, signal));
+    this.#queue = result.catch(() => undefined);
+    return await result;
   }
 
   /** Resolves when all commands that are queued so far have finished. */
@@ -58,24 +58,24 @@ export class DevNode {
     await this.#queue;
   }
 
-  async #run(command: NodeCommand, what: What, signal: AbortSignal): Promise<string> {
+  async #run(command: NodeCommand, what: Component, signal: AbortSignal): Promise<string> {
     const named = this.#services(what);
     const { from, past } = COMMANDS[command];
-    const fit = named.filter((service) => (from as readonly string[]).includes(service.state));
-    if (fit.length === 0) {
+    const eligible = named.filter((service) => (from as readonly string[]).includes(service.state));
+    if (eligible.length === 0) {
       throw new DevError(
         `cannot ${command}: ${named.map((service) => `${service.name} is ${service.state}`).join(', ')}`,
       );
     }
     signal.throwIfAborted();
-    if (command === 'start') for (const service of fit) await service.start(START_TIMEOUT_MS, signal);
+    if (command === 'start') for (const service of eligible) await service.start(START_TIMEOUT_MS, signal);
     // Signal all services at once, as a failure of their machine would affect them.
-    else await Promise.all(fit.map((service) => service[command]()));
-    return `${past} ${fit.map((service) => service.name).join(' and ')}`;
+    else await Promise.all(eligible.map((service) => service[command]()));
+    return `${past} ${eligible.map((service) => service.name).join(' and ')}`;
   }
 
   /** Returns the selected services in the order in which they must start. */
-  #services(what: What): Service[] {
+  #services(what: Component): Service[] {
     switch (what) {
       case 'proxy':
         return [this.proxy];

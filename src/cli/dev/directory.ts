@@ -3,7 +3,7 @@ import { chmodSync, existsSync, lstatSync, mkdirSync, readFileSync, renameSync, 
 import { basename, join, resolve } from 'node:path';
 import { z } from 'zod';
 import { DevError, reason } from './dev-error.ts';
-import { canReach } from './run-user.ts';
+import { canAccess } from './run-user.ts';
 import type { RunUser } from './run-user.ts';
 
 const DEFAULT_NAME = 'pgmm-dev';
@@ -23,7 +23,7 @@ const settingsSchema = z.object({
 export type PlaygroundSettings = z.output<typeof settingsSchema>;
 
 /** The settings from the command line. An undefined setting keeps its saved value, or else gets the default. */
-export interface AskedSettings {
+export interface RequestedSettings {
   readonly nodes: number | undefined;
   readonly port: number | undefined;
   readonly witness?: boolean | undefined;
@@ -91,7 +91,7 @@ export class PlaygroundDirectory {
   /**
    * Returns the settings to use. Each comes from the command line, or else from the last run, or else is the default.
    */
-  decideSettings(asked: AskedSettings): PlaygroundSettings {
+  decideSettings(asked: RequestedSettings): PlaygroundSettings {
     const before = this.settings();
     if (before !== undefined && asked.nodes !== undefined && asked.nodes !== before.nodes) {
       throw new DevError(
@@ -125,7 +125,7 @@ export class PlaygroundDirectory {
     const isNew = !existsSync(this.path);
     mkdirSync(this.path, { recursive: true });
     if (isNew) chmodSync(this.path, 0o755);
-    if (!canReach(user, this.path)) {
+    if (!canAccess(user, this.path)) {
       if (isNew) rmSync(this.path, { recursive: true });
       throw new DevError(unreachable(this.path, user));
     }
@@ -152,7 +152,7 @@ function unreachable(path: string, user: RunUser | undefined): string {
  */
 export function defaultDirectory(user: RunUser | undefined, cwd = process.cwd()): { path: string; elsewhere: boolean } {
   const here = join(cwd, DEFAULT_NAME);
-  if (user === undefined || canReach(user, here)) return { path: here, elsewhere: false };
+  if (user === undefined || canAccess(user, here)) return { path: here, elsewhere: false };
   const tag = createHash('sha256').update(cwd).digest('hex').slice(0, 8);
   const path = join('/var/tmp', `${DEFAULT_NAME}-${basename(cwd)}-${tag}`);
   const found = lstatSync(path, { throwIfNoEntry: false });

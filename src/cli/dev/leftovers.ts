@@ -28,10 +28,10 @@ export function findLeftovers(directory: PlaygroundDirectory, nodes: readonly nu
   const found: Leftover[] = [];
   for (const id of nodes) {
     const { config, postgresData } = directory.node(id);
-    const proxy = belonging(proxies.get(id), config);
+    const proxy = processUsing(proxies.get(id), config);
     if (proxy !== undefined) found.push({ name: `node ${id}'s proxy`, kind: 'proxy', process: proxy });
     const lock = postmasterLock(postgresData);
-    const postgres = belonging(lock?.pid, postgresData);
+    const postgres = processUsing(lock?.pid, postgresData);
     if (postgres !== undefined) {
       found.push({ name: `node ${id}'s PostgreSQL`, kind: 'postgres', process: postgres, socketDir: lock?.socketDir });
     }
@@ -40,7 +40,7 @@ export function findLeftovers(directory: PlaygroundDirectory, nodes: readonly nu
 }
 
 /** Stops orphaned processes in the order of a normal shutdown: first the proxies, then the servers. */
-export async function endLeftovers(leftovers: readonly Leftover[]): Promise<void> {
+export async function stopLeftovers(leftovers: readonly Leftover[]): Promise<void> {
   for (const kind of ['proxy', 'postgres'] as const) {
     const those = leftovers.filter((leftover) => leftover.kind === kind);
     await Promise.all(those.map(end));
@@ -71,7 +71,7 @@ async function end({ name, kind, process }: Leftover): Promise<void> {
   );
 }
 
-function belonging(pid: number | null | undefined, path: string): ProcessRef | undefined {
+function processUsing(pid: number | null | undefined, path: string): ProcessRef | undefined {
   if (pid === undefined || pid === null || !(pid > 0) || !commandLine(pid).includes(path)) return undefined;
   const info = processInfo(pid);
   return info === undefined ? undefined : { pid, started: info.started };

@@ -14,7 +14,7 @@ import { proxyConfig } from './proxy-config.ts';
 import { ProxyProcess } from './proxy-process.ts';
 import { RelayMesh, assertPartition } from './relay-mesh.ts';
 import type { Partition } from './relay-mesh.ts';
-import { canReach } from './run-user.ts';
+import { canAccess } from './run-user.ts';
 import type { RunUser } from './run-user.ts';
 import { shellWord } from '../../runtime/command-text.ts';
 
@@ -33,7 +33,7 @@ export interface PlaygroundOptions {
   /** The command line that runs `pgmm`. The proxies use it to stop and start their servers during a reclone. */
   readonly program: readonly string[];
   readonly user: RunUser | undefined;
-  readonly say: (line: string) => void;
+  readonly print: (line: string) => void;
 }
 
 const POSTGRES_START_TIMEOUT_MS = 60_000;
@@ -110,7 +110,7 @@ export class Playground {
   }
 
   async #start(): Promise<void> {
-    const { directory, postgresBin, user, relays, say } = this.#options;
+    const { directory, postgresBin, user, relays, print } = this.#options;
     const { signal } = this.#stop;
     signal.throwIfAborted(); // A shutdown may have been requested already.
     const leftovers = findLeftovers(directory, this.#ports.ids);
@@ -121,35 +121,35 @@ export class Playground {
           `"pgmm dev down --dir ${shellWord(directory.path)}"`,
       );
     }
-    const binaries = await findBinaries({ bin: postgresBin, major: directory.postgresMajor(), user, say });
+    const binaries = await findBinaries({ bin: postgresBin, major: directory.postgresMajor(), user, print });
     await assertPortsFree(this.#ports, relays);
     directory.saveSettings(this.#settings);
     if (relays) await this.#mesh.open(this.#ports);
-    this.#socketDir = shortTempDirectory((path) => canReach(user, path));
+    this.#socketDir = shortTempDirectory((path) => canAccess(user, path));
     if (user !== undefined) chownSync(this.#socketDir, user.uid, user.gid);
     this.#nodes = this.#ports.ids.map((id) => this.#node(id, binaries));
     signal.throwIfAborted();
 
     const as = user === undefined ? '' : ` as user ${user.name}`;
-    say(`starting ${this.#settings.nodes} PostgreSQL ${binaries.version} servers${as}, data in ${directory.path}`);
-    await all(this.#nodes, async ({ id, postgres }) => {
+    print(`starting ${this.#settings.nodes} PostgreSQL ${binaries.version} servers${as}, data in ${directory.path}`);
+    await runAll(this.#nodes, async ({ id, postgres }) => {
       if (postgres === undefined) return;
       await postgres.init(signal);
       await postgres.start(POSTGRES_START_TIMEOUT_MS, signal);
-      say(`node ${id}: PostgreSQL accepts connections on port ${postgres.port}`);
-      this.#publish();
+      print(`node ${id}: PostgreSQL accepts connections on port ${postgres.port}`);
+      this.#writeClusterFile();
     });
-    await all(this.#nodes, async ({ id, proxy }) => {
+    await runAll(this.#nodes, async ({ id, proxy }) => {
       this.#writeConfig(id);
       await proxy.start(PROXY_START_TIMEOUT_MS, signal);
       const isWitness = id === this.#witness;
-      say(`node ${id}: ${isWitness ? 'the witness runs' : `the proxy listens on port ${this.#ports.client(id)}`}`);
-      this.#publish();
+      print(`node ${id}: ${isWitness ? 'the witness runs' : `the proxy listens on port ${this.#ports.client(id)}`}`);
+      this.#writeClusterFile();
     });
-    await all(this.#nodes, async ({ id, proxy, postgres }) => {
+    await runAll(this.#nodes, async ({ id, proxy, postgres }) => {
       if (postgres === undefined) return;
       await proxy.writable(JOIN_TIMEOUT_MS, signal);
-      say(`node ${id}: accepts writes`);
+      print(`node ${id}: accepts writes`);
     });
     signal.throwIfAborted();
     this.#phase = 'up';
@@ -161,7 +161,7 @@ export class Playground {
   }
 
   #node(id: number, binaries: PostgresBinaries): DevNode {
-    const { proxyCommand, say, directory } = this.#options;
+    const { proxyCommand, print, directory } = this.#options;
     const files = directory.node(id);
     const postgres = id === this.#witness ? undefined : this.#server(id, binaries);
     const proxy = new ProxyProcess({
@@ -173,12 +173,12 @@ export class Playground {
     });
     for (const service of postgres === undefined ? [proxy] : [postgres, proxy]) {
       service.onUnexpectedEnd = (how, logTail) => {
-        say(
+        print(
           `${service.name} exited unexpectedly (${how}); the other processes keep running. Its log ` +
             `${service.logFile} ends:`,
         );
-        for (const line of logTail.split('\n')) say(`    ${line}`);
-        this.#publish();
+        for (const line of logTail.split('\n')) print(`    ${line}`);
+        this.#writeClusterFile();
       };
     }
     return new DevNode(id, postgres, proxy, {
@@ -205,7 +205,7 @@ export class Playground {
   #writeConfig(id: number): void {
     const { directory, relays, program } = this.#options;
     const { config, proxyData, postgresData } = directory.node(id);
-    const tell = (command: string) =>
+    const devCommandLine = (command: string) =>
       [...program, 'dev', command, String(id), 'postgres', '--dir', directory.path].map(quoted).join(' ');
     const text = proxyConfig({
       node: id,
@@ -217,13 +217,13 @@ export class Playground {
       witness: this.#witness,
       referee: this.#settings.referee,
       // A reclone discards the old data, so the server can be killed instead of shut down cleanly.
-      reclone: { dataDirectory: postgresData, stop: tell('kill'), start: tell('start') },
+      reclone: { dataDirectory: postgresData, stop: devCommandLine('kill'), start: devCommandLine('start') },
     });
     replaceFile(config, text, 0o600);
   }
 
   /** Writes the current addresses and process IDs to cluster.json, for other programs to read. */
-  #publish(): void {
+  #writeClusterFile(): void {
     const nodes = this.#nodes.flatMap(({ id, addresses, postgres, proxy }) =>
       postgres === undefined
         ? []
@@ -243,10 +243,10 @@ export class Playground {
     if (request.command !== 'status' && this.#phase !== 'up') {
       throw new DevError(`the playground is ${this.#phase}: try again when it is up`);
     }
-    return this.#reply(await this.#do(request));
+    return this.#reply(await this.#execute(request));
   }
 
-  async #do(request: Request): Promise<string> {
+  async #execute(request: Request): Promise<string> {
     switch (request.command) {
       case 'status':
       case 'down':
@@ -278,7 +278,7 @@ export class Playground {
         try {
           return await node.run(request.command, request.what, this.#stop.signal);
         } finally {
-          this.#publish();
+          this.#writeClusterFile();
         }
       }
     }
@@ -300,7 +300,7 @@ export class Playground {
     // Wait for the aborted operations to finish, so that none of them starts a process during the shutdown.
     await this.#starting.catch(() => undefined);
     await Promise.all(this.#nodes.map((node) => node.idle()));
-    if (!starting) this.#options.say('stopping');
+    if (!starting) this.#options.print('stopping');
     const failures: unknown[] = [];
     const each = async (action: (node: DevNode) => Promise<void>): Promise<void> => {
       const results = await Promise.allSettled(this.#nodes.map(action));
@@ -309,7 +309,7 @@ export class Playground {
     await each(({ proxy }) => proxy.stop(this.#hurry.signal));
     await this.#mesh.close();
     await each(async ({ postgres }) => await postgres?.stop(this.#hurry.signal));
-    if (this.#nodes.length > 0) this.#publish();
+    if (this.#nodes.length > 0) this.#writeClusterFile();
     if (this.#socketDir !== undefined) rmSync(this.#socketDir, { recursive: true, force: true });
     // Awaiting this would deadlock: close() waits for the reply to a `down` request, which waits for this method.
     void this.#control.close().then(this.#resolveEnded);
@@ -330,7 +330,7 @@ function describePartition({ groups, oneWay, reset }: Partition): string {
  * Runs the action on all items concurrently. Unlike Promise.all, waits for every action even if one fails, so that no
  * process is still starting when the shutdown begins.
  */
-async function all<T>(items: readonly T[], action: (item: T) => Promise<void>): Promise<void> {
+async function runAll<T>(items: readonly T[], action: (item: T) => Promise<void>): Promise<void> {
   const results = await Promise.allSettled(items.map(action));
   const failed = results.find((result) => result.status === 'rejected');
   if (failed !== undefined) throw failed.reason;

@@ -127,8 +127,8 @@ export class PostgresServer extends Service {
     try {
       await promisify(execFile)(binaries.initdb, args, { ...asUser(user), cwd: '/', env: serverEnvironment(), signal });
     } catch (error) {
-      const said = error instanceof Error && 'stderr' in error ? String(error.stderr).trim() : '';
-      throw new DevError(`initdb failed for ${this.name}: ${said === '' ? reason(error) : said}`);
+      const errorOutput = error instanceof Error && 'stderr' in error ? String(error.stderr).trim() : '';
+      throw new DevError(`initdb failed for ${this.name}: ${errorOutput === '' ? reason(error) : errorOutput}`);
     }
   }
 

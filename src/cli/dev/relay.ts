@@ -99,15 +99,15 @@ class RelayedConnection {
   }
 
   set(cut: Cut): void {
-    const held = cut.forward || cut.backward;
-    if (cut.reset && held) {
+    const isBlocked = cut.forward || cut.backward;
+    if (cut.reset && isBlocked) {
       reset(this.#client);
       if (this.#server !== undefined) reset(this.#server);
       return;
     }
     if (this.#server === undefined) {
       // A TCP handshake needs both directions, so do not connect while either is blocked.
-      if (held) return;
+      if (isBlocked) return;
       this.#dial();
     }
     this.#forward?.set(cut.forward, cut.delay ?? 0);
@@ -150,8 +150,8 @@ function reset(socket: Socket): void {
 class Flow {
   readonly #from: Socket;
   readonly #to: Socket;
-  readonly #underWay: { readonly at: number; readonly bytes: Buffer | undefined }[] = [];
-  #held = true;
+  readonly #inFlight: { readonly at: number; readonly bytes: Buffer | undefined }[] = [];
+  #isBlocked = true;
   #broken = false;
   #delay = 0;
   #timer: NodeJS.Timeout | undefined;
@@ -159,21 +159,21 @@ class Flow {
   constructor(from: Socket, to: Socket) {
     this.#from = from;
     this.#to = to;
-    from.on('data', (bytes: Buffer) => this.#take(bytes));
+    from.on('data', (bytes: Buffer) => this.#receive(bytes));
     to.on('drain', () => this.#flow());
     // Cancel the timer, because a long delay would otherwise keep the process from exiting.
     to.on('close', () => clearTimeout(this.#timer));
-    from.on('end', () => this.#take(undefined));
+    from.on('end', () => this.#receive(undefined));
     from.on('error', () => {
       this.#broken = true;
       this.#flow();
     });
   }
 
-  set(held: boolean, delay: number): void {
-    this.#held = held;
+  set(isBlocked: boolean, delay: number): void {
+    this.#isBlocked = isBlocked;
     this.#delay = delay;
-    if (held) this.#from.pause();
+    if (isBlocked) this.#from.pause();
     else this.#flow();
   }
 
@@ -181,22 +181,22 @@ class Flow {
    * Delivers or queues received bytes; undefined stands for the end of the stream. Bytes keep their order even if the
    * delay was reduced while earlier bytes were queued.
    */
-  #take(bytes: Buffer | undefined): void {
+  #receive(bytes: Buffer | undefined): void {
     if (this.#to.destroyed) return;
-    if (this.#delay === 0 && this.#underWay.length === 0) return this.#deliver(bytes);
-    this.#underWay.push({ at: performance.now() + this.#delay, bytes });
-    this.#timer ??= setTimeout(() => this.#arrive(), this.#delay);
+    if (this.#delay === 0 && this.#inFlight.length === 0) return this.#deliver(bytes);
+    this.#inFlight.push({ at: performance.now() + this.#delay, bytes });
+    this.#timer ??= setTimeout(() => this.#deliverDue(), this.#delay);
   }
 
-  #arrive(): void {
+  #deliverDue(): void {
     this.#timer = undefined;
-    if (this.#held || this.#to.destroyed) return;
-    let next = this.#underWay.at(0);
-    for (; next !== undefined && next.at <= performance.now(); next = this.#underWay.at(0)) {
-      this.#underWay.shift();
+    if (this.#isBlocked || this.#to.destroyed) return;
+    let next = this.#inFlight.at(0);
+    for (; next !== undefined && next.at <= performance.now(); next = this.#inFlight.at(0)) {
+      this.#inFlight.shift();
       this.#deliver(next.bytes);
     }
-    if (next !== undefined) this.#timer ??= setTimeout(() => this.#arrive(), next.at - performance.now());
+    if (next !== undefined) this.#timer ??= setTimeout(() => this.#deliverDue(), next.at - performance.now());
   }
 
   #deliver(bytes: Buffer | undefined): void {
@@ -206,8 +206,8 @@ class Flow {
   }
 
   #flow(): void {
-    if (this.#held) return;
-    if (this.#underWay.length > 0) this.#arrive();
+    if (this.#isBlocked) return;
+    if (this.#inFlight.length > 0) this.#deliverDue();
     if (this.#broken) reset(this.#to);
     else if (!this.#to.writableNeedDrain) this.#from.resume();
   }

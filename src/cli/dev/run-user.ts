@@ -42,7 +42,7 @@ export function asUser(user: RunUser | undefined): { uid?: number; gid?: number 
  * Whether `user` can enter the directory, or its nearest existing ancestor. The test runs `cd` as that user, so that
  * the kernel evaluates the permissions.
  */
-export function canReach(user: RunUser | undefined, directory: string): boolean {
+export function canAccess(user: RunUser | undefined, directory: string): boolean {
   let path = directory;
   while (!existsSync(path)) path = dirname(path);
   const found = spawnSync('/bin/sh', ['-c', 'cd -- "$1"', 'sh', path], { ...asUser(user), cwd: '/', stdio: 'ignore' });

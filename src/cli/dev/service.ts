@@ -90,7 +90,7 @@ export abstract class Service {
     }
     sendSignal(child.ref, 'SIGKILL'); // This does nothing if the process has exited.
     await child.ended;
-    await this.#buryFamily(family);
+    await this.#waitForDescendants(family);
   }
 
   /** Simulates a crash: SIGKILL gives the process no chance to write or send anything more. */
@@ -100,7 +100,7 @@ export abstract class Service {
     const family = descendants(child.ref.pid);
     sendSignal(child.ref, 'SIGKILL');
     await child.ended;
-    await this.#buryFamily(family);
+    await this.#waitForDescendants(family);
   }
 
   /** Suspends the process and its descendants. The parent is suspended first, so that it forks no more children. */
@@ -140,9 +140,9 @@ export abstract class Service {
    * Waits until the descendants of an exited process have exited too. They do so by themselves unless they are
    * suspended, hence the SIGCONT. PostgreSQL cannot restart until all have detached from its shared memory.
    */
-  async #buryFamily(family: readonly ProcessRef[]): Promise<void> {
+  async #waitForDescendants(family: readonly ProcessRef[]): Promise<void> {
     for (const member of family) sendSignal(member, 'SIGCONT');
-    const gone = (): boolean => !family.some(isAlive);
+    const haveExited = (): boolean => !family.some(isAlive);
     const started = performance.now();
     await poll(
       `the children of ${this.name} end`,
@@ -150,7 +150,7 @@ export abstract class Service {
         if (performance.now() - started > SIGNAL_TIMEOUT_MS / 2) {
           for (const member of family) sendSignal(member, 'SIGKILL');
         }
-        return gone();
+        return haveExited();
       },
       { timeoutMs: SIGNAL_TIMEOUT_MS, everyMs: 10 },
     );
@@ -159,14 +159,14 @@ export abstract class Service {
 
 async function endsWithin(child: Child, waitMs: number, hurry: AbortSignal | undefined): Promise<boolean> {
   let timer: NodeJS.Timeout | undefined;
-  let give: (() => void) | undefined;
+  let stopWaiting: (() => void) | undefined;
   const deadline = new Promise<void>((resolve) => {
-    give = resolve;
+    stopWaiting = resolve;
     timer = setTimeout(resolve, waitMs);
-    if (hurry?.aborted === false) hurry.addEventListener('abort', give, { once: true });
+    if (hurry?.aborted === false) hurry.addEventListener('abort', stopWaiting, { once: true });
   });
   await Promise.race([child.ended, deadline]);
   clearTimeout(timer);
-  if (give !== undefined) hurry?.removeEventListener('abort', give);
+  if (stopWaiting !== undefined) hurry?.removeEventListener('abort', stopWaiting);
   return !child.running;
 }

@@ -5,7 +5,7 @@ import { z } from 'zod';
 import { sync } from '../../reclone/files.ts';
 import { commandText } from '../../runtime/command-text.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
-import { readNoted } from '../../runtime/noted.ts';
+import { readStateFile } from '../../runtime/noted.ts';
 
 /**
  * This file is written to `data_dir` once the operator confirms, so that a second run after an interruption applies the
@@ -22,7 +22,7 @@ const DECISION = z.object({
 
 export type Decision = z.infer<typeof DECISION>;
 
-export const readDecision = (dataDir: string): Decision | undefined => readNoted(join(dataDir, FILE), DECISION);
+export const readDecision = (dataDir: string): Decision | undefined => readStateFile(join(dataDir, FILE), DECISION);
 
 export const recordDecision = (dataDir: string, decision: Decision): Promise<void> =>
   replaceDurably(join(dataDir, FILE), `${JSON.stringify(decision, null, 2)}\n`);

@@ -3,7 +3,7 @@ import { SUPERSEDED } from '../../cluster/identity/peer-logs.ts';
 import { planSalvage, type Resolution } from '../../commit/core/salvage.ts';
 import type { LogEntry } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
-import { homeDatabase } from '../../config/databases.ts';
+import { firstDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { findPrepared } from '../../proxy/operations/prepared.ts';
@@ -46,7 +46,7 @@ export async function examineSurvivor(
   isAtTarget: boolean,
 ): Promise<Salvage> {
   const identity = new IdentityFile(config.dataDir).current;
-  const { mark } = await inDatabase(config, homeDatabase(config), readPostgresIdentity);
+  const { mark } = await inDatabase(config, firstDatabase(config), readPostgresIdentity);
   if (identity === undefined || mark?.log !== identity.log)
     throw new Error(`PostgreSQL does not belong to a decision log in ${config.dataDir}: this node has no usable data`);
   const { snapshot: state, entries, lastIndex } = await readStoredLog(config.dataDir);
@@ -55,7 +55,7 @@ export async function examineSurvivor(
   const isFenced = identity.decided === SUPERSEDED;
   const planned = planSalvage({
     entries,
-    parked: state?.parked?.transactions ?? [],
+    clientPrepared: state?.parked?.transactions ?? [],
     decided: isFenced ? progress.highest : identity.decided,
     hasCommitted: (index) => progress.has(index),
     prepared: prepared.map(({ gid }) => gid as Gid),
@@ -74,7 +74,7 @@ export async function examineSurvivor(
       ...(skipped ? [`LOST       all commits from entry ${progress.highest + 1} to entry ${state.lastCommit}`] : []),
       ...plan.map((one) => describe(one, details.get(one.gid))),
       ...(plan.length === 0 && !skipped ? ['no transaction is in doubt'] : []),
-      describeHorizon(config, entries),
+      describeUnknownCommits(config, entries),
     ],
   };
 }
@@ -116,7 +116,7 @@ function describe({ gid, action, isInDoubt, index, name }: Resolution, details =
  * Returns a warning about commits that this node's log cannot show. A node that was partitioned off cannot know whether
  * the others excluded it and kept committing.
  */
-function describeHorizon({ node }: Config, entries: readonly LogEntry[]): string {
+function describeUnknownCommits({ node }: Config, entries: readonly LogEntry[]): string {
   const commands = entries.flatMap(({ command }) => (command !== undefined && 'time' in command ? [command] : []));
   const own = commands.findLast((one) => (one.type === 'admit' || one.type === 'exclude') && one.node === node);
   const last = own?.type === 'exclude' ? own : commands.at(-1);

@@ -19,11 +19,11 @@ export interface JoinOptions extends MachineOptions {
 }
 
 /** All the information that a member sends to a joining node. */
-export interface Welcome extends Handover {
+export interface JoinInfo extends Handover {
   readonly invitation: Invitation;
 }
 
-export async function askMember({ member, secretFile, token, config }: JoinOptions): Promise<Welcome> {
+export async function fetchJoinInfo({ member, secretFile, token, config }: JoinOptions): Promise<JoinInfo> {
   if (member === undefined || (secretFile ?? token) === undefined)
     throw new Error(`${config} does not exist: --member, and --token or --secret-file, are required to write it`);
   if (secretFile !== undefined) {
@@ -40,7 +40,11 @@ export async function askMember({ member, secretFile, token, config }: JoinOptio
  * Builds this machine's configuration from a member's information. If `replaces` is true, the machine takes the ID of
  * an existing node.
  */
-export function joiningConfig(options: JoinOptions, { invitation, secret }: Welcome, replaces: boolean): WrittenConfig {
+export function joiningConfig(
+  options: JoinOptions,
+  { invitation, secret }: JoinInfo,
+  replaces: boolean,
+): WrittenConfig {
   const { certificateName } = options;
   const { cluster, nodes, databases, advisoryLocks, stride, adminAccess = 'open', guard = 'off' } = invitation;
   const id = nodeId(replaces ? formerId(invitation, options) : newId(invitation, options));

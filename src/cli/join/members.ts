@@ -2,30 +2,30 @@ import { randomBytes } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import {
   acceptInvitation,
-  askToJoin,
-  introduction,
+  invitationQuery,
+  addNodeQuery,
   NEEDS_OPERATOR,
   type Invitation,
   type SignedInvitation,
 } from '../../admin/invitation.ts';
-import { nodeNames } from '../../cluster/messages.ts';
+import { formatNodeIds } from '../../cluster/messages.ts';
 import type { Config, NodeConfig } from '../../config/schema.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import { poll } from '../dev/poll.ts';
 import type { Print } from '../progress.ts';
 import { adminOf } from '../status/ask.ts';
-import { askForHandover, unseal, type Handover, type SealedHandover } from '../../admin/handover.ts';
+import { handoverQuery, unseal, type Handover, type SealedHandover } from '../../admin/handover.ts';
 
 const TIMEOUT = 5000;
 /**
  * Requests to add this node are retried for a while. They fail until the node that joined last has become a voter,
  * which happens shortly after it becomes a member.
  */
-const PATIENCE = { timeoutMs: 15_000, everyMs: 200 };
+const POLL_OPTIONS = { timeoutMs: 15_000, everyMs: 200 };
 
 /** The cluster's node list has changed since this machine's configuration was written. */
-export class Overtaken extends Error {
-  override readonly name = 'Overtaken';
+export class NodeListChanged extends Error {
+  override readonly name = 'NodeListChanged';
 }
 
 /** A member is unreachable or has a server error, as opposed to refusing the request. */
@@ -34,7 +34,7 @@ export class Unavailable extends Error {
 }
 
 /** The result of asking a node to add this node: true on success, or a text on why the operator must add it. */
-type Answer = true | string | Overtaken;
+type Answer = true | string | NodeListChanged;
 
 async function get(member: string, path: string): Promise<Response> {
   const signal = AbortSignal.timeout(TIMEOUT);
@@ -49,7 +49,7 @@ async function get(member: string, path: string): Promise<Response> {
 
 /** Fetches the cluster secret and the server setup from a member. Returns undefined if its version is too old. */
 export async function fetchHandover(member: string, token: string): Promise<Handover | undefined> {
-  const response = await get(member, `/handover?${askForHandover(token)}`);
+  const response = await get(member, `/handover?${handoverQuery(token)}`);
   if (response.status === 404 || response.status === 401) return undefined;
   if (response.status === 403)
     throw new Error(`${member} refuses the token, which is wrong or has expired: run "pgmm token --join" there`);
@@ -59,7 +59,7 @@ export async function fetchHandover(member: string, token: string): Promise<Hand
 
 export async function fetchInvitation(member: string, secret: string): Promise<Invitation> {
   const nonce = randomBytes(16).toString('hex');
-  const response = await get(member, `/invitation?${askToJoin(secret, nonce)}`);
+  const response = await get(member, `/invitation?${invitationQuery(secret, nonce)}`);
   if (response.status === 403) throw new Error(`${member} belongs to a cluster with another secret`);
   if (response.status === 404)
     throw new Error(`${member} runs an earlier version, which does not support this request`);
@@ -76,8 +76,8 @@ export async function introduce(config: Config, entry: object, print: Print): Pr
   const left = config.nodes.filter(({ id }) => id !== config.node).sort((a, b) => a.id - b.id);
   for (const other of [...left]) {
     const isAdded = (): Promise<Answer> => introduceTo(other, config, entry);
-    const answer = await poll(`node ${other.id} admits this node`, isAdded, PATIENCE);
-    if (answer instanceof Overtaken)
+    const answer = await poll(`node ${other.id} admits this node`, isAdded, POLL_OPTIONS);
+    if (answer instanceof NodeListChanged)
       // The caller deletes the new configuration after a NodeListChanged. Throw a plain Error instead if an earlier
       // node has already added this machine, because the configuration is then still needed.
       throw left.length === config.nodes.length - 1 ? answer : new Error(answer.message);
@@ -100,17 +100,18 @@ async function introduceTo(other: NodeConfig, config: Config, entry: object): Pr
   if ((invitation.node ?? id) !== id) return `${admin} belongs to another node`;
   const [known, own] = [invitation, config].map(({ nodes }) => nodes.find((one) => one.id === node)?.peer);
   if (isDeepStrictEqual(known, own)) return true;
-  if (known !== undefined) return new Overtaken(`${known.host}:${known.port} has become node ${node} at node ${id}`);
+  if (known !== undefined)
+    return new NodeListChanged(`${known.host}:${known.port} has become node ${node} at node ${id}`);
   const [theirs, ours] = [invitation, config].map(({ nodes }) =>
-    nodeNames(nodes.map((one) => one.id).filter((one) => one !== node)),
+    formatNodeIds(nodes.map((one) => one.id).filter((one) => one !== node)),
   );
   // With a different node list, this node would never become a voter, and would block all later changes of the list.
-  if (theirs !== ours) return new Overtaken(`node ${id} now has nodes ${theirs}, not ${ours}`);
+  if (theirs !== ours) return new NodeListChanged(`node ${id} now has nodes ${theirs}, not ${ours}`);
   if (invitation.challenge === undefined) return 'its admin.join is "manual"';
-  const url = `${admin}/nodes?${introduction(cluster.secret, invitation.challenge, entry)}`;
+  const url = `${admin}/nodes?${addNodeQuery(cluster.secret, invitation.challenge, entry)}`;
   const response = await fetch(url, { method: 'POST', signal: AbortSignal.timeout(TIMEOUT) });
-  const words = (await response.text()).trim();
-  if (response.status === NEEDS_OPERATOR) return words;
-  if (!response.ok) throw new Error(words);
+  const body = (await response.text()).trim();
+  if (response.status === NEEDS_OPERATOR) return body;
+  if (!response.ok) throw new Error(body);
   return true;
 }

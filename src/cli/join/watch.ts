@@ -5,18 +5,18 @@ import type { ClusterStatus } from '../../admin/status.ts';
 import { REQUEST_FILE } from '../../reclone/recloner.ts';
 import type { Config } from '../../config/schema.ts';
 import { ByteProgress, timeLeft, type Print } from '../progress.ts';
-import { askUnlessSilent } from '../status/ask.ts';
+import { tryAskOwnStatus } from '../status/ask.ts';
 import { lockHolder } from '../../runtime/directory-lock.ts';
 import { poll } from '../dev/poll.ts';
 import { controlService } from '../service.ts';
 import { commandText } from '../../runtime/command-text.ts';
 
-const LOOK_EVERY = 1000;
+const POLL_INTERVAL_MS = 1000;
 /**
  * The minimum time between two status messages, except for problems with the copy. A healthy node briefly passes
  * through several states that would look like faults if they were printed.
  */
-const QUIET = 20_000;
+const MIN_MESSAGE_INTERVAL_MS = 20_000;
 
 /** Starts the service, and waits until the node accepts writes. */
 export async function startProxy(config: Config, print: Print): Promise<void> {
@@ -32,12 +32,12 @@ export async function startProxy(config: Config, print: Print): Promise<void> {
  */
 export async function watchCopy(config: Config, print: Print): Promise<void> {
   const progress = new ByteProgress('copy of the data', print);
-  let told = '';
-  let toldAt = performance.now();
+  let lastPrinted = '';
+  let printedAt = performance.now();
   for (;;) {
-    const isAsked = existsSync(join(config.dataDir, REQUEST_FILE));
-    const status = await askUnlessSilent(config);
-    if (!isAsked && status?.reclone === null) {
+    const isRequested = existsSync(join(config.dataDir, REQUEST_FILE));
+    const status = await tryAskOwnStatus(config);
+    if (!isRequested && status?.reclone === null) {
       const { node, writable, maintenance, reasons } = status;
       if (writable) {
         print(`node ${node} is a member, and accepts writes`);
@@ -51,13 +51,14 @@ export async function watchCopy(config: Config, print: Print): Promise<void> {
     if (status?.reclone?.state === 'copying') progress.update(status.reclone.bytes, status.reclone.total);
     else {
       const now = status === undefined ? 'the proxy does not answer yet' : describe(status);
-      const isDue = typeof status?.reclone?.problem === 'string' || performance.now() - toldAt >= QUIET;
-      if (now !== told && isDue) {
+      const isDue =
+        typeof status?.reclone?.problem === 'string' || performance.now() - printedAt >= MIN_MESSAGE_INTERVAL_MS;
+      if (now !== lastPrinted && isDue) {
         print(now);
-        [told, toldAt] = [now, performance.now()];
+        [lastPrinted, printedAt] = [now, performance.now()];
       }
     }
-    await sleep(LOOK_EVERY);
+    await sleep(POLL_INTERVAL_MS);
   }
 }
 

@@ -1,7 +1,7 @@
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 import type { CommitProgress } from '../../commit/core/commit-progress.ts';
 import { LogState } from '../../commit/core/log-state.ts';
-import { homeDatabase } from '../../config/databases.ts';
+import { firstDatabase } from '../../config/databases.ts';
 import type { Config, NodeConfig } from '../../config/schema.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { findPrepared } from '../../proxy/operations/prepared.ts';
@@ -42,7 +42,7 @@ export async function refuseMissingCommits(
 
 async function findProblem(config: Config, isClusterRunning: boolean, print: Print): Promise<string | undefined> {
   const { node, dataDir } = config;
-  const { mark, databases } = await inDatabase(config, homeDatabase(config), async (client) => ({
+  const { mark, databases } = await inDatabase(config, firstDatabase(config), async (client) => ({
     mark: (await readPostgresIdentity(client)).mark,
     databases: await findDatabases(client),
   }));
@@ -92,7 +92,7 @@ function firstMissingEntry({ snapshot, entries }: StoredLog, progress: CommitPro
 async function committedOn(config: Config, { id, postgres }: NodeConfig): Promise<LogIndex | string> {
   if (postgres === undefined) return 'no postgres address under "nodes"';
   const remote = { ...config, postgres: { ...config.postgres, ...postgres } };
-  return await inDatabase(remote, homeDatabase(config), readPostgresIdentity).then(
+  return await inDatabase(remote, firstDatabase(config), readPostgresIdentity).then(
     ({ mark, committed }) => (mark?.cluster === config.cluster.name && mark.node === id ? committed : 'not a node now'),
     (error: unknown) => (error as Error).message,
   );

@@ -1,4 +1,4 @@
-import { homeDatabase } from '../../config/databases.ts';
+import { firstDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
 import { readDatabases } from '../../proxy/operations/adopt.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
@@ -22,7 +22,7 @@ DELETE FROM multimaster.membership`;
  * other nodes had used, so all existing blocks are assigned to node 0, which never issues values. The result is
  * deterministic, so every restored node computes the same blocks.
  */
-const shareSequences = (nodes: readonly number[]): string => `
+const reallocateSequences = (nodes: readonly number[]): string => `
 DO $do$
 DECLARE
   relation regclass;
@@ -47,7 +47,7 @@ BEGIN
 END $do$`;
 
 /** Prepares a recovered server for a new decision log: finishes its prepared transactions, and forgets the old log. */
-export async function beginAnew(config: Config, { backup, plan }: Restoration, print: Print): Promise<void> {
+export async function prepareNewCluster(config: Config, { backup, plan }: Restoration, print: Print): Promise<void> {
   const { toCommit, index } = plan;
   const prepared = await findPrepared(config, backup.cluster);
   const lacking = toCommit.find((gid) => !prepared.some((one) => one.gid === gid));
@@ -63,6 +63,6 @@ export async function beginAnew(config: Config, { backup, plan }: Restoration, p
 export async function forgetLog(config: Config, ids: readonly number[]): Promise<void> {
   const nodes = ids.toSorted((a, b) => a - b);
   for (const { name } of await readDatabases(config))
-    await inDatabase(config, name, (client) => client.ask(LOCAL + shareSequences(nodes)));
-  await inDatabase(config, homeDatabase(config), (client) => client.ask(LOCAL + FORGET_LOG));
+    await inDatabase(config, name, (client) => client.ask(LOCAL + reallocateSequences(nodes)));
+  await inDatabase(config, firstDatabase(config), (client) => client.ask(LOCAL + FORGET_LOG));
 }

@@ -4,24 +4,23 @@ import { mkdtemp, readdir, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import { z } from 'zod';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
-import { nodeNames } from '../../cluster/messages.ts';
+import { formatNodeIds } from '../../cluster/messages.ts';
 import { sync } from '../../reclone/files.ts';
 import type { Config } from '../../config/schema.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
-import { readNoted } from '../../runtime/noted.ts';
+import { readStateFile } from '../../runtime/noted.ts';
 import type { Restoration } from './recovery.ts';
 
 /** The state file in `data_dir` has the first name during a restore, and is renamed to the second at the end. */
 const UNFINISHED = 'restore-unfinished.json';
 const FINISHED = 'restore.json';
-const NOTED = z.object({ former: z.string(), cluster: z.string() });
+const STATE_SCHEMA = z.object({ former: z.string(), cluster: z.string() });
 
 /**
  * Matches the proxy's files in `data_dir` that belong to the current decision log and data. Other files are not moved,
  * because they may be the operator's.
  */
-const OF_THE_LOG =
-  /^(raft|spool|reclone-request|(identity|history-\d+|bypasses|sequences|logical-copy|referee)\.json)$/;
+const LOG_FILES = /^(raft|spool|reclone-request|(identity|history-\d+|bypasses|sequences|logical-copy|referee)\.json)$/;
 
 const SUFFIX = /-r[0-9a-f]{8}$/;
 
@@ -29,16 +28,16 @@ const SUFFIX = /-r[0-9a-f]{8}$/;
  * Returns the cluster name without the suffix that a restore adds, shortened so that it fits into 32 characters with a
  * new suffix.
  */
-export const familyOf = (cluster: string): string => cluster.replace(SUFFIX, '').slice(0, 22);
+export const baseClusterName = (cluster: string): string => cluster.replace(SUFFIX, '').slice(0, 22);
 
 /** Whether `name` is a name that a restore of `cluster` could have generated. */
 export const isRestoredFrom = (name: string, cluster: string): boolean =>
-  SUFFIX.test(name) && familyOf(name) === familyOf(cluster);
+  SUFFIX.test(name) && baseClusterName(name) === baseClusterName(cluster);
 
 /** Moves the decision log and its related files into a new subdirectory of `dataDir`, and returns that directory. */
 export async function putLogAside(dataDir: string): Promise<string> {
   const aside = await mkdtemp(join(dataDir, 'before-restore-'));
-  const names = (await readdir(dataDir)).filter((name) => OF_THE_LOG.test(name));
+  const names = (await readdir(dataDir)).filter((name) => LOG_FILES.test(name));
   // Move identity.json last, so that after an interruption it still identifies the cluster of the remaining files.
   names.sort((a, b) => Number(a === 'identity.json') - Number(b === 'identity.json'));
   for (const name of names) await rename(join(dataDir, name), join(aside, name));
@@ -57,7 +56,7 @@ export function refuseUnfinishedRestore(dataDir: string): void {
  * name, which is derived from the backup and the target. They therefore refuse a node that was restored differently, or
  * not at all.
  */
-export class RestoreNote {
+export class RestoreState {
   readonly cluster: string;
   /** Whether a restore with this backup and target is already complete, and no proxy has run since. */
   readonly isDone: boolean;
@@ -65,22 +64,22 @@ export class RestoreNote {
   readonly #directory: string;
 
   constructor({ dataDir, cluster, nodes }: Config, { backup, plan }: Restoration) {
-    const unfinished = readNoted(join(dataDir, UNFINISHED), NOTED);
+    const unfinished = readStateFile(join(dataDir, UNFINISHED), STATE_SCHEMA);
     const hasRun = new IdentityFile(dataDir).current !== undefined;
-    const finished = hasRun ? undefined : readNoted(join(dataDir, FINISHED), NOTED);
+    const finished = hasRun ? undefined : readStateFile(join(dataDir, FINISHED), STATE_SCHEMA);
     // Start from the cluster name before any earlier attempt, so that a retry derives the same name as the other nodes.
     this.#former = (unfinished ?? finished)?.former ?? cluster.name;
-    const ids = nodeNames(nodes.map(({ id }) => id));
+    const ids = formatNodeIds(nodes.map(({ id }) => id));
     const facts = [this.#former, ids, backup.systemIdentifier, backup.takenAt, plan.target, ...plan.toCommit];
     const digest = createHash('sha256').update(facts.join('\n')).digest('hex');
-    this.cluster = `${familyOf(cluster.name)}-r${digest.slice(0, 8)}`;
+    this.cluster = `${baseClusterName(cluster.name)}-r${digest.slice(0, 8)}`;
     this.isDone = unfinished === undefined && finished?.cluster === this.cluster && cluster.name === this.cluster;
     this.#directory = dataDir;
   }
 
   async begin(): Promise<void> {
-    const noted: z.infer<typeof NOTED> = { former: this.#former, cluster: this.cluster };
-    await replaceDurably(join(this.#directory, UNFINISHED), JSON.stringify(noted));
+    const state: z.infer<typeof STATE_SCHEMA> = { former: this.#former, cluster: this.cluster };
+    await replaceDurably(join(this.#directory, UNFINISHED), JSON.stringify(state));
   }
 
   async finish(): Promise<void> {

@@ -7,11 +7,11 @@ import type { RecoveryPlan } from '../../backup/recovery-plan.ts';
 import type { ServerLimits } from '../../backup/server-limits.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { DataDirectory, type Commands } from '../../reclone/data-directory.ts';
-import { checkRoom } from '../../reclone/room.ts';
+import { checkFreeSpace } from '../../reclone/room.ts';
 import type { Config } from '../../config/schema.ts';
 import { NOT_READY } from '../../proxy/operations/install-copy.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
-import { place } from '../../proxy/reclone-parts.ts';
+import { locateTablespaces } from '../../proxy/reclone-parts.ts';
 import { formatLsn, parseLsn, type Lsn } from '../../runtime/ids.ts';
 import { poll } from '../dev/poll.ts';
 import { ByteProgress, type Print } from '../progress.ts';
@@ -43,8 +43,8 @@ const STATE = `SELECT pg_catalog.pg_is_in_recovery() AS recovers,
   pg_catalog.pg_last_wal_replay_lsn()::pg_catalog.text AS replayed,
   pg_catalog.current_setting('data_directory') AS directory`;
 /** The error codes of a query during which PostgreSQL shuts down, for example because recovery has failed. */
-const ENDING = ['ECONNRESET', '57P01', '57P02'];
-const LOOK_EVERY = 200;
+const SHUTDOWN_ERRORS = ['ECONNRESET', '57P01', '57P02'];
+const POLL_INTERVAL_MS = 200;
 
 /** Throws if the backup cannot replace the server's data directory. Changes nothing. */
 export async function examineServer(config: Config, { directory, server }: Restoration): Promise<void> {
@@ -66,7 +66,7 @@ export async function examineServer(config: Config, { directory, server }: Resto
 export async function stageBackup(
   config: Config,
   restoration: Restoration,
-  intact: () => Promise<void>,
+  onVerified: () => Promise<void>,
   print: Print,
 ): Promise<void> {
   const { directory, backup, server } = restoration;
@@ -81,8 +81,8 @@ export async function stageBackup(
   };
   await data.beginCopy();
   try {
-    const places = await data.beginTablespaces(await place(config, backup.tablespaces));
-    await checkRoom(total, [data.copy, ...places.values()]);
+    const places = await data.beginTablespaces(await locateTablespaces(config, backup.tablespaces));
+    await checkFreeSpace(total, [data.copy, ...places.values()]);
     await cp(dataOf(directory), data.copy, { recursive: true, filter });
     for (const [oid, to] of places) await cp(tablespaceOf(directory, oid), to, { recursive: true, filter });
     print('verifying the checksums of the files');
@@ -93,7 +93,7 @@ export async function stageBackup(
       lines.push(...limitLines(restoration.limits));
       await appendFile(join(data.copy, 'postgresql.auto.conf'), `\n${lines.join('')}`);
       await writeFile(join(data.copy, 'recovery.signal'), '');
-      await intact();
+      await onVerified();
     });
   } catch (error) {
     await data.discardCopy();
@@ -118,7 +118,7 @@ export async function recover(config: Config, restoration: Restoration, print: P
   const { server, limits } = restoration;
   const data = new DataDirectory(server.dataDirectory);
   const old = await data.install(server, true, new Date());
-  await data.settle();
+  await data.finishInstall();
   if (old !== undefined) print(`the former data is in ${old}`);
   await untilWritable(config, restoration, print);
   const needsRestart = await inDatabase(config, config.postgres.database, async (client) => {
@@ -140,13 +140,13 @@ async function untilWritable(config: Config, { server, plan, start }: Restoratio
     const state = await stateOf(config, data.path);
     if (state?.recovers === false) break;
     if (state === undefined)
-      await poll(`PostgreSQL runs in ${data.path}`, () => data.isServed(), {
+      await poll(`PostgreSQL runs in ${data.path}`, () => data.isServerRunning(), {
         timeoutMs: 5000,
         describe: () => 'see its log for the cause of the failed recovery',
       });
     else if (state.replayed !== null)
       progress.update(Number(parseLsn(state.replayed) - start), Number(plan.target - start));
-    await sleep(LOOK_EVERY);
+    await sleep(POLL_INTERVAL_MS);
   }
 }
 
@@ -160,7 +160,7 @@ async function stateOf(config: Config, dataDirectory: string): Promise<ServerSta
   try {
     [state] = (await inDatabase(config, database, (client) => client.ask<ServerState>(STATE))).rows;
   } catch (error) {
-    if ([...NOT_READY, ...ENDING].includes(errorCode(error))) return undefined;
+    if ([...NOT_READY, ...SHUTDOWN_ERRORS].includes(errorCode(error))) return undefined;
     throw error;
   }
   const [served, meant] = [state.directory, dataDirectory].map((path) => statSync(path, { throwIfNoEntry: false }));

@@ -47,7 +47,7 @@ export async function askOwnStatus(config: Config): Promise<ClusterStatus> {
  * Like `askOwnStatus`, but returns undefined if the proxy is running and does not answer. This happens while it starts
  * or installs a copy of the data.
  */
-export function askUnlessSilent(config: Config): Promise<ClusterStatus | undefined> {
+export function tryAskOwnStatus(config: Config): Promise<ClusterStatus | undefined> {
   return askOwnStatus(config).catch((error: unknown) => {
     if (lockHolder(config.dataDir) === undefined) throw error;
     return undefined;

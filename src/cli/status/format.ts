@@ -29,7 +29,7 @@ export function formatStatus(status: ClusterStatus): string[] {
       ...nodes.map((one) => ['', ...describeNode(one), ...describeReport(one)]),
     ]),
     ...(status.jobs ?? []).map(describeJob),
-    ...describeAllInDoubt(inDoubt.filter(({ ageMs }) => ageMs >= IN_DOUBT_AFTER)),
+    ...describeAllInDoubt(inDoubt.filter(({ ageMs }) => ageMs >= IN_DOUBT_AFTER_MS)),
     ...advise(status).map((line) => `  to do          ${line}`),
   ];
 }
@@ -42,13 +42,13 @@ function describeLease(lease: ClusterStatus['lease']): string[] {
 }
 
 /** The maximum number of in-doubt transactions to print. The /status endpoint lists all of them. */
-const MOST_IN_DOUBT = 20;
+const MAX_PRINTED_IN_DOUBT = 20;
 /** The age from which a transaction is listed as in doubt. A younger one is an ordinary commit in progress. */
-const IN_DOUBT_AFTER = 1000;
+const IN_DOUBT_AFTER_MS = 1000;
 
 function describeAllInDoubt(inDoubt: ClusterStatus['inDoubt']): string[] {
   if (inDoubt.length === 0) return ['  no transaction in doubt'];
-  const oldest = [...inDoubt].sort((a, b) => b.ageMs - a.ageMs).slice(0, MOST_IN_DOUBT);
+  const oldest = [...inDoubt].sort((a, b) => b.ageMs - a.ageMs).slice(0, MAX_PRINTED_IN_DOUBT);
   const rest = inDoubt.length - oldest.length;
   return [
     `  ${inDoubt.length} in doubt${rest > 0 ? `, the oldest ${oldest.length} of them` : ''}:`,

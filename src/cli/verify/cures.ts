@@ -6,7 +6,7 @@ import { commandText } from '../../runtime/command-text.ts';
  * Returns advice on how to fix the differences. `verify` repairs nothing itself, because a reclone discards the rows
  * that only one node has, and those may be the only copy of a wanted write.
  */
-export function curesFor(differences: readonly Difference[], playground?: string): string[] {
+export function fixesFor(differences: readonly Difference[], playground?: string): string[] {
   const of = (...kinds: Difference['kind'][]): Difference[] => differences.filter(({ kind }) => kinds.includes(kind));
   const where = (found: readonly Difference[]): string => listed(found.flatMap(({ nodes }) => Object.keys(nodes)));
   if (of('commit index').length > 0)
@@ -15,23 +15,23 @@ export function curesFor(differences: readonly Difference[], playground?: string
         'writes, wait until "pgmm status" shows all as members without lag, and verify again',
     ];
   const [prepared, slots, contents] = [of('prepared'), of('slot'), of('data', 'schema', 'order')];
-  const cures = contents.length === 0 ? [] : copyCures(contents, playground);
+  const fixes = contents.length === 0 ? [] : recloneFixes(contents, playground);
   if (prepared.length > 0)
-    cures.push(
+    fixes.push(
       `${where(prepared)}: a running proxy finishes its prepared transactions, and "pgmm status" shows what they ` +
         'wait for; those that a client has prepared wait for its COMMIT PREPARED, and are listed in ' +
         'pg_prepared_xacts of any proxy; never finish one manually whose name begins with "pgmm:"',
     );
   if (slots.length > 0)
-    cures.push(`${where(slots)}: start the proxy, or check in its log why it does not read its slot`);
-  return cures;
+    fixes.push(`${where(slots)}: start the proxy, or check in its log why it does not read its slot`);
+  return fixes;
 }
 
 /**
  * Returns the reclone commands for keeping each version of the data. The majority's version is not preferred, because a
  * change that failed to replicate exists on only one node.
  */
-function copyCures(differences: readonly Difference[], playground?: string): string[] {
+function recloneFixes(differences: readonly Difference[], playground?: string): string[] {
   const all = [...new Set(differences.flatMap(({ nodes }) => Object.keys(nodes)))];
   const alike = (one: string): string[] =>
     all.filter((other) => differences.every(({ nodes }) => nodes[one] === nodes[other]));

@@ -51,7 +51,7 @@ export async function compareOrder(targets: readonly Target[], database: string)
     else lists.push({ name, ...history });
     if (history?.isSorted === true) notes.push(`${name} commits in the order "relaxed": compared by log index`);
   });
-  const common = commonPart(nameFirstGroups(lists));
+  const common = commonPart(completeFirstGroups(lists));
   return { commits: common.at(0)?.commits.length ?? 0, differences: compareLists(common), notes };
 }
 
@@ -60,7 +60,7 @@ export async function compareOrder(targets: readonly Target[], database: string)
  * group's last transaction, it shows that transaction's gid instead of the group's. The group is then taken from
  * another node's history.
  */
-export function nameFirstGroups(histories: readonly History[]): History[] {
+export function completeFirstGroups(histories: readonly History[]): History[] {
   return histories.map((history) => {
     const first = history.commits.at(0);
     const group = histories

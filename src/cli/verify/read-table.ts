@@ -78,7 +78,7 @@ export async function queryRows<Column extends string>(
   const result = needsOwner ? undefined : await client.query<Record<Column, string>>(direct);
   await client.query('ROLLBACK TO one; RELEASE one');
   if (result !== undefined) return result.rows;
-  if (access.can_ask) return await askOwner(snapshot, table.name, columns, query);
+  if (access.can_ask) return await queryAsOwner(snapshot, table.name, columns, query);
   throw new UnsafeTableError(
     `${table.name} is not compared: an index or statistics object calls a function, ` +
       `and ${snapshot.name} cannot run that as role ${quote(access.owner)}`,
@@ -100,7 +100,7 @@ async function isIndexAnnounced(client: pg.Client, name: string): Promise<boolea
  * Runs the query as the table's owner, under the same snapshot. This writes catalog rows, so it uses a writable
  * transaction on the second connection, which is then rolled back.
  */
-async function askOwner<Column extends string>(
+async function queryAsOwner<Column extends string>(
   { second, beginCopy }: Snapshot,
   name: string,
   columns: string,

@@ -39,7 +39,7 @@ async function readSchema({ client }: Snapshot, mixed: boolean): Promise<Map<str
     const { rows } = await client.query<{ object: string; definition: string | null }>(query);
     for (const { object, definition: text } of rows) {
       if (isOfExtension(object)) continue;
-      const relaxed = mixed && text !== null ? relax(text) : text;
+      const relaxed = mixed && text !== null ? normalizeAcrossVersions(text) : text;
       const definition = mixed && object.startsWith('extension ') ? 'installed' : relaxed;
       // Objects with the same name, such as overloaded operators, share one entry that lists all their definitions.
       const before = schema.get(object);
@@ -81,7 +81,7 @@ async function majorOf({ client }: Snapshot): Promise<number> {
  * Removes the parts of a definition that differ between major versions: the MAINTAIN privilege (m), which PostgreSQL 17
  * added, and name qualifiers, which PostgreSQL 16 and later omit from the columns of a view.
  */
-function relax(definition: string): string {
+function normalizeAcrossVersions(definition: string): string {
   return definition
     .replaceAll(/=([A-Za-z*]+)\//g, (_, privileges: string) => `=${privileges.replace(/m\*?/, '')}/`)
     .replaceAll(/(?:\b[A-Za-z_][\w$]*|"(?:[^"]|"")+")\./g, '');

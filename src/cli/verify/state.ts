@@ -7,7 +7,7 @@ import { byNode } from './tables.ts';
  * The additional lag, in bytes, that is allowed for the slots of databases other than the first. The proxy suspends
  * reading those slots while their databases are idle (replication/decode/live-reader.ts).
  */
-const RESTING_LAG = 1024 ** 3;
+const IDLE_SLOT_LAG = 1024 ** 3;
 
 /**
  * Reports conditions that an idle cluster should not have: prepared transactions, lagging slots, and nodes that have
@@ -35,7 +35,7 @@ export async function checkState(
       `SELECT slot_name AS slot, active, pg_current_wal_lsn() - confirmed_flush_lsn AS lag FROM pg_replication_slots
        WHERE slot_name LIKE 'pgmm%' AND slot_name NOT LIKE 'pgmm_history%' AND slot_type = 'logical'
          AND pg_current_wal_lsn() - confirmed_flush_lsn > $1::int8 + CASE database WHEN $3 THEN 0 ELSE $2::int8 END`,
-      [maxSlotLag, RESTING_LAG, first],
+      [maxSlotLag, IDLE_SLOT_LAG, first],
     );
     for (const { slot, lag, active } of slots.rows) {
       const value = `${lag} bytes behind, ${active ? 'in use' : 'not in use'}`;

@@ -35,12 +35,12 @@ interface Held {
 }
 
 /** Milliseconds for which the connection stays open after its last lock is released. */
-const KEPT = 10_000;
+const IDLE_TIMEOUT = 10_000;
 
-const NOBODY: ReadonlySet<string> = new Set();
+const NO_KEYS: ReadonlySet<string> = new Set();
 
 /** Each function call is one column of a SELECT, and PostgreSQL allows at most 1,664 columns. */
-const AT_ONCE = 1000;
+const CALLS_PER_QUERY = 1000;
 
 /** Backends that wait for one of this connection's locks, in the order in which they will get it. */
 const WAITERS = `SELECT l.pid, ${LOCK_TEXT} AS lock FROM pg_catalog.pg_locks l
@@ -59,12 +59,12 @@ export class LockStandIn {
   readonly #options: StandInOptions;
   readonly #held = new Map<string, Held>();
   #connection: Promise<LockConnection> | undefined;
-  #last: Promise<void> = Promise.resolve();
+  #lastSync: Promise<void> = Promise.resolve();
   /** The log index as of which the stand-in's locks are up to date. */
-  #seen = -1;
+  #syncedIndex = -1;
   /** Whether a `sync` is queued and has not started yet. */
-  #isDue = false;
-  #ending: NodeJS.Timeout | undefined;
+  #isSyncQueued = false;
+  #idleTimer: NodeJS.Timeout | undefined;
 
   constructor(options: StandInOptions) {
     this.#options = options;
@@ -76,30 +76,30 @@ export class LockStandIn {
 
   /** Whether the stand-in is up to date with the locks that other nodes are known to hold. */
   get isReady(): boolean {
-    return this.#seen === this.#options.changed() || (this.isIdle && this.#options.elsewhere().size === 0);
+    return this.#syncedIndex === this.#options.changed() || (this.isIdle && this.#options.elsewhere().size === 0);
   }
 
   /**
    * Brings the stand-in's locks up to date with the log, skipping any lock that a local session holds at the moment.
    * `grantedKey` names a lock that the log has just granted to a local session; the stand-in releases it without delay.
    */
-  settle(free?: string): Promise<void> {
-    this.#isDue = true;
-    const settled = this.#last.then(() => this.#settle(free));
-    this.#last = settled.catch((error: unknown) => {
+  sync(grantedKey?: string): Promise<void> {
+    this.#isSyncQueued = true;
+    const synced = this.#lastSync.then(() => this.#sync(grantedKey));
+    this.#lastSync = synced.catch((error: unknown) => {
       // The decision log enforces the locks even without the stand-in. Closing the connection releases its locks.
       this.#options.log.warn({ err: error }, 'could not take the advisory locks of other nodes in PostgreSQL');
-      this.#forget();
+      this.#disconnect();
     });
-    return this.#last;
+    return this.#lastSync;
   }
 
-  async #settle(free: string | undefined): Promise<void> {
-    this.#isDue = false;
+  async #sync(grantedKey: string | undefined): Promise<void> {
+    this.#isSyncQueued = false;
     const { elsewhere, changed, committed } = this.#options;
     const wanted = elsewhere();
     const index = changed();
-    const awaited = [...this.#held.keys()].some((key) => !wanted.has(key)) ? await this.enqueueWaiters() : NOBODY;
+    const awaited = [...this.#held.keys()].some((key) => !wanted.has(key)) ? await this.enqueueWaiters() : NO_KEYS;
     const calls: string[] = [];
     const changes: ((isDone: boolean) => void)[] = [];
     const add = (call: string, change: (isDone: boolean) => void): void => {
@@ -112,7 +112,7 @@ export class LockStandIn {
       else held.freeSince ??= index;
       // Keep a released lock until its last holder's commits are visible on this node. If a backend waits for the lock,
       // keep it until the log grants it, so that the backend cannot jump the queue.
-      if (held.freeSince === undefined || (key !== free && (awaited.has(key) || held.freeSince > committed())))
+      if (held.freeSince === undefined || (key !== grantedKey && (awaited.has(key) || held.freeSince > committed())))
         continue;
       add(callOf('pg_advisory_unlock', key, held.exclusive), () => this.#held.delete(key));
     }
@@ -122,19 +122,19 @@ export class LockStandIn {
         if (isDone) this.#held.set(key, { exclusive });
       });
     }
-    for (let at = 0; at < calls.length; at += AT_ONCE) {
+    for (let at = 0; at < calls.length; at += CALLS_PER_QUERY) {
       const connection = await this.#connect();
       const { rows } = await connection.ask(
         `SELECT ${calls
-          .slice(at, at + AT_ONCE)
+          .slice(at, at + CALLS_PER_QUERY)
           .map((call, i) => `${call} AS c${i}`)
           .join(', ')}`,
       );
-      changes.slice(at, at + AT_ONCE).forEach((change, i) => change(rows[0][`c${i}`] === true));
+      changes.slice(at, at + CALLS_PER_QUERY).forEach((change, i) => change(rows[0][`c${i}`] === true));
     }
-    this.#seen = index;
-    clearTimeout(this.#ending);
-    if (this.isIdle) this.#ending = setTimeout(() => this.#forget(), KEPT).unref();
+    this.#syncedIndex = index;
+    clearTimeout(this.#idleTimer);
+    if (this.isIdle) this.#idleTimer = setTimeout(() => this.#disconnect(), IDLE_TIMEOUT).unref();
   }
 
   /**
@@ -143,7 +143,7 @@ export class LockStandIn {
    * waiter.
    */
   async enqueueWaiters(): Promise<ReadonlySet<string>> {
-    if (this.isIdle || this.#connection === undefined) return NOBODY;
+    if (this.isIdle || this.#connection === undefined) return NO_KEYS;
     const { rows } = await (await this.#connection).ask(WAITERS);
     const found = new Set<string>();
     for (const { pid, lock } of rows)
@@ -154,10 +154,10 @@ export class LockStandIn {
 
   /** Called when this node may have read or committed more log entries. */
   progressed(): void {
-    if (this.isIdle || this.#isDue) return;
+    if (this.isIdle || this.#isSyncQueued) return;
     const committed = this.#options.committed();
     const isFree = [...this.#held.values()].some(({ freeSince }) => freeSince !== undefined && freeSince <= committed);
-    if (isFree || this.#seen !== this.#options.changed()) void this.settle();
+    if (isFree || this.#syncedIndex !== this.#options.changed()) void this.sync();
   }
 
   async #connect(): Promise<LockConnection> {
@@ -165,18 +165,18 @@ export class LockStandIn {
       const connecting = this.#options.connect();
       this.#connection = connecting;
       (await connecting).once('end', () => {
-        if (this.#connection === connecting) this.#forget();
+        if (this.#connection === connecting) this.#disconnect();
       });
     }
     return this.#connection;
   }
 
-  #forget(): void {
-    clearTimeout(this.#ending);
+  #disconnect(): void {
+    clearTimeout(this.#idleTimer);
     const connection = this.#connection;
     this.#connection = undefined;
     this.#held.clear();
-    this.#seen = -1;
+    this.#syncedIndex = -1;
     // Errors are harmless here: the connection may have failed to open, or be closed already.
     void connection?.then((one) => one.end()).catch(() => undefined);
   }

@@ -24,7 +24,7 @@ export interface NodeLocksOptions {
   /** Passes an event to the node core. */
   readonly step: (event: NodeEvent) => void;
   /** Returns the time, in monotonic milliseconds, until which this node's sessions may rely on their advisory locks. */
-  readonly leaseEnd: () => number;
+  readonly validUntil: () => number;
   /** Returns a log index that covers every entry decided before the call. */
   readonly readIndex: () => Promise<LogIndex>;
   /** Returns the backends that wait for a lock in the local PostgreSQL, with their blockers. */
@@ -54,8 +54,8 @@ export class NodeLocks implements ClusterLocks {
   readonly #standIns = new Map<string, LockStandIn>();
   #number = 0;
   #releasedElsewhere = 0;
-  #looking = false;
-  #checks: NodeJS.Timeout | undefined;
+  #isReporting = false;
+  #checkTimer: NodeJS.Timeout | undefined;
 
   constructor(options: NodeLocksOptions) {
     this.#options = options;
@@ -65,8 +65,8 @@ export class NodeLocks implements ClusterLocks {
     const number = ++this.#number;
     const session = new Session(number, database, lost, {
       request: (request) => this.#options.step({ type: 'lock-request', request }),
-      isSure: () => performance.now() < this.#options.leaseEnd(),
-      overdue: () => void this.#look(),
+      isSure: () => performance.now() < this.#options.validUntil(),
+      overdue: () => void this.#reportBlockedSessions(),
       closed: () => this.#sessions.delete(number),
       committed: this.#options.committed,
       standIn: () => this.#standIn(database),
@@ -94,11 +94,11 @@ export class NodeLocks implements ClusterLocks {
 
   #answer(number: number, answer: LockAnswer): void {
     const session = this.#sessions.get(number);
-    if (answer.type !== 'granted' || session?.isFreeHere !== false) return this.#tell(number, answer);
-    void session.free().then(() => this.#tell(number, answer));
+    if (answer.type !== 'granted' || session?.isStandInIdle !== false) return this.#deliver(number, answer);
+    void session.releaseFromStandIn().then(() => this.#deliver(number, answer));
   }
 
-  #tell(number: number, answer: LockAnswer): void {
+  #deliver(number: number, answer: LockAnswer): void {
     // Check the grant's expiry against the current time: if the process was paused, the core's time is stale.
     if (answer.type === 'granted' && performance.now() >= answer.until)
       this.#options.step({ type: 'lock-late', session: number });
@@ -117,7 +117,7 @@ export class NodeLocks implements ClusterLocks {
   *waits(): Iterable<readonly [waiter: number | string, holder: number | string]> {
     for (const { backend, awaited, held } of this.#sessions.values()) {
       if (awaited !== undefined) yield [backend, awaited];
-      for (const refused of held.values()) for (const request of refused) yield [request, backend];
+      for (const conflicting of held.values()) for (const request of conflicting) yield [request, backend];
     }
   }
 
@@ -164,12 +164,12 @@ export class NodeLocks implements ClusterLocks {
    * Polling continues while any statement runs that may take unforeseen locks.
    */
   #checkWaits(count: number): void {
-    if (this.#checks !== undefined) return;
-    this.#checks = setTimeout(
+    if (this.#checkTimer !== undefined) return;
+    this.#checkTimer = setTimeout(
       () => {
         const checks = [...this.#standIns.values()].map((standIn) => this.#enqueueWaiters(standIn));
         void Promise.all(checks).then(() => {
-          this.#checks = undefined;
+          this.#checkTimer = undefined;
           // This also covers a statement that began during the check, and so could not start a timer of its own.
           if ([...this.#sessions.values()].some(({ runsUnforeseen }) => runsUnforeseen)) this.#checkWaits(count + 1);
         });
@@ -196,16 +196,16 @@ export class NodeLocks implements ClusterLocks {
    * For each session that waits for an advisory lock, reports which other sessions it blocks in PostgreSQL. The
    * decision log uses these edges to detect deadlocks.
    */
-  async #look(): Promise<void> {
-    if (this.#looking) return;
-    this.#looking = true;
+  async #reportBlockedSessions(): Promise<void> {
+    if (this.#isReporting) return;
+    this.#isReporting = true;
     try {
       const waits = await this.#options.lockWaits();
       const sessions = [...this.#sessions.values()];
       for (const session of sessions) {
         if (!session.waits) continue;
         const blocked = waitersFor(session.backend, waits);
-        const blocks = sessions.filter(({ backend, waits: too }) => !too && blocked.has(backend));
+        const blocks = sessions.filter(({ backend, waits: isWaiting }) => !isWaiting && blocked.has(backend));
         const request = {
           type: 'blocks',
           session: session.number,
@@ -214,7 +214,7 @@ export class NodeLocks implements ClusterLocks {
         this.#options.step({ type: 'lock-request', request });
       }
     } finally {
-      this.#looking = false;
+      this.#isReporting = false;
     }
   }
 }
@@ -243,7 +243,7 @@ const DEADLOCK_TIMEOUT = 1000;
  * The deadlock timeout, in milliseconds, when a session asks the log for a lock that PostgreSQL has already granted it.
  * The log may have granted that lock to another local session, and the two sessions then wait for each other.
  */
-const CLAIM_PATIENCE = 100;
+const SHORT_DEADLOCK_TIMEOUT = 100;
 
 /** The advisory locks of one client session, and its pending request. */
 class Session implements LockSession {
@@ -257,7 +257,7 @@ class Session implements LockSession {
   readonly #parts: SessionParts;
   #wait: Wait | undefined;
   /** The lock of the session's current request. */
-  #asked: HeldLock | undefined;
+  #requested: HeldLock | undefined;
   #unforeseen: UnforeseenOptions | undefined;
 
   constructor(number: number, database: string, lost: (error: PgError) => void, parts: SessionParts) {
@@ -267,7 +267,7 @@ class Session implements LockSession {
     this.#parts = parts;
   }
 
-  get isSure(): boolean {
+  get areLocksValid(): boolean {
     return this.#parts.isSure();
   }
 
@@ -277,7 +277,7 @@ class Session implements LockSession {
   }
 
   get awaited(): string | undefined {
-    return this.waits && this.#asked !== undefined ? this.#requestName(this.#asked) : undefined;
+    return this.waits && this.#requested !== undefined ? this.#requestName(this.#requested) : undefined;
   }
 
   #requestName({ key, shared }: HeldLock): string {
@@ -289,19 +289,19 @@ class Session implements LockSession {
   }
 
   acquire(key: string, shared: boolean, options: AcquireOptions, wake: () => void): LockWait {
-    return this.#ask({ key, shared }, options, wake);
+    return this.#request({ key, shared }, options, wake);
   }
 
-  #ask(lock: HeldLock, options: AcquireOptions, wake: () => void, since?: LogIndex): Wait {
+  #request(lock: HeldLock, options: AcquireOptions, wake: () => void, since?: LogIndex): Wait {
     const session = this.number;
     this.backend = options.backend;
     const wait = new Wait(wake, () => this.#parts.request({ type: 'withdraw', session }));
     this.#wait = wait;
-    this.#asked = lock;
+    this.#requested = lock;
     wait.limit(options);
     if (options.wait) wait.watch(options.deadlockTimeout, this.#parts.overdue);
     const request = { session, lock: this.#name(lock.key), shared: lock.shared, wait: options.wait };
-    this.#parts.request({ type: 'acquire', ...request, ...(since !== undefined && { claim: { since } }) });
+    this.#parts.request({ type: 'acquire', ...request, ...(since !== undefined && { localGrant: { since } }) });
     return wait;
   }
 
@@ -318,18 +318,18 @@ class Session implements LockSession {
     };
     if (state.ready) begin();
     else
-      void standIn.settle().then(() => {
+      void standIn.sync().then(() => {
         begin();
         wake();
       });
-    const limits = { ...NO_LIMITS, wait: true, deadlockTimeout: CLAIM_PATIENCE, backend };
+    const limits = { ...NO_LIMITS, wait: true, deadlockTimeout: SHORT_DEADLOCK_TIMEOUT, backend };
     return {
       get ready() {
         return state.ready;
       },
-      claim: (lock, claimed) => {
+      confirm: (lock, claimed) => {
         this.#stopWaiting();
-        return this.#ask(lock, limits, claimed, state.since);
+        return this.#request(lock, limits, claimed, state.since);
       },
       isContested: this.#parts.watchOthers(),
       end: () => this.#stopWaiting(),
@@ -341,12 +341,12 @@ class Session implements LockSession {
    * place in the cluster's queue. Returns false if no statement with unforeseen locks is running.
    */
   enqueue(lock: HeldLock): boolean {
-    const { took, failed, backend } = this.#unforeseen ?? {};
-    if (took === undefined || failed === undefined || backend === undefined) return false;
+    const { granted, failed, backend } = this.#unforeseen ?? {};
+    if (granted === undefined || failed === undefined || backend === undefined) return false;
     if (this.waits) return true;
     const limits = { ...NO_LIMITS, wait: true, deadlockTimeout: DEADLOCK_TIMEOUT, backend };
-    const wait: Wait = this.#ask(lock, limits, () => {
-      if (wait.result === 'granted') took(lock);
+    const wait: Wait = this.#request(lock, limits, () => {
+      if (wait.result === 'granted') granted(lock);
       else if (wait.result instanceof PgError) failed(wait.result);
     });
     return true;
@@ -367,7 +367,7 @@ class Session implements LockSession {
     const session = this.number;
     this.#wait = new Wait(wake, () => undefined);
     const wait = this.#wait;
-    this.#asked = undefined;
+    this.#requested = undefined;
     for (const [key, shared] of locks) this.held.delete(this.#requestName({ key, shared }));
     const named = locks.map(([key, shared]) => [this.#name(key), shared] as const);
     this.#parts.request({ type: 'release', session, locks: named });
@@ -377,7 +377,8 @@ class Session implements LockSession {
   answer(answer: LockAnswer): void {
     const wait = this.#wait;
     this.#wait = undefined;
-    if (answer.type === 'granted' && this.#asked !== undefined && wait?.result === undefined) this.#hold(this.#asked);
+    if (answer.type === 'granted' && this.#requested !== undefined && wait?.result === undefined)
+      this.#hold(this.#requested);
     if (answer.type === 'granted') return wait?.end(answer.doubtful === true ? 'doubtful' : 'granted');
     if (answer.type !== 'failed') return wait?.end(answer.type);
     const { sqlstate, message, detail, hint } = answer.error;
@@ -385,20 +386,20 @@ class Session implements LockSession {
   }
 
   #hold(lock: HeldLock): void {
-    const refused = (lock.shared ? [false] : [false, true]).map((shared) => this.#requestName({ ...lock, shared }));
-    this.held.set(this.#requestName(lock), refused);
+    const conflicting = (lock.shared ? [false] : [false, true]).map((shared) => this.#requestName({ ...lock, shared }));
+    this.held.set(this.#requestName(lock), conflicting);
   }
 
   /**
    * Whether the database's stand-in holds no locks. Otherwise it may still hold the lock that the log has just granted
    * to this session.
    */
-  get isFreeHere(): boolean {
+  get isStandInIdle(): boolean {
     return this.#parts.standIn().isIdle;
   }
 
-  free(): Promise<void> {
-    return this.#parts.standIn().settle(this.#asked?.key);
+  releaseFromStandIn(): Promise<void> {
+    return this.#parts.standIn().sync(this.#requested?.key);
   }
 
   lost(reason: string): void {
@@ -437,7 +438,7 @@ const LOCK_TIMEOUT = new PgError('55P03', 'canceling statement due to lock timeo
 const STATEMENT_TIMEOUT = new PgError('57014', 'canceling statement due to statement timeout');
 
 /** The longest delay that a Node.js timer supports, in milliseconds. */
-const LONGEST = 2 ** 31 - 1;
+const MAX_TIMER_DELAY = 2 ** 31 - 1;
 
 class Wait implements LockWait {
   result: LockWait['result'];
@@ -458,12 +459,12 @@ class Wait implements LockWait {
 
   #after(milliseconds: number, error: PgError): void {
     if (milliseconds === 0) return;
-    this.#timers.push(setTimeout(() => this.cancel(error), Math.min(milliseconds, LONGEST)));
+    this.#timers.push(setTimeout(() => this.cancel(error), Math.min(milliseconds, MAX_TIMER_DELAY)));
   }
 
   /** Calls `overdue` at the given interval until the wait ends. */
   watch(milliseconds: number, overdue: () => void): void {
-    this.#watch = setInterval(overdue, Math.min(milliseconds, LONGEST));
+    this.#watch = setInterval(overdue, Math.min(milliseconds, MAX_TIMER_DELAY));
   }
 
   end(result: NonNullable<LockWait['result']>): void {

@@ -7,7 +7,7 @@ import type { HistoryPiece } from '../../replication/history/history-server.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { DroppedDatabase, NoDonor, type HistoryClient } from './history-client.ts';
-import { CatchUpTroubles, type Hopeless } from './catch-up-troubles.ts';
+import { CatchUpProblems, type LostHistory } from './catch-up-troubles.ts';
 
 /** Stores fetched transactions until they are replayed; see replication/decode/spool.ts. */
 interface CatchUpSpool {
@@ -26,12 +26,12 @@ export interface CatchUpOptions {
    * Resolves to true if the configuration no longer lists the database. No node keeps its history then, so its log
    * entries are skipped. The skip is recorded before the promise resolves, because it leaves the database out of date.
    */
-  readonly leaveOut: (database: string) => Promise<boolean>;
+  readonly skipIfUnlisted: (database: string) => Promise<boolean>;
   /**
    * Records that a database is incomplete on this node. The other nodes have dropped it, so its transactions are
    * skipped until this node drops it too.
    */
-  readonly isDropped: (database: string) => Promise<void>;
+  readonly markIncomplete: (database: string) => Promise<void>;
   readonly history: HistoryClient;
   readonly spool: CatchUpSpool;
   readonly log: Logger;
@@ -50,7 +50,7 @@ export interface CatchUpOptions {
    * Called with true when the donors have discarded history that this node needs, and with false when that problem
    * ends.
    */
-  readonly hopeless: (isSo: boolean) => void;
+  readonly onHistoryLost: (isLost: boolean) => void;
 }
 
 interface Available {
@@ -68,7 +68,7 @@ interface Wanted {
    * Set after the replay has violated a CHECK constraint. The retry waits until the transaction is the next to commit,
    * because only then may a replay waive the constraint.
    */
-  awaitsTurn?: true;
+  mustBeNext?: true;
 }
 
 /** The read position in one database's history. */
@@ -111,21 +111,21 @@ export class CatchUp {
   #postponed: NodeJS.Timeout | undefined;
   #stopped = false;
   #bytesRead = 0;
-  readonly #troubles: CatchUpTroubles;
+  readonly #problems: CatchUpProblems;
 
   constructor(options: CatchUpOptions) {
     this.#options = options;
-    this.#troubles = new CatchUpTroubles(() => performance.now(), options.hopeless);
+    this.#problems = new CatchUpProblems(() => performance.now(), options.onHistoryLost);
   }
 
   /** The reason why no donor can supply the history, if the catch-up is stalled. */
   get problem(): string | undefined {
-    return this.#troubles.problem;
+    return this.#problems.problem;
   }
 
   /** Defined while no donor supplies the history that this node needs, and some report having discarded it. */
-  get hopeless(): Hopeless | undefined {
-    return this.#troubles.hopeless;
+  get lostHistory(): LostHistory | undefined {
+    return this.#problems.lostHistory;
   }
 
   /** Bytes of changes read from donors since the program started. */
@@ -147,7 +147,7 @@ export class CatchUp {
    * Replays the database's requested transactions as empty transactions, so that this node can commit past their log
    * entries.
    */
-  #passOver(database: string, upTo: LogIndex): void {
+  #skip(database: string, upTo: LogIndex): void {
     for (const [index, wanted] of this.#wanted) {
       if (wanted.database !== database || index > upTo || this.#available.has(index)) continue;
       this.#available.set(index, { key: keyOf(database, index), gid: wanted.gid, data: NOTHING });
@@ -175,8 +175,8 @@ export class CatchUp {
       this.#options.log.warn({ gid, index, error }, 'reading a committed transaction again, from the next donor');
       this.#release(index);
       this.#damaged.add(wanted.database);
-    } else if (error.sqlstate === CHECK_VIOLATION && wanted.awaitsTurn === undefined) {
-      wanted.awaitsTurn = true;
+    } else if (error.sqlstate === CHECK_VIOLATION && wanted.mustBeNext === undefined) {
+      wanted.mustBeNext = true;
       this.#postpone();
     } else {
       // A deadlock or a lock conflict passes, so retry. Any other error is logged again at every attempt.
@@ -198,7 +198,7 @@ export class CatchUp {
       return;
     }
     const isNext = this.#options.committed() >= index - 1;
-    if (!isNext && (wanted.awaitsTurn === true || this.#options.inOrder(wanted.database))) return this.#postpone();
+    if (!isNext && (wanted.mustBeNext === true || this.#options.inOrder(wanted.database))) return this.#postpone();
     this.#applying.set(wanted.gid, index);
     const { spool } = this.#options;
     const { key, data } = available;
@@ -241,21 +241,21 @@ export class CatchUp {
   #read(database: string): void {
     if (this.#running.has(database) || this.#stopped) return;
     this.#running.add(database);
-    void this.#readOn(database).finally(() => {
+    void this.#readLoop(database).finally(() => {
       this.#running.delete(database);
       if (this.#isWanted(database)) this.#read(database);
     });
   }
 
-  async #readOn(database: string): Promise<void> {
+  async #readLoop(database: string): Promise<void> {
     const { history } = this.#options;
     const cursor = this.#cursor(database);
-    const isLeftOut = await this.#options.leaveOut(database);
+    const isUnlisted = await this.#options.skipIfUnlisted(database);
     while (!this.#stopped && this.#isWanted(database)) {
       this.#forgetCommitted();
       if (this.#damaged.delete(database)) {
         history.changeDonor(database);
-        this.#beginAnew(cursor);
+        this.#rewind(cursor);
         await pause(RETRY_DELAY);
         continue;
       }
@@ -266,8 +266,8 @@ export class CatchUp {
         await pause(RETRY_DELAY / 10);
         continue;
       }
-      if (isLeftOut) {
-        this.#passOver(database, Infinity as LogIndex);
+      if (isUnlisted) {
+        this.#skip(database, Infinity as LogIndex);
         await pause(RETRY_DELAY / 10);
         continue;
       }
@@ -280,31 +280,31 @@ export class CatchUp {
           fresh: cursor.fresh,
         });
         cursor.fresh = false;
-        for (const piece of pieces) await this.#take(database, piece, cursor);
+        for (const piece of pieces) await this.#receivePiece(database, piece, cursor);
         cursor.at = performance.now();
-        this.#troubles.over(database);
+        this.#problems.resolved(database);
         // The donor has nothing new. Pause, or the loop would spin while the fetched transactions are replayed.
         if (pieces.length === 0) await pause(RETRY_DELAY / 10);
       } catch (error) {
         if (error instanceof DroppedDatabase) {
-          await this.#options.isDropped(database);
-          this.#passOver(database, error.upTo);
+          await this.#options.markIncomplete(database);
+          this.#skip(database, error.upTo);
           await pause(RETRY_DELAY / 10);
           continue;
         }
         this.#fail(database, 'could not read from any donor', { database, after: cursor.after }, error as Error);
-        this.#beginAnew(cursor);
+        this.#rewind(cursor);
         await pause(RETRY_DELAY);
       }
     }
-    this.#troubles.over(database);
+    this.#problems.resolved(database);
   }
 
   /** Records a failed read. Reads are retried indefinitely, so a reason is logged only when it changes. */
   #fail(needed: string, what: string, where: object, error: Error): void {
     const problem = `${what}: ${error.message}`;
     const gone = error instanceof NoDonor ? error.gone : new Set<NodeId>();
-    if (this.#troubles.failed(needed, problem, gone)) this.#options.log.warn(where, problem);
+    if (this.#problems.failed(needed, problem, gone)) this.#options.log.warn(where, problem);
   }
 
   #cursor(database: string): Cursor {
@@ -313,22 +313,22 @@ export class CatchUp {
     if (cursor === undefined) {
       cursor = { after: this.#options.committed(), at: now, fresh: true, partial: undefined };
       this.#cursors.set(database, cursor);
-    } else if (now - cursor.at > STALE_AFTER) this.#beginAnew(cursor);
+    } else if (now - cursor.at > STALE_AFTER) this.#rewind(cursor);
     return cursor;
   }
 
-  #beginAnew(cursor: Cursor): void {
+  #rewind(cursor: Cursor): void {
     cursor.after = this.#options.committed();
     cursor.fresh = true;
   }
 
-  async #take(database: string, piece: HistoryPiece, cursor: Cursor): Promise<void> {
+  async #receivePiece(database: string, piece: HistoryPiece, cursor: Cursor): Promise<void> {
     const { spool, committed } = this.#options;
     const { index } = piece;
     this.#bytesRead += piece.bytes.byteLength;
     const key = keyOf(database, index);
     const isNeeded = index > committed() && !this.#available.has(index);
-    if (isNeeded) await this.#keep(key, piece, cursor);
+    if (isNeeded) await this.#spoolPiece(key, piece, cursor);
     if (!piece.last) return;
     if (isNeeded) {
       const data = spool.complete(key);
@@ -345,7 +345,7 @@ export class CatchUp {
    * Appends a piece to the spool. Throws if the piece does not continue the bytes received so far: whole records could
    * be missing, and no other check would detect that.
    */
-  async #keep(key: Gid, { index, offset, bytes }: HistoryPiece, cursor: Cursor): Promise<void> {
+  async #spoolPiece(key: Gid, { index, offset, bytes }: HistoryPiece, cursor: Cursor): Promise<void> {
     const { spool } = this.#options;
     if (offset === 0) {
       if (cursor.partial !== undefined) spool.release(cursor.partial.key);
@@ -372,7 +372,7 @@ export class CatchUp {
         const databases = await this.#databasesSince(from);
         const found = await Promise.all(databases.map((database) => this.#headers(history, database, from, to)));
         const entries = found.flat().sort((a, b) => a.index - b.index);
-        this.#troubles.over(GAP);
+        this.#problems.resolved(GAP);
         let before = from;
         gapFilled(
           from,
@@ -457,7 +457,7 @@ export class CatchUp {
     // A replay that lost its connection never reports a result. Any other replay reports before the recovery ends,
     // while the core does not know the transaction.
     this.#applying.clear();
-    this.#troubles.clear();
+    this.#problems.clear();
   }
 }
 

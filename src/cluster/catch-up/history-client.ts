@@ -3,7 +3,7 @@ import type { HistoryMessage, PeerMessage } from '../messages.ts';
 
 type HistoryPart = Pick<HistoryMessage, 'pieces' | 'end' | 'after' | 'databases'>;
 
-interface HistoryQuestion {
+interface HistoryRequest {
   readonly database: string;
   readonly after: LogIndex;
   readonly limit: number;
@@ -72,7 +72,7 @@ export class HistoryClient {
    * Tries the donors in order. Rejects with NoDonor, which lists each donor's reason, if all fail. Rejects with
    * DroppedDatabase as soon as a donor reports that the database was dropped.
    */
-  async read(request: HistoryQuestion): Promise<HistoryPart> {
+  async read(request: HistoryRequest): Promise<HistoryPart> {
     const current = this.#current.get(request.database);
     const donors = this.#donors();
     const ordered =
@@ -82,7 +82,7 @@ export class HistoryClient {
     for (const donor of ordered) {
       try {
         const fresh = request.fresh || donor !== this.#current.get(request.database);
-        const answer = await this.#ask(donor, { ...request, fresh });
+        const answer = await this.#request(donor, { ...request, fresh });
         this.#current.set(request.database, donor);
         return answer;
       } catch (error) {
@@ -118,7 +118,7 @@ export class HistoryClient {
     }
   }
 
-  #ask(donor: NodeId, request: HistoryQuestion): Promise<HistoryPart> {
+  #request(donor: NodeId, request: HistoryRequest): Promise<HistoryPart> {
     return new Promise((resolve, reject) => {
       const id = ++this.#id;
       const timer = setTimeout(() => this.#fail(id, new Error('request timed out')), this.#timeout);

@@ -1,7 +1,7 @@
 import { performance } from 'node:perf_hooks';
 import { formatGid, parseGid } from '../../commit/gid.ts';
 import { priorityOf, seniority } from '../../commit/seniority.ts';
-import { Turns, type Turn } from '../../commit/turns.ts';
+import { RetryQueue, type RetrySlot } from '../../commit/turns.ts';
 import * as reports from '../../commit/core/reports.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
@@ -12,7 +12,7 @@ import type { CommitLevel } from '../../ports/commit-level.ts';
 import type { ReadLevel } from '../../ports/reads.ts';
 import type { CatchUp } from '../catch-up/catch-up.ts';
 import { ClientTwoPhase } from './client-two-phase.ts';
-import type { CommitCourse, CommitEnded } from './commit-course.ts';
+import type { CommitTimeline, CommitEnded } from './commit-course.ts';
 import type { NodeEffect } from '../core/types.ts';
 import { toPgError, toReport } from '../error-reports.ts';
 import { InDoubtList, type InDoubt } from '../in-doubt.ts';
@@ -44,23 +44,23 @@ export interface ClientCommitsOptions {
   /** Returns the current name of a database, given its key in the log. */
   readonly nameOf: (database: string) => string;
   /** Milliseconds that a client that lost a conflict may wait in the retry queue. */
-  readonly retryPatience: number;
+  readonly maxRetryWait: number;
   readonly replica: Pick<
     Replica,
     | 'problem'
     | 'lockWaits'
     | 'expectWrite'
-    | 'hold'
-    | 'showHeld'
-    | 'confirmHeld'
-    | 'letGo'
+    | 'registerUnprepared'
+    | 'flushUnprepared'
+    | 'confirmUnprepared'
+    | 'unregisterUnprepared'
     | 'notificationsOf'
     | 'standIns'
     | 'openLocks'
     | 'lockSchema'
     | 'resolveLocks'
     | 'tableUsers'
-    | 'overruleBackend'
+    | 'abortBackend'
   >;
   readonly links: Pick<PeerSender, 'send'>;
   readonly catchUp: Pick<CatchUp, 'problem'>;
@@ -96,7 +96,7 @@ interface CommitPhases {
   readonly total: number;
 }
 
-interface OwnCommit extends CommitCourse {
+interface OwnCommit extends CommitTimeline {
   readonly resolve: (outcome: CommitOutcome) => void;
   /** How long a replay of the transaction may wait for a table lock, and the error to abort with afterwards. */
   timeout: Timeout | undefined;
@@ -115,7 +115,7 @@ export type ClientEffect = Extract<
  */
 export class ClientCommits implements Commits {
   readonly lease: LeaseTickets;
-  readonly turns: Turns;
+  readonly retryQueue: RetryQueue;
   readonly reads: ReadBarrier;
   readonly twoPhase: ClientTwoPhase;
   readonly advisoryLocks: NodeLocks | undefined;
@@ -144,7 +144,7 @@ export class ClientCommits implements Commits {
       log: options.log,
     });
     this.twoPhase = new ClientTwoPhase(options);
-    this.turns = new Turns(options.retryPatience);
+    this.retryQueue = new RetryQueue(options.maxRetryWait);
     this.reads = new ReadBarrier({
       self,
       cluster: options.cluster,
@@ -156,7 +156,7 @@ export class ClientCommits implements Commits {
       },
       readIndex: () => outcomes.readIndex(),
       committed: () => this.#node.core.committed,
-      shown: () => this.#node.core.handedOut,
+      maxVisibleIndex: () => this.#node.core.dispatched,
     });
     this.advisoryLocks = this.#createLocks(options);
   }
@@ -166,7 +166,7 @@ export class ClientCommits implements Commits {
     if (lockConnection === undefined) return undefined;
     return new NodeLocks({
       step: (event) => this.#node.step(event),
-      leaseEnd: () => this.#node.core.lockLeaseEnd,
+      validUntil: () => this.#node.core.locksValidUntil,
       readIndex: () => outcomes.readIndex(),
       lockWaits: () => replica.lockWaits(),
       connect: lockConnection,
@@ -177,7 +177,7 @@ export class ClientCommits implements Commits {
     });
   }
 
-  get usualLevel(): CommitLevel {
+  get defaultLevel(): CommitLevel {
     return this.#options.usualLevel;
   }
 
@@ -190,7 +190,7 @@ export class ClientCommits implements Commits {
     const { replica, catchUp } = this.#options;
     const reason = this.#node.core.refusal;
     if (reason === undefined) return undefined;
-    const problem = replica.problem ?? this.#node.voiceProblem ?? catchUp.problem;
+    const problem = replica.problem ?? this.#node.votingRightProblem ?? catchUp.problem;
     return problem === undefined ? reason : `${reason}: ${problem}`;
   }
 
@@ -234,14 +234,14 @@ export class ClientCommits implements Commits {
   }
 
   /** Reserves `count` sequence numbers for a worker, which creates its own gids. Returns the first number. */
-  reserveNames(count: number): number {
+  reserveGids(count: number): number {
     const first = this.#sequence + 1;
     this.#sequence += count;
     return first;
   }
 
-  turn(senior: Gid, wake: () => void): Turn | undefined {
-    return seniority(senior, this.#node.clock.last) === undefined ? undefined : this.turns.enter(senior, wake);
+  enterRetryQueue(senior: Gid, wake: () => void): RetrySlot | undefined {
+    return seniority(senior, this.#node.clock.last) === undefined ? undefined : this.retryQueue.enter(senior, wake);
   }
 
   reveal(gid: Gid): void {
@@ -253,8 +253,8 @@ export class ClientCommits implements Commits {
   }
 
   /** Whether a transaction of this node is in progress, so that the log may still commit it. */
-  isUnderWay(gid: Gid): boolean {
-    return this.#revealed.has(gid) || this.#own.has(gid) || this.#node.core.knows(gid);
+  isInProgress(gid: Gid): boolean {
+    return this.#revealed.has(gid) || this.#own.has(gid) || this.#node.core.isInProgress(gid);
   }
 
   async outcome(text: string): Promise<string> {
@@ -276,10 +276,19 @@ export class ClientCommits implements Commits {
     }
   }
 
-  begin({ gid, database, level, serializable, held, parkAs, timeout, onBlocked }: CommitRequest): PendingCommit {
+  begin({
+    gid,
+    database,
+    level,
+    serializable,
+    unprepared,
+    clientName,
+    timeout,
+    onBlocked,
+  }: CommitRequest): PendingCommit {
     const { replica } = this.#options;
     replica.expectWrite(database);
-    if (held !== undefined) replica.hold(gid, database, held);
+    if (unprepared !== undefined) replica.registerUnprepared(gid, database, unprepared);
     this.#revealed.delete(gid);
     const everywhere = level === 'remote_apply';
     const members = [...this.#node.core.logState.members.keys()];
@@ -296,7 +305,15 @@ export class ClientCommits implements Commits {
         onBlocked,
       }),
     );
-    this.#node.step({ type: 'begin', gid, database, everywhere, serializable, held: held !== undefined, parkAs });
+    this.#node.step({
+      type: 'begin',
+      gid,
+      database,
+      everywhere,
+      serializable,
+      isUnprepared: unprepared !== undefined,
+      clientName,
+    });
     faultPoint('coordinator.prepare.before-send');
     return {
       outcome,
@@ -304,11 +321,11 @@ export class ClientCommits implements Commits {
         this.mark({ gid }, 'prepared');
         faultPoint('coordinator.prepare.answered');
         if (error === undefined) {
-          if (held !== undefined) replica.showHeld(gid);
+          if (unprepared !== undefined) replica.flushUnprepared(gid);
           return this.#node.step({ type: 'prepared', gid });
         }
         this.voted(gid, this.#options.self, false);
-        replica.letGo(gid);
+        replica.unregisterUnprepared(gid);
         const type = error.sqlstate.startsWith('08') ? 'prepare-unknown' : 'prepare-failed';
         this.#node.step({ type, gid, error: toReport(error) });
       },
@@ -319,21 +336,21 @@ export class ClientCommits implements Commits {
         if (after === 0 && own.blockedSince !== undefined) this.blocked(gid);
       },
       lost: (error) => {
-        replica.letGo(gid);
+        replica.unregisterUnprepared(gid);
         this.#node.step({ type: 'lost', gid, error: toReport(error) });
       },
     };
   }
 
   holdNotifications(database: string, gid: Gid): void {
-    this.#options.replica.notificationsOf(database).holdBack(gid);
+    this.#options.replica.notificationsOf(database).deferDelivery(gid);
   }
 
   releaseNotifications(database: string, gid: Gid): Promise<void> {
     return this.#options.replica.notificationsOf(database).release(gid);
   }
 
-  canHold(): boolean {
+  canCommitUnprepared(): boolean {
     return this.#node.core.logState.members.size > 1;
   }
 
@@ -355,7 +372,7 @@ export class ClientCommits implements Commits {
   /** Called repeatedly while the replay of a transaction or group waits for a table lock on another node. */
   blocked(gid: Gid): void {
     const now = performance.now();
-    for (const name of this.#node.core.coordinator.namesOf(gid)) {
+    for (const name of this.#node.core.coordinator.gidsToCommit(gid)) {
       const own = this.#own.get(name);
       if (own === undefined) continue;
       if (own.blockedSince === undefined) {
@@ -371,7 +388,7 @@ export class ClientCommits implements Commits {
     if (effect.type === 'answer') this.#answer(effect);
     else if (effect.type === 'finished') this.twoPhase.onFinished(effect);
     else if (effect.type === 'confirm-held')
-      this.#options.replica.confirmHeld(effect.gid, () => this.#node.step({ ...effect, type: 'still-held' }));
+      this.#options.replica.confirmUnprepared(effect.gid, () => this.#node.step({ ...effect, type: 'still-held' }));
     else this.advisoryLocks?.perform(effect);
   }
 
@@ -390,7 +407,7 @@ export class ClientCommits implements Commits {
 
   /** Called at each tick of the node. */
   tick(now: number): void {
-    this.#inDoubt.look(now);
+    this.#inDoubt.track(now);
     this.lease.tick(now);
   }
 
@@ -407,7 +424,7 @@ export class ClientCommits implements Commits {
 
   /** Records a vote. A yes for a group counts for each of its transactions, but a no for a group counts for none. */
   voted(gid: Gid, node: NodeId, isYes: boolean): void {
-    for (const name of isYes ? this.#node.core.coordinator.namesOf(gid) : [gid]) {
+    for (const name of isYes ? this.#node.core.coordinator.gidsToCommit(gid) : [gid]) {
       const own = this.#own.get(name);
       if (own === undefined) continue;
       if (isYes) own.votes.push({ node, at: performance.now() });

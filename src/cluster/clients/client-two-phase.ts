@@ -1,5 +1,5 @@
 import type { CoordinatorOutcome } from '../../commit/core/coordinator.ts';
-import { PARKED_SINCE } from '../../commit/core/protocol-version.ts';
+import { CLIENT_PREPARED_SINCE } from '../../commit/core/protocol-version.ts';
 import * as reports from '../../commit/core/reports.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
@@ -17,7 +17,7 @@ export interface ClientTwoPhaseOptions {
   readonly nameOf: (database: string) => string;
 }
 
-const TOO_EARLY = new PgError('0A000', 'PREPARE TRANSACTION is not supported until all nodes are upgraded', {
+const UPGRADE_REQUIRED = new PgError('0A000', 'PREPARE TRANSACTION is not supported until all nodes are upgraded', {
   hint: 'Upgrade and start every proxy and witness of the cluster.',
 });
 const NOT_OWNER = new PgError('42501', 'permission denied to finish prepared transaction', {
@@ -39,13 +39,13 @@ export class ClientTwoPhase implements TwoPhase {
   }
 
   refusal(): PgError | undefined {
-    return this.#options.node().core.logState.version < PARKED_SINCE ? TOO_EARLY : undefined;
+    return this.#options.node().core.logState.version < CLIENT_PREPARED_SINCE ? UPGRADE_REQUIRED : undefined;
   }
 
   known(): readonly PreparedXact[] {
     const { node, nameOf } = this.#options;
-    const parked = node().core.logState.parked.list();
-    return parked.map(({ gid, name, owner, time, database }) => ({
+    const prepared = node().core.logState.clientPrepared.list();
+    return prepared.map(({ gid, name, owner, time, database }) => ({
       gid,
       name,
       owner,
@@ -73,12 +73,12 @@ export class ClientTwoPhase implements TwoPhase {
     const unavailable = await this.refresh();
     if (unavailable !== undefined) return unavailable;
     const node = this.#options.node();
-    const parked = node.core.logState.parked.named(name);
-    if (parked === undefined) return toPgError(reports.notPrepared(name));
-    const { gid } = parked;
+    const prepared = node.core.logState.clientPrepared.named(name);
+    if (prepared === undefined) return toPgError(reports.notPrepared(name));
+    const { gid } = prepared;
     if (this.#finishing.has(gid)) return new PgError('55000', `prepared transaction with identifier "${name}" is busy`);
-    if (parked.owner !== role && !isSuperuser) return NOT_OWNER;
-    if (parked.database !== database) return OTHER_DATABASE;
+    if (prepared.owner !== role && !isSuperuser) return NOT_OWNER;
+    if (prepared.database !== database) return OTHER_DATABASE;
     const answer = new Promise<CoordinatorOutcome>((resolve) => this.#finishing.set(gid, resolve));
     node.step({ type: 'finish', gid, name, commit, everywhere: level === 'remote_apply' });
     const outcome = await answer;

@@ -2,7 +2,7 @@ import type { CoordinatorOutcome } from '../../commit/core/coordinator.ts';
 import type { Gid, NodeId } from '../../runtime/ids.ts';
 
 /** The timeline of a commit that originates on this node. Times come from `performance.now()`. */
-export interface CommitCourse {
+export interface CommitTimeline {
   readonly gid: Gid;
   /** The database's key in the log. */
   readonly database: string;
@@ -22,4 +22,4 @@ export interface CommitCourse {
 }
 
 /** Called when the client is answered. */
-export type CommitEnded = (course: CommitCourse, outcome: CoordinatorOutcome) => void;
+export type CommitEnded = (timeline: CommitTimeline, outcome: CoordinatorOutcome) => void;

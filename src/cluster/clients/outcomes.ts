@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { namesIn } from '../../commit/core/commit-queue.ts';
+import { gidsIn } from '../../commit/core/commit-queue.ts';
 import { decodeCommand } from '../../commit/log-codec.ts';
 import { parseGid, type GidParts } from '../../commit/gid.ts';
 import { NO_LEADER } from '../../commit/core/reports.ts';
@@ -9,7 +9,7 @@ import type { Logger } from '../../runtime/log.ts';
 import type { OutcomeMessage, TransactionOutcome } from '../messages.ts';
 
 /** Milliseconds before a failed request for the read index is retried. */
-const ASK_AGAIN = 50;
+const RETRY_DELAY = 50;
 
 export interface OutcomesOptions {
   readonly self: NodeId;
@@ -27,12 +27,12 @@ export interface OutcomesOptions {
   readonly applied: () => LogIndex;
   readonly hasEnded: (node: NodeId, epoch: Epoch) => boolean;
   /** Whether the transaction is client-prepared. Omitted on a witness, which is never asked for outcomes. */
-  readonly isParked?: (gid: Gid) => boolean;
+  readonly isClientPrepared?: (gid: Gid) => boolean;
   /** True only if no entry before `log.firstIndex` has committed the transaction. Omitted on a witness. */
   readonly followsCompaction?: (parts: GidParts) => boolean;
   readonly members?: () => Iterable<NodeId>;
   /** Whether a transaction of this node is being committed, or may still be prepared. */
-  readonly isUnderWay: (gid: Gid) => boolean;
+  readonly isInProgress: (gid: Gid) => boolean;
   readonly send: (to: NodeId, message: OutcomeMessage) => boolean;
   /** The timeout in milliseconds for a peer's reply, and separately for reading the log up to the read index. */
   readonly timeout: number;
@@ -88,8 +88,8 @@ export class Outcomes {
 
   #inLog(gid: Gid, parts: GidParts): TransactionOutcome | undefined {
     const { node, epoch } = parts;
-    const { log, applied, hasEnded, isParked, followsCompaction } = this.#options;
-    if (isParked?.(gid) === true) return 'in progress';
+    const { log, applied, hasEnded, isClientPrepared, followsCompaction } = this.#options;
+    if (isClientPrepared?.(gid) === true) return 'in progress';
     const from = Math.max(log.firstIndex, epoch + 1) as LogIndex;
     if (hasCommit(log.entries(from, applied()), gid)) return 'committed';
     // A COMMIT always follows the ADMIT that began its epoch. Check that compaction cannot have removed the COMMIT.
@@ -99,8 +99,8 @@ export class Outcomes {
   }
 
   async #ownOutcome(gid: Gid): Promise<TransactionOutcome> {
-    const { isUnderWay } = this.#options;
-    if (isUnderWay(gid)) return 'in progress';
+    const { isInProgress } = this.#options;
+    if (isInProgress(gid)) return 'in progress';
     // The transaction may have committed since the log was searched, so read and search the log again.
     await this.readUpToNow();
     return this.#inLog(gid, partsOf(gid)) ?? 'aborted';
@@ -112,9 +112,9 @@ export class Outcomes {
    * mistake a transaction in progress for an aborted one.
    */
   async #askMembers(gid: Gid, { node, epoch }: GidParts): Promise<TransactionOutcome> {
-    const { self, hasEnded, members, isUnderWay } = this.#options;
+    const { self, hasEnded, members, isInProgress } = this.#options;
     const isOpen = !hasEnded(node, epoch);
-    if (isOpen && node === self && isUnderWay(gid)) return 'in progress';
+    if (isOpen && node === self && isInProgress(gid)) return 'in progress';
     const asked = (isOpen ? [node] : [...(members?.() ?? [])]).filter((id) => id !== self);
     const outcomes = await Promise.all(asked.map((peer) => this.#askMember(gid, peer)));
     return outcomes.find((outcome) => outcome !== 'unknown') ?? 'unknown';
@@ -171,7 +171,7 @@ export class Outcomes {
       } catch (error) {
         if ((log.leader === null && !awaitsLeader()) || performance.now() >= giveUpAt) throw error;
       }
-      await sleep(ASK_AGAIN);
+      await sleep(RETRY_DELAY);
     }
   }
 
@@ -261,7 +261,7 @@ function hasCommit(entries: readonly Entry[], gid: Gid): boolean {
     const { payload } = entries[at];
     if (!Buffer.from(payload.buffer, payload.byteOffset, payload.byteLength).includes(name)) continue;
     const command = decodeCommand(payload);
-    if (command?.type === 'commit' && namesIn(command).includes(gid)) return true;
+    if (command?.type === 'commit' && gidsIn(command).includes(gid)) return true;
   }
   return false;
 }

@@ -15,7 +15,7 @@ export interface ReadBarrierOptions {
   /** Returns the log index up to which the local PostgreSQL has committed every entry. */
   readonly committed: () => LogIndex;
   /** The highest log index whose commit a client of this node may have seen. */
-  readonly shown: () => LogIndex;
+  readonly maxVisibleIndex: () => LogIndex;
 }
 
 /** The format of `multimaster.token()`: the cluster name and a log index. */
@@ -31,7 +31,7 @@ const TOKEN = /^([a-z][a-z0-9_-]*):(\d{1,15})$/;
 export class ReadBarrier implements Reads {
   readonly #options: ReadBarrierOptions;
   readonly #waiting = new Set<Wait>();
-  #round: Promise<LogIndex> | undefined;
+  #inFlight: Promise<LogIndex> | undefined;
   #next: Promise<LogIndex> | undefined;
 
   constructor(options: ReadBarrierOptions) {
@@ -43,7 +43,7 @@ export class ReadBarrier implements Reads {
   }
 
   token(index?: LogIndex): string {
-    return `${this.#options.cluster}:${index ?? this.#options.shown()}`;
+    return `${this.#options.cluster}:${index ?? this.#options.maxVisibleIndex()}`;
   }
 
   parseToken(text: string): LogIndex | undefined {
@@ -57,13 +57,13 @@ export class ReadBarrier implements Reads {
     wait.limit(this.#options.timeout, () => this.#timedOut(wait));
     if (!strict) {
       wait.index = after ?? (0 as LogIndex);
-      this.#look(wait);
+      this.#check(wait);
       return wait;
     }
     this.#readIndex().then(
       (index) => {
         wait.index = Math.max(index, after ?? 0) as LogIndex;
-        this.#look(wait);
+        this.#check(wait);
       },
       (error: unknown) => wait.end(this.#unavailable(error)),
     );
@@ -72,15 +72,15 @@ export class ReadBarrier implements Reads {
 
   /** Called when the committed index may have advanced. */
   progressed(): void {
-    for (const wait of this.#waiting) this.#look(wait);
+    for (const wait of this.#waiting) this.#check(wait);
   }
 
-  #look(wait: Wait): void {
+  #check(wait: Wait): void {
     if (wait.index !== undefined && wait.index <= this.#options.committed()) wait.end('ready');
   }
 
   #readIndex(): Promise<LogIndex> {
-    const round = this.#round;
+    const round = this.#inFlight;
     if (round === undefined) return this.#begin();
     this.#next ??= round.then(
       () => this.#begin(),
@@ -92,9 +92,9 @@ export class ReadBarrier implements Reads {
   #begin(): Promise<LogIndex> {
     this.#next = undefined;
     const round: Promise<LogIndex> = this.#options.readIndex().finally(() => {
-      if (this.#round === round) this.#round = undefined;
+      if (this.#inFlight === round) this.#inFlight = undefined;
     });
-    this.#round = round;
+    this.#inFlight = round;
     return round;
   }
 

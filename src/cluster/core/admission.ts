@@ -1,4 +1,4 @@
-import { ADMIT_WITHIN } from './leader-duties.ts';
+import { MAX_ADMISSION_LAG } from './leader-duties.ts';
 
 export interface AdmissionSettings {
   /**
@@ -10,11 +10,11 @@ export interface AdmissionSettings {
 }
 
 /** The upper limit, in milliseconds, of the backoff after repeated exclusions for missing votes. */
-const LONGEST_PAUSE = 600_000;
+const MAX_BACKOFF = 600_000;
 /** A membership that lasts this many vote timeouts shows that the node can keep up, and resets the backoff. */
-const STEADY = 20;
+const STABLE_AFTER_TIMEOUTS = 20;
 /** A node that is still behind stops asking after this many request intervals without a local commit. */
-const PATIENCE = 4;
+const MAX_STALLED_INTERVALS = 4;
 
 /**
  * Decides when a node that is not a member may ask for admission. Every commit waits for every member's vote, so a slow
@@ -46,10 +46,10 @@ export class Admission {
   excluded(now: number, slow: boolean): void {
     if (!slow) return;
     const { voteTimeout } = this.#settings;
-    this.#failures = now - this.#admittedAt < STEADY * voteTimeout ? this.#failures + 1 : 1;
+    this.#failures = now - this.#admittedAt < STABLE_AFTER_TIMEOUTS * voteTimeout ? this.#failures + 1 : 1;
     // The first exclusion may have had a transient cause, so the backoff begins with the second.
-    const pause = this.#failures === 1 ? 0 : voteTimeout * 2 ** (this.#failures - 2);
-    this.#notBefore = now + Math.min(pause, LONGEST_PAUSE);
+    const backoff = this.#failures === 1 ? 0 : voteTimeout * 2 ** (this.#failures - 2);
+    this.#notBefore = now + Math.min(backoff, MAX_BACKOFF);
   }
 
   /** Allows an immediate request, because the new leader has not received the previous request. */
@@ -62,16 +62,16 @@ export class Admission {
    * this node has yet to commit. That number must be small and still shrinking, because no donor may have the missing
    * transactions.
    */
-  isTime(now: number, remaining: number): boolean {
+  tryRequest(now: number, remaining: number): boolean {
     const { resendAfter } = this.#settings;
-    if (now < this.#notBefore || now - this.#askedAt < resendAfter || remaining > ADMIT_WITHIN) return false;
-    if (remaining > 0 && now - this.#committedAt > PATIENCE * resendAfter) return false;
+    if (now < this.#notBefore || now - this.#askedAt < resendAfter || remaining > MAX_ADMISSION_LAG) return false;
+    if (remaining > 0 && now - this.#committedAt > MAX_STALLED_INTERVALS * resendAfter) return false;
     this.#askedAt = now;
     return true;
   }
 
   /** Returns the remaining backoff in milliseconds, or 0 if there is none. */
-  pause(now: number): number {
+  backoff(now: number): number {
     return Math.max(0, this.#notBefore - now);
   }
 }

@@ -1,5 +1,5 @@
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
-import { ConflictShare } from './conflict-share.ts';
+import { ConflictRate } from './conflict-share.ts';
 import { ReturningClients } from './returning-clients.ts';
 
 export interface Announcement {
@@ -16,7 +16,7 @@ export interface GroupLimits {
   readonly members: number;
   readonly bytes: number;
   /** The longest time, in milliseconds, for which an announcement in progress delays the next announcement. */
-  readonly patience: number;
+  readonly maxDelay: number;
   /**
    * If more than this fraction of transactions lose a conflict, no groups are formed. A transaction holds its locks
    * while it waits for a group, which causes further conflicts.
@@ -25,13 +25,13 @@ export interface GroupLimits {
 }
 
 /** The next group waits while more than this many of this node's entries are decided but not committed locally. */
-const MAX_UNDONE = 1;
+const MAX_UNCOMMITTED = 1;
 /** With fewer transactions in progress than this, `GroupLimits.conflicts` is reduced in proportion. */
 const MANY_CLIENTS = 8;
 
-export const GROUP_LIMITS: GroupLimits = { members: 128, bytes: 1024 * 1024, patience: 100, conflicts: 0.15 };
+export const GROUP_LIMITS: GroupLimits = { members: 128, bytes: 1024 * 1024, maxDelay: 100, conflicts: 0.15 };
 
-interface Own {
+interface TrackedTransaction {
   readonly dependsOn: LogIndex;
   /** Undefined until the transaction is fully decoded, or is announced early. */
   changes: Announcement | undefined;
@@ -52,23 +52,23 @@ interface Own {
  */
 export class Announcements {
   readonly #limits: GroupLimits;
-  readonly #own = new Map<Gid, Own>();
+  readonly #own = new Map<Gid, TrackedTransaction>();
   /** The announcements that have been sent, by the gid of the transaction or group. */
   readonly #sent = new Map<Gid, Announcement>();
   #ready: Gid[] = [];
   /** The undecided announcements that delay the next group, with the time at which each was sent. */
-  readonly #underWay = new Map<Gid, number>();
+  readonly #undecided = new Map<Gid, number>();
   /** The log entries of this node's transactions that the local server has yet to commit. */
-  readonly #undone = new Set<LogIndex>();
+  readonly #uncommitted = new Set<LogIndex>();
   /** The time of the last announcement. */
   #lastSent = -Infinity;
   readonly #returning: ReturningClients;
-  readonly #conflicts = new ConflictShare();
+  readonly #conflicts = new ConflictRate();
   #waitsUntil: number | undefined;
 
   constructor(limits: GroupLimits) {
     this.#limits = limits;
-    this.#returning = new ReturningClients(limits.patience);
+    this.#returning = new ReturningClients(limits.maxDelay);
   }
 
   /** The time at which `next` must be called again even without an event. Undefined if no timer is needed. */
@@ -118,7 +118,7 @@ export class Announcements {
     if (canJoin === undefined || this.#hasManyConflicts) return [this.#ready.shift()!];
     const alone = this.#ready.findIndex((gid) => this.#own.get(gid)?.alone === true || !canJoin(gid));
     if (alone !== -1) return this.#ready.splice(alone, 1);
-    if (this.#isHeldBack(now)) return undefined;
+    if (this.#mustWait(now)) return undefined;
     this.#waitsUntil = this.#returning.waitUntil(this.#ready.length, now, idle);
     return this.#waitsUntil === undefined ? this.#takeGroup() : undefined;
   }
@@ -132,9 +132,9 @@ export class Announcements {
    * Whether the next group must wait for earlier groups to be decided or committed. If commits are slower than
    * decisions, as on a slow disk, many small groups would only queue for the committer.
    */
-  #isHeldBack(now: number): boolean {
-    if (this.#undone.size > MAX_UNDONE && now - this.#lastSent < this.#limits.patience) return true;
-    for (const since of this.#underWay.values()) if (now - since < this.#limits.patience) return true;
+  #mustWait(now: number): boolean {
+    if (this.#uncommitted.size > MAX_UNCOMMITTED && now - this.#lastSent < this.#limits.maxDelay) return true;
+    for (const since of this.#undecided.values()) if (now - since < this.#limits.maxDelay) return true;
     return false;
   }
 
@@ -144,10 +144,10 @@ export class Announcements {
     const taken: Gid[] = [];
     let bytes = 0;
     this.#ready = this.#ready.filter((gid) => {
-      const { database: its, data } = this.#changes(gid);
+      const { database: otherDatabase, data } = this.#changes(gid);
       const size = bytes + (data?.byteLength ?? 0);
       const fits = taken.length < this.#limits.members && (taken.length === 0 || size <= this.#limits.bytes);
-      if (its !== database || !fits) return true;
+      if (otherDatabase !== database || !fits) return true;
       bytes = size;
       taken.push(gid);
       return false;
@@ -168,7 +168,7 @@ export class Announcements {
     own.sent = true;
     this.#lastSent = now;
     this.#sent.set(gid, own.changes);
-    if (!own.alone) this.#underWay.set(gid, now);
+    if (!own.alone) this.#undecided.set(gid, now);
   }
 
   sendGroup(name: Gid, members: readonly Gid[], now: number): void {
@@ -176,8 +176,8 @@ export class Announcements {
     for (const gid of members) this.#own.get(gid)!.sent = true;
     this.#lastSent = now;
     const dependsOn = Math.max(...all.map((one) => one.dependsOn)) as LogIndex;
-    this.#sent.set(name, { database: all[0].database, dependsOn, data: join(all), members });
-    this.#underWay.set(name, now);
+    this.#sent.set(name, { database: all[0].database, dependsOn, data: concatChanges(all), members });
+    this.#undecided.set(name, now);
   }
 
   /** Records the separate announcement of a transaction whose group was dissolved. Later groups do not wait for it. */
@@ -189,10 +189,10 @@ export class Announcements {
 
   /** Records the COMMIT entry of one of this node's transactions or groups. Must be called before `release`. */
   decided(gid: Gid, index: LogIndex, now: number): void {
-    this.#undone.add(index);
+    this.#uncommitted.add(index);
     const members = this.#sent.get(gid)?.members?.length ?? 1;
     this.#conflicts.committed(members);
-    const sentAt = this.#underWay.get(gid);
+    const sentAt = this.#undecided.get(gid);
     if (sentAt === undefined) return;
     let count = members;
     for (const { sent } of this.#own.values()) if (!sent) count += 1;
@@ -200,15 +200,15 @@ export class Announcements {
   }
 
   /** Records that one of this node's transactions has lost a conflict. */
-  lost(): void {
+  lostConflict(): void {
     this.#conflicts.lost();
   }
 
   /** Records that the local server has committed all entries up to `index`. */
   committed(index: LogIndex, now: number, idle = now): void {
-    if (this.#undone.size === 0) return;
-    for (const one of this.#undone) if (one <= index) this.#undone.delete(one);
-    if (this.#undone.size === 0) this.#returning.committed(now, idle);
+    if (this.#uncommitted.size === 0) return;
+    for (const one of this.#uncommitted) if (one <= index) this.#uncommitted.delete(one);
+    if (this.#uncommitted.size === 0) this.#returning.committed(now, idle);
   }
 
   get(gid: Gid): Announcement | undefined {
@@ -229,11 +229,11 @@ export class Announcements {
     if (own?.changes !== undefined && !own.sent) this.#ready = this.#ready.filter((one) => one !== gid);
     this.#own.delete(gid);
     this.#sent.delete(gid);
-    this.#underWay.delete(gid);
+    this.#undecided.delete(gid);
   }
 }
 
-function join(all: readonly Announcement[]): Uint8Array | undefined {
+function concatChanges(all: readonly Announcement[]): Uint8Array | undefined {
   const parts = all.flatMap(({ data }) => (data === undefined ? [] : [data]));
   if (parts.length === 0) return undefined;
   const joined = new Uint8Array(parts.reduce((sum, part) => sum + part.byteLength, 0));

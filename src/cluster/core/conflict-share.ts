@@ -1,19 +1,19 @@
 /** The approximate number of transactions that the moving average covers. */
-const SPAN = 32;
+const WINDOW = 32;
 
 /** A moving average of the fraction of this node's transactions that lose a conflict after they are prepared. */
-export class ConflictShare {
-  #share = 0;
+export class ConflictRate {
+  #rate = 0;
 
   get value(): number {
-    return this.#share;
+    return this.#rate;
   }
 
   lost(): void {
-    this.#share += (1 - this.#share) / SPAN;
+    this.#rate += (1 - this.#rate) / WINDOW;
   }
 
   committed(transactions: number): void {
-    this.#share *= (1 - 1 / SPAN) ** transactions;
+    this.#rate *= (1 - 1 / WINDOW) ** transactions;
   }
 }

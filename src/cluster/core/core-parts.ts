@@ -4,7 +4,7 @@ import type { Epoch, Gid, LogIndex } from '../../runtime/ids.ts';
 import { Decisions } from './decisions.ts';
 import { Finisher } from './finisher.ts';
 import { Inquiries } from './inquiries.ts';
-import { LOCK_LEASE } from './leader-duties.ts';
+import { ADVISORY_LOCK_VALIDITY } from './leader-duties.ts';
 import { LeaseAgent } from './lease/lease-agent.ts';
 import { LockAgent } from './lock-agent.ts';
 import { LogReader } from './log-reader.ts';
@@ -15,7 +15,7 @@ import { PeerTransactions } from './peer-transactions.ts';
 import { Proposals } from './proposals.ts';
 import { Recovery } from './recovery.ts';
 import type { NodeEffect } from './types.ts';
-import { Voice } from './voice.ts';
+import { VotingAgent } from './voice.ts';
 
 export interface CoreParts {
   /** The node's state and epoch, and whether it accepts writes. */
@@ -37,7 +37,7 @@ export interface CoreParts {
   /** Sends proposals to the leader, or validates them as the leader. */
   readonly proposals: Proposals;
   /** Obtains the voting right in elections. */
-  readonly voice: Voice;
+  readonly voting: VotingAgent;
   /** Acquires and releases cluster-wide advisory locks. */
   readonly locks: LockAgent;
   /** Requests, grants and moves the write lease and its scopes. */
@@ -48,7 +48,7 @@ export interface CoreParts {
  * Creates and connects the parts. Each receives the parts that were created before it, and callbacks for those created
  * later. `isInProgress` returns whether a transaction is in progress on this node.
  */
-export function createCoreParts(node: NodeContext, knows: (gid: Gid) => boolean): CoreParts {
+export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => boolean): CoreParts {
   const { settings, log } = node;
   const { self, heartbeatTimeout, resendAfter, decisionTimeout } = settings;
   const view = {
@@ -60,33 +60,38 @@ export function createCoreParts(node: NodeContext, knows: (gid: Gid) => boolean)
     propose: (command: LogCommand): void => proposals.proposeToLeader(command),
     emit: (effect: NodeEffect): void => node.emit(effect),
   };
-  const voice = new Voice(self, settings.voters, view.emit);
+  const voting = new VotingAgent(self, settings.voters, view.emit);
   const proposals: Proposals = new Proposals(settings, {
     ...view,
     now: () => node.now,
     rejected: (term, command, reason) => origin.onRejected(term, command, reason),
   });
   const locks = new LockAgent(
-    { self, resendAfter, lease: LOCK_LEASE * heartbeatTimeout, patience: decisionTimeout },
+    { self, resendAfter, validity: ADVISORY_LOCK_VALIDITY * heartbeatTimeout, requestTimeout: decisionTimeout },
     {
       ...view,
-      knows: (waits) => log.state.locks.knows(waits),
+      hasWaits: (waits) => log.state.locks.hasWaits(waits),
       waitsForOthers: (waiting) => log.state.locks.waitsForOthers(waiting),
     },
   );
   const lostClientPrepared = (): Gid[] => peers.lostClientPrepared;
-  const membership = new Membership(node, { proposals, voice, locks, lostClientPrepared });
+  const membership = new Membership(node, { proposals, voting, locks, lostClientPrepared });
   const leases = new LeaseAgent(settings, {
     ...view,
     acceptsWrites: () => membership.refusal === undefined,
-    handedOut: () => log.queue.handedOut,
-    isCommitting: (gid) => knows(gid) || log.state.hasDecided(gid),
+    dispatched: () => log.queue.dispatched,
+    isCommitting: (gid) => isInProgress(gid) || log.state.hasDecided(gid),
   });
   const finisher = new Finisher(settings, {
     ...view,
-    isDone: (gid, index) => log.queue.committed >= index && !knows(gid),
+    isDone: (gid, index) => log.queue.committed >= index && !isInProgress(gid),
   });
-  const origin: Origin = new Origin(node, { membership, proposals, leases, recover: () => recovery.onLacking() });
+  const origin: Origin = new Origin(node, {
+    membership,
+    proposals,
+    leases,
+    recover: () => recovery.onTransactionMissing(),
+  });
   const peers = new PeerTransactions(node, { membership, origin });
   const inquiries = new Inquiries(settings, {
     coordinator: origin.coordinator,
@@ -97,6 +102,6 @@ export function createCoreParts(node: NodeContext, knows: (gid: Gid) => boolean)
   });
   const decisions = new Decisions(node, { membership, origin, peers, finisher, locks });
   const recovery = new Recovery(node, { membership, origin, peers, decisions, locks });
-  const readers = { membership, origin, peers, decisions, recovery, finisher, locks, proposals, voice };
+  const readers = { membership, origin, peers, decisions, recovery, finisher, locks, proposals, voting };
   return { ...readers, inquiries, leases, logReader: new LogReader(node, readers) };
 }

@@ -33,7 +33,7 @@ export class Decisions {
     const { membership, origin, finisher } = this.#parts;
     if (command.finishedBy !== undefined) {
       finisher.onEnd(index, command);
-      member &&= this.#node.log.state.parked.lackedBy(this.#node.settings.self) !== index;
+      member &&= this.#node.log.state.clientPrepared.lackedBy(this.#node.settings.self) !== index;
     }
     if (index <= this.#node.log.queue.committed) return;
     const { gid, members, database, time, dependsOn, notify } = command;
@@ -94,14 +94,16 @@ export class Decisions {
       origin.coordinator.has(gid) || peers.participant.state(gid) === 'decided';
     let entry: DecidedCommit | undefined;
     while ((entry = this.#node.log.queue.next(isPrepared)) !== undefined)
-      this.#node.emit({ type: 'commit', entry: dueCommit(entry, this.#namesOf(entry)) });
+      this.#node.emit({ type: 'commit', entry: dueCommit(entry, this.#gidsToCommit(entry)) });
   }
 
-  #namesOf({ gid, index }: DecidedCommit): readonly Gid[] {
+  #gidsToCommit({ gid, index }: DecidedCommit): readonly Gid[] {
     const { origin, peers } = this.#parts;
-    const names = origin.coordinator.has(gid) ? origin.coordinator.namesOf(gid) : peers.participant.namesOf(gid);
-    if (names.length === 0)
+    const gids = origin.coordinator.has(gid)
+      ? origin.coordinator.gidsToCommit(gid)
+      : peers.participant.gidsToCommit(gid);
+    if (gids.length === 0)
       throw new Error(`I7 violated: entry ${index} is not committed, but no transaction of ${gid} remains to commit`);
-    return names;
+    return gids;
   }
 }

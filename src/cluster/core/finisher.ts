@@ -38,7 +38,7 @@ interface Finishing extends FinishRequest {
   /** The index of the requested COMMIT or ROLLBACK entry, once the log has it. */
   index?: LogIndex;
   /** The other nodes that have committed the entry at `index`. */
-  readonly reached: Set<NodeId>;
+  readonly committedOn: Set<NodeId>;
 }
 
 /**
@@ -60,18 +60,18 @@ export class Finisher {
     const { gid, name, commit } = request;
     if (this.#requests.has(gid)) throw new Error(`${gid} is already being finished`);
     const logState = this.#view.logState();
-    const parked = logState.parked.get(gid);
-    if (parked === undefined) return this.#answer(gid, { type: 'aborted', error: reports.notPrepared(name) });
-    if (commit && !hasHolderAmong(parked, logState.members))
-      return this.#answer(gid, { type: 'aborted', error: reports.holdersAway(name, parked.holders) });
-    const finishing: Finishing = { ...request, begun: now, sent: now, reached: new Set() };
+    const clientPrepared = logState.clientPrepared.get(gid);
+    if (clientPrepared === undefined) return this.#answer(gid, { type: 'aborted', error: reports.notPrepared(name) });
+    if (commit && !hasHolderAmong(clientPrepared, logState.members))
+      return this.#answer(gid, { type: 'aborted', error: reports.holdersAway(name, clientPrepared.holders) });
+    const finishing: Finishing = { ...request, begun: now, sent: now, committedOn: new Set() };
     this.#requests.set(gid, finishing);
     this.#propose(finishing);
   }
 
   #propose({ gid, commit, everywhere }: Finishing): void {
     const { logState, wall, propose } = this.#view;
-    const database = logState().parked.get(gid)?.database;
+    const database = logState().clientPrepared.get(gid)?.database;
     if (database === undefined) return;
     const finishedBy = this.#settings.self;
     if (!commit) return propose({ type: 'rollback', gid, finishedBy });
@@ -87,16 +87,17 @@ export class Finisher {
   }
 
   onCommittedElsewhere(node: NodeId, committed: LogIndex): void {
-    for (const { index = Infinity, reached } of this.#requests.values()) if (committed >= index) reached.add(node);
+    for (const { index = Infinity, committedOn } of this.#requests.values())
+      if (committed >= index) committedOn.add(node);
   }
 
   /** Answers the clients that have nothing left to wait for. */
-  settle(): void {
+  answerFinished(): void {
     if (this.#requests.size === 0) return;
     const others = [...this.#view.logState().members.keys()].filter((node) => node !== this.#settings.self);
-    for (const { gid, index, everywhere, reached } of this.#requests.values()) {
+    for (const { gid, index, everywhere, committedOn } of this.#requests.values()) {
       if (index === undefined || !this.#view.isDone(gid, index)) continue;
-      if (!everywhere || others.every((node) => reached.has(node))) this.#answer(gid, { type: 'committed', index });
+      if (!everywhere || others.every((node) => committedOn.has(node))) this.#answer(gid, { type: 'committed', index });
     }
   }
 

@@ -4,17 +4,17 @@ import { FIRST_VERSION, PROTOCOL_VERSION } from '../../commit/core/protocol-vers
 import type { LogCommand, Rejection } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
-import type { Beat } from '../messages.ts';
+import type { Heartbeat } from '../messages.ts';
 import { DirectRequests } from './lease/old-proxies/direct-requests.ts';
 
 /** A node that lags by more log entries than this is not admitted, because all commits would wait for it. */
-export const ADMIT_WITHIN = 32;
+export const MAX_ADMISSION_LAG = 32;
 
 /**
  * How long sessions may keep their advisory locks after their node last confirmed its membership, as a multiple of
  * `heartbeat.timeout`.
  */
-export const LOCK_LEASE = 2;
+export const ADVISORY_LOCK_VALIDITY = 2;
 /**
  * How long the leader waits before it frees the advisory locks of an ended epoch, as a multiple of `heartbeat.timeout`.
  * The margin over `ADVISORY_LOCK_VALIDITY` allows for clock rates that differ by less than 50%.
@@ -44,14 +44,14 @@ export class LeaderDuties {
   /** The epoch and attempt number of each node's latest proposal. Commits and advisory locks have separate keys. */
   readonly #proposed: Map<string, { readonly epoch: Epoch; readonly attempt: number }>;
   /** The monotonic time at which each member last reported a working server and its current epoch. */
-  readonly #lastGood: Map<NodeId, number>;
+  readonly #lastHealthyAt: Map<NodeId, number>;
   /** The last epoch in which each node has reported that it is a member. */
   readonly #confirmed: Map<NodeId, Epoch>;
   /** The protocol version that each node has reported during this term. */
   readonly #versions: Map<NodeId, number>;
-  #born: number;
+  #startedAt: number;
   /** When this leader last checked for silent members. */
-  #checked: number;
+  #checkedAt: number;
   /** For each ended epoch that still holds advisory locks, the time at which this leader first noticed its end. */
   readonly #orphanedAt = new Map<string, number>();
   readonly #directRequests = new DirectRequests();
@@ -61,10 +61,10 @@ export class LeaderDuties {
     this.#settings = settings;
     this.term = term;
     this.#overlay = applied.clone();
-    this.#born = former === undefined ? now : former.#born;
-    this.#checked = former === undefined ? now : former.#checked;
+    this.#startedAt = former === undefined ? now : former.#startedAt;
+    this.#checkedAt = former === undefined ? now : former.#checkedAt;
     this.#proposed = former === undefined ? new Map<string, never>() : former.#proposed;
-    this.#lastGood = former === undefined ? new Map<NodeId, number>() : former.#lastGood;
+    this.#lastHealthyAt = former === undefined ? new Map<NodeId, number>() : former.#lastHealthyAt;
     this.#confirmed = former === undefined ? new Map<NodeId, Epoch>() : former.#confirmed;
     this.#versions =
       former === undefined ? new Map([[settings.self, settings.version ?? PROTOCOL_VERSION]]) : former.#versions;
@@ -72,7 +72,7 @@ export class LeaderDuties {
 
   /** Returns the reason why the command must not be appended, or undefined if it is valid. */
   check(command: LogCommand, votes: Votes, asOf: LogIndex): Rejection | undefined {
-    if (command.type === 'admit' && this.#overlay.index - asOf > ADMIT_WITHIN) return { type: 'behind' };
+    if (command.type === 'admit' && this.#overlay.index - asOf > MAX_ADMISSION_LAG) return { type: 'behind' };
     const rejection = this.#overlay.check(command, votes, asOf, this.#settings.minimumMembers);
     return rejection ?? (command.type === 'commit' ? this.#checkHolders(command.gid) : undefined);
   }
@@ -83,10 +83,10 @@ export class LeaderDuties {
    * the node's data was replaced, and the node then ignores that epoch.
    */
   #checkHolders(gid: Gid): Rejection | undefined {
-    const parked = this.#overlay.parked.get(gid);
-    if (parked === undefined) return undefined;
+    const clientPrepared = this.#overlay.clientPrepared.get(gid);
+    if (clientPrepared === undefined) return undefined;
     const confirmed = [...this.#overlay.members].filter(([node, epoch]) => this.#confirmed.get(node) === epoch);
-    return hasHolderAmong(parked, new Map(confirmed)) ? undefined : holdersAway(parked);
+    return hasHolderAmong(clientPrepared, new Map(confirmed)) ? undefined : holdersAway(clientPrepared);
   }
 
   /**
@@ -94,7 +94,7 @@ export class LeaderDuties {
    * when a connection is replaced. A proposer treats the rejection of its latest proposal as final, so an earlier
    * proposal must have no effect afterwards.
    */
-  isOvertaken(command: LogCommand): boolean {
+  isSuperseded(command: LogCommand): boolean {
     const isLock = command.type === 'lock' || command.type === 'unlock';
     if ((command.type !== 'commit' && command.type !== 'park' && !isLock) || command.attempt === undefined)
       return false;
@@ -114,7 +114,7 @@ export class LeaderDuties {
    * that requests the lease for itself is rate-limited, and repeats its request.
    */
   mayMoveLease(proposer: NodeId, to: NodeId, now: number): boolean {
-    if (proposer !== to) return proposer === this.#overlay.home?.node;
+    if (proposer !== to) return proposer === this.#overlay.leaseHolder?.node;
     return this.#directRequests.mayMoveLease(now);
   }
 
@@ -125,7 +125,7 @@ export class LeaderDuties {
   append(command: LogCommand, now: number): LogIndex {
     const index = (this.#overlay.index + 1) as LogIndex;
     // The heartbeat timeout of a new member starts at its admission.
-    if (command.type === 'admit') this.#lastGood.set(command.node, now);
+    if (command.type === 'admit') this.#lastHealthyAt.set(command.node, now);
     this.#directRequests.onAppend(command, now);
     this.#overlay.apply(index, command);
     return index;
@@ -141,19 +141,19 @@ export class LeaderDuties {
     this.#versions.set(from, version);
   }
 
-  onBeat(from: NodeId, beat: Beat, now: number): void {
+  onBeat(from: NodeId, beat: Heartbeat, now: number): void {
     this.onVersion(from, beat.version);
-    if (beat.postgres) this.#takesPart(from, beat.epoch, now);
+    if (beat.postgres) this.#recordHealthy(from, beat.epoch, now);
   }
 
   /** Records that the leader is a working member in this epoch. A node does not send heartbeats to itself. */
   onOwnTick(epoch: Epoch, now: number): void {
-    this.#takesPart(this.#settings.self, epoch, now);
+    this.#recordHealthy(this.#settings.self, epoch, now);
   }
 
-  #takesPart(node: NodeId, epoch: Epoch, now: number): void {
+  #recordHealthy(node: NodeId, epoch: Epoch, now: number): void {
     if (epoch !== this.#overlay.members.get(node)) return;
-    this.#lastGood.set(node, now);
+    this.#lastHealthyAt.set(node, now);
     this.#confirmed.set(node, epoch);
   }
 
@@ -165,7 +165,7 @@ export class LeaderDuties {
     this.#discountStall(now);
     const overdue: { node: NodeId; epoch: Epoch; reason: string }[] = [];
     for (const [node, epoch] of this.#overlay.members) {
-      const silent = now - Math.max(this.#lastGood.get(node) ?? 0, this.#born);
+      const silent = now - Math.max(this.#lastHealthyAt.get(node) ?? 0, this.#startedAt);
       if (silent >= this.#settings.heartbeatTimeout) {
         overdue.push({ node, epoch, reason: `no heartbeat as a member for ${Math.round(silent)} ms` });
       }
@@ -178,11 +178,11 @@ export class LeaderDuties {
    * heartbeats during it. Normal ticks are at most a third of `heartbeat.timeout` apart, so any excess is a stall.
    */
   #discountStall(now: number): void {
-    const stall = now - this.#checked - this.#settings.heartbeatTimeout / 3;
-    this.#checked = now;
+    const stall = now - this.#checkedAt - this.#settings.heartbeatTimeout / 3;
+    this.#checkedAt = now;
     if (stall <= 0) return;
-    this.#born = Math.min(now, this.#born + stall);
-    for (const [node, at] of this.#lastGood) this.#lastGood.set(node, Math.min(now, at + stall));
+    this.#startedAt = Math.min(now, this.#startedAt + stall);
+    for (const [node, at] of this.#lastHealthyAt) this.#lastHealthyAt.set(node, Math.min(now, at + stall));
   }
 
   /**
@@ -191,7 +191,7 @@ export class LeaderDuties {
    * `applied`.
    */
   freeable(applied: LogState, now: number): { node: NodeId; epoch: Epoch }[] {
-    const orphans = applied.orphans();
+    const orphans = applied.endedEpochsWithLocks();
     const keys = new Set(orphans.map(({ node, epoch }) => `${node}/${epoch}`));
     for (const key of this.#orphanedAt.keys()) if (!keys.has(key)) this.#orphanedAt.delete(key);
     return orphans.filter(({ node, epoch }) => {

@@ -42,7 +42,7 @@ export class LocalLog {
    * that has not read it still holds the rolled-back locks, and would vote against later writers of those rows.
    */
   get dependsOn(): LogIndex {
-    return Math.max(this.queue.handedOut, this.#lastRollback) as LogIndex;
+    return Math.max(this.queue.dispatched, this.#lastRollback) as LogIndex;
   }
 
   onRollback(index: LogIndex): void {

@@ -13,7 +13,7 @@ export type LockRequest =
       readonly lock: string;
       readonly shared: boolean;
       readonly wait: boolean;
-      readonly claim?: Claim;
+      readonly localGrant?: LocalGrant;
     }
   /** Cancels the session's latest `acquire`. */
   | { readonly type: 'withdraw'; readonly session: number }
@@ -34,7 +34,7 @@ export type LockRequest =
  * lock. Such a request is denied instead of waiting if another node holds the lock or is ahead in its queue. `since` is
  * this node's committed index when the statement began.
  */
-export interface Claim {
+export interface LocalGrant {
   readonly since: LogIndex;
 }
 
@@ -60,10 +60,10 @@ export type LockEffect =
 export interface LockAgentSettings {
   readonly self: NodeId;
   /** Milliseconds for which sessions may keep their locks after this node last confirmed its membership. */
-  readonly lease: number;
+  readonly validity: number;
   readonly resendAfter: number;
   /** Milliseconds after which a request fails if it has not appeared in the log. */
-  readonly patience: number;
+  readonly requestTimeout: number;
 }
 
 export interface LockAgentView {
@@ -72,7 +72,7 @@ export interface LockAgentView {
   readonly committed: () => LogIndex;
   readonly propose: (command: LogCommand) => void;
   /** Whether the log has already recorded these waits. */
-  readonly knows: (waits: LockWaits) => boolean;
+  readonly hasWaits: (waits: LockWaits) => boolean;
   /** Whether a session of another node blocks the waiting request. */
   readonly waitsForOthers: (waiting: Lock) => boolean;
   readonly emit: (effect: LockEffect) => void;
@@ -94,11 +94,11 @@ interface Session {
   /** The session's LOCK that is in the log, but has not been answered yet. */
   waitsFor: Lock | undefined;
   /** Set if the local server has already granted the lock of the session's latest request. */
-  claim: Claim | undefined;
+  localGrant: LocalGrant | undefined;
   /** The index of the entry that granted `waitsFor`, until the session is notified. */
   granted: LogIndex | undefined;
   /** The last grant that was sent to the session. `onLate` takes it back if it had expired on arrival. */
-  told: { readonly command: Lock; readonly granted: LogIndex } | undefined;
+  lastGrant: { readonly command: Lock; readonly granted: LogIndex } | undefined;
   /** The locks that the session has been granted and has not released, in the format of `lockKey`. */
   readonly held: Set<string>;
   closed: boolean;
@@ -107,7 +107,7 @@ interface Session {
 type Lock = Extract<LogCommand, { type: 'lock' }>;
 
 /** The maximum number of locks whose last release by another node is tracked individually. */
-const MAX_REMEMBERED = 10_000;
+const MAX_TRACKED_RELEASES = 10_000;
 
 /** How many times the membership is confirmed within one validity period. */
 const RENEWALS = 8;
@@ -138,8 +138,8 @@ export class LockAgent {
    * For each lock, the index of the last entry in which another node released it. `#anyReleasedElsewhere` is an upper
    * bound for the releases that are not listed.
    */
-  readonly #leftElsewhere = new Map<string, LogIndex>();
-  #allLeftElsewhere = 0 as LogIndex;
+  readonly #releasedElsewhere = new Map<string, LogIndex>();
+  #anyReleasedElsewhere = 0 as LogIndex;
 
   constructor(settings: LockAgentSettings, view: LockAgentView) {
     this.#settings = settings;
@@ -147,8 +147,8 @@ export class LockAgent {
   }
 
   /** The time until which sessions may rely on their locks, on the clock of `tick`. */
-  get leaseEnd(): number {
-    return this.#confirmedAt + this.#settings.lease;
+  get validUntil(): number {
+    return this.#confirmedAt + this.#settings.validity;
   }
 
   // ---- sessions
@@ -171,12 +171,12 @@ export class LockAgent {
     }
   }
 
-  #acquire({ session: number, lock, shared, wait, claim }: Extract<LockRequest, { type: 'acquire' }>): void {
+  #acquire({ session: number, lock, shared, wait, localGrant }: Extract<LockRequest, { type: 'acquire' }>): void {
     const { self } = this.#settings;
     const epoch = this.#view.epoch();
     if (epoch === 0) return this.#fail(number, 'this node is not a member of the cluster');
     const session = this.#session(number);
-    session.claim = claim;
+    session.localGrant = localGrant;
     this.#send(session, {
       type: 'lock',
       node: self,
@@ -191,7 +191,7 @@ export class LockAgent {
 
   #release({ session: number, locks }: Extract<LockRequest, { type: 'release' }>): void {
     const session = this.#session(number);
-    for (const [lock, shared] of locks) session.held.delete(nameOf(lock, shared));
+    for (const [lock, shared] of locks) session.held.delete(lockKey(lock, shared));
     this.#send(session, this.#unlock(session, locks));
   }
 
@@ -215,13 +215,13 @@ export class LockAgent {
     // A LOCK that was queued behind another command was never proposed, so it needs no UNLOCK.
     if (at > 0) return;
     const { lock, shared } = unwanted;
-    this.#send(session, this.#unlock(session, session.held.has(nameOf(lock, shared)) ? [] : [[lock, shared]]), true);
+    this.#send(session, this.#unlock(session, session.held.has(lockKey(lock, shared)) ? [] : [[lock, shared]]), true);
   }
 
   #close(session: Session): void {
     if (session.closed) return;
     session.closed = true;
-    session.waitsFor = session.granted = session.told = undefined;
+    session.waitsFor = session.granted = session.lastGrant = undefined;
     session.outgoing.length = 0;
     session.held.clear();
     this.#send(session, this.#unlock(session, undefined), true);
@@ -237,7 +237,7 @@ export class LockAgent {
     const { node, epoch, request } = session.waitsFor;
     const holders = blocks.filter((one) => (this.#sessions.get(one)?.held.size ?? 0) > 0);
     const waits: LockWaits = { type: 'lock-waits', node, epoch, session: number, request, blocks: holders };
-    if (!this.#view.knows(waits)) this.#view.propose(waits);
+    if (!this.#view.hasWaits(waits)) this.#view.propose(waits);
   }
 
   #session(number: number): Session {
@@ -247,9 +247,9 @@ export class LockAgent {
       number,
       outgoing: [],
       waitsFor: undefined,
-      claim: undefined,
+      localGrant: undefined,
       granted: undefined,
-      told: undefined,
+      lastGrant: undefined,
       held: new Set<string>(),
       closed: false,
     };
@@ -282,27 +282,27 @@ export class LockAgent {
     const isOwn = (one: { node: NodeId; epoch: Epoch }) =>
       one.node === this.#settings.self && one.epoch === this.#view.epoch();
     if ((command?.type === 'lock' || command?.type === 'unlock') && isOwn(command)) this.#onOwn(command);
-    this.#rememberOthers(index, command);
+    this.#trackRemoteRelease(index, command);
     for (const outcome of outcomes) if (isOwn(outcome)) this.#onOutcome(index, outcome);
-    if (command !== undefined && command.type !== 'commit') this.#denyClaims();
+    if (command !== undefined && command.type !== 'commit') this.#denyBlockedLocalGrants();
     if (this.#unread.length > 0) this.#onRead(index);
   }
 
-  #rememberOthers(index: LogIndex, command: LogCommand | undefined): void {
-    if (command?.type === 'free-locks' || command?.type === 'admit') this.#allLeftElsewhere = index;
+  #trackRemoteRelease(index: LogIndex, command: LogCommand | undefined): void {
+    if (command?.type === 'free-locks' || command?.type === 'admit') this.#anyReleasedElsewhere = index;
     if (command?.type !== 'unlock' || command.node === this.#settings.self) return;
-    for (const [lock] of command.locks ?? []) this.#leftElsewhere.set(lock, index);
-    if (command.locks !== undefined && this.#leftElsewhere.size <= MAX_REMEMBERED) return;
-    this.#allLeftElsewhere = index;
-    this.#leftElsewhere.clear();
+    for (const [lock] of command.locks ?? []) this.#releasedElsewhere.set(lock, index);
+    if (command.locks !== undefined && this.#releasedElsewhere.size <= MAX_TRACKED_RELEASES) return;
+    this.#anyReleasedElsewhere = index;
+    this.#releasedElsewhere.clear();
   }
 
   /**
    * Whether a session of another node may have held the lock after the index `since`. Releases before this node's
    * current epoch are unknown, so an earlier index yields true.
    */
-  #wasElsewhere(lock: string, { since }: Claim): boolean {
-    const left = Math.max(this.#leftElsewhere.get(lock) ?? 0, this.#allLeftElsewhere, this.#view.epoch());
+  #wasHeldElsewhere(lock: string, { since }: LocalGrant): boolean {
+    const left = Math.max(this.#releasedElsewhere.get(lock) ?? 0, this.#anyReleasedElsewhere, this.#view.epoch());
     return left > since;
   }
 
@@ -310,10 +310,10 @@ export class LockAgent {
    * Denies the requests with a `LocalGrant` that would have to wait for another node. A request that waits only for a
    * local session stays queued, because that session has already released the lock in PostgreSQL.
    */
-  #denyClaims(): void {
+  #denyBlockedLocalGrants(): void {
     for (const session of this.#sessions.values()) {
-      const { waitsFor, claim, granted } = session;
-      if (waitsFor === undefined || claim === undefined || granted !== undefined) continue;
+      const { waitsFor, localGrant, granted } = session;
+      if (waitsFor === undefined || localGrant === undefined || granted !== undefined) continue;
       if (!this.#view.waitsForOthers(waitsFor)) continue;
       this.#withdraw(session.number);
       this.#answer(session, { type: 'denied' });
@@ -338,7 +338,7 @@ export class LockAgent {
     if (session?.waitsFor?.request !== request) return;
     if (result === 'granted') {
       session.granted = index;
-      return this.#tell(session);
+      return this.#deliverGrant(session);
     }
     session.waitsFor = undefined;
     if (result === 'denied') this.#answer(session, { type: 'denied' });
@@ -356,27 +356,27 @@ export class LockAgent {
 
   /** Delivers the grants whose log entries the local server has committed. */
   onCommitted(): void {
-    for (const session of this.#sessions.values()) this.#tell(session);
+    for (const session of this.#sessions.values()) this.#deliverGrant(session);
   }
 
-  #tell(session: Session): void {
+  #deliverGrant(session: Session): void {
     const { granted, waitsFor } = session;
     if (granted === undefined || waitsFor === undefined || granted > this.#view.committed()) return;
-    session.held.add(nameOf(waitsFor.lock, waitsFor.shared));
-    const { claim } = session;
-    const doubtful = claim !== undefined && this.#wasElsewhere(waitsFor.lock, claim);
-    this.#answer(session, { type: 'granted', until: this.leaseEnd, ...(doubtful && { doubtful }) });
+    session.held.add(lockKey(waitsFor.lock, waitsFor.shared));
+    const { localGrant } = session;
+    const doubtful = localGrant !== undefined && this.#wasHeldElsewhere(waitsFor.lock, localGrant);
+    this.#answer(session, { type: 'granted', until: this.validUntil, ...(doubtful && { doubtful }) });
     session.waitsFor = session.granted = undefined;
-    session.told = { command: waitsFor, granted };
+    session.lastGrant = { command: waitsFor, granted };
   }
 
   /** Takes back a grant that had expired on arrival. The grant is repeated when the membership is confirmed again. */
   onLate(number: number): void {
     const session = this.#sessions.get(number);
-    if (session?.told === undefined) return;
-    const { command, granted } = session.told;
-    session.held.delete(nameOf(command.lock, command.shared));
-    session.told = undefined;
+    if (session?.lastGrant === undefined) return;
+    const { command, granted } = session.lastGrant;
+    session.held.delete(lockKey(command.lock, command.shared));
+    session.lastGrant = undefined;
     session.waitsFor = command;
     session.granted = granted;
     this.#askedAt = -Infinity;
@@ -403,18 +403,18 @@ export class LockAgent {
     if (this.#sessions.size === 0) return;
     for (const session of [...this.#sessions.values()]) this.#onTick(session);
     const isNeeded = [...this.#sessions.values()].some(({ held, waitsFor }) => held.size > 0 || waitsFor !== undefined);
-    if (!isNeeded || now - this.#askedAt < this.#settings.lease / RENEWALS) return;
+    if (!isNeeded || now - this.#askedAt < this.#settings.validity / RENEWALS) return;
     this.#askedAt = now;
     this.#view.emit({ type: 'confirm-locks', sentAt: now });
   }
 
   #onTick(session: Session): void {
-    if (session.held.size > 0 && this.#now >= this.leaseEnd) {
+    if (session.held.size > 0 && this.#now >= this.validUntil) {
       this.#lose(session, 'its membership has not been confirmed in time');
       return this.#close(session);
     }
     const asked = session.outgoing.find(({ command }) => command.type === 'lock');
-    if (asked !== undefined && this.#now - asked.since >= this.#settings.patience) {
+    if (asked !== undefined && this.#now - asked.since >= this.#settings.requestTimeout) {
       this.#withdraw(session.number);
       this.#fail(session.number, 'the decision log did not accept the request in time');
     }
@@ -459,4 +459,4 @@ export class LockAgent {
   }
 }
 
-const nameOf = (lock: string, shared: boolean): string => `${shared ? 'shared' : 'exclusive'} ${lock}`;
+const lockKey = (lock: string, shared: boolean): string => `${shared ? 'shared' : 'exclusive'} ${lock}`;

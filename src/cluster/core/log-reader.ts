@@ -10,7 +10,7 @@ import type { Origin } from './origin.ts';
 import type { PeerTransactions } from './peer-transactions.ts';
 import type { Proposals } from './proposals.ts';
 import type { Recovery } from './recovery.ts';
-import type { Voice } from './voice.ts';
+import type { VotingAgent } from './voice.ts';
 
 interface Parts {
   readonly membership: Pick<Membership, 'epoch' | 'onOwnEntry'>;
@@ -21,7 +21,7 @@ interface Parts {
   readonly finisher: Pick<Finisher, 'onEnd'>;
   readonly locks: Pick<LockAgent, 'onEntry'>;
   readonly proposals: Pick<Proposals, 'resumeDuties'>;
-  readonly voice: Pick<Voice, 'read'>;
+  readonly voting: Pick<VotingAgent, 'onVoterEntry'>;
 }
 
 /** Applies the entries and snapshots of the decision log, and passes each to the parts that it concerns. */
@@ -61,7 +61,7 @@ export class LogReader {
   }
 
   readVoterState(): void {
-    this.#parts.voice.read(this.#node.log.state.memoryOf(this.#node.settings.self));
+    this.#parts.voting.onVoterEntry(this.#node.log.state.logNameOf(this.#node.settings.self));
   }
 
   /**
@@ -70,7 +70,7 @@ export class LogReader {
    */
   #handOverClientPrepared(): void {
     const { origin, peers, recovery } = this.#parts;
-    for (const { gid, index, database } of this.#node.log.state.parked.list()) {
+    for (const { gid, index, database } of this.#node.log.state.clientPrepared.list()) {
       if (!origin.coordinator.has(gid)) continue;
       origin.step({ type: 'parked', gid, index });
       peers.step({ type: 'taken-over', gid, database });

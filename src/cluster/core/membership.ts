@@ -6,11 +6,11 @@ import type { LockAgent } from './lock-agent.ts';
 import type { NodeContext } from './node-context.ts';
 import type { Proposals } from './proposals.ts';
 import type { NodeState } from './types.ts';
-import type { Voice } from './voice.ts';
+import type { VotingAgent } from './voice.ts';
 
 interface Parts {
   readonly proposals: Pick<Proposals, 'leader' | 'duties' | 'suspect' | 'proposeToLeader'>;
-  readonly voice: Pick<Voice, 'problem'>;
+  readonly voting: Pick<VotingAgent, 'problem'>;
   readonly locks: Pick<LockAgent, 'left'>;
   readonly lostClientPrepared: () => Gid[];
 }
@@ -31,7 +31,7 @@ export class Membership {
   #fenced: string | undefined;
   /** The reason, if any, why this node cannot accept its own clients' writes, although it replays and votes. */
   #unready: string | undefined;
-  #isHistoryGone = false;
+  #isHistoryLost = false;
   #isLeaving = false;
   #leaderLostAt = -Infinity;
 
@@ -96,11 +96,11 @@ export class Membership {
     // A new member must first commit all entries before its admission. Those transactions hold no locks on the local
     // server yet, so a new transaction could overwrite their changes.
     if (this.#state === 'member' && this.#node.log.queue.committed >= this.#epoch) return this.#unready;
-    const pause = this.#admission.pause(this.#node.now);
+    const pause = this.#admission.backoff(this.#node.now);
     if (pause > 0)
       return `its votes were repeatedly late: it will ask for admission again in ${Math.ceil(pause / 1000)} s`;
     if (this.#state === 'recovering') return 'its PostgreSQL is not available';
-    if (this.#isHistoryGone)
+    if (this.#isHistoryLost)
       return 'the other nodes no longer have the history that it lacks: it needs a copy of their data';
     return 'it is catching up with the cluster';
   }
@@ -119,8 +119,8 @@ export class Membership {
     this.#unready = problem;
   }
 
-  setHistoryGone(isGone: boolean): void {
-    this.#isHistoryGone = isGone;
+  setHistoryLost(isLost: boolean): void {
+    this.#isHistoryLost = isLost;
   }
 
   onLeaderChanged(hadLeader: boolean): void {
@@ -200,20 +200,20 @@ export class Membership {
     // A leaving node uses the epoch in the log, because it may have ignored its last ADMIT entry.
     const epoch = this.#isLeaving ? this.#node.log.state.members.get(self) : this.#epoch;
     if (epoch === undefined || epoch === 0) return;
-    const needsCopy = this.#isHistoryGone ? 'the other nodes no longer have the history that it lacks' : undefined;
+    const needsCopy = this.#isHistoryLost ? 'the other nodes no longer have the history that it lacks' : undefined;
     const problem = this.#state === 'recovering' ? 'its PostgreSQL is not available' : needsCopy;
     const reason = this.#fenced ?? (this.#isLeaving ? 'its proxy is being stopped' : problem);
     if (reason !== undefined) this.#parts.proposals.suspect(self, epoch, reason, false);
   }
 
   #askForAdmission(): void {
-    const { proposals, voice, lostClientPrepared } = this.#parts;
-    if (!this.hasLeader || this.#fenced !== undefined || this.#isHistoryGone || this.#isLeaving) return;
+    const { proposals, voting, lostClientPrepared } = this.#parts;
+    if (!this.hasLeader || this.#fenced !== undefined || this.#isHistoryLost || this.#isLeaving) return;
     if (this.#state !== 'catching-up' && this.#state !== 'joining') return;
     // A node that has lost its log reads its old ADMIT entries again, and could mistake them for the answer to a new
     // request. It therefore waits for the entry that restores its voting right, which follows them all.
-    if (voice.problem !== undefined) return;
-    if (!this.#admission.isTime(this.#node.now, this.#node.log.queue.length)) return;
+    if (voting.problem !== undefined) return;
+    if (!this.#admission.tryRequest(this.#node.now, this.#node.log.queue.length)) return;
     this.#state = 'joining';
     const { self } = this.#node.settings;
     const lost = lostClientPrepared();

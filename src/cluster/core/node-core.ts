@@ -26,7 +26,7 @@ export class NodeCore {
    */
   constructor(settings: NodeSettings, snapshot?: LogSnapshot, lastIndex = 0 as LogIndex) {
     this.#node = new NodeContext(settings, new LocalLog(snapshot, lastIndex, settings.recentCommits));
-    this.#parts = createCoreParts(this.#node, (gid) => this.knows(gid));
+    this.#parts = createCoreParts(this.#node, (gid) => this.isInProgress(gid));
   }
 
   get state(): NodeState {
@@ -58,8 +58,8 @@ export class NodeCore {
   }
 
   /** The monotonic time until which sessions may rely on their advisory locks. */
-  get lockLeaseEnd(): number {
-    return this.#parts.locks.leaseEnd;
+  get locksValidUntil(): number {
+    return this.#parts.locks.validUntil;
   }
 
   get logState(): LogState {
@@ -73,19 +73,19 @@ export class NodeCore {
 
   /** The index of the last COMMIT entry that PostgreSQL is known to have stored, or 0 until it has been queried. */
   get stored(): LogIndex {
-    return this.#node.log.queue.postgres;
+    return this.#node.log.queue.lastPostgresCommit;
   }
 
   /** The highest log index whose COMMIT PREPARED may have been sent. */
-  get handedOut(): LogIndex {
-    return this.#node.log.queue.handedOut;
+  get dispatched(): LogIndex {
+    return this.#node.log.queue.dispatched;
   }
 
   get queueLength(): number {
     return this.#node.log.queue.length;
   }
 
-  get coordinator(): Pick<Coordinator, 'list' | 'namesOf'> {
+  get coordinator(): Pick<Coordinator, 'list' | 'gidsToCommit'> {
     return this.#parts.origin.coordinator;
   }
 
@@ -100,12 +100,12 @@ export class NodeCore {
   /**
    * The reason, for operators, why this node has no voting right. Undefined if it has the right or does not vote yet.
    */
-  get voiceless(): string | undefined {
-    return this.#parts.voice.problem;
+  get votingRightProblem(): string | undefined {
+    return this.#parts.voting.problem;
   }
 
   /** Whether this node's coordinator or participant has the transaction in progress. */
-  knows(gid: Gid): boolean {
+  isInProgress(gid: Gid): boolean {
     const { origin, peers } = this.#parts;
     return origin.coordinator.has(gid) || peers.participant.state(gid) !== undefined;
   }
@@ -117,9 +117,9 @@ export class NodeCore {
    */
   isAbandoned(gid: Gid): boolean {
     const parts = parseGid(gid);
-    if (parts?.node !== this.#node.settings.self || this.knows(gid)) return false;
+    if (parts?.node !== this.#node.settings.self || this.isInProgress(gid)) return false;
     if (!this.#node.log.queue.isComplete || this.#node.log.queue.has(gid)) return false;
-    if (this.#node.log.state.parked.has(gid)) return false;
+    if (this.#node.log.state.clientPrepared.has(gid)) return false;
     return parts.epoch === this.#parts.membership.epoch || this.#node.log.state.hasEnded(parts.node, parts.epoch);
   }
 
@@ -134,13 +134,13 @@ export class NodeCore {
     this.#dispatch(event);
     origin.announceReady();
     decisions.commitReady();
-    finisher.settle();
+    finisher.answerFinished();
     leases.advance();
     return effects;
   }
 
   #dispatch(event: NodeEvent): void {
-    const { membership, recovery, logReader, origin, peers, decisions, finisher, proposals, voice, locks, leases } =
+    const { membership, recovery, logReader, origin, peers, decisions, finisher, proposals, voting, locks, leases } =
       this.#parts;
     switch (event.type) {
       case 'entry':
@@ -158,9 +158,9 @@ export class NodeCore {
       case 'peer-stopped':
         return proposals.excludeStopped(event.peer);
       case 'voting':
-        voice.begin(event.memory);
+        voting.begin(event.memory);
         logReader.readVoterState();
-        return voice.ask(proposals.leader?.node);
+        return voting.ask(proposals.leader?.node);
       case 'postgres-up':
         return recovery.onPostgresUp(event);
       case 'postgres-down':
@@ -168,7 +168,7 @@ export class NodeCore {
       case 'readiness':
         return membership.setReadiness(event.problem);
       case 'history-gone':
-        return membership.setHistoryGone(event.isSo);
+        return membership.setHistoryLost(event.isLost);
       case 'leave':
         return membership.leave();
       case 'committed':
@@ -235,7 +235,7 @@ export class NodeCore {
   }
 
   #onMessage(from: NodeId, message: PeerMessage): void {
-    const { origin, peers, inquiries, proposals, voice, leases } = this.#parts;
+    const { origin, peers, inquiries, proposals, voting, leases } = this.#parts;
     switch (message.t) {
       case 'beat':
         proposals.duties?.onBeat(from, message, this.#node.instant);
@@ -271,9 +271,9 @@ export class NodeCore {
         return leases.onMessage(from, message);
       case 'memories':
       case 'memory':
-        return voice.onMessage(from, message);
+        return voting.onMessage(from, message);
       case 'let-in':
-        return proposals.letIn(from, message.memory);
+        return proposals.grantVotingRight(from, message.memory);
       case 'raft':
       case 'fetch':
       case 'history':
@@ -300,8 +300,8 @@ export class NodeCore {
   }
 
   #onLinkUp(peer: NodeId): void {
-    const { origin, inquiries, voice } = this.#parts;
-    voice.askOne(peer);
+    const { origin, inquiries, voting } = this.#parts;
+    voting.askOne(peer);
     origin.onLinkUp(peer);
     inquiries.askOne(peer);
   }
@@ -317,7 +317,7 @@ export class NodeCore {
   }
 
   #onTick(now: number, wall: number): void {
-    const { membership, origin, inquiries, finisher, proposals, voice, locks, leases } = this.#parts;
+    const { membership, origin, inquiries, finisher, proposals, voting, locks, leases } = this.#parts;
     this.#node.onTick(now, wall);
     origin.step({ type: 'tick', now });
     membership.confirmToOwnLeader();
@@ -329,6 +329,6 @@ export class NodeCore {
     if (now - this.#lastAsk < this.#node.settings.resendAfter) return;
     this.#lastAsk = now;
     inquiries.ask();
-    voice.ask(proposals.leader?.node);
+    voting.ask(proposals.leader?.node);
   }
 }

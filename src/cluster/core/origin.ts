@@ -49,8 +49,18 @@ export class Origin {
     this.#announcements.begin(event.gid, dependsOn);
     this.#parts.leases.committing(event.gid);
     // Copy field by field, because V8 takes its slowest path to spread an object that occurs in many shapes.
-    const { type, gid, database, everywhere, serializable, held, parkAs } = event;
-    this.step({ type, gid, database, everywhere, serializable, held, parkAs, dependsOn, now: this.#node.now });
+    const { type, gid, database, everywhere, serializable, isUnprepared, clientName } = event;
+    this.step({
+      type,
+      gid,
+      database,
+      everywhere,
+      serializable,
+      isUnprepared,
+      clientName,
+      dependsOn,
+      now: this.#node.now,
+    });
   }
 
   /**
@@ -105,7 +115,7 @@ export class Origin {
   announceReady(): void {
     const now = this.#node.instant;
     const canJoin =
-      this.#node.log.state.version >= GROUPS_SINCE ? (gid: Gid) => this.#coordinator.canJoin(gid) : undefined;
+      this.#node.log.state.version >= GROUPS_SINCE ? (gid: Gid) => this.#coordinator.canJoinGroup(gid) : undefined;
     let unit: readonly Gid[] | undefined;
     while ((unit = this.#announcements.next(canJoin, now, this.#node.idle)) !== undefined) {
       if (unit.length === 1) {
@@ -167,7 +177,8 @@ export class Origin {
         if (!membership.isRecovering) this.#node.emit(effect);
         return;
       case 'answer':
-        if (effect.outcome.type === 'aborted' && effect.outcome.error.sqlstate === '40001') this.#announcements.lost();
+        if (effect.outcome.type === 'aborted' && effect.outcome.error.sqlstate === '40001')
+          this.#announcements.lostConflict();
         this.#node.emit(effect);
         return;
       case 'confirm-held':
@@ -180,18 +191,18 @@ export class Origin {
 
   #propose(effect: Extract<CoordinatorEffect, { type: 'propose' }>): void {
     const { membership, proposals, leases } = this.#parts;
-    const { gid, members, database, dependsOn, notify, serializable, attempt, parkAs } = effect;
+    const { gid, members, database, dependsOn, notify, serializable, attempt, clientName } = effect;
     // Never propose a PARK after its epoch has ended. A snapshot may hide both an earlier PARK of the transaction and
     // its ROLLBACK, and a second PARK would revive the transaction.
-    if (parkAs !== undefined && parseGid(gid)?.epoch !== membership.epoch) return;
+    if (clientName !== undefined && parseGid(gid)?.epoch !== membership.epoch) return;
     const time = this.#node.wall;
     const command: LogCommand = {
-      ...(parkAs === undefined
+      ...(clientName === undefined
         ? { type: 'commit', gid, database, time, dependsOn, notify, attempt }
-        : { type: 'park', gid, database, time, ...parkAs, isSerializable: serializable !== undefined, attempt }),
+        : { type: 'park', gid, database, time, ...clientName, isSerializable: serializable !== undefined, attempt }),
       ...(members !== undefined && { members }),
       ...(serializable !== undefined && { serializable }),
-      ...(this.#node.log.state.parked.lackedBy(this.#node.settings.self) !== undefined && {
+      ...(this.#node.log.state.clientPrepared.lackedBy(this.#node.settings.self) !== undefined && {
         committed: this.#node.log.queue.committed,
       }),
     };

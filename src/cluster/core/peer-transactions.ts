@@ -28,7 +28,7 @@ export class PeerTransactions {
       isOwn: (gid) => coordinator.has(gid),
       isCommitted: (gid) => log.queue.has(gid),
       isInLog: (gid) => log.queue.has(gid) || log.state.hasDecided(gid),
-      isParked: (gid) => log.state.parked.has(gid),
+      isClientPrepared: (gid) => log.state.clientPrepared.has(gid),
     });
   }
 
@@ -38,7 +38,7 @@ export class PeerTransactions {
 
   /** Client-prepared transactions that the log expects here, but that a reclone has removed. */
   get lostClientPrepared(): Gid[] {
-    const held = this.#node.log.state.parked.heldBy(this.#node.settings.self).map(({ gid }) => gid);
+    const held = this.#node.log.state.clientPrepared.heldBy(this.#node.settings.self).map(({ gid }) => gid);
     return held.filter((gid) => this.#participant.state(gid) !== 'prepared');
   }
 

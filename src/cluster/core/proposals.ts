@@ -124,7 +124,7 @@ export class Proposals {
     }
     const duties = this.#duties;
     // Only the leader of the addressed term may answer. Other nodes ignore the proposal, and the sender retries.
-    if (duties === undefined || duties.term !== term || duties.isOvertaken(command)) return;
+    if (duties === undefined || duties.term !== term || duties.isSuperseded(command)) return;
     if (isLeaseMove(command) && !duties.mayMoveLease(from, command.node, this.#view.now())) return;
     // Upgrade the log before the ADMIT, so that all features are available as soon as all nodes of a new cluster accept
     // writes.
@@ -142,24 +142,24 @@ export class Proposals {
 
   // ---- the leader's own proposals
 
-  #lead(command: LogCommand): void {
+  #proposeAsLeader(command: LogCommand): void {
     if (this.#duties !== undefined) this.propose(this.#settings.self, this.#duties.term, command);
   }
 
   #upgrade(): void {
     const version = this.#duties?.upgrade;
-    if (version !== undefined) this.#lead({ type: 'upgrade', version });
+    if (version !== undefined) this.#proposeAsLeader({ type: 'upgrade', version });
   }
 
   /** Appends the VOTER entry that gives the voting right to a voter with a new log. */
-  letIn(node: NodeId, memory: string): void {
+  grantVotingRight(node: NodeId, logName: string): void {
     if (!this.#settings.voters.includes(node)) return;
-    this.#lead({ type: 'voter', node, memory, time: this.#view.wall() });
+    this.#proposeAsLeader({ type: 'voter', node, memory: logName, time: this.#view.wall() });
   }
 
   exclude(node: NodeId, epoch: Epoch, reason: string, slow: boolean): void {
     if (this.#duties?.epochOf(node) !== epoch) return;
-    this.#lead({ type: 'exclude', node, epoch, reason, time: this.#view.wall(), slow });
+    this.#proposeAsLeader({ type: 'exclude', node, epoch, reason, time: this.#view.wall(), slow });
   }
 
   /**
@@ -190,6 +190,6 @@ export class Proposals {
     this.#upgrade();
     for (const { node, epoch, reason } of this.#duties?.overdue(now) ?? []) this.exclude(node, epoch, reason, false);
     for (const { node, epoch } of this.#duties?.freeable(this.#view.logState(), now) ?? [])
-      this.#lead({ type: 'free-locks', node, epoch });
+      this.#proposeAsLeader({ type: 'free-locks', node, epoch });
   }
 }

@@ -77,7 +77,7 @@ export class Recovery {
   }
 
   /** The coordinator has found that PostgreSQL may lack one of this node's decided transactions. */
-  onLacking(): void {
+  onTransactionMissing(): void {
     if (this.#parts.membership.isRecovering) return;
     this.onPostgresDown();
     this.#node.emit({ type: 'recover' });
@@ -95,7 +95,7 @@ export class Recovery {
 
   /** A further snapshot has widened the gap for which the recovery may be waiting. */
   onGapChanged(): void {
-    if (this.#found !== undefined) this.#rejoin(this.#found);
+    if (this.#found !== undefined) this.#reconcile(this.#found);
   }
 
   // ---- finishing a recovery
@@ -104,25 +104,25 @@ export class Recovery {
     const { membership } = this.#parts;
     if (!membership.isRecovering) throw new Error(`PostgreSQL came up while ${membership.state}`);
     this.#node.log.queue.recovered(committed, progress);
-    this.#rejoin(prepared);
+    this.#reconcile(prepared);
   }
 
   onGapFilled({ from, to, entries }: Extract<NodeEvent, { type: 'gap-filled' }>): void {
     const { queue } = this.#node.log;
-    if (this.#found === undefined || from !== queue.postgres || to !== queue.from) return;
+    if (this.#found === undefined || from !== queue.lastPostgresCommit || to !== queue.gapEnd) return;
     queue.fill(entries);
-    this.#rejoin(this.#found);
+    this.#reconcile(this.#found);
   }
 
   /** Compares the prepared transactions with the log, or first asks for the entries that a snapshot hides. */
-  #rejoin(found: ReadonlyMap<Gid, string>): void {
+  #reconcile(found: ReadonlyMap<Gid, string>): void {
     const { membership, origin, peers, decisions } = this.#parts;
     const prepared = new Map(
       [...found, ...this.#clientPreparedMeanwhile].filter(([gid]) => !this.#lostMeanwhile.has(gid)),
     );
     this.#found = prepared;
     const { log } = this.#node;
-    if (log.hasGap) return this.#node.emit({ type: 'gap', from: log.queue.postgres, to: log.queue.from });
+    if (log.hasGap) return this.#node.emit({ type: 'gap', from: log.queue.lastPostgresCommit, to: log.queue.gapEnd });
     this.#lostMeanwhile.clear();
     this.#clientPreparedMeanwhile.clear();
     this.#found = undefined;

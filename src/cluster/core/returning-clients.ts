@@ -3,18 +3,18 @@
  * Only the proxy's idle time counts against the limit, because clients with many statements need longer to return and
  * keep the proxy busy meanwhile.
  */
-const WAIT = 2;
+const WAIT_FACTOR = 2;
 /** The maximum number of groups that skip the wait after an unsuccessful wait. */
-const LONGEST_REST = 128;
+const MAX_BACKOFF_GROUPS = 128;
 /**
  * The number of consecutive successful waits that resets the backoff. Clients that arrive at random can cause two or
  * three successes in a row.
  */
-const STREAK = 8;
+const RESET_STREAK = 8;
 /**
  * One in this many awaited clients may be missing when the group is sent. That client has to wait for the next group.
  */
-const STRAGGLER = 16;
+const CLIENTS_PER_STRAGGLER = 16;
 
 interface Awaited {
   readonly count: number;
@@ -35,15 +35,15 @@ interface Awaited {
  */
 export class ReturningClients {
   /** The limit of a wait, in milliseconds. */
-  readonly #longest: number;
+  readonly #maxWait: number;
   #awaited: Awaited | undefined;
   #hasWaited = false;
-  #rest = 0;
-  #resting = 0;
+  #backoff = 0;
+  #groupsToSkip = 0;
   #streak = 0;
 
-  constructor(longest: number) {
-    this.#longest = longest;
+  constructor(maxWait: number) {
+    this.#maxWait = maxWait;
   }
 
   /**
@@ -52,8 +52,8 @@ export class ReturningClients {
    */
   decided(count: number, sentAt: number, now: number): void {
     this.#hasWaited = false;
-    this.#awaited = this.#resting > 0 ? undefined : { count, sentAt, until: now + this.#longest };
-    if (this.#resting > 0) this.#resting -= 1;
+    this.#awaited = this.#groupsToSkip > 0 ? undefined : { count, sentAt, until: now + this.#maxWait };
+    if (this.#groupsToSkip > 0) this.#groupsToSkip -= 1;
   }
 
   /**
@@ -63,7 +63,7 @@ export class ReturningClients {
   committed(now: number, idle = now): void {
     const awaited = this.#awaited;
     if (awaited === undefined || awaited.end !== undefined) return;
-    awaited.end = { at: now + this.#longest, idle: idle + WAIT * (now - awaited.sentAt) };
+    awaited.end = { at: now + this.#maxWait, idle: idle + WAIT_FACTOR * (now - awaited.sentAt) };
     awaited.until = now;
   }
 
@@ -75,16 +75,16 @@ export class ReturningClients {
     if (awaited === undefined) return undefined;
     const { end } = awaited;
     if (end !== undefined && now >= awaited.until) awaited.until = Math.min(end.at, end.idle + (now - idle));
-    const haveCome = ready >= awaited.count - Math.round(awaited.count / STRAGGLER);
-    if (!haveCome && now < awaited.until) {
+    const haveReturned = ready >= awaited.count - Math.round(awaited.count / CLIENTS_PER_STRAGGLER);
+    if (!haveReturned && now < awaited.until) {
       this.#hasWaited = true;
       return awaited.until;
     }
     this.#awaited = undefined;
     if (!this.#hasWaited) return undefined;
-    this.#streak = haveCome ? this.#streak + 1 : 0;
-    if (this.#streak >= STREAK) this.#rest = 0;
-    else if (!haveCome) this.#resting = this.#rest = Math.min(2 * this.#rest + 1, LONGEST_REST);
+    this.#streak = haveReturned ? this.#streak + 1 : 0;
+    if (this.#streak >= RESET_STREAK) this.#backoff = 0;
+    else if (!haveReturned) this.#groupsToSkip = this.#backoff = Math.min(2 * this.#backoff + 1, MAX_BACKOFF_GROUPS);
     return undefined;
   }
 }

@@ -5,7 +5,7 @@ import type { LogSnapshot } from '../../commit/core/log-state.ts';
 import type { ParticipantEffect, ParticipantEvent } from '../../commit/core/participant.ts';
 import type { LogCommand, LogEntry } from '../../commit/core/types.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
-import type { Founders, Memory } from '../../consensus/core/standing.ts';
+import type { Founders, VoterState } from '../../consensus/core/standing.ts';
 import type { PeerMessage } from '../messages.ts';
 import type { GroupLimits } from './announcements.ts';
 import type { Finished, FinishRequest } from './finisher.ts';
@@ -59,7 +59,7 @@ export type NodeEvent =
    * The log on disk is confirmed to belong to this node. The node may take part in elections if its voter state
    * (`memory`) has the voting right, and otherwise starts to obtain that right.
    */
-  | { readonly type: 'voting'; readonly memory: Memory }
+  | { readonly type: 'voting'; readonly memory: VoterState }
   /**
    * The result of a scan of PostgreSQL, taken while this proxy ran nothing else there. All entries up to `committed`
    * are committed, and `progress` describes the later entries. `prepared` maps the cluster's prepared transactions to
@@ -82,7 +82,7 @@ export type NodeEvent =
    * Reports whether the donors have discarded history that this node needs. If so, the node must not be a member,
    * because it would only block commits.
    */
-  | { readonly type: 'history-gone'; readonly isSo: boolean }
+  | { readonly type: 'history-gone'; readonly isLost: boolean }
   /** The proxy is shutting down. The node stops accepting writes, and requests its own exclusion. */
   | { readonly type: 'leave' }
   | { readonly type: 'committed'; readonly index: LogIndex }

@@ -1,14 +1,14 @@
-import { VoterStanding, type Memory, type StandingMessage } from '../../consensus/core/standing.ts';
+import { VotingRight, type VoterState, type VotingRightMessage } from '../../consensus/core/standing.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { NodeEffect } from './types.ts';
 
 /** Exchanges the messages that obtain this node's voting right in Raft. consensus/core/standing.ts has the rules. */
-export class Voice {
+export class VotingAgent {
   readonly #self: NodeId;
   readonly #voters: readonly NodeId[];
   readonly #emit: (effect: NodeEffect) => void;
   /** Undefined until the log on disk is confirmed to belong to this node. No messages are sent before that. */
-  #standing: VoterStanding | undefined;
+  #right: VotingRight | undefined;
 
   constructor(self: NodeId, voters: readonly NodeId[], emit: (effect: NodeEffect) => void) {
     this.#self = self;
@@ -18,29 +18,29 @@ export class Voice {
 
   /** The reason, for operators, why this node has no voting right. Undefined if it has the right, or before `begin`. */
   get problem(): string | undefined {
-    return this.#standing?.problem;
+    return this.#right?.problem;
   }
 
-  begin(memory: Memory): void {
-    this.#standing = new VoterStanding(this.#self, this.#voters, memory);
-    if (this.#standing.begin()) this.#counts();
+  begin(state: VoterState): void {
+    this.#right = new VotingRight(this.#self, this.#voters, state);
+    if (this.#right.begin()) this.#onGranted();
   }
 
   /** Takes the log name from this node's latest VOTER entry, if any. A matching name grants the voting right. */
-  read(memory: string | undefined): void {
-    if (this.#standing?.onLetIn(memory) === true) this.#counts();
+  onVoterEntry(logName: string | undefined): void {
+    if (this.#right?.onVoterEntry(logName) === true) this.#onGranted();
   }
 
-  onMessage(from: NodeId, message: StandingMessage): void {
-    const standing = this.#standing;
-    if (standing === undefined) return;
+  onMessage(from: NodeId, message: VotingRightMessage): void {
+    const right = this.#right;
+    if (right === undefined) return;
     if (message.t === 'memories') {
-      const answer = standing.answer(from, message.known);
+      const answer = right.answer(from, message.known);
       if (answer !== undefined) this.#send(from, answer);
       return;
     }
-    const next = standing.onAnswer(from, message);
-    if (next === 'counts') this.#counts();
+    const next = right.onAnswer(from, message);
+    if (next === 'counts') this.#onGranted();
     else if (next === 'ask') this.ask(undefined);
   }
 
@@ -50,18 +50,18 @@ export class Voice {
    */
   ask(leader: NodeId | undefined): void {
     for (const voter of this.#voters) this.askOne(voter);
-    const standing = this.#standing;
-    if (standing === undefined || standing.counts || leader === undefined) return;
-    this.#send(leader, { t: 'let-in', memory: standing.memory.name });
+    const right = this.#right;
+    if (right === undefined || right.counts || leader === undefined) return;
+    this.#send(leader, { t: 'let-in', memory: right.memory.name });
   }
 
   askOne(voter: NodeId): void {
-    const question = this.#standing?.question;
+    const question = this.#right?.question;
     if (question !== undefined && voter !== this.#self) this.#send(voter, question);
   }
 
-  #counts(): void {
-    this.#emit({ type: 'counts', founders: this.#standing!.memory.founders });
+  #onGranted(): void {
+    this.#emit({ type: 'counts', founders: this.#right!.memory.founders });
   }
 
   #send(to: NodeId, message: Extract<NodeEffect, { type: 'send' }>['message']): void {

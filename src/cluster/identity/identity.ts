@@ -1,15 +1,15 @@
 import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
 import { z } from 'zod';
-import type { Founders, Memory } from '../../consensus/core/standing.ts';
+import type { Founders, VoterState } from '../../consensus/core/standing.ts';
 import type { Restored } from '../../consensus/core/types.ts';
 import type { FoundPostgres, PostgresIdentity } from '../../replication/postgres-identity.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import { FENCED } from '../../runtime/command-text.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, parseLsn } from '../../runtime/ids.ts';
-import { count, readNoted } from '../../runtime/noted.ts';
-import { SUPERSEDED, type PeerLogNotes } from './peer-logs.ts';
+import { count, readStateFile } from '../../runtime/noted.ts';
+import { SUPERSEDED, type PeerLogRecords } from './peer-logs.ts';
 
 /**
  * The record that ties a node's decision log in `data_dir` to its PostgreSQL server. Neither may revert to an older
@@ -34,7 +34,7 @@ export interface Identity {
    */
   readonly judgesClients?: true;
   /** The last known names and positions of the peers' logs. */
-  readonly peers?: PeerLogNotes;
+  readonly peers?: PeerLogRecords;
 }
 
 /** The reason why this node must not use its log or server. `code` names a paragraph of docs/reference/identity.md. */
@@ -59,7 +59,7 @@ const refusal = (code: Refusal['code'], reason: string): Refusal => ({ code, rea
  * Checks the log read from disk against the identity; `isNew` means that no log was found. Returns undefined if the
  * node may vote with this log.
  */
-export function judgeLog(own: Identity | undefined, lastIndex: LogIndex, isNew: boolean): Refusal | undefined {
+export function validateLog(own: Identity | undefined, lastIndex: LogIndex, isNew: boolean): Refusal | undefined {
   if (own === undefined) return undefined;
   if (own.decided === SUPERSEDED) return refusal('superseded', FENCED);
   if (isNew && own.voice?.counts === true)
@@ -73,17 +73,17 @@ export function judgeLog(own: Identity | undefined, lastIndex: LogIndex, isNew: 
 }
 
 /** Checks that the server belongs to this node's log, and has not reverted to a state older than the recorded one. */
-export function judgePostgres(
+export function validatePostgres(
   own: Identity,
   isNew: boolean,
   found: FoundPostgres,
   lastIndex: LogIndex,
 ): Refusal | undefined {
   if (found.inRecovery) return refusal('standby', 'PostgreSQL is a standby, or is being restored');
-  return judgeMark(own, isNew, found) ?? judgeHistory(own.postgres, found) ?? judgeIndex(found, lastIndex);
+  return validateMark(own, isNew, found) ?? validateHistory(own.postgres, found) ?? validateIndex(found, lastIndex);
 }
 
-function judgeMark(own: Identity, isNew: boolean, { mark, committed }: FoundPostgres): Refusal | undefined {
+function validateMark(own: Identity, isNew: boolean, { mark, committed }: FoundPostgres): Refusal | undefined {
   if (mark === undefined) {
     if (own.postgres !== null)
       return refusal('other-server', 'PostgreSQL has never been part of a cluster, but this node had another server');
@@ -99,7 +99,7 @@ function judgeMark(own: Identity, isNew: boolean, { mark, committed }: FoundPost
     : refusal('other-log', 'PostgreSQL belongs to another decision log of this node');
 }
 
-function judgeHistory(own: PostgresIdentity | null, found: FoundPostgres): Refusal | undefined {
+function validateHistory(own: PostgresIdentity | null, found: FoundPostgres): Refusal | undefined {
   if (own === null) return undefined;
   if (own.systemIdentifier !== found.systemIdentifier)
     return refusal(
@@ -125,7 +125,7 @@ function judgeHistory(own: PostgresIdentity | null, found: FoundPostgres): Refus
   return undefined;
 }
 
-function judgeIndex({ committed }: FoundPostgres, lastIndex: LogIndex): Refusal | undefined {
+function validateIndex({ committed }: FoundPostgres, lastIndex: LogIndex): Refusal | undefined {
   if (committed <= lastIndex) return undefined;
   return refusal(
     'log-behind',
@@ -181,14 +181,14 @@ export function newIdentity(cluster: string, node: NodeId): Identity {
  * Returns the voter state of this node's log. A log that was used by a version without voting rights has the right,
  * because every log could vote in those versions.
  */
-export function memoryOf(own: Identity, { hardState, snapshot, entries }: Restored): Memory {
+export function voterStateOf(own: Identity, { hardState, snapshot, entries }: Restored): VoterState {
   const wasUsed = hardState.term > 0 || snapshot !== null || entries.length > 0;
   return { name: own.log, ...(own.voice ?? { counts: wasUsed, founders: null }) };
 }
 
 const FOUNDERS = z.array(z.tuple([count, z.string()])).nullable();
 /** The format of identity.json. Older versions did not write the optional fields. */
-const NOTED = z.looseObject({
+const FILE_SCHEMA = z.looseObject({
   cluster: z.string(),
   node: count,
   log: z.string().min(1),
@@ -210,9 +210,9 @@ const NOTED = z.looseObject({
 
 /** Returns undefined if the file does not exist, and throws if it is invalid. */
 function read(path: string): Identity | undefined {
-  const noted = readNoted(path, NOTED);
-  if (noted === undefined) return undefined;
-  const { postgres } = noted;
+  const stored = readStateFile(path, FILE_SCHEMA);
+  if (stored === undefined) return undefined;
+  const { postgres } = stored;
   const flushed = postgres === null ? null : { ...postgres, flushed: parseLsn(postgres.flushed) };
-  return { ...noted, postgres: flushed } as Identity;
+  return { ...stored, postgres: flushed } as Identity;
 }

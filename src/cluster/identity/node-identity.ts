@@ -1,17 +1,17 @@
-import type { Founders, Memory } from '../../consensus/core/standing.ts';
+import type { Founders, VoterState } from '../../consensus/core/standing.ts';
 import type { Restored } from '../../consensus/core/types.ts';
 import type { FoundPostgres } from '../../replication/postgres-identity.ts';
 import type { LogIndex, Lsn, NodeId } from '../../runtime/ids.ts';
 import {
   IdentityFile,
-  judgeLog,
-  judgePostgres,
-  memoryOf,
+  validateLog,
+  validatePostgres,
+  voterStateOf,
   newIdentity,
   type Identity,
   type Refusal,
 } from './identity.ts';
-import type { PeerLogNotes } from './peer-logs.ts';
+import type { PeerLogRecords } from './peer-logs.ts';
 
 /** The PostgreSQL server or the decision log does not match this node's identity. */
 export class IdentityError extends Error {
@@ -69,16 +69,16 @@ export class NodeIdentity {
   }
 
   logRefusal(lastIndex: LogIndex, isNew: boolean): Refusal | undefined {
-    return judgeLog(this.#own, lastIndex, isNew);
+    return validateLog(this.#own, lastIndex, isNew);
   }
 
   /** Returns the voter state for the log that was read from disk. */
-  memory(restored: Restored): Memory {
-    return memoryOf(this.#own, restored);
+  voterState(restored: Restored): VoterState {
+    return voterStateOf(this.#own, restored);
   }
 
   /** The names and positions of the peers' logs, as last persisted. */
-  get peers(): PeerLogNotes | undefined {
+  get peers(): PeerLogRecords | undefined {
     return this.#own.peers;
   }
 
@@ -87,14 +87,14 @@ export class NodeIdentity {
    * the log at the next start. Returns false if the report is already on disk, so a failed write is retried with the
    * next report.
    */
-  async wentBack(had: LogIndex): Promise<boolean> {
+  async persistRegression(had: LogIndex): Promise<boolean> {
     if (had <= (this.#file.current?.decided ?? 0)) return false;
     await this.#save({ ...this.#own, decided: Math.max(this.#own.decided, had) as LogIndex });
     return true;
   }
 
   /** Records that this node has its voting right. Resolves when the record is durable. */
-  async counts(founders: Founders | null): Promise<void> {
+  async persistVotingRight(founders: Founders | null): Promise<void> {
     await this.#save({ ...this.#own, voice: { counts: true, founders } });
   }
 
@@ -102,9 +102,9 @@ export class NodeIdentity {
    * Throws IdentityError if this server must not be used. Otherwise the caller marks the server, and then calls
    * `adopt`.
    */
-  async examine(found: FoundPostgres, lastIndex: LogIndex): Promise<void> {
+  async validate(found: FoundPostgres, lastIndex: LogIndex): Promise<void> {
     this.#confirmed ||= found.mark?.log === this.#own.log;
-    const refused = judgePostgres(this.#own, this.#isNew && this.#own.postgres === null, found, lastIndex);
+    const refused = validatePostgres(this.#own, this.#isNew && this.#own.postgres === null, found, lastIndex);
     if (refused !== undefined) throw new IdentityError(refused);
     // Save the identity before the server is marked. A marked server without an identity file would look like a lost
     // log.
@@ -115,8 +115,8 @@ export class NodeIdentity {
    * Like `validate`, for a server that no proxy has ever used, and that cannot be marked yet because it lacks
    * databases.
    */
-  async examineNew(found: FoundPostgres, lastIndex: LogIndex): Promise<void> {
-    await this.examine(found, lastIndex);
+  async validateNew(found: FoundPostgres, lastIndex: LogIndex): Promise<void> {
+    await this.validate(found, lastIndex);
     this.#confirmed = true;
   }
 
@@ -129,7 +129,12 @@ export class NodeIdentity {
   }
 
   /** Saves the positions of the log, the server and the peers if any has changed. Called about once a second. */
-  async note(decided: LogIndex, committed: LogIndex, flushed: Lsn | undefined, peers: PeerLogNotes): Promise<void> {
+  async persistPositions(
+    decided: LogIndex,
+    committed: LogIndex,
+    flushed: Lsn | undefined,
+    peers: PeerLogRecords,
+  ): Promise<void> {
     const { postgres } = this.#own;
     if (postgres === null) return;
     const next = {
@@ -137,15 +142,15 @@ export class NodeIdentity {
       committed: Math.max(postgres.committed, committed) as LogIndex,
       flushed: flushed !== undefined && flushed > postgres.flushed ? flushed : postgres.flushed,
     };
-    const has = { ...this.#own, postgres: next, decided: Math.max(this.#own.decided, decided) as LogIndex, peers };
+    const updated = { ...this.#own, postgres: next, decided: Math.max(this.#own.decided, decided) as LogIndex, peers };
     // Compare with the file instead of `#own`, because the last save may have failed.
     const saved = this.#file.current;
     const isSame =
       next.committed === saved?.postgres?.committed &&
       next.flushed === saved.postgres.flushed &&
-      has.decided === saved.decided &&
+      updated.decided === saved.decided &&
       peers === saved.peers;
-    if (!isSame) await this.#save(has);
+    if (!isSame) await this.#save(updated);
   }
 
   #save(identity: Identity): Promise<void> {

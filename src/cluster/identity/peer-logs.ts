@@ -1,7 +1,7 @@
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 
 /** The description of its decision log that a node presents when it connects to a peer. */
-export interface ShownLog {
+export interface PresentedLog {
   /** The random name that the log got at its creation; see Identity. */
   readonly name: string;
   /** The index of the last entry on the node's disk. */
@@ -17,13 +17,13 @@ export interface PeerLog {
   readonly former: readonly string[];
 }
 
-export type PeerLogNotes = Readonly<Record<number, PeerLog>>;
+export type PeerLogRecords = Readonly<Record<number, PeerLog>>;
 
 /** The value of `had` for a peer whose cluster was superseded by `pgmm force-quorum`. No log can reach this index. */
 export const SUPERSEDED = Number.MAX_SAFE_INTEGER as LogIndex;
 
 /** The finding that a peer presents an older log than it is known to have had. */
-export interface WentBack {
+export interface LogRegression {
   readonly reason: string;
   /** The index that the peer's log must reach to be accepted, unless the log is newly created. */
   readonly had: LogIndex;
@@ -37,17 +37,17 @@ export interface WentBack {
 export class PeerLogs {
   readonly #known = new Map<NodeId, PeerLog>();
   /** The name of the log that each peer has presented since this process started. */
-  readonly #shown = new Map<NodeId, string>();
-  #notes: PeerLogNotes;
+  readonly #presented = new Map<NodeId, string>();
+  #records: PeerLogRecords;
 
-  constructor(notes: PeerLogNotes = {}) {
-    this.#notes = notes;
-    for (const [node, log] of Object.entries(notes)) this.#known.set(Number(node) as NodeId, log);
+  constructor(records: PeerLogRecords = {}) {
+    this.#records = records;
+    for (const [node, log] of Object.entries(records)) this.#known.set(Number(node) as NodeId, log);
   }
 
   /** The records to store in `identity.json`. Returns the same object until a record changes. */
-  get notes(): PeerLogNotes {
-    return this.#notes;
+  get records(): PeerLogRecords {
+    return this.#records;
   }
 
   /**
@@ -55,14 +55,15 @@ export class PeerLogs {
    * function uses the peer's record as of this call: a heartbeat that arrives during the handshake may be newer than
    * the presented position, and must not cause a refusal.
    */
-  remember(node: NodeId): (shown: ShownLog | undefined) => WentBack | undefined {
+  checkerFor(node: NodeId): (presented: PresentedLog | undefined) => LogRegression | undefined {
     const known = this.#known.get(node);
-    return (shown) => (known === undefined || shown === undefined ? undefined : judge(node, known, shown));
+    return (presented) =>
+      known === undefined || presented === undefined ? undefined : findRegression(node, known, presented);
   }
 
   /** Called when a peer has authenticated and its log has passed the check. */
-  met(node: NodeId, { name }: ShownLog): void {
-    this.#shown.set(node, name);
+  onHandshake(node: NodeId, { name }: PresentedLog): void {
+    this.#presented.set(node, name);
   }
 
   /**
@@ -70,8 +71,8 @@ export class PeerLogs {
    * because from then on the old log must not be used. A second process that is configured as the same node by mistake
    * therefore does not lock out the first.
    */
-  heard(node: NodeId, decided: LogIndex, votes: boolean): void {
-    const log = this.#shown.get(node);
+  onHeartbeat(node: NodeId, decided: LogIndex, votes: boolean): void {
+    const log = this.#presented.get(node);
     if (log === undefined) return;
     const known = this.#known.get(node);
     if (known === undefined) return this.#set(node, { log, decided, former: [] });
@@ -82,11 +83,15 @@ export class PeerLogs {
 
   #set(node: NodeId, log: PeerLog): void {
     this.#known.set(node, log);
-    this.#notes = Object.fromEntries(this.#known);
+    this.#records = Object.fromEntries(this.#known);
   }
 }
 
-function judge(node: NodeId, { log, decided, former }: PeerLog, { name, last }: ShownLog): WentBack | undefined {
+function findRegression(
+  node: NodeId,
+  { log, decided, former }: PeerLog,
+  { name, last }: PresentedLog,
+): LogRegression | undefined {
   if (former.includes(name)) {
     const reason = `node ${node} presents a decision log that has since been replaced: an old copy was restored`;
     return { reason, had: Math.max(decided, last + 1) as LogIndex };

@@ -1,6 +1,6 @@
 import { performance } from 'node:perf_hooks';
 import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
-import { HOME_MOVES, LEASE_SINCE, MIGRATIONS_SINCE, SCOPES_SINCE } from '../../commit/core/protocol-version.ts';
+import { LEASE_MOVES_SINCE, LEASE_SINCE, MIGRATIONS_SINCE, SCOPES_SINCE } from '../../commit/core/protocol-version.ts';
 import * as reports from '../../commit/core/reports.ts';
 import { parseGid } from '../../commit/gid.ts';
 import type {
@@ -30,7 +30,7 @@ export interface LeaseObserver {
 export interface LeaseTicketsOptions extends MigrationWaitsOptions, WaitSearchOptions {
   readonly isDefault: () => boolean;
   readonly replica: MigrationWaitsOptions['replica'] &
-    Pick<Replica, 'standIns' | 'openLocks' | 'lockWaits' | 'lockSchema' | 'overruleBackend'>;
+    Pick<Replica, 'standIns' | 'openLocks' | 'lockWaits' | 'lockSchema' | 'abortBackend'>;
   readonly observer: LeaseObserver;
 }
 
@@ -43,7 +43,7 @@ export interface LeaseStatus {
 }
 
 /** A transaction that has asked for the whole lease, for scopes, or for both. */
-interface Entrant {
+interface LeaseTransaction {
   readonly request: LeaseRequest;
   readonly locks: OpenLocks;
   askedAt: number;
@@ -62,18 +62,20 @@ export class LeaseTickets implements Lease, Claims {
   readonly waits: MigrationWaits;
   readonly #options: LeaseTicketsOptions;
   readonly #search: WaitSearch;
-  readonly #entrants = new Map<Gid, Entrant>();
+  readonly #transactions = new Map<Gid, LeaseTransaction>();
   /** The callbacks to sessions. They are deferred until all effects of the core's current step are performed. */
   readonly #callbacks: (() => void)[] = [];
   #wasHeld = false;
-  #alarm: NodeJS.Timeout | undefined;
+  #arbiterTimer: NodeJS.Timeout | undefined;
 
   constructor(options: LeaseTicketsOptions) {
     this.#options = options;
     this.waits = new MigrationWaits(options, (backend) =>
-      [...this.#entrants.values()].some(({ request }) => request.backend === backend && this.#awaitsScope(request.gid)),
+      [...this.#transactions.values()].some(
+        ({ request }) => request.backend === backend && this.#awaitsScope(request.gid),
+      ),
     );
-    this.#search = new WaitSearch(options, this.#entrants);
+    this.#search = new WaitSearch(options, this.#transactions);
   }
 
   get #node(): LocalNode {
@@ -98,7 +100,7 @@ export class LeaseTickets implements Lease, Claims {
   }
 
   admit(after: number): LogIndex | PgError {
-    return this.#node.core.leases.tenure.admit(after, this.#node.core.logState.version >= HOME_MOVES);
+    return this.#node.core.leases.tenure.admit(after, this.#node.core.logState.version >= LEASE_MOVES_SINCE);
   }
 
   async schema(database: string): Promise<LockSchema | undefined> {
@@ -111,11 +113,11 @@ export class LeaseTickets implements Lease, Claims {
   }
 
   open(transaction: LeaseRequest, listener: (notice: ClaimNotice) => void): ClaimHandle {
-    const entrant = this.#entrant(transaction);
-    entrant.listener = listener;
+    const tracked = this.#track(transaction);
+    tracked.listener = listener;
     return {
       step: (step) => {
-        if (step.type === 'ask') [entrant.askedAt, entrant.table] = [performance.now(), step.scopes[0].table];
+        if (step.type === 'ask') [tracked.askedAt, tracked.table] = [performance.now(), step.scopes[0].table];
         this.#node.step({ type: 'claim', transaction, step });
       },
       end: () => this.#end(transaction.gid),
@@ -124,16 +126,16 @@ export class LeaseTickets implements Lease, Claims {
 
   request(request: LeaseRequest, wake: () => void): LeaseTicket {
     const { gid } = request;
-    const entrant = this.#entrant(request);
-    const ticket = (entrant.ticket = {
+    const tracked = this.#track(request);
+    const ticket = (tracked.ticket = {
       state: 'waiting' as TicketState,
       renew: (): void => {
         ticket.state = 'waiting';
-        entrant.askedAt = performance.now();
+        tracked.askedAt = performance.now();
         // Do not call `wake` if the ticket is granted synchronously.
-        entrant.wake = undefined;
+        tracked.wake = undefined;
         this.#node.step({ type: 'lease-enter', gid, hasScopes: this.claims !== undefined });
-        entrant.wake = wake;
+        tracked.wake = wake;
       },
       hurry: () => this.#node.step({ type: 'lease-hurry' }),
       end: () => this.#end(gid),
@@ -142,18 +144,19 @@ export class LeaseTickets implements Lease, Claims {
     return ticket;
   }
 
-  #entrant(request: LeaseRequest): Entrant {
+  #track(request: LeaseRequest): LeaseTransaction {
     const { gid, database, backend } = request;
-    const known = this.#entrants.get(gid);
+    const known = this.#transactions.get(gid);
     if (known !== undefined) return known;
-    const entrant = { request, locks: this.#options.replica.openLocks(database, backend), askedAt: 0, table: '' };
-    this.#entrants.set(gid, entrant);
-    return entrant;
+    const tracked = { request, locks: this.#options.replica.openLocks(database, backend), askedAt: 0, table: '' };
+    this.#transactions.set(gid, tracked);
+    return tracked;
   }
 
   #end(gid: Gid): void {
     this.waits.stop(gid);
-    if (this.#entrants.delete(gid) && this.#node.core.leases.has(gid)) this.#node.step({ type: 'lease-leave', gid });
+    if (this.#transactions.delete(gid) && this.#node.core.leases.has(gid))
+      this.#node.step({ type: 'lease-leave', gid });
   }
 
   #awaitsScope(gid: Gid): boolean {
@@ -163,17 +166,17 @@ export class LeaseTickets implements Lease, Claims {
   get status(): LeaseStatus {
     const { logState, leases } = this.#node.core;
     const now = performance.now();
-    const entrants = [...this.#entrants.values()].filter(({ request }) => request.backend !== 0);
-    const transactions = entrants.flatMap(({ request: { gid, backend }, ticket, askedAt }) => {
+    const ofClients = [...this.#transactions.values()].filter(({ request }) => request.backend !== 0);
+    const transactions = ofClients.flatMap(({ request: { gid, backend }, ticket, askedAt }) => {
       const isWaiting = ticket?.state === 'waiting' || this.#awaitsScope(gid);
       if (!isWaiting && ticket?.state !== 'revoked' && !leases.long.own.has(gid)) return [];
       return { gid, pid: backend, state: isWaiting ? 'waiting' : 'revoked', seconds: (now - askedAt) / 1000 } as const;
     });
-    const tableWaits = [...this.waits.list(), ...entrants.flatMap((entrant) => this.#waitsOf(entrant))];
-    return { holder: logState.home?.node ?? null, transactions, tableWaits };
+    const tableWaits = [...this.waits.list(), ...ofClients.flatMap((tracked) => this.#waitsOf(tracked))];
+    return { holder: logState.leaseHolder?.node ?? null, transactions, tableWaits };
   }
 
-  #waitsOf({ request, table }: Entrant): TableWaitStatus[] {
+  #waitsOf({ request, table }: LeaseTransaction): TableWaitStatus[] {
     const { claims, long } = this.#node.core.leases;
     const blockers = this.#awaitsScope(request.gid)
       ? claims.get(request.gid)!.blockers
@@ -200,37 +203,37 @@ export class LeaseTickets implements Lease, Claims {
       const held = replica.standIns.hold(gid, effect.database, effect.locks, effect.isComplete);
       return void held.then((isHeld) => this.#node.step({ type: 'locks-held', gid, isHeld }));
     }
-    const entrant = this.#entrants.get(gid);
-    if (entrant === undefined) return;
-    const seconds = (performance.now() - entrant.askedAt) / 1000;
+    const tracked = this.#transactions.get(gid);
+    if (tracked === undefined) return;
+    const seconds = (performance.now() - tracked.askedAt) / 1000;
     switch (effect.type) {
       case 'claim-notice':
         if (effect.notice.type === 'granted') observer.waited(seconds, effect.notice.isHeld);
-        return void this.#callbacks.push(() => entrant.listener?.(effect.notice));
+        return void this.#callbacks.push(() => tracked.listener?.(effect.notice));
       case 'lease-granted':
         observer.waited(seconds, effect.isHeld);
-        return this.#change(entrant, 'granted');
+        return this.#change(tracked, 'granted');
       case 'lease-revoked':
         observer.event('revoked');
-        return this.#change(entrant, 'revoked');
+        return this.#change(tracked, 'revoked');
       case 'lease-contested':
         return this.waits.contest(gid);
       case 'list-locks':
-        if (entrant.listener !== undefined) observer.event('revoked');
-        return void this.#listLocks(entrant, effect.isComplete);
+        if (tracked.listener !== undefined) observer.event('revoked');
+        return void this.#listLocks(tracked, effect.isComplete);
       case 'lease-deadlock':
-        return void replica.overruleBackend(entrant.request.backend, reports.deadlock(effect.cycle)).then((ended) => {
+        return void replica.abortBackend(tracked.request.backend, reports.deadlock(effect.cycle)).then((ended) => {
           if (ended) observer.event('deadlock');
         });
     }
   }
 
-  #change(entrant: Entrant, state: TicketState): void {
-    if (entrant.ticket !== undefined) entrant.ticket.state = state;
-    this.#callbacks.push(() => entrant.wake?.());
+  #change(tracked: LeaseTransaction, state: TicketState): void {
+    if (tracked.ticket !== undefined) tracked.ticket.state = state;
+    this.#callbacks.push(() => tracked.wake?.());
   }
 
-  async #listLocks({ request, locks }: Entrant, isComplete: boolean): Promise<void> {
+  async #listLocks({ request, locks }: LeaseTransaction, isComplete: boolean): Promise<void> {
     const list = await locks.list(isComplete).catch((error: unknown) => {
       this.#options.log.warn({ err: error, gid: request.gid }, 'could not list the locks of a long transaction');
       return undefined;
@@ -245,9 +248,9 @@ export class LeaseTickets implements Lease, Claims {
     this.#wasHeld = leases.tenure.isHeld;
     // A callback may cause a nested step. Taking callbacks from the shared queue one at a time keeps them in order.
     while (this.#callbacks.length > 0) this.#callbacks.shift()!();
-    if (leases.claims.arbiter?.isPressing !== true) return;
-    this.#alarm ??= setTimeout(() => {
-      this.#alarm = undefined;
+    if (leases.claims.arbiter?.needsTimer !== true) return;
+    this.#arbiterTimer ??= setTimeout(() => {
+      this.#arbiterTimer = undefined;
       this.#node.step({ type: 'lease-time' });
     }, LEASE_TIMES.arbiterTimer).unref();
   }

@@ -110,14 +110,14 @@ export class MigrationWaits implements Migrations {
     if (waiting.users.length === 0) return RUN;
     const isQueueable = (user: NodeUser): boolean => user.node === self && named.some(([one]) => one === user.relation);
     if (mayQueue && when === 'first' && waiting.users.every(isQueueable)) return { type: 'queue', locks: named };
-    return await this.#outlast(waiting, poll, holdsLocks);
+    return await this.#waitForUsers(waiting, poll, holdsLocks);
   }
 
   /**
    * Waits for the end of the table users that the first poll found. Later users are not awaited, because they take the
    * lease if they can write.
    */
-  async #outlast(waiting: Waiting, poll: () => Promise<NodeUser[]>, holdsLocks: boolean): Promise<MigrationStep> {
+  async #waitForUsers(waiting: Waiting, poll: () => Promise<NodeUser[]>, holdsLocks: boolean): Promise<MigrationStep> {
     const { gid, limit = Infinity } = waiting.migration;
     const awaited = new Set(waiting.users.map(nameOf));
     const began = performance.now();

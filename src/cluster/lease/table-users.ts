@@ -36,18 +36,18 @@ export class TableUsers {
   async find(database: string, locks: readonly RelationLock[]): Promise<NodeUser[]> {
     const members = [...this.#options.node().core.logState.members.keys()];
     const found = members.map(async (node) =>
-      (await this.#on(node, database, locks)).map((user) => ({ ...user, node })),
+      (await this.#findOn(node, database, locks)).map((user) => ({ ...user, node })),
     );
     return (await Promise.all(found)).flat();
   }
 
   async onMessage(from: NodeId, message: TableUsersMessage): Promise<void> {
     if (message.t === 'table-users') return this.#answers.get(message.id)?.(message.users);
-    const users = await this.#on(this.#options.self, message.database, message.locks);
+    const users = await this.#findOn(this.#options.self, message.database, message.locks);
     this.#options.links.send(from, { t: 'table-users', id: message.id, users });
   }
 
-  async #on(node: NodeId, database: string, locks: readonly RelationLock[]): Promise<readonly TableUser[]> {
+  async #findOn(node: NodeId, database: string, locks: readonly RelationLock[]): Promise<readonly TableUser[]> {
     const { self, replica, log } = this.#options;
     try {
       if (node !== self) return await this.#ask(node, database, locks);

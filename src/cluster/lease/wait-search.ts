@@ -8,13 +8,13 @@ import type { LocalNode, Replica } from '../ports.ts';
 import { releaseAdvisoryWaiters } from './old-proxies.ts';
 
 /** A vertex of the wait-for graph: a backend's process ID, or the name of a request for an advisory lock. */
-type Party = number | string;
+type Vertex = number | string;
 
 export interface WaitSearchOptions {
   readonly node: () => LocalNode;
   readonly replica: Pick<Replica, 'standIns' | 'lockWaits'>;
   readonly waitsForAdvisoryLock: (backend: number) => boolean;
-  readonly advisoryWaits: () => Iterable<readonly [waiter: Party, holder: Party]>;
+  readonly advisoryWaits: () => Iterable<readonly [waiter: Vertex, holder: Vertex]>;
 }
 
 type Transactions = ReadonlyMap<Gid, { readonly request: LeaseRequest }>;
@@ -57,7 +57,7 @@ export class WaitSearch {
     // Use only the transactions that are open both before and after the query. Otherwise a backend's new transaction
     // could inherit the waits of its previous transaction.
     const before = [...this.#transactions.values()].map(({ request }) => request);
-    const graph = new Map<Party, readonly Party[]>(await this.#options.replica.lockWaits());
+    const graph = new Map<Vertex, readonly Vertex[]>(await this.#options.replica.lockWaits());
     const open = before.filter(({ gid }) => this.#transactions.has(gid));
     this.#beganAt = undefined;
     this.#endedAt = performance.now();
@@ -65,7 +65,7 @@ export class WaitSearch {
     if (node.core.logState.version < SCOPES_SINCE)
       releaseAdvisoryWaiters(node, open, this.#options.waitsForAdvisoryLock);
     else this.#addAdvisoryWaits(graph, open);
-    this.#report(this.#betweenNamed(graph, new Map(open.map(({ backend, gid }) => [backend, gid]))));
+    this.#report(this.#reduceGraph(graph, new Map(open.map(({ backend, gid }) => [backend, gid]))));
   }
 
   #report(waits: readonly Wait[]): void {
@@ -76,7 +76,7 @@ export class WaitSearch {
   /**
    * Adds the waits for advisory locks to the graph. Omits holders that do not wait, because they cannot be in a cycle.
    */
-  #addAdvisoryWaits(graph: Map<Party, readonly Party[]>, open: readonly LeaseRequest[]): void {
+  #addAdvisoryWaits(graph: Map<Vertex, readonly Vertex[]>, open: readonly LeaseRequest[]): void {
     const { claims } = this.#options.node().core.leases;
     const waits = [...this.#options.advisoryWaits()];
     const forScopes = open.filter(({ gid }) => claims.get(gid)?.claim.wanted !== undefined);
@@ -89,18 +89,18 @@ export class WaitSearch {
    * Reduces the graph to waits between gids and advisory locks, which other nodes can identify. A path through other
    * backends becomes a direct edge.
    */
-  #betweenNamed(graph: ReadonlyMap<Party, readonly Party[]>, own: ReadonlyMap<number, Gid>): Wait[] {
+  #reduceGraph(graph: ReadonlyMap<Vertex, readonly Vertex[]>, own: ReadonlyMap<number, Gid>): Wait[] {
     const { standIns } = this.#options.replica;
-    const nameOf = (party: Party): string | undefined => (typeof party === 'string' ? party : own.get(party));
+    const nameOf = (vertex: Vertex): string | undefined => (typeof vertex === 'string' ? vertex : own.get(vertex));
     const waits: Wait[] = [];
     for (const [start, next] of graph) {
       const waiter = nameOf(start);
       if (waiter === undefined) continue;
       const reached = new Set(next);
-      for (const party of reached) {
-        const holder = nameOf(party) ?? standIns.gidOf(Number(party));
+      for (const vertex of reached) {
+        const holder = nameOf(vertex) ?? standIns.gidOf(Number(vertex));
         if (holder !== undefined) waits.push([waiter, holder]);
-        else for (const further of graph.get(party) ?? []) reached.add(further);
+        else for (const further of graph.get(vertex) ?? []) reached.add(further);
       }
     }
     return waits;

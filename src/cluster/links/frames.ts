@@ -54,8 +54,8 @@ export class FrameWriter {
 /** Splits a byte stream into frames. The buffer passed to `onFrame` is valid only during that call. */
 export class FrameReader {
   readonly #onFrame: (body: Buffer) => void;
-  #held: Buffer[] = [];
-  #heldLength = 0;
+  #buffered: Buffer[] = [];
+  #bufferedLength = 0;
   #needed = 4;
 
   constructor(onFrame: (body: Buffer) => void) {
@@ -65,13 +65,13 @@ export class FrameReader {
   /** Throws `Unreadable` when the peer announces a frame above the limit. */
   push(chunk: Buffer): void {
     let bytes = chunk;
-    if (this.#heldLength > 0) {
-      this.#held.push(chunk);
-      this.#heldLength += chunk.length;
-      if (this.#heldLength < this.#needed) return;
-      bytes = Buffer.concat(this.#held);
-      this.#held = [];
-      this.#heldLength = 0;
+    if (this.#bufferedLength > 0) {
+      this.#buffered.push(chunk);
+      this.#bufferedLength += chunk.length;
+      if (this.#bufferedLength < this.#needed) return;
+      bytes = Buffer.concat(this.#buffered);
+      this.#buffered = [];
+      this.#bufferedLength = 0;
     }
     let offset = 0;
     this.#needed = 4;
@@ -86,8 +86,8 @@ export class FrameReader {
       offset += 4 + length;
     }
     if (offset < bytes.length) {
-      this.#held = [bytes.subarray(offset)];
-      this.#heldLength = bytes.length - offset;
+      this.#buffered = [bytes.subarray(offset)];
+      this.#bufferedLength = bytes.length - offset;
     }
   }
 }

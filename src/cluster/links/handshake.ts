@@ -2,7 +2,7 @@ import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import type { LogIndex } from '../../runtime/ids.ts';
-import type { ShownLog, WentBack } from '../identity/peer-logs.ts';
+import type { PresentedLog, LogRegression } from '../identity/peer-logs.ts';
 
 /**
  * The first message of the handshake that begins each peer connection. The connecting node (the dialler) and the
@@ -59,13 +59,13 @@ function sameProof(a: unknown, b: string): boolean {
 
 /** Parses a line of the handshake. Throws if it is not a JSON object, as when the sender uses another protocol. */
 function readRecord(line: string): Readonly<Partial<Record<string, unknown>>> {
-  let said: unknown;
+  let parsed: unknown;
   try {
-    said = JSON.parse(line);
+    parsed = JSON.parse(line);
   } catch {
-    said = undefined;
+    parsed = undefined;
   }
-  if (typeof said === 'object' && said !== null && !Array.isArray(said)) return said as Record<string, unknown>;
+  if (typeof parsed === 'object' && parsed !== null && !Array.isArray(parsed)) return parsed as Record<string, unknown>;
   throw new Error(`invalid handshake, expected a JSON record: ${JSON.stringify(line.slice(0, 40))}`);
 }
 
@@ -74,7 +74,14 @@ const asText = (value: unknown): string => (typeof value === 'string' ? value : 
 const isCount = (value: unknown): boolean => Number.isSafeInteger(value) && (value as number) >= 0;
 
 /** Returns the name of the first missing or invalid field in a hello of the current protocol version. */
-function wrongIn({ cluster, node, to, kind, nonce, run }: Partial<Record<keyof Hello, unknown>>): string | undefined {
+function invalidField({
+  cluster,
+  node,
+  to,
+  kind,
+  nonce,
+  run,
+}: Partial<Record<keyof Hello, unknown>>): string | undefined {
   if (typeof cluster !== 'string') return 'cluster';
   if (!isCount(node)) return 'node';
   if (!isCount(to)) return 'to';
@@ -83,8 +90,8 @@ function wrongIn({ cluster, node, to, kind, nonce, run }: Partial<Record<keyof H
   return run === undefined || typeof run === 'string' ? undefined : 'run';
 }
 
-function isShownLog(log: unknown): log is ShownLog {
-  const { name, last } = (log ?? {}) as Partial<Record<keyof ShownLog, unknown>>;
+function isShownLog(log: unknown): log is PresentedLog {
+  const { name, last } = (log ?? {}) as Partial<Record<keyof PresentedLog, unknown>>;
   return typeof name === 'string' && isCount(last);
 }
 
@@ -94,7 +101,7 @@ function isShownLog(log: unknown): log is ShownLog {
  */
 function readLine(socket: Socket): Promise<string> {
   return new Promise((resolve, reject) => {
-    let held = Buffer.alloc(0);
+    let buffered = Buffer.alloc(0);
     const finish = (act: () => void) => {
       socket.off('readable', onReadable).off('close', onClose).off('error', reject);
       act();
@@ -103,14 +110,14 @@ function readLine(socket: Socket): Promise<string> {
     const onReadable = () => {
       let chunk: Buffer | null;
       while ((chunk = socket.read() as Buffer | null) !== null) {
-        held = Buffer.concat([held, chunk]);
-        const end = held.indexOf(10);
+        buffered = Buffer.concat([buffered, chunk]);
+        const end = buffered.indexOf(10);
         if (end >= 0) {
-          if (end + 1 < held.length) socket.unshift(held.subarray(end + 1));
-          finish(() => resolve(held.toString('utf8', 0, end)));
+          if (end + 1 < buffered.length) socket.unshift(buffered.subarray(end + 1));
+          finish(() => resolve(buffered.toString('utf8', 0, end)));
           return;
         }
-        if (held.length > MAX_LINE) {
+        if (buffered.length > MAX_LINE) {
           finish(() => reject(new Error('handshake line too long')));
           return;
         }
@@ -143,7 +150,7 @@ export async function greet(
   socket: Socket,
   secret: string,
   identity: Omit<Hello, 'nonce' | 'protocol'>,
-  ownLog: () => ShownLog,
+  ownLog: () => PresentedLog,
   tls?: DiallerTls,
 ): Promise<Greeting> {
   const nonce = randomBytes(16).toString('hex');
@@ -167,7 +174,11 @@ export async function greet(
  * Waits, after `greet`, for an objection: the acceptor's report that this node's decision log has lost entries. Rejects
  * if the connection closes without an objection, or if any other message arrives.
  */
-export async function objection(socket: Socket, secret: string, { hello, challenge }: Greeting): Promise<WentBack> {
+export async function readObjection(
+  socket: Socket,
+  secret: string,
+  { hello, challenge }: Greeting,
+): Promise<LogRegression> {
   const line = await readLine(socket);
   const { refused, had, proof: given } = readRecord(line);
   if (!isCount(had) || !sameProof(given, proof(secret, OBJECTOR, hello, `${challenge} ${String(had)}`)))
@@ -186,23 +197,23 @@ export async function receive(
   socket: Socket,
   secret: string,
   check: (hello: Hello) => string | undefined,
-  remember: (hello: Hello) => (shown: ShownLog | undefined) => WentBack | undefined,
+  logCheckFor: (hello: Hello) => (shown: PresentedLog | undefined) => LogRegression | undefined,
   hasTls = false,
-): Promise<{ readonly hello: Hello; readonly log: ShownLog | undefined } | undefined> {
-  const said = readRecord(await readLine(socket));
-  const hello = said as unknown as Hello;
+): Promise<{ readonly hello: Hello; readonly log: PresentedLog | undefined } | undefined> {
+  const parsed = readRecord(await readLine(socket));
+  const hello = parsed as unknown as Hello;
   if (hasTls && hello.tls === true) {
     socket.write(START_TLS);
     return undefined;
   }
-  const reason = said['protocol'] === PROTOCOL ? refusal(hello, check) : otherProtocol(said['protocol']);
+  const reason = parsed['protocol'] === PROTOCOL ? refusal(hello, check) : otherProtocol(parsed['protocol']);
   if (reason !== undefined) {
     socket.end(`${JSON.stringify({ refused: reason })}\n`);
     throw new Error(reason);
   }
   // Capture the known state of the peer's log before the peer describes it. A heartbeat that arrives during the
   // handshake can be newer than that description, and the log would then appear to have lost entries.
-  const judge = remember(hello);
+  const checkLog = logCheckFor(hello);
   const challenge = randomBytes(16).toString('hex');
   socket.write(`${JSON.stringify({ challenge, proof: proof(secret, 'acceptor', hello, challenge) })}\n`);
   const { proof: given, log } = readRecord(await readLine(socket));
@@ -211,7 +222,7 @@ export async function receive(
     throw new Error(`node ${hello.node} at ${socket.remoteAddress} does not know this cluster's secret`);
   }
   if (log !== undefined && !isShownLog(log)) throw new Error(`node ${hello.node} did not identify its decision log`);
-  const wentBack = judge(log);
+  const wentBack = checkLog(log);
   if (wentBack !== undefined) {
     const { reason: refused, had } = wentBack;
     // The dialler acts on an objection, so the objection must be authenticated too.
@@ -226,6 +237,6 @@ const otherProtocol = (protocol: unknown): string =>
   `peer protocol ${protocol === undefined ? 'not given' : JSON.stringify(protocol)}, expected ${PROTOCOL}`;
 
 function refusal(hello: Hello, check: (hello: Hello) => string | undefined): string | undefined {
-  const wrong = wrongIn(hello);
+  const wrong = invalidField(hello);
   return wrong === undefined ? check(hello) : `invalid "${wrong}" in its handshake`;
 }

@@ -64,7 +64,7 @@ export class IncomingLinks {
       if (kind === 'control') this.#options.onMessage(peer, message as PeerMessage);
       else this.#options.onBulk(peer, message as BulkMessage);
     });
-    new DirectSocket(socket).give((chunk) => {
+    new DirectSocket(socket).readOwned((chunk) => {
       this.#traffic.countReceived(chunk.length);
       try {
         reader.push(chunk);

@@ -89,8 +89,8 @@ const ASK_FOR_CERTIFICATE = { requestCert: true, rejectUnauthorized: false, hand
 function connectTls(socket: Duplex, { context }: Credentials): Promise<TLSSocket> {
   return new Promise((resolve, reject) => {
     // `problemOf` validates the certificate later, against the name of its node.
-    const judgedLater = { rejectUnauthorized: false, checkServerIdentity: () => undefined };
-    const secured = connect({ socket, secureContext: context, ...judgedLater });
+    const skipValidation = { rejectUnauthorized: false, checkServerIdentity: () => undefined };
+    const secured = connect({ socket, secureContext: context, ...skipValidation });
     // Forward TLS errors to the underlying socket, because the caller listens for errors there.
     secured.on('error', (error: Error) => socket.destroy(error));
     socket.once('close', () => reject(new Error('connection closed during the TLS handshake')));
@@ -100,32 +100,36 @@ function connectTls(socket: Duplex, { context }: Credentials): Promise<TLSSocket
 
 function problemOf(socket: TLSSocket, node: number, name: string): string | undefined {
   const certificate = socket.getPeerCertificate();
-  const whose = `the certificate of node ${node}`;
+  const subject = `the certificate of node ${node}`;
   // getPeerCertificate() returns an empty object if the peer presented no certificate.
   if (!('subject' in certificate)) return `node ${node} presented no certificate`;
   if (!socket.authorized) {
     const code = String(socket.authorizationError);
     switch (code) {
       case 'CERT_HAS_EXPIRED':
-        return `${whose}, or of its authority, has expired (valid to ${certificate.valid_to})`;
+        return `${subject}, or of its authority, has expired (valid to ${certificate.valid_to})`;
       case 'CERT_NOT_YET_VALID':
-        return `${whose} is not valid before ${certificate.valid_from}: check the clocks`;
+        return `${subject} is not valid before ${certificate.valid_from}: check the clocks`;
       case 'INVALID_PURPOSE':
-        return `${whose} must be for servers and for clients (extendedKeyUsage serverAuth, clientAuth)`;
+        return `${subject} must be for servers and for clients (extendedKeyUsage serverAuth, clientAuth)`;
       default:
-        return `${whose} is not from an authority in peer_tls.ca_file (${code})`;
+        return `${subject} is not from an authority in peer_tls.ca_file (${code})`;
     }
   }
   if (checkServerIdentity(name, certificate) === undefined) return undefined;
   const names = certificate.subjectaltname ?? 'no name (it has no subjectAltName)';
-  return `${whose} is for ${names}, not for "${name}"`;
+  return `${subject} is for ${names}, not for "${name}"`;
 }
 
 /**
  * Tests this node's certificate with an in-memory TLS handshake. Returns the problem that other nodes would find with
  * it if they trust the same authorities.
  */
-export async function ownProblem(credentials: Credentials, node: number, name: string): Promise<string | undefined> {
+export async function ownCertificateProblem(
+  credentials: Credentials,
+  node: number,
+  name: string,
+): Promise<string | undefined> {
   const [here, there] = duplexPair();
   const server = createServer({ ...credentials.options, ...ASK_FOR_CERTIFICATE });
   try {

@@ -4,10 +4,10 @@ import { Packr } from 'msgpackr';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { drained, tuneSocket, type KeepaliveSettings } from '../../runtime/sockets.ts';
-import type { ShownLog } from '../identity/peer-logs.ts';
+import type { PresentedLog } from '../identity/peer-logs.ts';
 import type { BulkMessage, PeerMessage } from '../messages.ts';
 import { FrameWriter } from './frames.ts';
-import { greet, HANDSHAKE_TIMEOUT, objection, type Greeting, type LinkKind } from './handshake.ts';
+import { greet, HANDSHAKE_TIMEOUT, readObjection, type Greeting, type LinkKind } from './handshake.ts';
 import type { LinkTls } from './link-tls.ts';
 import type { PeerTraffic } from './traffic.ts';
 
@@ -35,7 +35,7 @@ export interface OutgoingLinkOptions {
   readonly tls: LinkTls | undefined;
   readonly traffic: PeerTraffic;
   readonly log: Logger;
-  readonly ownLog: () => ShownLog;
+  readonly ownLog: () => PresentedLog;
   onWentBack(had: LogIndex, reason: string): void;
 }
 
@@ -167,7 +167,7 @@ export class OutgoingLink {
     if (socket instanceof TLSSocket) this.#useTls(socket);
     else this.#protection = UNENCRYPTED;
     // This read also detects that the peer has closed the connection.
-    objection(socket, this.#options.secret, greeting).then(
+    readObjection(socket, this.#options.secret, greeting).then(
       ({ had, reason }) => {
         socket.destroy(new Error(reason));
         this.#options.onWentBack(had, reason);

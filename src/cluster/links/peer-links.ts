@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
-import type { ShownLog } from '../identity/peer-logs.ts';
+import type { PresentedLog } from '../identity/peer-logs.ts';
 import type { BulkMessage, PeerMessage } from '../messages.ts';
 import type { LinkKind } from './handshake.ts';
 import { IncomingLinks, type IncomingLinksOptions } from './incoming-links.ts';
@@ -17,7 +17,7 @@ export interface PeerLinksOptions extends PeerListenerOptions, IncomingLinksOpti
   readonly peers: Map<NodeId, Address>;
   readonly tls?: LinkTlsOptions | undefined;
   /** Returns the current state of this node's decision log. */
-  readonly ownLog: () => ShownLog;
+  readonly ownLog: () => PresentedLog;
   /** This node's control link to the peer is up: messages can be sent. */
   onUp(peer: NodeId): void;
   onDown(peer: NodeId): void;
@@ -79,7 +79,7 @@ export class PeerLinks {
   }
 
   /** Updates the addresses of the listed nodes. Removes the other peers, and returns them. */
-  follow(nodes: readonly { readonly id: NodeId; readonly peer: Address }[]): NodeId[] {
+  updatePeers(nodes: readonly { readonly id: NodeId; readonly peer: Address }[]): NodeId[] {
     const removed = this.peers.filter((peer) => !nodes.some(({ id }) => id === peer));
     for (const link of this.#linksTo(removed)) link.stop();
     for (const peer of removed) {

@@ -4,7 +4,7 @@ import { TLSSocket } from 'node:tls';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { tuneSocket, type KeepaliveSettings } from '../../runtime/sockets.ts';
-import { SUPERSEDED, type PeerLogs, type ShownLog, type WentBack } from '../identity/peer-logs.ts';
+import { SUPERSEDED, type PeerLogs, type PresentedLog, type LogRegression } from '../identity/peer-logs.ts';
 import { HANDSHAKE_TIMEOUT, receive, type Hello } from './handshake.ts';
 import type { IncomingLinks } from './incoming-links.ts';
 import type { LinkTls } from './link-tls.ts';
@@ -73,7 +73,7 @@ export class PeerListener {
     });
     socket.on('error', (error) => log.debug({ error: error.message }, 'peer connection failed'));
     const logCheckFor = (hello: Hello) =>
-      this.#isFenced(hello) ? () => this.#fence(hello) : peerLogs.remember(hello.node as NodeId);
+      this.#isFenced(hello) ? () => this.#fence(hello) : peerLogs.checkerFor(hello.node as NodeId);
     const tls = socket instanceof TLSSocket ? undefined : this.#tls;
     receive(socket, secret, (hello) => this.#refusal(hello, socket), logCheckFor, tls !== undefined).then(
       (peer) => {
@@ -89,7 +89,7 @@ export class PeerListener {
     );
   }
 
-  #onAuthenticated(socket: net.Socket, hello: Hello, peerLog: ShownLog | undefined): void {
+  #onAuthenticated(socket: net.Socket, hello: Hello, peerLog: PresentedLog | undefined): void {
     const { keepalive, peerLogs } = this.#options;
     // Another process may have connected as this node during the handshake.
     const refusal = this.#duplicateRefusal(hello);
@@ -102,7 +102,7 @@ export class PeerListener {
     tuneSocket(socket, keepalive);
     // From now on the peer's heartbeats arrive only on this connection, so they describe the decision log that the peer
     // named in this handshake.
-    if (hello.kind === 'control' && peerLog !== undefined) peerLogs.met(hello.node as NodeId, peerLog);
+    if (hello.kind === 'control' && peerLog !== undefined) peerLogs.onHandshake(hello.node as NodeId, peerLog);
     this.#incoming.add(socket, hello);
   }
 
@@ -137,7 +137,7 @@ export class PeerListener {
     return cluster !== this.#options.cluster && this.#options.supersedes?.includes(cluster) === true;
   }
 
-  #fence({ node, cluster }: Hello): WentBack {
+  #fence({ node, cluster }: Hello): LogRegression {
     const reason = `node ${node} of cluster "${cluster}" is fenced: "${this.#options.cluster}" has superseded it`;
     return { reason, had: SUPERSEDED };
   }

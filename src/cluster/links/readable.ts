@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import type { ErrorReport, LogCommand, Rejection } from '../../commit/core/types.ts';
 import type { Message } from '../../consensus/core/messages.ts';
-import type { Memory } from '../../consensus/core/standing.ts';
+import type { VoterState } from '../../consensus/core/standing.ts';
 import type { Entry, Snapshot } from '../../consensus/core/entries.ts';
 import type { TableUser } from '../../ports/migrations.ts';
 import type { HistoryPiece } from '../../replication/history/history-server.ts';
@@ -168,7 +168,7 @@ const RAFT: Variants<Message, 'type'> = {
 };
 
 const founders = z.array(z.tuple([count, text]));
-const memory = object<Memory>({ name: text, counts: flag, founders: founders.nullable() });
+const memory = object<VoterState>({ name: text, counts: flag, founders: founders.nullable() });
 
 const MESSAGES: Variants<PeerMessage, 't'> = {
   raft: { m: openUnion(RAFT, ofTerm) },

@@ -42,7 +42,7 @@ export interface AdvisoryLocksSnapshot {
   readonly blocked?: readonly BlockedRow[];
 }
 
-interface Held {
+interface HeldModes {
   exclusive: boolean;
   shared: boolean;
 }
@@ -52,9 +52,9 @@ interface Session {
   readonly epoch: Epoch;
   readonly session: number;
   /** The number of the session's newest request in the log. Duplicates and older requests are ignored. */
-  last: number;
+  lastRequest: number;
   /** The modes that the session holds, by lock name. */
-  readonly held: Map<string, Held>;
+  readonly held: Map<string, HeldModes>;
   waiter: Waiter | undefined;
   /**
    * The sessions of the same node that block this session inside PostgreSQL. The value is the number of the advisory
@@ -74,13 +74,13 @@ interface Waiter {
  * An edge of the wait-for graph. `session` waits for an advisory lock if its `waiter` is set, and otherwise waits
  * inside PostgreSQL.
  */
-interface Step {
+interface WaitEdge {
   readonly session: Session;
   readonly blocker: Session;
 }
 
 interface Lock {
-  readonly holders: Map<Session, Held>;
+  readonly holders: Map<Session, HeldModes>;
   readonly queue: Waiter[];
 }
 
@@ -118,7 +118,7 @@ export class AdvisoryLocks {
 
   /** Whether the log has this request, or a later request of the same session. False once the session has ended. */
   has({ node, epoch, session, request }: LockCommand): boolean {
-    return (this.#sessions.get(keyOf(node, epoch, session))?.last ?? -1) >= request;
+    return (this.#sessions.get(keyOf(node, epoch, session))?.lastRequest ?? -1) >= request;
   }
 
   /** Returns the distinct epochs whose sessions hold locks. */
@@ -134,7 +134,7 @@ export class AdvisoryLocks {
     if (this.has(command)) return NONE;
     const outcomes: LockOutcome[] = [];
     const session = this.#session(command);
-    session.last = command.request;
+    session.lastRequest = command.request;
     session.blockers.clear();
     this.#withdraw(session, outcomes);
     if (command.type === 'lock') this.#acquire(session, command, outcomes);
@@ -145,10 +145,10 @@ export class AdvisoryLocks {
   }
 
   /** Whether applying this LOCK-WAITS entry would change nothing. */
-  knows({ node, epoch, session, request, blocks }: LockWaits): boolean {
+  hasWaits({ node, epoch, session, request, blocks }: LockWaits): boolean {
     const blocker = this.#sessions.get(keyOf(node, epoch, session));
     if (blocker?.waiter?.request !== request) return true;
-    return this.#neighbours(blocker).every(
+    return this.#otherSessionsOfNode(blocker).every(
       (one) => (one.blockers.get(blocker) === request) === blocks.includes(one.session),
     );
   }
@@ -179,20 +179,20 @@ export class AdvisoryLocks {
     const blocker = this.#sessions.get(keyOf(node, epoch, session));
     const waiter = blocker?.waiter;
     if (blocker === undefined || waiter?.request !== request) return NONE;
-    for (const one of this.#neighbours(blocker)) {
+    for (const one of this.#otherSessionsOfNode(blocker)) {
       if (blocks.includes(one.session)) one.blockers.set(blocker, request);
       else one.blockers.delete(blocker);
     }
-    const circle = this.#circle(blocker);
-    if (circle === undefined) return NONE;
+    const cycle = this.#findCycle(blocker);
+    if (cycle === undefined) return NONE;
     const outcomes: LockOutcome[] = [];
-    this.#answer(waiter, 'deadlock', outcomes, circle.map(describe).join(' '));
+    this.#answer(waiter, 'deadlock', outcomes, cycle.map(describe).join(' '));
     this.#withdraw(blocker, outcomes);
     return outcomes;
   }
 
   /** Returns the other sessions of the same node and epoch. */
-  #neighbours({ node, epoch, session }: Session): Session[] {
+  #otherSessionsOfNode({ node, epoch, session }: Session): Session[] {
     return [...this.#sessions.values()].filter(
       (one) => one.node === node && one.epoch === epoch && one.session !== session,
     );
@@ -255,7 +255,7 @@ export class AdvisoryLocks {
     if (isFree) this.#grant(lock, waiter, outcomes);
     else if (!command.wait) this.#answer(waiter, 'denied', outcomes);
     else this.#wait(lock, waiter, outcomes);
-    this.#tidy(name, lock);
+    this.#removeIfUnused(name, lock);
   }
 
   #wait(lock: Lock, waiter: Waiter, outcomes: LockOutcome[]): void {
@@ -265,9 +265,9 @@ export class AdvisoryLocks {
       held === undefined ? -1 : lock.queue.findIndex((one) => held.exclusive || (held.shared && !one.shared));
     lock.queue.splice(before === -1 ? lock.queue.length : before, 0, waiter);
     session.waiter = waiter;
-    const circle = this.#circle(session);
-    if (circle === undefined) return;
-    this.#answer(waiter, 'deadlock', outcomes, circle.map(describe).join(' '));
+    const cycle = this.#findCycle(session);
+    if (cycle === undefined) return;
+    this.#answer(waiter, 'deadlock', outcomes, cycle.map(describe).join(' '));
     lock.queue.splice(lock.queue.indexOf(waiter), 1);
     session.waiter = undefined;
   }
@@ -327,19 +327,19 @@ export class AdvisoryLocks {
       else this.#grant(lock, waiter, outcomes);
     }
     lock.queue.push(...staying);
-    this.#tidy(name, lock);
+    this.#removeIfUnused(name, lock);
   }
 
-  #tidy(name: string, lock: Lock): void {
+  #removeIfUnused(name: string, lock: Lock): void {
     if (lock.holders.size === 0 && lock.queue.length === 0) this.#locks.delete(name);
   }
 
   // ---- deadlocks
 
   /** Returns a wait cycle through `start`, if any. Only a new waiter or a LOCK-WAITS entry can complete a cycle. */
-  #circle(start: Session): Step[] | undefined {
+  #findCycle(start: Session): WaitEdge[] | undefined {
     const seen = new Set<Session>();
-    const path: Step[] = [];
+    const path: WaitEdge[] = [];
     const visit = (session: Session): boolean => {
       if (seen.has(session)) return false;
       seen.add(session);
@@ -386,8 +386,8 @@ export class AdvisoryLocks {
     );
     return {
       ...(blocked.length > 0 && { blocked }),
-      sessions: [...this.#sessions.values()].map(({ node, epoch, session, last, held }) => [
-        ...([node, epoch, session, last] as const),
+      sessions: [...this.#sessions.values()].map(({ node, epoch, session, lastRequest, held }) => [
+        ...([node, epoch, session, lastRequest] as const),
         [...held].map(([lock, { exclusive, shared }]) => [lock, exclusive, shared] as const),
       ]),
       queues: [...this.#locks]
@@ -433,8 +433,8 @@ const newSession = (node: NodeId, epoch: Epoch, session: number, last: number): 
   node,
   epoch,
   session,
-  last,
-  held: new Map<string, Held>(),
+  lastRequest: last,
+  held: new Map<string, HeldModes>(),
   waiter: undefined,
   blockers: new Map<Session, number>(),
 });
@@ -456,7 +456,7 @@ const party = ({ node, session }: Session, shared: boolean): LockParty => ({
   mode: shared ? 'ShareLock' : 'ExclusiveLock',
 });
 
-function describe({ session, blocker }: Step): string {
+function describe({ session, blocker }: WaitEdge): string {
   const { node, session: number, waiter } = session;
   const which = `Session ${number} of node ${node}`;
   if (waiter === undefined) return `${which} waits in PostgreSQL for session ${blocker.session} of that node.`;

@@ -16,9 +16,9 @@ export class CommitLanes {
   readonly #lanes: number;
   #waiting: DueCommit[] = [];
   /** The indexes that are assigned but not yet reported, in log order. `#done` has the subset that is committed. */
-  #underWay: LogIndex[] = [];
+  #inProgress: LogIndex[] = [];
   readonly #done = new Set<LogIndex>();
-  #held = false;
+  #paused = false;
 
   constructor(lanes: number) {
     this.#lanes = lanes;
@@ -27,7 +27,7 @@ export class CommitLanes {
   /** Queues an entry, and returns the entries that can start. Entries must be added in log order. */
   add(entry: DueCommit): Assigned[] {
     this.#waiting.push(entry);
-    return this.#deal();
+    return this.#assign();
   }
 
   /**
@@ -37,20 +37,20 @@ export class CommitLanes {
   done(index: LogIndex): { readonly reported: readonly LogIndex[]; readonly assigned: readonly Assigned[] } {
     this.#done.add(index);
     let count = 0;
-    while (count < this.#underWay.length && this.#done.delete(this.#underWay[count])) count += 1;
-    const reported = this.#underWay.splice(0, count);
-    return { reported, assigned: this.#deal() };
+    while (count < this.#inProgress.length && this.#done.delete(this.#inProgress[count])) count += 1;
+    const reported = this.#inProgress.splice(0, count);
+    return { reported, assigned: this.#assign() };
   }
 
   /** Stops assigning entries until `resume` is called. */
-  hold(): void {
-    this.#held = true;
+  pause(): void {
+    this.#paused = true;
   }
 
   /** Ends the pause, and returns the entries that can start. */
   resume(): Assigned[] {
-    this.#held = false;
-    return this.#deal();
+    this.#paused = false;
+    return this.#assign();
   }
 
   /** Discards the entries that are not assigned yet. */
@@ -58,12 +58,12 @@ export class CommitLanes {
     this.#waiting = [];
   }
 
-  #deal(): Assigned[] {
+  #assign(): Assigned[] {
     const assigned: Assigned[] = [];
-    if (this.#held) return assigned;
+    if (this.#paused) return assigned;
     for (const entry of this.#waiting) {
       if (this.#isFarAhead(entry.index)) break;
-      this.#underWay.push(entry.index);
+      this.#inProgress.push(entry.index);
       assigned.push({ lane: entry.index % this.#lanes, entry });
     }
     this.#waiting.splice(0, assigned.length);
@@ -75,6 +75,6 @@ export class CommitLanes {
    * older commit can follow.
    */
   #isFarAhead(index: LogIndex): boolean {
-    return this.#lanes > 1 && this.#underWay.length > 0 && index - this.#underWay[0] >= COMMIT_WINDOW;
+    return this.#lanes > 1 && this.#inProgress.length > 0 && index - this.#inProgress[0] >= COMMIT_WINDOW;
   }
 }

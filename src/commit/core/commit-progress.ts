@@ -32,7 +32,7 @@ export class CommitProgress {
 
   constructor(sets: readonly LanePositions[]) {
     this.#sets = sets;
-    let index = Math.max(0, ...sets.map(reach));
+    let index = Math.max(0, ...sets.map(contiguousIndex));
     while (this.has((index + 1) as LogIndex)) index += 1;
     this.contiguous = index as LogIndex;
     this.highest = Math.max(0, ...sets.flat()) as LogIndex;
@@ -58,7 +58,7 @@ export class CommitProgress {
 }
 
 /** Returns the highest index up to which this set of lanes has left no gap. */
-function reach(positions: LanePositions): number {
+function contiguousIndex(positions: LanePositions): number {
   const { length } = positions;
   const next = (position: number, lane: number): number =>
     position + 1 + ((((lane - position - 1) % length) + length) % length);

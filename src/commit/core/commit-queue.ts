@@ -33,7 +33,7 @@ export function dueCommit(entry: DecidedCommit, names: readonly Gid[]): DueCommi
 }
 
 /** Returns all gids that a COMMIT entry decides: its own gid and, for a group, the gids of the members. */
-export const namesIn = ({ gid, members }: { gid: Gid; members?: readonly Gid[] | undefined }): readonly Gid[] =>
+export const gidsIn = ({ gid, members }: { gid: Gid; members?: readonly Gid[] | undefined }): readonly Gid[] =>
   members === undefined ? [gid] : [gid, ...members];
 
 /**
@@ -48,18 +48,18 @@ export class CommitQueue {
   #entries: DecidedCommit[] = [];
   #head = 0;
   /** The gids of the entries from `#head` on. */
-  readonly #names = new Set<Gid>();
+  readonly #gids = new Set<Gid>();
   #committed = 0 as LogIndex;
-  #handedOut = 0 as LogIndex;
+  #dispatched = 0 as LogIndex;
   /** The commits found in PostgreSQL at the last recovery. In relaxed order, some may be beyond `#committed`. */
   #found = new CommitProgress([]);
   #applied: LogIndex;
   /** Every COMMIT entry after this index, up to `#applied`, has been passed to `add`. */
-  #from: LogIndex;
+  #gapEnd: LogIndex;
 
   /** Starts after a snapshot. `applied` is the snapshot's index, and `lastCommit` is its last COMMIT entry. */
   constructor(lastCommit: LogIndex, applied: LogIndex) {
-    this.#from = lastCommit;
+    this.#gapEnd = lastCommit;
     this.#applied = applied;
   }
 
@@ -75,22 +75,22 @@ export class CommitQueue {
 
   /** Whether the queue has no gap: it contains every applied COMMIT entry that PostgreSQL has not committed. */
   get isComplete(): boolean {
-    return this.#committed >= this.#from;
+    return this.#committed >= this.#gapEnd;
   }
 
   /** The index of the last COMMIT entry that the queue has not seen. If there is a gap, it ends here. */
-  get from(): LogIndex {
-    return this.#from;
+  get gapEnd(): LogIndex {
+    return this.#gapEnd;
   }
 
   /** The last COMMIT that PostgreSQL is known to have committed. */
-  get postgres(): LogIndex {
+  get lastPostgresCommit(): LogIndex {
     return this.#committed;
   }
 
   /** The highest index whose COMMIT PREPARED may have been sent. */
-  get handedOut(): LogIndex {
-    return Math.max(this.#handedOut, this.#found.highest) as LogIndex;
+  get dispatched(): LogIndex {
+    return Math.max(this.#dispatched, this.#found.highest) as LogIndex;
   }
 
   get length(): number {
@@ -98,7 +98,7 @@ export class CommitQueue {
   }
 
   has(gid: Gid): boolean {
-    return this.#names.has(gid);
+    return this.#gids.has(gid);
   }
 
   /** The entries still to be committed, oldest first. */
@@ -110,7 +110,7 @@ export class CommitQueue {
   add(entry: DecidedCommit): boolean {
     if (this.#found.has(entry.index)) return false;
     this.#entries.push(entry);
-    for (const name of namesIn(entry)) this.#names.add(name);
+    for (const name of gidsIn(entry)) this.#gids.add(name);
     return true;
   }
 
@@ -124,9 +124,9 @@ export class CommitQueue {
     if (!this.isComplete) return undefined;
     for (let i = this.#head; i < this.#entries.length; i++) {
       const entry = this.#entries[i];
-      if (entry.index <= this.#handedOut) continue;
+      if (entry.index <= this.#dispatched) continue;
       if (!isPrepared(entry)) return undefined;
-      this.#handedOut = entry.index;
+      this.#dispatched = entry.index;
       return entry;
     }
     return undefined;
@@ -139,7 +139,7 @@ export class CommitQueue {
     }
     this.#committed = index;
     while (this.#head < this.#entries.length && this.#entries[this.#head].index <= index) {
-      for (const name of namesIn(this.#entries[this.#head])) this.#names.delete(name);
+      for (const name of gidsIn(this.#entries[this.#head])) this.#gids.delete(name);
       this.#head++;
     }
     if (this.#head > 1024 && this.#head * 2 > this.#entries.length) {
@@ -154,7 +154,7 @@ export class CommitQueue {
    */
   recovered(committed: LogIndex, found: CommitProgress): void {
     this.done(committed);
-    this.#handedOut = committed;
+    this.#dispatched = committed;
     this.#found = found;
     this.#replace([...this.pending()]);
   }
@@ -163,8 +163,8 @@ export class CommitQueue {
   #replace(entries: readonly DecidedCommit[]): void {
     this.#entries = entries.filter(({ index }) => !this.#found.has(index));
     this.#head = 0;
-    this.#names.clear();
-    for (const entry of this.#entries) for (const name of namesIn(entry)) this.#names.add(name);
+    this.#gids.clear();
+    for (const entry of this.#entries) for (const name of gidsIn(entry)) this.#gids.add(name);
   }
 
   /**
@@ -174,8 +174,8 @@ export class CommitQueue {
   skip(lastCommit: LogIndex, applied: LogIndex): void {
     this.#entries = [];
     this.#head = 0;
-    this.#names.clear();
-    this.#from = lastCommit;
+    this.#gids.clear();
+    this.#gapEnd = lastCommit;
     this.#applied = applied;
   }
 
@@ -186,10 +186,10 @@ export class CommitQueue {
   fill(entries: readonly DecidedCommit[]): void {
     let last = this.#committed;
     for (const { index } of entries) {
-      if (index <= last || index > this.#from) throw new Error(`log entry ${index} is not in the gap`);
+      if (index <= last || index > this.#gapEnd) throw new Error(`log entry ${index} is not in the gap`);
       last = index;
     }
     this.#replace([...entries, ...this.pending()]);
-    this.#from = this.#committed;
+    this.#gapEnd = this.#committed;
   }
 }

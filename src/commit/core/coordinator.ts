@@ -39,9 +39,9 @@ export type CoordinatorEvent =
       readonly serializable?: LogIndex | undefined;
       readonly dependsOn: LogIndex;
       /** Whether this is an unprepared transaction, which stays open in its session until the decision. */
-      readonly held?: boolean | undefined;
+      readonly isUnprepared?: boolean | undefined;
       /** The client's identifier, if this is a client-prepared transaction. */
-      readonly parkAs?: ClientName | undefined;
+      readonly clientName?: ClientName | undefined;
       /** Monotonic milliseconds, as in `tick`. */
       readonly now: number;
     }
@@ -117,7 +117,7 @@ export type CoordinatorEffect =
       readonly notify: boolean;
       readonly serializable: LogIndex | undefined;
       readonly attempt: number;
-      readonly parkAs: ClientName | undefined;
+      readonly clientName: ClientName | undefined;
     }
   /** Notify every peer that the transaction has ended without a COMMIT entry. */
   | { readonly type: 'tell-aborted'; readonly gid: Gid }
@@ -161,7 +161,7 @@ export interface CoordinatorSettings {
 }
 
 /** Milliseconds that a group may wait for its votes before it is dissolved. */
-const GROUP_PATIENCE = 1000;
+const GROUP_VOTE_TIMEOUT = 1000;
 
 export class Coordinator {
   readonly #settings: CoordinatorSettings;
@@ -174,9 +174,9 @@ export class Coordinator {
   /** The last value assigned to `OwnTransaction.order`. */
   #order = 0;
   /** The unprepared transactions that have not yet ended on this node. */
-  readonly #held = new Set<OwnTransaction>();
+  readonly #unprepared = new Set<OwnTransaction>();
   /** The log index that this node must commit before it makes new proposals. Set by the rejection `origin-lacks`. */
-  #lacked = 0;
+  #requiredIndex = 0;
   #now = 0;
   #effects: CoordinatorEffect[] = [];
 
@@ -213,10 +213,10 @@ export class Coordinator {
   }
 
   /** Whether a transaction may join a group: it is not yet proposed, and is neither unprepared nor client-prepared. */
-  canJoin(gid: Gid): boolean {
+  canJoinGroup(gid: Gid): boolean {
     const t = this.#transactions.get(gid);
-    if (t?.parkAs !== undefined) return false;
-    return t?.held === false && (t.phase === 'preparing' || t.phase === 'collecting');
+    if (t?.clientName !== undefined) return false;
+    return t?.isUnprepared === false && (t.phase === 'preparing' || t.phase === 'collecting');
   }
 
   /**
@@ -233,8 +233,8 @@ export class Coordinator {
   }
 
   /** Returns the gids that this node still has to commit for a transaction or a group. */
-  namesOf(gid: Gid): readonly Gid[] {
-    return this.#transactions.get(gid)?.left ?? [gid];
+  gidsToCommit(gid: Gid): readonly Gid[] {
+    return this.#transactions.get(gid)?.gidsToCommit ?? [gid];
   }
 
   step(event: CoordinatorEvent): readonly CoordinatorEffect[] {
@@ -249,22 +249,23 @@ export class Coordinator {
       case 'begin':
         return this.#begin(event);
       case 'group':
-        return this.#join(event);
+        return this.#formGroup(event);
       case 'members':
         return this.#onMembers(event.members);
       case 'leader':
         this.#leader = event.leader;
-        for (const t of this.#transactions.values()) this.#advance(t, true);
+        for (const t of this.#transactions.values()) this.#proposeIfReady(t, true);
         return;
       case 'committed':
         return this.#onCommitted(event.node, event.index);
       case 'recovered':
-        for (const t of [...this.#held]) if (!event.prepared.has(t.gid)) this.#lose(t, reports.aborted(t.gid));
+        for (const t of [...this.#unprepared])
+          if (!event.prepared.has(t.gid)) this.#onSessionLost(t, reports.aborted(t.gid));
         for (const t of this.#transactions.values()) this.#onRecovered(t, event.prepared);
         return;
       case 'decoding':
         for (const t of this.#transactions.values())
-          if (!t.announced && t.database === event.database) t.since = event.now;
+          if (!t.announced && t.database === event.database) t.lastProgressAt = event.now;
         return;
       case 'tick':
         for (const t of [...this.#transactions.values()]) this.#onTick(t, event.now);
@@ -283,25 +284,25 @@ export class Coordinator {
     switch (event.type) {
       case 'prepared':
         t.prepared = true;
-        if (!t.held) t.order = ++this.#order;
+        if (!t.isUnprepared) t.order = ++this.#order;
         if (t.group !== undefined) return this.#onMemberPrepared(t.group);
-        t.since = t.sent = event.now;
+        t.lastProgressAt = t.lastSentAt = event.now;
         if (t.phase === 'aborting') this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
         else t.phase = 'collecting';
         // If the epoch in the gid has ended meanwhile, no member may vote for the transaction.
         if (t.phase === 'collecting' && this.#members.get(this.#settings.self) !== t.parts.epoch)
           return this.#abort(t, reports.epochEnded(t.gid));
-        return this.#advance(t, false);
+        return this.#proposeIfReady(t, false);
       case 'announced':
         // A transaction can be decoded and announced a second time, which must not restart its timeouts.
         if (t.announced) return;
-        t.since = t.sent = event.now;
+        t.lastProgressAt = t.lastSentAt = event.now;
         t.announced = true;
-        return this.#advance(t, false);
+        return this.#proposeIfReady(t, false);
       case 'progress':
         // Ignore reports before the announcement: a member that waits for this node's decoder reports progress even if
         // the decoder is stuck.
-        if (t.announced) t.since = event.now;
+        if (t.announced) t.lastProgressAt = event.now;
         return;
       case 'prepare-failed':
         if (t.group !== undefined) throw new Error(`${t.gid} was decoded, although its PREPARE failed`);
@@ -314,11 +315,11 @@ export class Coordinator {
           ? this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database })
           : this.#abort(t, event.error);
       case 'lost':
-        this.#lose(t, event.error);
+        this.#onSessionLost(t, event.error);
         if (t.phase === 'decided') this.#emit({ type: 'lacking' });
         return;
       case 'vote':
-        if (!t.held || event.error !== undefined) return this.#onVote(t, event.node, event.epoch, event.error);
+        if (!t.isUnprepared || event.error !== undefined) return this.#onVote(t, event.node, event.epoch, event.error);
         (t.unconfirmed ??= new Set()).add(event.node);
         return this.#emit({ type: 'confirm-held', gid: t.gid, node: event.node, epoch: event.epoch });
       case 'still-held':
@@ -344,7 +345,7 @@ export class Coordinator {
         if (t.phase !== 'decided') throw new Error(`${t.gid} was committed while ${t.phase}`);
         // The client need not wait for the rest of its group. It must wait for all earlier log entries, which may still
         // be uncommitted here with `commit.order: relaxed`.
-        if (!t.everywhere && this.#reached(this.#settings.self, t.index - 1))
+        if (!t.everywhere && this.#hasCommitted(this.#settings.self, t.index - 1))
           this.#answer(t, { type: 'committed', index: t.index });
         return;
     }
@@ -355,30 +356,30 @@ export class Coordinator {
     if (parts === undefined || this.#transactions.has(event.gid)) throw new Error(`cannot begin ${event.gid}`);
     const t = newTransaction(event, parts);
     this.#transactions.set(event.gid, t);
-    if (!t.held) return;
+    if (!t.isUnprepared) return;
     t.order = ++this.#order;
-    this.#held.add(t);
+    this.#unprepared.add(t);
   }
 
-  #join({ gid, members, now }: Extract<CoordinatorEvent, { type: 'group' }>): void {
+  #formGroup({ gid, members, now }: Extract<CoordinatorEvent, { type: 'group' }>): void {
     const parts = parseGid(gid);
     const own = members.map((name) => this.#transactions.get(name));
     if (parts === undefined || this.#transactions.has(gid)) throw new Error(`cannot begin ${gid}`);
     const found = own.filter((t) => t !== undefined);
-    if (!members.every((name) => this.canJoin(name)))
+    if (!members.every((name) => this.canJoinGroup(name)))
       throw new Error(`could not form group ${gid} from ${members.join(', ')}`);
     this.#transactions.set(gid, newGroup(gid, parts, found, now));
   }
 
   #onMemberPrepared(group: OwnTransaction): void {
     group.prepared = group.members.every(({ prepared }) => prepared);
-    this.#advance(group, false);
+    this.#proposeIfReady(group, false);
   }
 
   #onVote(t: OwnTransaction, node: NodeId, epoch: Epoch, error: ErrorReport | undefined): void {
     if (error !== undefined) return this.#abort(t, error);
     t.votes.set(node, epoch);
-    this.#advance(t, false);
+    this.#proposeIfReady(t, false);
   }
 
   /**
@@ -386,14 +387,15 @@ export class Coordinator {
    * whose result is unknown, even if a vote is missing by now. Either the earlier proposal is in the log, or the
    * leader's rejection returns the transaction to `collecting`.
    */
-  #advance(t: OwnTransaction, again: boolean): void {
+  #proposeIfReady(t: OwnTransaction, again: boolean): void {
     const leader = this.#leader;
     if (leader === undefined || !t.prepared) return;
     const repeated = again && t.phase === 'proposing';
-    if (!repeated && (t.phase !== 'collecting' || this.#missing(t).length > 0 || this.#isBehindHeld(t))) return;
-    if (!repeated && !this.#reached(this.#settings.self, this.#lacked)) return;
+    if (!repeated && (t.phase !== 'collecting' || this.#missingVoters(t).length > 0 || this.#isBehindUnprepared(t)))
+      return;
+    if (!repeated && !this.#hasCommitted(this.#settings.self, this.#requiredIndex)) return;
     // An unprepared transaction would not survive a crash of this server, so another node must have prepared it.
-    if (!repeated && t.held && t.votes.size === 0) return this.#abort(t, reports.heldAlone());
+    if (!repeated && t.isUnprepared && t.votes.size === 0) return this.#abort(t, reports.unpreparedWithoutPeer());
     // An absent node can only catch up on changes that PostgreSQL can decode. Wait for proof of that: either the
     // announcement or another node's vote.
     if (t.votes.size === 0 && !t.announced) return;
@@ -404,7 +406,7 @@ export class Coordinator {
     this.#emit({
       type: 'propose',
       gid: t.gid,
-      members: t.left,
+      members: t.gidsToCommit,
       database: t.database,
       to: leader.node,
       term: leader.term,
@@ -413,29 +415,30 @@ export class Coordinator {
       notify: t.everywhere,
       serializable: t.serializable,
       attempt: t.attempt,
-      parkAs: t.parkAs,
+      clientName: t.clientName,
     });
   }
 
-  #isBehindHeld(t: OwnTransaction): boolean {
-    if (this.#held.size === 0) return false;
+  #isBehindUnprepared(t: OwnTransaction): boolean {
+    if (this.#unprepared.size === 0) return false;
     const order = orderOf(t);
-    return [...this.#held].some((held) => held !== t && held.order < order);
+    return [...this.#unprepared].some((held) => held !== t && held.order < order);
   }
 
   /** If `t` is an unprepared transaction, records its end on this node and unblocks the transactions behind it. */
-  #endHeld(t: OwnTransaction): void {
-    if (this.#held.delete(t)) for (const one of [...this.#transactions.values()]) this.#advance(one, false);
+  #endUnprepared(t: OwnTransaction): void {
+    if (this.#unprepared.delete(t))
+      for (const one of [...this.#transactions.values()]) this.#proposeIfReady(one, false);
   }
 
   /**
    * Handles the loss of an unprepared transaction's session. PostgreSQL has rolled the transaction back and released
    * its locks, so other transactions may have changed the same rows since.
    */
-  #lose(t: OwnTransaction, error: ErrorReport): void {
+  #onSessionLost(t: OwnTransaction, error: ErrorReport): void {
     if (t.lost) return;
     t.lost = true;
-    if (t.phase === 'decided') this.#leaveToOthers(t);
+    if (t.phase === 'decided') this.#leaveToCatchUp(t);
     // After the proposal, only the log can decide the outcome.
     else if (t.phase === 'proposing') t.error ??= error;
     else if (!t.prepared || t.phase !== 'aborting') this.#dispatchTo(t, { type: 'prepare-unknown', gid: t.gid, error });
@@ -445,18 +448,18 @@ export class Coordinator {
    * Hands a lost unprepared transaction that the log has committed over to catch-up, which fetches it from a peer.
    * Later local transactions are aborted, because they may have changed the same rows.
    */
-  #leaveToOthers(t: OwnTransaction): void {
+  #leaveToCatchUp(t: OwnTransaction): void {
     for (const one of [...this.#transactions.values()]) {
       const isUndecided = one.phase === 'preparing' || one.phase === 'collecting';
       if (isUndecided && orderOf(one) > t.order) this.#abortAll(one, reports.epochEnded);
     }
-    this.#answer(t, { type: 'unknown', error: reports.notHere(t.gid) });
+    this.#answer(t, { type: 'unknown', error: reports.notCommittedLocally(t.gid) });
     this.#transactions.delete(t.gid);
-    this.#endHeld(t);
+    this.#endUnprepared(t);
   }
 
   /** Returns the members that have not voted in their current epoch. The origin's own PREPARE counts as its vote. */
-  #missing(t: OwnTransaction): NodeId[] {
+  #missingVoters(t: OwnTransaction): NodeId[] {
     const missing: NodeId[] = [];
     for (const [node, epoch] of this.#members) {
       const vote = node === this.#settings.self ? t.parts.epoch : t.votes.get(node);
@@ -480,8 +483,8 @@ export class Coordinator {
         if (t.error !== undefined) this.#abort(t, t.error);
         else if (t.members.some(({ error }) => error !== undefined)) this.#dissolve(t);
         else if (reason.type === 'origin-lacks') {
-          this.#lacked = Math.max(this.#lacked, reason.index);
-          this.#advance(t, false);
+          this.#requiredIndex = Math.max(this.#requiredIndex, reason.index);
+          this.#proposeIfReady(t, false);
         }
         return;
       case 'holders-away':
@@ -495,7 +498,7 @@ export class Coordinator {
         return this.#abortAll(t, reports.epochEnded);
       case 'not-home':
         t.phase = 'collecting';
-        return this.#abort(t, reports.notHome());
+        return this.#abort(t, reports.notLeaseHolder());
       default:
         throw new Error(`a COMMIT cannot be refused for ${reason.type}`);
     }
@@ -507,34 +510,34 @@ export class Coordinator {
     for (const one of [t, ...t.members]) {
       one.phase = 'decided';
       one.index = index;
-      one.since = this.#now;
+      one.lastProgressAt = this.#now;
       this.#emit({ type: 'release', gid: one.gid });
     }
     if (t.lost) {
       this.#emit({ type: 'lacking' });
-      return this.#leaveToOthers(t);
+      return this.#leaveToCatchUp(t);
     }
-    for (const one of [t, ...t.members]) this.#settle(one);
+    for (const one of [t, ...t.members]) this.#finishIfCommitted(one);
   }
 
   #onCommitted(node: NodeId, index: LogIndex): void {
     if (index <= (this.#committed.get(node) ?? 0)) return;
-    const wasLacking = node === this.#settings.self && !this.#reached(node, this.#lacked);
+    const wasLacking = node === this.#settings.self && !this.#hasCommitted(node, this.#requiredIndex);
     this.#committed.set(node, index);
-    if (wasLacking) for (const t of [...this.#transactions.values()]) this.#advance(t, false);
-    for (const t of this.#transactions.values()) if (t.phase === 'decided') this.#settle(t);
+    if (wasLacking) for (const t of [...this.#transactions.values()]) this.#proposeIfReady(t, false);
+    for (const t of this.#transactions.values()) if (t.phase === 'decided') this.#finishIfCommitted(t);
   }
 
-  #settle(t: OwnTransaction): void {
-    if (!this.#reached(this.#settings.self, t.index)) return;
-    this.#endHeld(t);
+  #finishIfCommitted(t: OwnTransaction): void {
+    if (!this.#hasCommitted(this.#settings.self, t.index)) return;
+    this.#endUnprepared(t);
     if (t.members.length > 0) return void this.#transactions.delete(t.gid);
-    if (t.everywhere && ![...this.#members.keys()].every((node) => this.#reached(node, t.index))) return;
+    if (t.everywhere && ![...this.#members.keys()].every((node) => this.#hasCommitted(node, t.index))) return;
     this.#answer(t, { type: 'committed', index: t.index });
     this.#transactions.delete(t.gid);
   }
 
-  #reached(node: NodeId, index: number): boolean {
+  #hasCommitted(node: NodeId, index: number): boolean {
     return (this.#committed.get(node) ?? 0) >= index;
   }
 
@@ -544,7 +547,7 @@ export class Coordinator {
     for (const t of [...this.#transactions.values()]) {
       if (t.group !== undefined && t.phase !== 'decided') continue;
       if (t.phase === 'decided') {
-        this.#settle(t);
+        this.#finishIfCommitted(t);
       } else if (t.phase !== 'aborting' && members.get(this.#settings.self) !== t.parts.epoch) {
         // The epoch ended in the log without a COMMIT of this transaction, so even a proposed one is aborted.
         if (t.phase === 'proposing') t.phase = 'collecting';
@@ -553,10 +556,10 @@ export class Coordinator {
         for (const [node, epoch] of members) {
           if (node === this.#settings.self || before.get(node) === epoch) continue;
           this.#emit({ type: 'announce', gid: t.gid, to: node });
-          if (t.phase === 'collecting') t.since = this.#now; // Give the new member the full vote timeout.
+          if (t.phase === 'collecting') t.lastProgressAt = this.#now; // Give the new member the full vote timeout.
         }
         t.suspected = false;
-        this.#advance(t, false);
+        this.#proposeIfReady(t, false);
       }
     }
   }
@@ -566,7 +569,8 @@ export class Coordinator {
    * longer prepared have been committed. An interrupted ROLLBACK PREPARED is repeated if it had no effect.
    */
   #onRecovered(t: OwnTransaction, prepared: ReadonlySet<Gid>): void {
-    if (t.phase === 'decided' && t.left !== undefined) t.left = t.left.filter((gid) => prepared.has(gid));
+    if (t.phase === 'decided' && t.gidsToCommit !== undefined)
+      t.gidsToCommit = t.gidsToCommit.filter((gid) => prepared.has(gid));
     if (t.phase !== 'aborting' || !t.prepared) return;
     if (prepared.has(t.gid)) this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
     else this.#dispatchTo(t, { type: 'rolled-back', gid: t.gid });
@@ -583,7 +587,7 @@ export class Coordinator {
     // The group is blocked by its own member, on a node that already has the members prepared individually. That node
     // cannot prepare the group too, so dissolve it.
     if (by === unit.gid) this.#abort(unit, reports.aborted(by));
-    else this.#abort(t, reports.overruled(by, winner, table));
+    else this.#abort(t, reports.lostConflict(by, winner, table));
   }
 
   #abort(t: OwnTransaction, error: ErrorReport): void {
@@ -593,7 +597,7 @@ export class Coordinator {
     if ((t.group ?? t).phase === 'proposing') return;
     if (t.group !== undefined || t.members.length > 0) return this.#dissolve(t.group ?? t);
     t.phase = 'aborting';
-    t.since = this.#now;
+    t.lastProgressAt = this.#now;
     this.#emit({ type: 'tell-aborted', gid: t.gid });
     this.#emit({ type: 'release', gid: t.gid });
     if (t.prepared) this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
@@ -616,7 +620,7 @@ export class Coordinator {
     for (const t of group.members) {
       t.group = undefined;
       t.phase = t.prepared ? 'collecting' : 'preparing';
-      t.since = t.sent = this.#now;
+      t.lastProgressAt = t.lastSentAt = this.#now;
       if (t.error !== undefined) this.#abort(t, t.error);
       else this.#emit({ type: 'announce-alone', gid: t.gid });
     }
@@ -624,21 +628,21 @@ export class Coordinator {
 
   #onTick(t: OwnTransaction, now: number): void {
     if (t.group !== undefined && t.phase !== 'decided') return;
-    const waited = now - t.since;
-    if (now - t.sent >= this.#settings.resendAfter) {
-      t.sent = now;
-      if (t.phase === 'proposing') this.#advance(t, true);
+    const waited = now - t.lastProgressAt;
+    if (now - t.lastSentAt >= this.#settings.resendAfter) {
+      t.lastSentAt = now;
+      if (t.phase === 'proposing') this.#proposeIfReady(t, true);
       else if (t.phase === 'collecting') this.#announceToMissing(t);
     }
     const { voteTimeout, decisionTimeout } = this.#settings;
     // Dissolve a group whose votes are late, so that one blocked transaction does not delay the others.
-    if (t.members.length > 0 && t.phase === 'collecting' && waited >= Math.min(voteTimeout / 2, GROUP_PATIENCE))
+    if (t.members.length > 0 && t.phase === 'collecting' && waited >= Math.min(voteTimeout / 2, GROUP_VOTE_TIMEOUT))
       return this.#dissolve(t);
     // Request exclusion no later than the decision timeout. If the transaction were aborted first, a member that never
     // votes would stay in the cluster, and every transaction would time out.
     if (t.phase === 'collecting' && t.announced && waited >= Math.min(voteTimeout, decisionTimeout) && !t.suspected) {
       t.suspected = true;
-      for (const node of this.#missing(t)) {
+      for (const node of this.#missingVoters(t)) {
         const epoch = this.#members.get(node);
         if (node !== this.#settings.self && epoch !== undefined && t.unconfirmed?.has(node) !== true)
           this.#emit({ type: 'suspect', node, epoch, gid: t.gid });
@@ -650,25 +654,27 @@ export class Coordinator {
       this.#answer(t, { type: 'aborted', error: t.error ?? reports.aborted(t.gid) });
     if (waited < decisionTimeout) return;
     // A decided transaction is not reported as committed here, because the client would expect to see its changes.
-    if (t.phase === 'decided') this.#answer(t, { type: 'unknown', error: reports.notHere(t.gid) });
+    if (t.phase === 'decided') this.#answer(t, { type: 'unknown', error: reports.notCommittedLocally(t.gid) });
     if (t.phase === 'collecting') this.#abort(t, t.announced ? reports.noMajority(t.gid) : reports.notDecoded(t.gid));
     else if (t.phase === 'proposing')
       for (const one of clientsOf(t)) this.#answer(one, { type: 'unknown', error: reports.unknown(one.gid) });
   }
 
   #announceToMissing(t: OwnTransaction): void {
-    for (const to of this.#missing(t)) if (to !== this.#settings.self) this.#emit({ type: 'announce', gid: t.gid, to });
+    for (const to of this.#missingVoters(t))
+      if (to !== this.#settings.self) this.#emit({ type: 'announce', gid: t.gid, to });
   }
 
   #waitsFor(t: OwnTransaction): string {
     switch (t.phase) {
       case 'preparing':
-        return t.held ? 'its deferred constraints, and its session' : 'PREPARE TRANSACTION on this node';
+        return t.isUnprepared ? 'its deferred constraints, and its session' : 'PREPARE TRANSACTION on this node';
       case 'grouped':
       case 'collecting': {
         if (!t.announced) return 'the decoding of its changes on this node';
-        if (!this.#reached(this.#settings.self, this.#lacked)) return `the commit of log entry ${this.#lacked}`;
-        const missing = this.#missing(t);
+        if (!this.#hasCommitted(this.#settings.self, this.#requiredIndex))
+          return `the commit of log entry ${this.#requiredIndex}`;
+        const missing = this.#missingVoters(t);
         return missing.length > 0
           ? `the votes of nodes ${missing.sort((a, b) => a - b).join(', ')}`
           : 'a leader of the decision log';
@@ -692,7 +698,7 @@ export class Coordinator {
   #forget(t: OwnTransaction): void {
     this.#transactions.delete(t.gid);
     this.#emit({ type: 'release', gid: t.gid });
-    this.#endHeld(t);
+    this.#endUnprepared(t);
   }
 
   #emit(effect: CoordinatorEffect): void {

@@ -6,7 +6,7 @@ import type { LogCommand, Members } from './types.ts';
  * detects serialization anomalies only within one server. A log entry moves the lease. When the holder's epoch ends,
  * the longest-serving member gets the lease.
  */
-export interface Home {
+export interface LeaseHolder {
   readonly node: NodeId;
   readonly epoch: Epoch;
   /**
@@ -26,14 +26,14 @@ export const leaseMove = (node: NodeId, epoch: Epoch): LeaseMove => ({ type: LEA
 export const isLeaseMove = (command: LogCommand): command is LeaseMove => command.type === LEASE_MOVE;
 
 /** Returns the longest-serving member. It has the lowest epoch, because an epoch is the log index of an admission. */
-export function eldest(members: Members): Home | undefined {
-  let found: Home | undefined;
+export function longestServingMember(members: Members): LeaseHolder | undefined {
+  let found: LeaseHolder | undefined;
   for (const [node, epoch] of members)
     if (found === undefined || epoch < found.epoch) found = { node, epoch, term: epoch as number as LogIndex };
   return found;
 }
 
 /** Whether the lease holder can be derived from the list of members, so that a snapshot need not store it. */
-export const isDefault = (leaseHolder: Home | undefined, members: Members): boolean =>
+export const isDefaultLeaseHolder = (leaseHolder: LeaseHolder | undefined, members: Members): boolean =>
   leaseHolder === undefined ||
-  (leaseHolder.node === eldest(members)?.node && leaseHolder.term === (leaseHolder.epoch as number));
+  (leaseHolder.node === longestServingMember(members)?.node && leaseHolder.term === (leaseHolder.epoch as number));

@@ -69,7 +69,7 @@ export const LEASE_TIMES = {
    * The interval between the arbiter's rounds while its timer runs. It is shorter than `arbiterTimer`, so that a timer
    * that fires early still starts a round.
    */
-  pressingRoundInterval: 5,
+  fastRoundInterval: 5,
   /** The interval between the arbiter's rounds while no claim changes and only long waits can expire. */
   roundInterval: 40,
   /**
@@ -115,7 +115,7 @@ export const LEASE_TIMES = {
    * How long a node must be the only requester of scopes before the lease moves to it. A move costs a log entry, which
    * is not worthwhile for a short burst of writes.
    */
-  loneWriterAfter: ({ patience }: LeaseSettings): number => patience,
+  soleWriterAfter: ({ patience }: LeaseSettings): number => patience,
   /**
    * How long a node that has lost the lease waits before it asks again for long transactions only. Such transactions
    * cause slow lease terms, so the other nodes get as much time as this node's last term took, up to a limit.

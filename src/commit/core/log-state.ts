@@ -1,9 +1,9 @@
 import { parseGid } from '../gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import { AdvisoryLocks, type AdvisoryLocksSnapshot, type LockOutcome } from './advisory-locks.ts';
-import { namesIn } from './commit-queue.ts';
-import { eldest, isDefault, type Home } from './lease-holder.ts';
-import { hasHolderAmong, holdersAway, ParkedTransactions, type ParkedSnapshot } from './parked.ts';
+import { gidsIn } from './commit-queue.ts';
+import { longestServingMember, isDefaultLeaseHolder, type LeaseHolder } from './lease-holder.ts';
+import { hasHolderAmong, holdersAway, ClientPreparedTransactions, type ClientPreparedSnapshot } from './parked.ts';
 import { FIRST_VERSION, neededVersion } from './protocol-version.ts';
 import type { LogCommand, Members, Rejection } from './types.ts';
 
@@ -31,7 +31,7 @@ export interface LogSnapshot {
   /** The lease holder, its epoch and the lease term. Absent if they can be derived from `members`. */
   readonly home?: readonly [NodeId, Epoch, LogIndex];
   /** The client-prepared transactions. */
-  readonly parked?: ParkedSnapshot;
+  readonly parked?: ClientPreparedSnapshot;
   /**
    * The highest clock values in the gids of compacted commits (cluster/compacted-commits.ts). Proxies before protocol
    * version 13 neither read nor write this field.
@@ -62,12 +62,12 @@ export class LogState {
   /** The newest entry that concerns advisory locks. */
   #locksChanged = 0 as LogIndex;
   #version = FIRST_VERSION;
-  #home: Home | undefined;
-  #parked = new ParkedTransactions();
+  #leaseHolder: LeaseHolder | undefined;
+  #clientPrepared = new ClientPreparedTransactions();
   /** COMMIT and ROLLBACK entries after `#recentFrom`, oldest first. */
   readonly #recent = new Map<Gid, LogIndex>();
   /** The number of log entries in `#recent`. It differs from the map's size, because a group has several gids. */
-  #remembered = 0;
+  #recentCount = 0;
   #recentFrom = 0 as LogIndex;
   /**
    * The eviction cursor of `#recent`. It is kept between calls, because a new Map iterator would have to skip thousands
@@ -95,16 +95,19 @@ export class LogState {
   }
 
   /** The lease holder, which runs all SERIALIZABLE transactions that write. Undefined while there are no members. */
-  get home(): Home | undefined {
-    return this.#home;
+  get leaseHolder(): LeaseHolder | undefined {
+    return this.#leaseHolder;
   }
 
-  get locks(): Pick<AdvisoryLocks, 'isEmpty' | 'list' | 'knows' | 'waitsForOthers' | 'heldElsewhere'> {
+  get locks(): Pick<AdvisoryLocks, 'isEmpty' | 'list' | 'hasWaits' | 'waitsForOthers' | 'heldElsewhere'> {
     return this.#locks;
   }
 
-  get parked(): Pick<ParkedTransactions, 'list' | 'get' | 'has' | 'named' | 'heldBy' | 'lackedBy' | 'areJudgedBy'> {
-    return this.#parked;
+  get clientPrepared(): Pick<
+    ClientPreparedTransactions,
+    'list' | 'get' | 'has' | 'named' | 'heldBy' | 'lackedBy' | 'areReadsKnownTo'
+  > {
+    return this.#clientPrepared;
   }
 
   get locksChanged(): LogIndex {
@@ -112,7 +115,7 @@ export class LogState {
   }
 
   /** Returns the ended epochs whose sessions still hold advisory locks. */
-  orphans(): { node: NodeId; epoch: Epoch }[] {
+  endedEpochsWithLocks(): { node: NodeId; epoch: Epoch }[] {
     if (this.#locks.isEmpty) return [];
     return this.#locks.epochs().filter(({ node, epoch }) => this.#members.get(node) !== epoch);
   }
@@ -127,7 +130,7 @@ export class LogState {
   }
 
   /** Returns the log name in the node's latest VOTER entry, if there is such an entry. */
-  memoryOf(node: NodeId): string | undefined {
+  logNameOf(node: NodeId): string | undefined {
     return this.#voters.get(node);
   }
 
@@ -149,19 +152,19 @@ export class LogState {
     if (neededVersion(command) > this.#version) return { type: 'too-early' };
     switch (command.type) {
       case 'commit':
-        if (command.finishedBy !== undefined) return this.#checkCommitOfParked(command.gid);
+        if (command.finishedBy !== undefined) return this.#checkClientPreparedCommit(command.gid);
         return this.#checkCommit(command, votes, asOf);
       case 'park':
         return this.#checkPark(command, votes, asOf);
       case 'rollback':
-        return this.#parked.has(command.gid) ? undefined : { type: 'no-change' };
+        return this.#clientPrepared.has(command.gid) ? undefined : { type: 'no-change' };
       case 'exclude':
         if (this.#members.get(command.node) !== command.epoch) return { type: 'no-change' };
         return this.#members.size - 1 < minimumMembers ? { type: 'too-few-members' } : undefined;
       case 'admit':
         // The node must first read the PARK entries of all client-prepared transactions that it holds. Otherwise it
         // cannot have checked whether its PostgreSQL still has them.
-        if (this.#parked.heldBy(command.node).some(({ index }) => index > asOf)) return { type: 'behind' };
+        if (this.#clientPrepared.heldBy(command.node).some(({ index }) => index > asOf)) return { type: 'behind' };
         return this.lastEpoch(command.node) === command.previous ? undefined : { type: 'no-change' };
       case 'voter':
         return this.#voters.get(command.node) === command.memory ? { type: 'no-change' } : undefined;
@@ -169,17 +172,17 @@ export class LogState {
         return command.version > this.#version ? undefined : { type: 'no-change' };
       case 'serializable-home':
         if (this.#members.get(command.node) !== command.epoch) return { type: 'epoch-ended' };
-        if (!this.#parked.areJudgedBy(command.node)) return { type: 'not-home' };
-        return this.#home?.node === command.node ? { type: 'no-change' } : undefined;
+        if (!this.#clientPrepared.areReadsKnownTo(command.node)) return { type: 'not-home' };
+        return this.#leaseHolder?.node === command.node ? { type: 'no-change' } : undefined;
       case 'lock':
       case 'unlock':
         if (this.#members.get(command.node) !== command.epoch) return { type: 'epoch-ended' };
         return this.#locks.has(command) ? { type: 'no-change' } : undefined;
       case 'lock-waits':
         if (this.#members.get(command.node) !== command.epoch) return { type: 'epoch-ended' };
-        return this.#locks.knows(command) ? { type: 'no-change' } : undefined;
+        return this.#locks.hasWaits(command) ? { type: 'no-change' } : undefined;
       case 'free-locks':
-        return this.orphans().some(({ node, epoch }) => node === command.node && epoch === command.epoch)
+        return this.endedEpochsWithLocks().some(({ node, epoch }) => node === command.node && epoch === command.epoch)
           ? undefined
           : { type: 'no-change' };
     }
@@ -187,34 +190,34 @@ export class LogState {
 
   #checkPark(command: Park, votes: Votes, asOf: LogIndex): Rejection | undefined {
     const { gid, name } = command;
-    if (this.#parked.has(gid)) return { type: 'already-committed' };
-    const isTaken = this.#parked.named(name) !== undefined;
+    if (this.#clientPrepared.has(gid)) return { type: 'already-committed' };
+    const isTaken = this.#clientPrepared.named(name) !== undefined;
     return this.#checkCommit(command, votes, asOf) ?? (isTaken ? { type: 'name-in-use', name } : undefined);
   }
 
-  #checkCommitOfParked(gid: Gid): Rejection | undefined {
-    const parked = this.#parked.get(gid);
-    if (parked === undefined) return { type: 'no-change' };
-    return hasHolderAmong(parked, this.#members) ? undefined : holdersAway(parked);
+  #checkClientPreparedCommit(gid: Gid): Rejection | undefined {
+    const clientPrepared = this.#clientPrepared.get(gid);
+    if (clientPrepared === undefined) return { type: 'no-change' };
+    return hasHolderAmong(clientPrepared, this.#members) ? undefined : holdersAway(clientPrepared);
   }
 
   #checkCommit(command: Commit | Park, votes: Votes, asOf: LogIndex): Rejection | undefined {
     const { gid } = command;
-    if (namesIn(command).some((name) => this.#recent.has(name))) return { type: 'already-committed' };
+    if (gidsIn(command).some((name) => this.#recent.has(name))) return { type: 'already-committed' };
     if (asOf < this.#recentFrom) return { type: 'behind' };
     const parts = parseGid(gid);
     if (parts === undefined || this.#members.get(parts.node) !== parts.epoch) return { type: 'epoch-ended' };
-    if (command.serializable !== undefined && !this.#isAtHome(parts.node, command.serializable))
+    if (command.serializable !== undefined && !this.#holdsLeaseInTerm(parts.node, command.serializable))
       return { type: 'not-home' };
-    const unprotected = this.#parked.checkWriter(parts.node, command.committed ?? 0, this.#members);
+    const unprotected = this.#clientPrepared.checkWriter(parts.node, command.committed ?? 0, this.#members);
     if (unprotected !== undefined) return unprotected;
     const missing = [...this.#members].filter(([node, epoch]) => votes.get(node) !== epoch).map(([node]) => node);
     return missing.length > 0 ? { type: 'votes-missing', nodes: missing } : undefined;
   }
 
-  #isAtHome(node: NodeId, term: LogIndex): boolean {
-    if (!this.#parked.areJudgedBy(node)) return false;
-    return this.#home?.node === node && this.#home.term === term;
+  #holdsLeaseInTerm(node: NodeId, term: LogIndex): boolean {
+    if (!this.#clientPrepared.areReadsKnownTo(node)) return false;
+    return this.#leaseHolder?.node === node && this.#leaseHolder.term === term;
   }
 
   /**
@@ -231,24 +234,24 @@ export class LogState {
         this.#applyCommit(index, command);
         return NO_OUTCOMES;
       case 'park':
-        this.#mustBeOfOpenEpoch(command.gid);
-        this.#parked.park(index, command, this.#members);
+        this.#assertEpochIsOpen(command.gid);
+        this.#clientPrepared.add(index, command, this.#members);
         return NO_OUTCOMES;
       case 'rollback':
-        this.#parked.remove(command.gid);
+        this.#clientPrepared.remove(command.gid);
         // Keep the gid, so that a late duplicate of the PARK proposal is rejected.
         this.#remember(index, [command.gid]);
         return NO_OUTCOMES;
       case 'admit':
-        this.#parked.admit(command.node, command.lost);
+        this.#clientPrepared.admit(command.node, command.lost);
         this.#members.set(command.node, index as number as Epoch);
         this.#lastEpochs.set(command.node, index as number as Epoch);
-        this.#settleHome();
+        this.#updateLeaseHolder();
         return this.#locks.free(command.node, (index - 1) as Epoch);
       case 'exclude':
         if (this.#members.get(command.node) !== command.epoch) throw new Error(`EXCLUDE of a closed epoch at ${index}`);
         this.#members.delete(command.node);
-        this.#settleHome();
+        this.#updateLeaseHolder();
         return this.#locks.epochEnded(command.node, command.epoch);
       case 'lock':
       case 'unlock':
@@ -264,38 +267,39 @@ export class LogState {
         this.#version = command.version;
         return NO_OUTCOMES;
       case 'serializable-home':
-        this.#home = { node: command.node, epoch: command.epoch, term: index };
+        this.#leaseHolder = { node: command.node, epoch: command.epoch, term: index };
         return NO_OUTCOMES;
     }
   }
 
   /** After a membership change, passes the lease to the longest-serving member if the holder's epoch has ended. */
-  #settleHome(): void {
-    const home = this.#home;
-    if (home !== undefined && this.#members.get(home.node) === home.epoch) return;
-    const next = eldest(this.#members);
+  #updateLeaseHolder(): void {
+    const leaseHolder = this.#leaseHolder;
+    if (leaseHolder !== undefined && this.#members.get(leaseHolder.node) === leaseHolder.epoch) return;
+    const next = longestServingMember(this.#members);
     // Once the lease has moved by request, the successor may have held it before in the same epoch. Its epoch is then
     // not a unique lease term, so this entry's index is used.
-    const wasTaken = home !== undefined && home.term !== (home.epoch as number);
-    this.#home = next !== undefined && wasTaken ? { ...next, term: this.#index } : next;
+    const wasTaken = leaseHolder !== undefined && leaseHolder.term !== (leaseHolder.epoch as number);
+    this.#leaseHolder = next !== undefined && wasTaken ? { ...next, term: this.#index } : next;
   }
 
   #applyCommit(index: LogIndex, command: Commit): void {
-    if (command.finishedBy === undefined) this.#mustBeOfOpenEpoch(command.gid);
-    else this.#commitParked(index, command.gid);
-    this.#remember(index, namesIn(command));
+    if (command.finishedBy === undefined) this.#assertEpochIsOpen(command.gid);
+    else this.#commitClientPrepared(index, command.gid);
+    this.#remember(index, gidsIn(command));
     this.#lastCommit = index;
   }
 
-  #commitParked(index: LogIndex, gid: Gid): void {
-    const home = this.#home;
+  #commitClientPrepared(index: LogIndex, gid: Gid): void {
+    const leaseHolder = this.#leaseHolder;
     // If the lease holder's PostgreSQL lacks the reads of a client-prepared SERIALIZABLE transaction, it has not
     // checked its running SERIALIZABLE transactions against them. A new lease term makes their commits fail.
-    if (home !== undefined && !this.#parked.areJudgedBy(home.node)) this.#home = { ...home, term: index };
-    this.#parked.commit(index, gid, this.#members);
+    if (leaseHolder !== undefined && !this.#clientPrepared.areReadsKnownTo(leaseHolder.node))
+      this.#leaseHolder = { ...leaseHolder, term: index };
+    this.#clientPrepared.commit(index, gid, this.#members);
   }
 
-  #mustBeOfOpenEpoch(gid: Gid): void {
+  #assertEpochIsOpen(gid: Gid): void {
     const parts = parseGid(gid);
     if (parts === undefined || this.#members.get(parts.node) !== parts.epoch) {
       throw new Error(`I5 violated: COMMIT of ${gid} follows the end of its epoch`);
@@ -307,13 +311,13 @@ export class LogState {
       if (this.#recent.has(name)) throw new Error(`the log has COMMIT of ${name} twice`);
       this.#recent.set(name, index);
     }
-    this.#remembered += 1;
-    if (this.#remembered > this.#recentLimit) this.#forgetOldest();
+    this.#recentCount += 1;
+    if (this.#recentCount > this.#recentLimit) this.#forgetOldest();
   }
 
   /** Evicts the oldest log entry from `#recent`, with all of its gids if it is a group. */
   #forgetOldest(): void {
-    this.#remembered -= 1;
+    this.#recentCount -= 1;
     const names = (this.#oldestFirst ??= this.#recent.entries());
     let next = this.#oldest ?? names.next();
     if (next.done !== true) this.#recentFrom = next.value[1];
@@ -328,7 +332,7 @@ export class LogState {
     const logState = LogState.restore(this.snapshot(), this.#recentLimit);
     for (const [gid, index] of this.#recent) logState.#recent.set(gid, index);
     logState.#recentFrom = this.#recentFrom;
-    logState.#remembered = this.#remembered;
+    logState.#recentCount = this.#recentCount;
     return logState;
   }
 
@@ -337,19 +341,21 @@ export class LogState {
    * commit as `behind` until its proposer has read the log up to the snapshot.
    */
   snapshot(): LogSnapshot {
-    const home = this.#home;
-    const parked = this.#parked.snapshot();
+    const leaseHolder = this.#leaseHolder;
+    const clientPrepared = this.#clientPrepared.snapshot();
     return {
       index: this.#index,
       members: [...this.#members],
       lastEpochs: [...this.#lastEpochs],
       lastCommit: this.#lastCommit,
       voters: [...this.#voters],
-      ...(parked !== undefined && { parked }),
+      ...(clientPrepared !== undefined && { parked: clientPrepared }),
       ...(this.#locks.hasSessions && { locks: this.#locks.snapshot() }),
       ...(this.#version !== FIRST_VERSION && { version: this.#version }),
-      ...(home !== undefined &&
-        !isDefault(home, this.#members) && { home: [home.node, home.epoch, home.term] as const }),
+      ...(leaseHolder !== undefined &&
+        !isDefaultLeaseHolder(leaseHolder, this.#members) && {
+          home: [leaseHolder.node, leaseHolder.epoch, leaseHolder.term] as const,
+        }),
     };
   }
 
@@ -358,15 +364,15 @@ export class LogState {
     logState.#index = logState.#recentFrom = logState.#locksChanged = snapshot.index;
     logState.#lastCommit = snapshot.lastCommit;
     logState.#version = snapshot.version ?? FIRST_VERSION;
-    logState.#parked = new ParkedTransactions(snapshot.parked);
+    logState.#clientPrepared = new ClientPreparedTransactions(snapshot.parked);
     if (snapshot.locks !== undefined) logState.#locks = AdvisoryLocks.restore(snapshot.locks);
     for (const [node, epoch] of snapshot.members) logState.#members.set(node, epoch);
     for (const [node, epoch] of snapshot.lastEpochs) logState.#lastEpochs.set(node, epoch);
     for (const [node, memory] of snapshot.voters ?? []) logState.#voters.set(node, memory);
-    if (snapshot.home === undefined) logState.#home = eldest(logState.#members);
+    if (snapshot.home === undefined) logState.#leaseHolder = longestServingMember(logState.#members);
     else {
       const [node, epoch, term] = snapshot.home;
-      logState.#home = { node, epoch, term };
+      logState.#leaseHolder = { node, epoch, term };
     }
     return logState;
   }

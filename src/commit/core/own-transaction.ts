@@ -20,9 +20,9 @@ export interface OwnTransaction {
    * Whether PostgreSQL cannot prepare the transaction, so that it stays open in its session until the outcome is known
    * (docs/internals/unprepared.md).
    */
-  readonly held: boolean;
+  readonly isUnprepared: boolean;
   /** The client's identifier for a client-prepared transaction. If set, the proposal is PARK instead of COMMIT. */
-  readonly parkAs: ClientName | undefined;
+  readonly clientName: ClientName | undefined;
   readonly votes: Map<NodeId, Epoch>;
   /** The member transactions if this is a group, and otherwise empty. */
   readonly members: readonly OwnTransaction[];
@@ -32,7 +32,7 @@ export interface OwnTransaction {
    * If this is a group, the gids of the members that this node still has to commit. The last member must be committed
    * after all the others (docs/internals/groups.md).
    */
-  left: readonly Gid[] | undefined;
+  gidsToCommit: readonly Gid[] | undefined;
   phase: Phase;
   prepared: boolean;
   /**
@@ -50,9 +50,9 @@ export interface OwnTransaction {
   /** Whether the transaction was announced to the members. Until then it waits only for this node's decoder. */
   announced: boolean;
   /** The time of the transaction's last progress, from which timeouts are measured. */
-  since: number;
+  lastProgressAt: number;
   /** The time from which the next resend of the announcement or proposal is measured. A broken link can lose either. */
-  sent: number;
+  lastSentAt: number;
   readonly begun: number;
   /** The attempt number of the latest proposal. Its rejection is final, because no later attempt is in flight. */
   attempt: number;
@@ -62,19 +62,19 @@ export interface OwnTransaction {
   error: ErrorReport | undefined;
 }
 
-interface Begun {
+interface TransactionOptions {
   readonly gid: Gid;
   readonly database: string;
   readonly everywhere: boolean;
   readonly serializable?: LogIndex | undefined;
   readonly dependsOn: LogIndex;
-  readonly held?: boolean | undefined;
-  readonly parkAs?: ClientName | undefined;
+  readonly isUnprepared?: boolean | undefined;
+  readonly clientName?: ClientName | undefined;
   readonly now: number;
 }
 
-export function newTransaction(begun: Begun, parts: GidParts): OwnTransaction {
-  const { gid, database, everywhere, serializable, dependsOn, held = false, now } = begun;
+export function newTransaction(begun: TransactionOptions, parts: GidParts): OwnTransaction {
+  const { gid, database, everywhere, serializable, dependsOn, isUnprepared: isUnprepared = false, now } = begun;
   return {
     gid,
     parts,
@@ -82,19 +82,19 @@ export function newTransaction(begun: Begun, parts: GidParts): OwnTransaction {
     everywhere,
     serializable,
     dependsOn,
-    held,
-    parkAs: begun.parkAs,
+    isUnprepared,
+    clientName: begun.clientName,
     votes: new Map(),
     members: [],
     group: undefined,
-    left: undefined,
+    gidsToCommit: undefined,
     phase: 'preparing',
     prepared: false,
     order: Infinity,
     lost: false,
     announced: false,
-    since: now,
-    sent: now,
+    lastProgressAt: now,
+    lastSentAt: now,
     begun: now,
     attempt: 0,
     suspected: false,
@@ -116,7 +116,7 @@ export function newGroup(gid: Gid, parts: GidParts, members: readonly OwnTransac
   const group: OwnTransaction = {
     ...newTransaction({ gid, database, everywhere, serializable, dependsOn, now }, parts),
     members,
-    left: members.map((t) => t.gid),
+    gidsToCommit: members.map((t) => t.gid),
     phase: 'collecting',
     prepared: members.every((t) => t.prepared),
   };

@@ -3,7 +3,7 @@ import { parseGid } from '../gid.ts';
 import type { ClientName, LogCommand, Members, Rejection } from './types.ts';
 
 /** A client-prepared transaction: a client has run PREPARE TRANSACTION, but not yet COMMIT or ROLLBACK PREPARED. */
-export interface Parked extends ClientName {
+export interface ClientPrepared extends ClientName {
   readonly gid: Gid;
   readonly database: string;
   /** The index of the PARK entry. */
@@ -17,12 +17,12 @@ export interface Parked extends ClientName {
   readonly holders: readonly NodeId[];
 }
 
-export interface ParkedSnapshot {
-  readonly transactions: readonly Parked[];
+export interface ClientPreparedSnapshot {
+  readonly transactions: readonly ClientPrepared[];
   readonly lacked: readonly (readonly [NodeId, LogIndex])[];
 }
 
-export const hasHolderAmong = ({ holders }: Parked, members: Members): boolean =>
+export const hasHolderAmong = ({ holders }: ClientPrepared, members: Members): boolean =>
   holders.some((node) => members.has(node));
 
 /**
@@ -35,28 +35,28 @@ export const hasHolderAmong = ({ holders }: Parked, members: Members): boolean =
  * - After the COMMIT entry, a member that was not a holder must fetch and commit the transaction before it commits
  *   transactions of its own.
  */
-export class ParkedTransactions {
-  readonly #transactions: Map<Gid, Parked>;
+export class ClientPreparedTransactions {
+  readonly #transactions: Map<Gid, ClientPrepared>;
   /** The index of the last COMMIT of a client-prepared transaction that each member lacked in its current epoch. */
   readonly #lacked: Map<NodeId, LogIndex>;
 
-  constructor(snapshot?: ParkedSnapshot) {
+  constructor(snapshot?: ClientPreparedSnapshot) {
     this.#transactions = new Map(snapshot?.transactions.map((one) => [one.gid, one]));
     this.#lacked = new Map(snapshot?.lacked);
   }
 
   /** Returns the state for a log snapshot, or undefined if the state is empty. */
-  snapshot(): ParkedSnapshot | undefined {
+  snapshot(): ClientPreparedSnapshot | undefined {
     if (this.#transactions.size + this.#lacked.size === 0) return undefined;
     return { transactions: this.list(), lacked: [...this.#lacked] };
   }
 
   /** Returns the client-prepared transactions, oldest first. */
-  list(): readonly Parked[] {
+  list(): readonly ClientPrepared[] {
     return [...this.#transactions.values()];
   }
 
-  get(gid: Gid): Parked | undefined {
+  get(gid: Gid): ClientPrepared | undefined {
     return this.#transactions.get(gid);
   }
 
@@ -64,11 +64,11 @@ export class ParkedTransactions {
     return this.#transactions.has(gid);
   }
 
-  named(name: string): Parked | undefined {
+  named(name: string): ClientPrepared | undefined {
     return this.list().find((one) => one.name === name);
   }
 
-  heldBy(node: NodeId): readonly Parked[] {
+  heldBy(node: NodeId): readonly ClientPrepared[] {
     return this.list().filter(({ holders }) => holders.includes(node));
   }
 
@@ -95,28 +95,28 @@ export class ParkedTransactions {
    * Whether the node's PostgreSQL knows the reads of all client-prepared SERIALIZABLE transactions. Only then can it
    * detect their serialization conflicts with other transactions.
    */
-  areJudgedBy(node: NodeId): boolean {
+  areReadsKnownTo(node: NodeId): boolean {
     return this.list().every(
       ({ isSerializable, gid, holders }) => !isSerializable || (parseGid(gid)?.node === node && holders.includes(node)),
     );
   }
 
-  park(index: LogIndex, command: Extract<LogCommand, { type: 'park' }>, members: Members): void {
+  add(index: LogIndex, command: Extract<LogCommand, { type: 'park' }>, members: Members): void {
     const { gid, name, owner, database, time, isSerializable } = command;
     const holders = [...members.keys()];
     this.#transactions.set(gid, { gid, name, owner, database, index, time, isSerializable, holders });
   }
 
   commit(index: LogIndex, gid: Gid, members: Members): void {
-    const parked = this.remove(gid);
-    for (const node of members.keys()) if (!parked.holders.includes(node)) this.#lacked.set(node, index);
+    const transaction = this.remove(gid);
+    for (const node of members.keys()) if (!transaction.holders.includes(node)) this.#lacked.set(node, index);
   }
 
-  remove(gid: Gid): Parked {
-    const parked = this.#transactions.get(gid);
-    if (parked === undefined) throw new Error(`the log ends ${gid}, which is not client-prepared`);
+  remove(gid: Gid): ClientPrepared {
+    const transaction = this.#transactions.get(gid);
+    if (transaction === undefined) throw new Error(`the log ends ${gid}, which is not client-prepared`);
     this.#transactions.delete(gid);
-    return parked;
+    return transaction;
   }
 
   /**
@@ -130,4 +130,8 @@ export class ParkedTransactions {
   }
 }
 
-export const holdersAway = ({ name, holders }: Parked): Rejection => ({ type: 'holders-away', name, nodes: holders });
+export const holdersAway = ({ name, holders }: ClientPrepared): Rejection => ({
+  type: 'holders-away',
+  name,
+  nodes: holders,
+});

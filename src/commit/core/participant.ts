@@ -130,7 +130,7 @@ export type ParticipantEffect =
 
 type State = 'waiting' | 'applying' | 'prepared' | 'failed' | 'missing' | 'decided' | 'rolling-back';
 
-type Doom =
+type CancelReason =
   /** The replay lost a conflict. Vote no, unless PREPARE succeeded before the cancel took effect. */
   | { readonly type: 'vote'; readonly error: ErrorReport }
   /** The transaction was aborted. Roll it back if PREPARE succeeded. */
@@ -139,9 +139,9 @@ type Doom =
   | { readonly type: 'left' };
 
 /** The participant's state for one transaction or group. */
-interface Foreign {
+interface RemoteTransaction {
   readonly gid: Gid;
-  readonly name: GidParts;
+  readonly gidParts: GidParts;
   readonly database: string;
   dependsOn: LogIndex;
   state: State;
@@ -151,15 +151,15 @@ interface Foreign {
    */
   isAnnounced: boolean;
   /** In state `missing`, whether the replay from a donor has been requested. */
-  asked: boolean;
+  isRequested: boolean;
   /** The reason why the running replay is being cancelled. It determines what happens if PREPARE succeeds anyway. */
-  doomed: Doom | undefined;
+  cancelReason: CancelReason | undefined;
   notActiveAsOf: LogIndex | undefined;
   /** The index of the transaction's COMMIT entry, or 0 while it is undecided. */
   index: LogIndex;
   members: readonly Gid[] | undefined;
   /** The members that remain to be committed, if this is a group whose members are prepared here individually. */
-  parts: readonly Gid[] | undefined;
+  gidsToCommit: readonly Gid[] | undefined;
   error: ErrorReport | undefined;
 }
 
@@ -171,7 +171,7 @@ export interface ParticipantView {
   isOwn(gid: Gid): boolean;
   /** Whether the transaction's COMMIT entry is in the commit queue: decided, but not yet committed in PostgreSQL. */
   isCommitted(gid: Gid): boolean;
-  isParked(gid: Gid): boolean;
+  isClientPrepared(gid: Gid): boolean;
   /** Whether the log is known to have the transaction's COMMIT or ROLLBACK, whether or not PostgreSQL has run it. */
   isInLog(gid: Gid): boolean;
   /** Whether a local transaction is decided, aborting or finished, so that its locks will soon be released. */
@@ -182,7 +182,7 @@ export interface ParticipantView {
 
 export class Participant {
   readonly #self: NodeId;
-  readonly #transactions = new Map<Gid, Foreign>();
+  readonly #transactions = new Map<Gid, RemoteTransaction>();
   readonly #view: ParticipantView;
   /**
    * The transactions that wait for this node to commit a log index, keyed by that index. `#dependent` has the `waiting`
@@ -190,10 +190,10 @@ export class Participant {
    * are used because a node in catch-up has too many transactions to scan at each commit. An item whose state has
    * changed is skipped when it is popped.
    */
-  readonly #dependent = new Heap<Foreign>();
-  readonly #decided = new Heap<Foreign>();
+  readonly #dependent = new Heap<RemoteTransaction>();
+  readonly #decided = new Heap<RemoteTransaction>();
   /** The transactions that will be dropped when the log has been applied up to their `notActiveAsOf`. */
-  readonly #leaving = new Set<Foreign>();
+  readonly #pendingDrops = new Set<RemoteTransaction>();
   #committed = 0 as LogIndex;
   #logApplied = 0 as LogIndex;
   #effects: ParticipantEffect[] = [];
@@ -208,7 +208,7 @@ export class Participant {
       gid: t.gid,
       database: t.database,
       state: t.state,
-      waitsFor: this.#view.isParked(t.gid) ? "a client's COMMIT PREPARED or ROLLBACK PREPARED" : waitsFor(t),
+      waitsFor: this.#view.isClientPrepared(t.gid) ? "a client's COMMIT PREPARED or ROLLBACK PREPARED" : waitsFor(t),
     }));
   }
 
@@ -221,16 +221,16 @@ export class Participant {
   }
 
   /** Returns the gids that this node still has to commit for a transaction or a group. */
-  namesOf(gid: Gid): readonly Gid[] {
-    return this.#transactions.get(gid)?.parts ?? [gid];
+  gidsToCommit(gid: Gid): readonly Gid[] {
+    return this.#transactions.get(gid)?.gidsToCommit ?? [gid];
   }
 
   /** Returns the undecided transactions of `origin`, about which this node must ask when their link is restored. */
   undecided(origin: NodeId): Gid[] {
     const gids: Gid[] = [];
     for (const t of this.#transactions.values()) {
-      if (this.#view.isParked(t.gid)) continue;
-      if (t.name.node === origin && t.index === 0 && t.state !== 'rolling-back') gids.push(t.gid);
+      if (this.#view.isClientPrepared(t.gid)) continue;
+      if (t.gidParts.node === origin && t.index === 0 && t.state !== 'rolling-back') gids.push(t.gid);
     }
     return gids;
   }
@@ -258,7 +258,7 @@ export class Participant {
         break;
       case 'epoch-ended':
         for (const t of this.#transactions.values()) {
-          if (t.name.node === event.node && t.name.epoch <= event.epoch) this.#drop(t);
+          if (t.gidParts.node === event.node && t.gidParts.epoch <= event.epoch) this.#drop(t);
         }
         break;
       case 'left':
@@ -276,14 +276,14 @@ export class Participant {
   }
 
   #stepOne(
-    t: Foreign,
+    t: RemoteTransaction,
     event: Extract<ParticipantEvent, { type: 'applied' | 'blocked' | 'caught-up' | 'not-active' | 'rolled-back' }>,
   ): void {
     switch (event.type) {
       case 'applied':
         return this.#onApplied(t, event.error);
       case 'blocked':
-        if (t.doomed === undefined) this.#onBlocked(t, event.holder, event.table);
+        if (t.cancelReason === undefined) this.#onBlocked(t, event.holder, event.table);
         return;
       case 'caught-up':
         // Ignore a replay that was cancelled meanwhile. The next recovery finds its prepared transaction.
@@ -292,7 +292,7 @@ export class Participant {
       case 'not-active':
         if (event.asOf <= this.#logApplied) return this.#drop(t);
         t.notActiveAsOf = event.asOf;
-        this.#leaving.add(t);
+        this.#pendingDrops.add(t);
         return;
       case 'rolled-back':
         if (t.state !== 'rolling-back') throw new Error(`${t.gid} was rolled back while ${t.state}`);
@@ -312,7 +312,7 @@ export class Participant {
     // Members are announced individually only after their group is dissolved. The group's announcement is then stale,
     // and must not replace members for which this node may have voted.
     const isDissolved = members?.some((name) => this.#transactions.get(name)?.isAnnounced) === true;
-    if (isOver || isDissolved || parts.node === this.#self || this.#view.isParked(gid)) {
+    if (isOver || isDissolved || parts.node === this.#self || this.#view.isClientPrepared(gid)) {
       this.#emit({ type: 'release', gid });
       return;
     }
@@ -323,9 +323,9 @@ export class Participant {
     else this.#dependent.push(dependsOn, t);
   }
 
-  #voteAgain({ gid, name, state, error }: Foreign): void {
-    if (state === 'prepared') this.#emit({ type: 'vote', to: name.node, gid });
-    else if (state === 'failed') this.#emit({ type: 'vote', to: name.node, gid, error });
+  #voteAgain({ gid, gidParts, state, error }: RemoteTransaction): void {
+    if (state === 'prepared') this.#emit({ type: 'vote', to: gidParts.node, gid });
+    else if (state === 'failed') this.#emit({ type: 'vote', to: gidParts.node, gid, error });
   }
 
   /**
@@ -343,7 +343,7 @@ export class Participant {
       const isPrepared = prepared.has(t.gid);
       // A group whose members are prepared individually may be partly committed, so forget it. The next loop adds the
       // remaining members, and the group's COMMIT entry is then delivered again.
-      if (t.parts !== undefined) this.#transactions.delete(t.gid);
+      if (t.gidsToCommit !== undefined) this.#transactions.delete(t.gid);
       else if (t.state === 'rolling-back') {
         if (isPrepared) this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
         else this.#transactions.delete(t.gid);
@@ -352,7 +352,7 @@ export class Participant {
         this.#forget(t);
       } else if (t.state !== 'decided') {
         t.state = 'prepared';
-        t.doomed = undefined;
+        t.cancelReason = undefined;
         t.index = 0 as LogIndex;
       }
     }
@@ -362,64 +362,64 @@ export class Participant {
     }
     // A snapshot may have hidden the end of an epoch, so check all transactions, not only those just added.
     for (const t of this.#transactions.values()) {
-      if (t.state === 'prepared' && this.#view.hasEnded(t.name.node, t.name.epoch)) this.#drop(t);
+      if (t.state === 'prepared' && this.#view.hasEnded(t.gidParts.node, t.gidParts.epoch)) this.#drop(t);
     }
   }
 
-  #add(gid: Gid, database: string, dependsOn: LogIndex, state: State): Foreign {
+  #add(gid: Gid, database: string, dependsOn: LogIndex, state: State): RemoteTransaction {
     const parts = parseGid(gid);
     if (parts === undefined) throw new Error(`not a transaction of this cluster: ${gid}`);
-    const t: Foreign = {
+    const t: RemoteTransaction = {
       gid,
-      name: parts,
+      gidParts: parts,
       database,
       dependsOn,
       state,
       isAnnounced: false,
-      asked: false,
-      doomed: undefined,
+      isRequested: false,
+      cancelReason: undefined,
       notActiveAsOf: undefined,
       index: 0 as LogIndex,
       members: undefined,
-      parts: undefined,
+      gidsToCommit: undefined,
       error: undefined,
     };
     this.#transactions.set(gid, t);
     return t;
   }
 
-  #apply(t: Foreign): void {
+  #apply(t: RemoteTransaction): void {
     t.state = 'applying';
     this.#emit({ type: 'apply', gid: t.gid, database: t.database });
   }
 
-  #onApplied(t: Foreign, error: ErrorReport | undefined): void {
+  #onApplied(t: RemoteTransaction, error: ErrorReport | undefined): void {
     if (t.state !== 'applying') throw new Error(`${t.gid} was applied while ${t.state}`);
-    const doomed = t.doomed;
-    t.doomed = undefined;
+    const cancelReason = t.cancelReason;
+    t.cancelReason = undefined;
     if (t.index !== 0) {
       // The log committed the transaction during the replay, without this node's vote.
       if (error === undefined) this.#decide(t, t.index);
-      else if (doomed?.type === 'left') this.#forget(t);
-      else this.#miss(t);
+      else if (cancelReason?.type === 'left') this.#forget(t);
+      else this.#markMissing(t);
       return;
     }
-    if (doomed !== undefined) return this.#onDoomed(t, doomed, error === undefined);
+    if (cancelReason !== undefined) return this.#onCancelled(t, cancelReason, error === undefined);
     if (error === undefined) {
       t.state = 'prepared';
-      return this.#emit({ type: 'vote', to: t.name.node, gid: t.gid });
+      return this.#emit({ type: 'vote', to: t.gidParts.node, gid: t.gid });
     }
     // A local deadlock is no reason to vote no. The other transactions in the cycle can continue, so retry the replay.
     if (error.sqlstate === '40P01') return this.#emit({ type: 'apply', gid: t.gid, database: t.database });
     this.#fail(t, error);
   }
 
-  #onDoomed(t: Foreign, doomed: Doom, isPrepared: boolean): void {
+  #onCancelled(t: RemoteTransaction, cancelReason: CancelReason, isPrepared: boolean): void {
     t.state = 'prepared';
-    switch (doomed.type) {
+    switch (cancelReason.type) {
       case 'vote':
-        if (isPrepared) this.#emit({ type: 'vote', to: t.name.node, gid: t.gid });
-        else this.#fail(t, doomed.error);
+        if (isPrepared) this.#emit({ type: 'vote', to: t.gidParts.node, gid: t.gid });
+        else this.#fail(t, cancelReason.error);
         return;
       case 'over':
         return isPrepared ? this.#rollBack(t) : this.#forget(t);
@@ -428,10 +428,10 @@ export class Participant {
     }
   }
 
-  #fail(t: Foreign, error: ErrorReport): void {
+  #fail(t: RemoteTransaction, error: ErrorReport): void {
     t.state = 'failed';
     t.error = error;
-    this.#emit({ type: 'vote', to: t.name.node, gid: t.gid, error });
+    this.#emit({ type: 'vote', to: t.gidParts.node, gid: t.gid, error });
   }
 
   /**
@@ -443,14 +443,14 @@ export class Participant {
    * - If the holder is already decided or being rolled back, the replay just waits.
    * - If the log has already committed `t`, then `t` wins. The holder has not seen its changes, and cannot commit.
    */
-  #onBlocked(t: Foreign, holder: Holder, table: string | undefined): void {
+  #onBlocked(t: RemoteTransaction, holder: Holder, table: string | undefined): void {
     if (t.state !== 'applying' && t.state !== 'missing') return;
     if (holder.type === 'backend') {
       if (t.index === 0 && holder.isAwaited === true)
-        return this.#emit({ type: 'awaits', to: t.name.node, gid: t.gid });
+        return this.#emit({ type: 'awaits', to: t.gidParts.node, gid: t.gid });
       const precedence = holder.precedence === undefined ? undefined : parseGid(holder.precedence);
-      if (t.index === 0 && precedence !== undefined && comparePriority(precedence, t.name) < 0) {
-        t.doomed = { type: 'vote', error: reports.overruled(holder.precedence!, precedence, table) };
+      if (t.index === 0 && precedence !== undefined && comparePriority(precedence, t.gidParts) < 0) {
+        t.cancelReason = { type: 'vote', error: reports.lostConflict(holder.precedence!, precedence, table) };
         return this.#emit({ type: 'cancel-apply', gid: t.gid });
       }
       return this.#abortBackend(t, holder.pid, table);
@@ -458,16 +458,16 @@ export class Participant {
     const unit = this.#view.unitOf(holder.gid);
     const other = parseGid(unit);
     if (other === undefined) return;
-    if (t.index !== 0) return this.#clearWay(t, holder, table);
-    if (this.#view.isParked(holder.gid)) {
-      t.doomed = { type: 'vote', error: reports.lostToParked(holder.gid, table) };
+    if (t.index !== 0) return this.#abortBlockers(t, holder, table);
+    if (this.#view.isClientPrepared(holder.gid)) {
+      t.cancelReason = { type: 'vote', error: reports.lostToClientPrepared(holder.gid, table) };
       return this.#emit({ type: 'cancel-apply', gid: t.gid });
     }
     if (this.#isSettled(holder.gid, other)) return;
-    if (comparePriority(t.name, other) < 0) {
+    if (comparePriority(t.gidParts, other) < 0) {
       this.#emit({ type: 'contend', to: other.node, loser: holder.gid, winner: t.gid, table });
     } else {
-      t.doomed = { type: 'vote', error: reports.overruled(unit, other, table) };
+      t.cancelReason = { type: 'vote', error: reports.lostConflict(unit, other, table) };
       this.#emit({ type: 'cancel-apply', gid: t.gid });
     }
   }
@@ -478,44 +478,48 @@ export class Participant {
    * - A backend in the middle of the wait chain might wait indefinitely for a client-prepared transaction.
    * - An undecided local transaction can hold locks on the same rows if `t` was client-prepared without this node.
    */
-  #clearWay(t: Foreign, holder: Extract<Holder, { type: 'transaction' }>, table: string | undefined): void {
+  #abortBlockers(
+    t: RemoteTransaction,
+    holder: Extract<Holder, { type: 'transaction' }>,
+    table: string | undefined,
+  ): void {
     for (const pid of holder.between ?? []) this.#abortBackend(t, pid, table);
     if (!this.#view.isSettled(holder.gid))
-      this.#emit({ type: 'abort', gid: holder.gid, error: reports.lostToParked(t.gid, table) });
+      this.#emit({ type: 'abort', gid: holder.gid, error: reports.lostToClientPrepared(t.gid, table) });
   }
 
-  #abortBackend({ gid, name, database }: Foreign, pid: number, table: string | undefined): void {
-    this.#emit({ type: 'overrule-backend', pid, database, error: reports.overruled(gid, name, table) });
+  #abortBackend({ gid, gidParts, database }: RemoteTransaction, pid: number, table: string | undefined): void {
+    this.#emit({ type: 'overrule-backend', pid, database, error: reports.lostConflict(gid, gidParts, table) });
   }
 
   /** Whether the transaction's outcome is already fixed, so that it will release its locks without intervention. */
   #isSettled(gid: Gid, parts: GidParts): boolean {
     if (parts.node === this.#self) return this.#view.isSettled(gid);
     const t = this.#transactions.get(gid);
-    return t === undefined || t.index !== 0 || t.state === 'rolling-back' || t.doomed?.type === 'over';
+    return t === undefined || t.index !== 0 || t.state === 'rolling-back' || t.cancelReason?.type === 'over';
   }
 
   #onCommitted(index: LogIndex): void {
     this.#committed = index;
-    let t: Foreign | undefined;
+    let t: RemoteTransaction | undefined;
     while ((t = this.#decided.popUpTo(index)) !== undefined)
-      if (t.state === 'decided' && this.#isThere(t)) this.#transactions.delete(t.gid);
+      if (t.state === 'decided' && this.#isTracked(t)) this.#transactions.delete(t.gid);
     while ((t = this.#dependent.popUpTo(index)) !== undefined) {
-      if (!this.#isThere(t)) continue;
+      if (!this.#isTracked(t)) continue;
       if (t.state === 'waiting') this.#apply(t);
-      else if (t.state === 'missing') this.#askFor(t);
+      else if (t.state === 'missing') this.#requestFromDonor(t);
     }
   }
 
   /** Whether `t` is still tracked, and has not been replaced by another object with the same gid. */
-  #isThere(t: Foreign): boolean {
+  #isTracked(t: RemoteTransaction): boolean {
     return this.#transactions.get(t.gid) === t;
   }
 
   #onLogApplied(index: LogIndex): void {
     this.#logApplied = index;
-    for (const t of this.#leaving) {
-      if (t.notActiveAsOf === undefined || !this.#isThere(t)) this.#leaving.delete(t);
+    for (const t of this.#pendingDrops) {
+      if (t.notActiveAsOf === undefined || !this.#isTracked(t)) this.#pendingDrops.delete(t);
       else if (t.notActiveAsOf <= index) this.#drop(t);
     }
   }
@@ -526,7 +530,7 @@ export class Participant {
     if (t !== undefined && t.index !== 0) return;
     const last = members?.at(-1);
     if (members !== undefined && t === undefined && last !== undefined && this.#transactions.has(last))
-      return this.#decideParts(gid, index, database, members);
+      return this.#decideMembers(gid, index, database, members);
     if (t?.state === 'rolling-back')
       throw new Error(`I6 violated: COMMIT(${gid}) at ${index}, and it is being rolled back`);
     if (t?.state === 'prepared') return this.#decide(t, index);
@@ -535,7 +539,7 @@ export class Participant {
     missing.members = members;
     missing.index = index;
     missing.dependsOn = dependsOn;
-    if (missing.state !== 'applying') this.#miss(missing);
+    if (missing.state !== 'applying') this.#markMissing(missing);
   }
 
   /**
@@ -543,7 +547,7 @@ export class Participant {
    * or from the node whose data were copied here. The last member always commits last. While it is prepared, every
    * other member is therefore either prepared or committed (docs/internals/groups.md).
    */
-  #decideParts(gid: Gid, index: LogIndex, database: string, members: readonly Gid[]): void {
+  #decideMembers(gid: Gid, index: LogIndex, database: string, members: readonly Gid[]): void {
     const parts = members.filter((name) => this.#transactions.has(name));
     for (const name of parts) {
       const { state } = this.#transactions.get(name)!;
@@ -553,61 +557,61 @@ export class Participant {
     }
     const group = this.#add(gid, database, 0 as LogIndex, 'prepared');
     group.members = members;
-    group.parts = parts;
+    group.gidsToCommit = parts;
     this.#decide(group, index);
   }
 
-  #decide(t: Foreign, index: LogIndex): void {
+  #decide(t: RemoteTransaction, index: LogIndex): void {
     t.state = 'decided';
     t.index = index;
-    t.doomed = undefined;
+    t.cancelReason = undefined;
     this.#decided.push(index, t);
     this.#emit({ type: 'release', gid: t.gid });
   }
 
-  #miss(t: Foreign): void {
+  #markMissing(t: RemoteTransaction): void {
     t.state = 'missing';
-    t.asked = false;
-    this.#askFor(t);
+    t.isRequested = false;
+    this.#requestFromDonor(t);
   }
 
-  #askFor(t: Foreign): void {
-    if (t.asked) return;
+  #requestFromDonor(t: RemoteTransaction): void {
+    if (t.isRequested) return;
     if (t.dependsOn > this.#committed) return this.#dependent.push(t.dependsOn, t);
-    t.asked = true;
+    t.isRequested = true;
     const { gid, index, database, members } = t;
     this.#emit({ type: 'missing', gid, index, database, member: false, ...(members !== undefined && { members }) });
   }
 
   /** Abandons a transaction that is not prepared yet, because this node has left and its vote is no longer needed. */
-  #leave(t: Foreign): void {
+  #leave(t: RemoteTransaction): void {
     if (t.state === 'missing') {
-      if (t.asked) this.#emit({ type: 'cancel-apply', gid: t.gid });
+      if (t.isRequested) this.#emit({ type: 'cancel-apply', gid: t.gid });
       this.#forget(t);
     } else if (t.state === 'applying') {
-      this.#giveUp(t, 'left');
+      this.#cancelReplay(t, 'left');
     } else if (t.state !== 'prepared') {
       this.#drop(t);
     }
   }
 
-  #giveUp(t: Foreign, type: 'over' | 'left'): void {
-    if (t.doomed === undefined) this.#emit({ type: 'cancel-apply', gid: t.gid });
-    if (t.doomed?.type !== 'over') t.doomed = { type };
+  #cancelReplay(t: RemoteTransaction, type: 'over' | 'left'): void {
+    if (t.cancelReason === undefined) this.#emit({ type: 'cancel-apply', gid: t.gid });
+    if (t.cancelReason?.type !== 'over') t.cancelReason = { type };
   }
 
   /** Discards a transaction that its origin or the log has ended, unless it is committed or client-prepared. */
-  #drop(t: Foreign): void {
+  #drop(t: RemoteTransaction): void {
     t.notActiveAsOf = undefined;
-    this.#leaving.delete(t);
+    this.#pendingDrops.delete(t);
     if (this.#view.isCommitted(t.gid)) return;
-    if (t.state === 'prepared' && this.#view.isParked(t.gid)) return;
+    if (t.state === 'prepared' && this.#view.isClientPrepared(t.gid)) return;
     switch (t.state) {
       case 'waiting':
       case 'failed':
         return this.#forget(t);
       case 'applying':
-        return this.#giveUp(t, 'over');
+        return this.#cancelReplay(t, 'over');
       case 'prepared':
         return this.#rollBack(t);
       case 'missing':
@@ -617,13 +621,13 @@ export class Participant {
     }
   }
 
-  #rollBack(t: Foreign): void {
+  #rollBack(t: RemoteTransaction): void {
     t.state = 'rolling-back';
     this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
     this.#emit({ type: 'release', gid: t.gid });
   }
 
-  #forget(t: Foreign): void {
+  #forget(t: RemoteTransaction): void {
     this.#transactions.delete(t.gid);
     this.#emit({ type: 'release', gid: t.gid });
   }
@@ -633,16 +637,16 @@ export class Participant {
   }
 }
 
-function waitsFor({ state, name, dependsOn, index }: Foreign): string {
+function waitsFor({ state, gidParts, dependsOn, index }: RemoteTransaction): string {
   switch (state) {
     case 'waiting':
       return `the commit of log entry ${dependsOn}, which it may have seen`;
     case 'applying':
       return 'its replay on this node';
     case 'prepared':
-      return `the decision, proposed by node ${name.node}`;
+      return `the decision, proposed by node ${gidParts.node}`;
     case 'failed':
-      return `node ${name.node}, which was informed that it failed here`;
+      return `node ${gidParts.node}, which was informed that it failed here`;
     case 'missing':
       return `its changes from another node's history, to commit log entry ${index}`;
     case 'decided':

@@ -40,16 +40,16 @@ export const HANDOVERS_SINCE = 8;
  * The first version in which a transaction's changes may include schema statements that ran inside functions
  * (replication/decode/transaction-records.ts).
  */
-export const NESTED_DDL = 2;
+export const NESTED_DDL_SINCE = 2;
 
 /** The first version that replicates changes to large objects (replication/decode/transaction-records.ts). */
-export const LARGE_OBJECTS = 3;
+export const LARGE_OBJECTS_SINCE = 3;
 
 /** The first version in which a node can become the lease holder in order to run SERIALIZABLE transactions. */
-export const HOME_MOVES = 4;
+export const LEASE_MOVES_SINCE = 4;
 
 /** The first version in which clients may run PREPARE TRANSACTION (client-prepared.ts). */
-export const PARKED_SINCE = 5;
+export const CLIENT_PREPARED_SINCE = 5;
 
 /** The first version in which every node keeps the invalid index that a failed job leaves (jobs/invalid-indexes.ts). */
 export const INVALID_INDEXES_SINCE = 6;
@@ -61,7 +61,7 @@ export const FIRING_SINCE = 6;
 export const FIRST_VERSION = 1;
 
 /** The first version in which every node replays a transaction's sequence messages (catalog/sequence-message.ts). */
-export const SEQUENCE_BLOCKS_VERSION = 2;
+export const SEQUENCE_BLOCKS_SINCE = 2;
 
 /** The first version in which every node stores the state of subscriptions. */
 export const SUBSCRIPTIONS_SINCE = 5;
@@ -74,9 +74,9 @@ export const GROUPS_SINCE = 2;
  * proposed only when all nodes support the version that it announces.
  */
 const SINCE: Readonly<Partial<Record<LogCommand['type'], number>>> = {
-  'serializable-home': HOME_MOVES,
-  park: PARKED_SINCE,
-  rollback: PARKED_SINCE,
+  'serializable-home': LEASE_MOVES_SINCE,
+  park: CLIENT_PREPARED_SINCE,
+  rollback: CLIENT_PREPARED_SINCE,
 };
 
 /** Returns the protocol version that the cluster must have reached before this command may be appended. */

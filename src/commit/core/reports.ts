@@ -8,7 +8,7 @@ import type { ErrorReport } from './types.ts';
  * The error for a transaction that lost a conflict with another node's transaction. It corresponds to a concurrent
  * update on a single server. `tableOf` and `winnerOf` parse the DETAIL, so its text must not change.
  */
-export function overruled(winner: Gid, parts: GidParts, table?: string): ErrorReport {
+export function lostConflict(winner: Gid, parts: GidParts, table?: string): ErrorReport {
   return {
     sqlstate: '40001',
     message: 'could not serialize access due to concurrent update on another node',
@@ -52,7 +52,7 @@ export function epochEnded(gid: Gid): ErrorReport {
  * The error for a SERIALIZABLE transaction whose node has lost the write lease. PostgreSQL has checked it only against
  * transactions on the same server, not against those of the new lease holder.
  */
-export function notHome(): ErrorReport {
+export function notLeaseHolder(): ErrorReport {
   return {
     sqlstate: '40001',
     message: 'could not serialize access because the write lease has moved to another node',
@@ -61,7 +61,7 @@ export function notHome(): ErrorReport {
 }
 
 /** The error for an unprepared transaction when there is no other member to keep a durable, prepared copy of it. */
-export function heldAlone(): ErrorReport {
+export function unpreparedWithoutPeer(): ErrorReport {
   return {
     sqlstate: '0A000',
     message: 'cannot commit this transaction while no other data node is available',
@@ -103,7 +103,7 @@ export function unknown(gid: Gid): ErrorReport {
 }
 
 /** The error for a transaction that the log has committed, but that this node's PostgreSQL cannot commit at present. */
-export function notHere(gid: Gid): ErrorReport {
+export function notCommittedLocally(gid: Gid): ErrorReport {
   return {
     sqlstate: '08007',
     message: 'the transaction is not committed on this node yet',
@@ -147,7 +147,7 @@ export function notPrepared(name: string): ErrorReport {
 }
 
 /** The error for a conflict with a client-prepared transaction, which wins regardless of priority. */
-export function lostToParked(winner: Gid, table?: string): ErrorReport {
+export function lostToClientPrepared(winner: Gid, table?: string): ErrorReport {
   return {
     sqlstate: '40001',
     message: 'could not serialize access due to a prepared transaction',

@@ -1,6 +1,6 @@
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
-import { namesIn } from './commit-queue.ts';
-import type { Parked } from './parked.ts';
+import { gidsIn } from './commit-queue.ts';
+import type { ClientPrepared } from './parked.ts';
 import type { LogEntry } from './types.ts';
 
 /** The state on a surviving node's disk after its cluster has lost the majority. */
@@ -8,7 +8,7 @@ export interface Survivor {
   /** The decision log after its snapshot, including entries that may not be decided. */
   readonly entries: readonly LogEntry[];
   /** The client-prepared transactions in the log's snapshot. */
-  readonly parked: readonly Pick<Parked, 'gid' | 'name'>[];
+  readonly clientPrepared: readonly Pick<ClientPrepared, 'gid' | 'name'>[];
   /** The last entry that the node knew to be decided. */
   readonly decided: LogIndex;
   /** Whether the node's PostgreSQL has committed all transactions of this entry. */
@@ -32,9 +32,9 @@ export interface Resolution {
  * Decides every unfinished transaction of a surviving node, in log order. A commit needs the vote of every member. Each
  * commit that was acknowledged while this node was a member is therefore either committed here or in the result.
  */
-export function planSalvage({ entries, parked, decided, hasCommitted, prepared }: Survivor): Resolution[] {
+export function planSalvage({ entries, clientPrepared, decided, hasCommitted, prepared }: Survivor): Resolution[] {
   const open = new Set(prepared);
-  const names = new Map(parked.map(({ gid, name }) => [gid, name]));
+  const names = new Map(clientPrepared.map(({ gid, name }) => [gid, name]));
   const plan: Resolution[] = [];
   for (const { index, command } of entries) {
     const isInDoubt = index > decided;
@@ -42,7 +42,7 @@ export function planSalvage({ entries, parked, decided, hasCommitted, prepared }
     if (command?.type === 'rollback' && open.delete(command.gid))
       plan.push({ gid: command.gid, action: 'roll back', isInDoubt });
     if (command?.type !== 'commit') continue;
-    const here = namesIn(command).filter((gid) => open.delete(gid));
+    const here = gidsIn(command).filter((gid) => open.delete(gid));
     // A late announcement can leave a prepared duplicate of a transaction that is already committed.
     if (hasCommitted(index)) plan.push(...here.map((gid) => ({ gid, action: 'roll back' as const, isInDoubt: false })));
     else if (here.length === 0) plan.push({ gid: command.gid, action: 'lost', isInDoubt, index });

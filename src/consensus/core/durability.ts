@@ -19,7 +19,7 @@ export class Durability {
   #issued = 0;
   #confirmed = 0;
   #requests: Request[] = [];
-  #held: { readonly seq: number; readonly outgoing: Outgoing }[] = [];
+  #buffered: { readonly seq: number; readonly outgoing: Outgoing }[] = [];
   #index: LogIndex;
   #hardState: HardState;
 
@@ -51,9 +51,9 @@ export class Durability {
   }
 
   /** Buffers the messages until all requests issued so far are durable. Returns them at once if none is pending. */
-  promise(outgoing: readonly Outgoing[]): readonly Outgoing[] {
+  sendAfterSync(outgoing: readonly Outgoing[]): readonly Outgoing[] {
     if (this.#confirmed === this.#issued) return outgoing;
-    for (const one of outgoing) this.#held.push({ seq: this.#issued, outgoing: one });
+    for (const one of outgoing) this.#buffered.push({ seq: this.#issued, outgoing: one });
     return [];
   }
 
@@ -66,9 +66,9 @@ export class Durability {
       this.#hardState = request.hardState;
       if (request.lastIndex > this.#index) this.#index = request.lastIndex;
     }
-    let count = this.#held.findIndex((held) => held.seq > seq);
-    if (count === -1) count = this.#held.length;
-    return withoutSuperseded(this.#held.splice(0, count).map((held) => held.outgoing));
+    let count = this.#buffered.findIndex((buffered) => buffered.seq > seq);
+    if (count === -1) count = this.#buffered.length;
+    return withoutSuperseded(this.#buffered.splice(0, count).map((buffered) => buffered.outgoing));
   }
 }
 

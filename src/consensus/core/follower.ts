@@ -14,13 +14,13 @@ export interface FollowerOptions {
   /** Sends a reply to the leader at once. */
   readonly send: (reply: AppendRejected) => void;
   /** Sends a reply to the leader when everything received so far is on this node's disk. */
-  readonly promise: (reply: AppendAccepted) => void;
+  readonly sendAfterSync: (reply: AppendAccepted) => void;
 }
 
 export class Follower {
   readonly #options: FollowerOptions;
   /** The highest index that the leader has reported as durable on its own disk. */
-  #stored = at(0);
+  #leaderStored = at(0);
 
   constructor(options: FollowerOptions) {
     this.#options = options;
@@ -29,7 +29,7 @@ export class Follower {
   append({ prevIndex, prevTerm, entries, commit, stored }: Append): void {
     const { term, replica, send } = this.#options;
     const { log } = replica;
-    this.#hearStored(stored);
+    this.#recordLeaderStored(stored);
     // Committed entries are identical on all nodes and may be compacted, so only later entries are compared.
     const committed = log.commit;
     if (prevIndex > committed && log.termAt(prevIndex) !== prevTerm) {
@@ -40,16 +40,16 @@ export class Follower {
     }
     log.merge(entries.filter((entry) => entry.index > committed));
     const match = at(Math.max(prevIndex + entries.length, committed));
-    const vouched = at(Math.min(commit, match));
-    if (vouched > committed) log.commitTo(vouched);
+    const safeCommit = at(Math.min(commit, match));
+    if (safeCommit > committed) log.commitTo(safeCommit);
     this.#accept(match);
   }
 
   commit({ prevIndex, prevTerm, commit, stored }: Commit): void {
     const { log } = this.#options.replica;
-    this.#hearStored(stored);
-    const vouched = at(Math.min(commit, prevIndex));
-    if (vouched > log.commit && log.termAt(prevIndex) === prevTerm) log.commitTo(vouched);
+    this.#recordLeaderStored(stored);
+    const safeCommit = at(Math.min(commit, prevIndex));
+    if (safeCommit > log.commit && log.termAt(prevIndex) === prevTerm) log.commitTo(safeCommit);
   }
 
   install({ snapshot }: InstallSnapshot): void {
@@ -69,16 +69,16 @@ export class Follower {
    */
   inferCommit(): void {
     const { term, replica, isMajority } = this.#options;
-    const index = at(Math.min(this.#stored, replica.durable));
+    const index = at(Math.min(this.#leaderStored, replica.durable));
     if (index > replica.log.commit && replica.log.termAt(index) === term && isMajority()) replica.log.commitTo(index);
   }
 
   #accept(match: LogIndex): void {
-    const { term, promise, isMajority } = this.#options;
-    promise({ type: 'appendAccepted', term, match, ...(isMajority() && { infers: true }) });
+    const { term, sendAfterSync, isMajority } = this.#options;
+    sendAfterSync({ type: 'appendAccepted', term, match, ...(isMajority() && { infers: true }) });
   }
 
-  #hearStored(index: LogIndex | undefined): void {
-    if (index !== undefined && index > this.#stored) this.#stored = index;
+  #recordLeaderStored(index: LogIndex | undefined): void {
+    if (index !== undefined && index > this.#leaderStored) this.#leaderStored = index;
   }
 }

@@ -29,7 +29,7 @@ export class Leader {
    * The highest durable index (`stored`) that was sent to any follower. A follower may infer that this index is
    * committed, and act on it before the leader does, so a read index must not be lower.
    */
-  #toldStored = at(0);
+  #sentStored = at(0);
   #transferTo: NodeId | null = null;
   #transferSent = false;
 
@@ -72,7 +72,7 @@ export class Leader {
   accepted(from: NodeId, reply: AppendAccepted): void {
     const progress = this.#followers.get(from);
     if (progress === undefined) return;
-    heardAsVoter(progress);
+    recordVoterReply(progress);
     progress.accepted(reply.match);
     progress.infers = reply.infers === true;
     if (reply.match > progress.counted) progress.counted = reply.match;
@@ -81,7 +81,7 @@ export class Leader {
   rejected(from: NodeId, reply: AppendRejected): void {
     const progress = this.#followers.get(from);
     if (progress === undefined) return;
-    heardAsVoter(progress);
+    recordVoterReply(progress);
     // The follower has hintTerm at hintIndex; positions where this log has a higher term can't match it.
     const hint = this.#log.lastNotAfter(reply.hintIndex, reply.hintTerm);
     progress.rejected(reply.prevIndex, hint.index);
@@ -90,8 +90,8 @@ export class Leader {
   heartbeatAnswered(from: NodeId, reply: HeartbeatReply): void {
     const progress = this.#followers.get(from);
     if (progress === undefined) return;
-    heardAsVoter(progress);
-    progress.heard(reply.round);
+    recordVoterReply(progress);
+    progress.heartbeatAnswered(reply.round);
   }
 
   /**
@@ -99,7 +99,7 @@ export class Leader {
    * next. It leaves `counted` and `round` unchanged, so it helps neither to commit entries nor to confirm reads. A new
    * log name (`memory`) means that the node may have lost entries that it acknowledged, so its progress is reset.
    */
-  learned(from: NodeId, { memory, reply }: Learner): void {
+  learnerReplied(from: NodeId, { memory, reply }: Learner): void {
     const progress = this.#followers.get(from);
     if (progress === undefined) return;
     if (progress.learner !== memory) progress.restart(at(this.#log.lastIndex + 1));
@@ -115,9 +115,9 @@ export class Leader {
         progress.restart(at(this.#log.lastNotAfter(reply.hintIndex, reply.hintTerm).index + 1));
         return;
       case 'heartbeatReply':
-        progress.heard(progress.round);
+        progress.heartbeatAnswered(progress.round);
         // A learner ignores the commit index in heartbeats, so send it again in a `commit` message.
-        progress.toldCommit = at(0);
+        progress.sentCommit = at(0);
         return;
     }
   }
@@ -132,14 +132,14 @@ export class Leader {
     const hasAll = (progress: Progress): boolean =>
       progress.state === 'replicate' &&
       progress.match === this.#log.lastIndex &&
-      progress.toldCommit === this.#log.commit &&
+      progress.sentCommit === this.#log.commit &&
       progress.silence <= idleHeartbeatTicks;
     const isIdle = this.#reads.length === 0 && [...this.#followers.values()].every(hasAll);
     return isIdle ? idleHeartbeatTicks : heartbeatTicks;
   }
 
   /** The number of ticks until the next follower times out. It is 1 while a snapshot is in flight. */
-  get patience(): number {
+  get ticksUntilTimeout(): number {
     const { electionTicks } = this.#config;
     const waits = [...this.#followers.values()].map(({ state, silence }) =>
       state === 'snapshot' ? 1 : silence < electionTicks ? electionTicks - silence : Infinity,
@@ -148,7 +148,7 @@ export class Leader {
   }
 
   /** Whether a majority has replied within the last election timeout (check quorum; Raft thesis, section 6.2). */
-  hearsMajority(): boolean {
+  hasActiveMajority(): boolean {
     const counting = this.#voting().filter(({ learner }) => learner === null);
     const heard = 1 + counting.filter(({ silence }) => silence < this.#config.electionTicks).length;
     return heard >= majority(this.#config.voters.length);
@@ -177,10 +177,10 @@ export class Leader {
         // A former learner must acknowledge its entries again before they count. An empty append prompts that, since
         // there may be no new entries to send.
         const isBehind = progress.match < this.#log.lastIndex || progress.isUncounted;
-        if (progress.check && isBehind) this.#append(to, progress, stored, false);
-        else if (this.#hasNews(progress, stored)) this.#tellCommit(to, progress, stored);
+        if (progress.needsEmptyAppend && isBehind) this.#append(to, progress, stored, false);
+        else if (this.#needsCommitMessage(progress, stored)) this.#sendCommit(to, progress, stored);
       }
-      progress.check = false;
+      progress.needsEmptyAppend = false;
     }
     this.#handOver();
   }
@@ -194,7 +194,7 @@ export class Leader {
 
   read(context: number): void {
     this.#round++;
-    this.#reads.push({ context, index: at(Math.max(this.#log.commit, this.#toldStored)), round: this.#round });
+    this.#reads.push({ context, index: at(Math.max(this.#log.commit, this.#sentStored)), round: this.#round });
     if (this.#followers.size > 0) this.heartbeat();
   }
 
@@ -228,19 +228,19 @@ export class Leader {
   }
 
   /** Whether a `commit` message would let this follower advance its commit index over entries already sent to it. */
-  #hasNews(progress: Progress, stored: LogIndex): boolean {
+  #needsCommitMessage(progress: Progress, stored: LogIndex): boolean {
     const last = progress.next - 1;
     const commit = at(Math.min(this.#log.commit, last));
-    if (progress.inferred >= commit) progress.toldCommit = at(Math.max(progress.toldCommit, commit));
-    if (progress.toldCommit < commit) return true;
-    return progress.infers && Math.min(stored, last) > Math.max(commit, progress.toldStored);
+    if (progress.inferred >= commit) progress.sentCommit = at(Math.max(progress.sentCommit, commit));
+    if (progress.sentCommit < commit) return true;
+    return progress.infers && Math.min(stored, last) > Math.max(commit, progress.sentStored);
   }
 
   /** Returns the `stored` field for a message, and records it as sent. Only followers that infer commits get it. */
   #stored(progress: Progress, stored: LogIndex): { readonly stored?: LogIndex } {
     if (!progress.infers) return {};
-    progress.toldStored = stored;
-    this.#toldStored = at(Math.max(this.#toldStored, stored));
+    progress.sentStored = stored;
+    this.#sentStored = at(Math.max(this.#sentStored, stored));
     return { stored };
   }
 
@@ -255,18 +255,18 @@ export class Leader {
     const about = { term: this.#term, prevIndex, prevTerm };
     this.#send(to, { type: 'append', ...about, entries, commit, ...this.#stored(progress, stored) });
     progress.sent(last);
-    progress.toldCommit = at(Math.max(progress.toldCommit, Math.min(commit, last)));
+    progress.sentCommit = at(Math.max(progress.sentCommit, Math.min(commit, last)));
     return true;
   }
 
-  #tellCommit(to: NodeId, progress: Progress, stored: LogIndex): void {
+  #sendCommit(to: NodeId, progress: Progress, stored: LogIndex): void {
     const prevIndex = at(progress.next - 1);
     const prevTerm = this.#log.termAt(prevIndex);
     if (prevTerm === null) return;
     const { commit } = this.#log;
     const about = { term: this.#term, prevIndex, prevTerm };
     this.#send(to, { type: 'commit', ...about, commit, ...this.#stored(progress, stored) });
-    progress.toldCommit = at(Math.max(progress.toldCommit, Math.min(commit, prevIndex)));
+    progress.sentCommit = at(Math.max(progress.sentCommit, Math.min(commit, prevIndex)));
   }
 
   /** Sends the snapshot, unless the follower is unresponsive and would only cause endless retransmissions. */
@@ -275,7 +275,7 @@ export class Leader {
     if (snapshot === null || progress.silence >= this.#config.electionTicks) return false;
     this.#send(to, { type: 'snapshot', term: this.#term, snapshot });
     progress.sentSnapshot(snapshot.index);
-    progress.toldCommit = snapshot.index;
+    progress.sentCommit = snapshot.index;
     return true;
   }
 
@@ -288,7 +288,7 @@ export class Leader {
   }
 }
 
-function heardAsVoter(progress: Progress): void {
+function recordVoterReply(progress: Progress): void {
   progress.silence = 0;
   progress.learner = null;
 }

@@ -112,7 +112,8 @@ export class RaftLog {
     const from = entries[fresh].index;
     if (from <= this.lastIndex) {
       invariant(from > this.#commit, () => `entry ${from} is to be replaced but ${this.#commit} is committed`);
-      for (const gone of this.#entries.splice(from - this.firstIndex)) this.#uncommittedBytes -= gone.payload.length;
+      for (const removed of this.#entries.splice(from - this.firstIndex))
+        this.#uncommittedBytes -= removed.payload.length;
       this.#truncateFrom = from;
     }
     for (const entry of entries.slice(fresh)) {

@@ -34,12 +34,12 @@ export class Progress {
   /** Ticks since the follower's last reply, or since the election if it has not replied yet. */
   silence = 0;
   /** The highest commit index that the follower knows, assuming that no message was lost. */
-  toldCommit = at(0);
+  sentCommit = at(0);
   /** Whether the follower infers the commit index from the leader's durable index; see Append in messages.ts. */
   infers = false;
-  toldStored = at(0);
+  sentStored = at(0);
   /** Whether to send an append even without entries, to detect that an earlier append was lost. */
-  check = false;
+  needsEmptyAppend = false;
   /** The highest heartbeat round that the follower has answered. Rounds confirm the leadership for reads. */
   round = 0;
   /**
@@ -90,7 +90,7 @@ export class Progress {
 
   /** The commit index that the follower will infer once it has the entries on disk, if no message was lost. */
   get inferred(): LogIndex {
-    return this.infers ? this.toldStored : at(0);
+    return this.infers ? this.sentStored : at(0);
   }
 
   /** Records that the entries from `next` to `last` were sent. An empty append has `last` equal to `next` - 1. */
@@ -146,17 +146,17 @@ export class Progress {
     this.#become('probe');
     this.#match = at(0);
     this.#next = next;
-    this.toldCommit = at(0);
-    this.toldStored = at(0);
+    this.sentCommit = at(0);
+    this.sentStored = at(0);
   }
 
   /**
    * Records a heartbeat reply, after which earlier appends have either arrived or been lost. In state `probe`, the next
    * append may be sent. In state `replicate`, an empty append checks for a loss.
    */
-  heard(round: number): void {
+  heartbeatAnswered(round: number): void {
     this.#probing = false;
-    this.check = true;
+    this.needsEmptyAppend = true;
     if (round > this.round) this.round = round;
   }
 

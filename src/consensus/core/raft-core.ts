@@ -63,7 +63,7 @@ export class RaftCore {
 
   /** The output of the current step. `#messages` are sent at once, and `#messagesAfterSync` wait for the disk. */
   #messages: Outgoing[] = [];
-  #promises: Outgoing[] = [];
+  #messagesAfterSync: Outgoing[] = [];
   #reads: ReadAnswer[] = [];
   #proposal: ProposalAnswer | null = null;
   #reported: Leadership;
@@ -155,7 +155,7 @@ export class RaftCore {
         : Math.min(
             this.#lead.heartbeatEvery - this.#heartbeatElapsed,
             electionTicks - this.#electionElapsed,
-            this.#lead.patience,
+            this.#lead.ticksUntilTimeout,
           );
     return Math.max(0, left - 1);
   }
@@ -211,8 +211,11 @@ export class RaftCore {
 
   #changeVoters({ voters, observers }: Extract<RaftEvent, { type: 'voters' }>): void {
     const before = this.#config.voters;
-    const [come, gone] = [voters.filter((one) => !before.includes(one)), before.filter((one) => !voters.includes(one))];
-    invariant(come.length + gone.length <= 1 && voters.includes(this.id), 'more than one voter changes at a time');
+    const [added, removed] = [
+      voters.filter((one) => !before.includes(one)),
+      before.filter((one) => !voters.includes(one)),
+    ];
+    invariant(added.length + removed.length <= 1 && voters.includes(this.id), 'more than one voter changes at a time');
     this.#config = { ...this.#config, voters, observers };
     this.#lead?.reconfigure(this.#config);
     // Abandon an election in progress, because its votes were collected from the previous set of voters.
@@ -226,7 +229,7 @@ export class RaftCore {
       return;
     }
     this.#lead.tick();
-    if (!this.#lead.hearsMajority()) {
+    if (!this.#lead.hasActiveMajority()) {
       this.#becomeFollower(this.#term, null);
       return;
     }
@@ -253,7 +256,7 @@ export class RaftCore {
     }
     if (message.term > this.#term) {
       // Ignore a candidate while the leader is alive. The candidate was partitioned or removed (section 4.2.3).
-      if (message.type === 'vote' && !message.transfer && this.#hearsLeader()) return;
+      if (message.type === 'vote' && !message.transfer && this.#hasActiveLeader()) return;
       this.#becomeFollower(message.term, isFromLeader(message) ? from : null);
     } else if (message.term < this.#term) {
       this.#receiveOld(from, message);
@@ -302,7 +305,7 @@ export class RaftCore {
         this.#lead?.heartbeatAnswered(from, message);
         return;
       case 'learner':
-        this.#lead?.learned(from, message);
+        this.#lead?.learnerReplied(from, message);
         return;
       case 'timeoutNow':
         if (this.#learner === null && this.#role === 'follower' && from === this.#leader) this.#becomeCandidate(true);
@@ -313,7 +316,7 @@ export class RaftCore {
   }
 
   #preVote(from: NodeId, message: PreVote): void {
-    if (this.#learner !== null || this.#hearsLeader()) return;
+    if (this.#learner !== null || this.#hasActiveLeader()) return;
     const granted = message.term > this.#term && this.#log.isUpToDate(message.lastIndex, message.lastTerm);
     this.#send(from, { type: 'preVoteReply', term: this.#term, forTerm: message.term, granted });
   }
@@ -331,7 +334,7 @@ export class RaftCore {
     }
     this.#votedFor = from;
     this.#electionElapsed = 0;
-    this.#promise(from, { type: 'voteReply', term: this.#term, granted: true });
+    this.#sendAfterSync(from, { type: 'voteReply', term: this.#term, granted: true });
   }
 
   #toLeader(reply: Learner['reply']): Message {
@@ -342,7 +345,7 @@ export class RaftCore {
     this.#follow(from);
     // A learner ignores the heartbeat's commit index, which may rest on acknowledgements from before it lost its log.
     if (this.#learner === null) {
-      if (message.commit > this.lastIndex) return this.#disown(from);
+      if (message.commit > this.lastIndex) return this.#forceNewTerm(from);
       if (message.commit > this.commitIndex) this.#log.commitTo(message.commit);
     }
     this.#send(from, this.#toLeader({ type: 'heartbeatReply', term: this.#term, round: message.round }));
@@ -353,14 +356,14 @@ export class RaftCore {
    * acknowledged, but an operator has since let the voter continue without them. The leader of the new term probes
    * every voter's log again.
    */
-  #disown(leader: NodeId): void {
+  #forceNewTerm(leader: NodeId): void {
     this.#becomeFollower(this.#term + 1, null);
-    this.#promise(leader, { type: 'stale', term: this.#term });
+    this.#sendAfterSync(leader, { type: 'stale', term: this.#term });
   }
 
   // ---- elections
 
-  #hearsLeader(): boolean {
+  #hasActiveLeader(): boolean {
     return this.#leader !== null && this.#electionElapsed < this.#config.electionTicks;
   }
 
@@ -398,7 +401,7 @@ export class RaftCore {
     this.#votedFor = this.id;
     const { lastIndex, lastTerm } = this;
     for (const to of this.#others()) {
-      this.#promise(to, { type: 'vote', term: this.#term, lastIndex, lastTerm, transfer });
+      this.#sendAfterSync(to, { type: 'vote', term: this.#term, lastIndex, lastTerm, transfer });
     }
   }
 
@@ -439,7 +442,7 @@ export class RaftCore {
       replica: this.#replica,
       isMajority: () => this.#learner === null && majority(this.#config.voters.length) <= 2,
       send: (reply) => this.#send(leader, this.#toLeader(reply)),
-      promise: (reply) => this.#promise(leader, this.#toLeader(reply)),
+      sendAfterSync: (reply) => this.#sendAfterSync(leader, this.#toLeader(reply)),
     });
     return this.#following;
   }
@@ -508,7 +511,7 @@ export class RaftCore {
       this.#reads.push(...this.#lead.takeConfirmedReads());
     } else this.#following?.inferCommit();
     const persist = this.#replica.takeUnsaved({ term: this.#term, votedFor: this.#votedFor });
-    const messages = [...this.#messages, ...this.#replica.promise(this.#promises)];
+    const messages = [...this.#messages, ...this.#replica.sendAfterSync(this.#messagesAfterSync)];
     const install = this.#replica.takeSnapshot();
     const committed = this.#replica.takeDeliverable();
     const effects: Effects = {
@@ -522,7 +525,7 @@ export class RaftCore {
       reads: this.#reads,
     };
     this.#messages = [];
-    this.#promises = [];
+    this.#messagesAfterSync = [];
     this.#reads = [];
     this.#proposal = null;
     return effects;
@@ -545,8 +548,8 @@ export class RaftCore {
     this.#messages.push({ to, message });
   }
 
-  #promise(to: NodeId, message: Message): void {
-    this.#promises.push({ to, message });
+  #sendAfterSync(to: NodeId, message: Message): void {
+    this.#messagesAfterSync.push({ to, message });
   }
 
   #others(): NodeId[] {

@@ -12,7 +12,7 @@
 import type { LogIndex } from '../../runtime/ids.ts';
 
 /** A node's durable record of the referee: the id of the state in use, and the highest term and position seen in it. */
-export interface RefereeMemory {
+export interface RefereeRecord {
   readonly id: string | null;
   readonly term: number;
   readonly lastTerm: number;
@@ -20,7 +20,7 @@ export interface RefereeMemory {
 }
 
 /** The referee's state as read from the store. `id` is null if the store is empty. */
-export interface FoundReferee extends RefereeMemory {
+export interface FoundReferee extends RefereeRecord {
   /** Whether the node with the higher ID has written its log position to this state. */
   readonly joined: boolean;
   readonly sealed: boolean;
@@ -41,22 +41,22 @@ export type SetupStep =
   | 'wait'
   | 'ready';
 
-export function nextStep(isKeeper: boolean, memory: RefereeMemory, found: FoundReferee): SetupStep {
-  const isKnown = found.id !== null && found.id === memory.id;
+export function nextStep(isKeeper: boolean, record: RefereeRecord, found: FoundReferee): SetupStep {
+  const isKnown = found.id !== null && found.id === record.id;
   if (isKeeper) {
-    if (!isKnown || wentBack(memory, found)) return 'create';
+    if (!isKnown || hasRegressed(record, found)) return 'create';
     if (!found.joined) return 'wait';
     return found.sealed ? 'ready' : 'seal';
   }
   if (found.id === null) return 'wait';
   if (!isKnown) return 'join';
-  if (wentBack(memory, found)) return 'discard';
+  if (hasRegressed(record, found)) return 'discard';
   if (!found.joined) return 'join';
   return found.sealed ? 'ready' : 'wait';
 }
 
 /** Whether the referee's term or position has decreased, which means that an old copy of its store was restored. */
-export function wentBack(seen: RefereeMemory, found: RefereeMemory): boolean {
+export function hasRegressed(seen: RefereeRecord, found: RefereeRecord): boolean {
   if (found.term < seen.term || found.lastTerm < seen.lastTerm) return true;
   return found.lastTerm === seen.lastTerm && found.lastIndex < seen.lastIndex;
 }

@@ -70,7 +70,7 @@ export function requestOf(message: Message, durable: DurableEntry): RefereeReque
     case 'heartbeat':
     case 'append':
     case 'snapshot':
-      return lead(message.term, durable, message.type === 'heartbeat' ? message.round : 0);
+      return leadRequest(message.term, durable, message.type === 'heartbeat' ? message.round : 0);
     // The referee stores no commit index, and never campaigns.
     case 'commit':
     case 'timeoutNow':
@@ -91,7 +91,7 @@ export function requestOf(message: Message, durable: DurableEntry): RefereeReque
  * so that it supersedes any older position, as it would overwrite a follower's conflicting entries. The entry must also
  * be on the leader's disk: if no node had it after a crash, the referee would refuse every candidate.
  */
-export function lead(term: number, durable: DurableEntry, round: number): RefereeRequest {
+export function leadRequest(term: number, durable: DurableEntry, round: number): RefereeRequest {
   return { op: 'lead', term, index: durable.term === term ? durable.index : (0 as LogIndex), round };
 }
 
@@ -105,8 +105,10 @@ export function repliesTo(request: RefereeRequest, { verdict, term }: RefereeAns
       return [{ type: 'voteReply', term, granted: verdict === 'yes' }];
     case 'lead': {
       if (verdict === 'no') return [{ type: 'stale', term }];
-      const heard: Message = { type: 'heartbeatReply', term, round: request.round };
-      return request.index === 0 ? [heard] : [heard, { type: 'appendAccepted', term, match: request.index }];
+      const heartbeatReply: Message = { type: 'heartbeatReply', term, round: request.round };
+      return request.index === 0
+        ? [heartbeatReply]
+        : [heartbeatReply, { type: 'appendAccepted', term, match: request.index }];
     }
   }
 }

@@ -80,8 +80,8 @@ export class LogReplica {
    * Buffers the messages until storage has caught up, and returns those that can be sent at once. Call this after
    * `takeUnsaved` in the same step.
    */
-  promise(outgoing: readonly Outgoing[]): readonly Outgoing[] {
-    return this.#durability.promise(outgoing);
+  sendAfterSync(outgoing: readonly Outgoing[]): readonly Outgoing[] {
+    return this.#durability.sendAfterSync(outgoing);
   }
 
   /** Returns a snapshot to install, once it is durable. Only a snapshot from the leader can be ahead of `delivered`. */

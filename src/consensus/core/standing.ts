@@ -18,7 +18,7 @@ import type { NodeId } from '../../runtime/ids.ts';
 export type Founders = readonly (readonly [NodeId, string])[];
 
 /** The voter state that is persisted beside the log. `counts` is true if the voter has its voting right. */
-export interface Memory {
+export interface VoterState {
   /** The log name, chosen at random when the log was created. */
   readonly name: string;
   readonly counts: boolean;
@@ -29,7 +29,7 @@ export interface Memory {
   readonly founders: Founders | null;
 }
 
-export type StandingMessage =
+export type VotingRightMessage =
   /** A request from a voter without a voting right to each other voter. Lists all log names that the sender knows. */
   | { readonly t: 'memories'; readonly known: Founders }
   | {
@@ -37,36 +37,36 @@ export type StandingMessage =
       /** The requester's log name, which lets it ignore a reply that was meant for an earlier log. */
       readonly asker: string;
       /** The sender's voter state. */
-      readonly memory: Memory;
+      readonly memory: VoterState;
       /**
        * The list from the request if the sender agrees to found the cluster with it, or has done so. Otherwise null.
        */
       readonly confirmed: Founders | null;
     };
 
-export class VoterStanding {
+export class VotingRight {
   readonly #self: NodeId;
   readonly #others: readonly NodeId[];
-  #memory: Memory;
+  #state: VoterState;
   /** The log name of each voter as far as known, including this voter's own. */
   readonly #known = new Map<NodeId, string>();
   readonly #confirmed = new Set<NodeId>();
   /** The voters that already have a voting right, but did not found the cluster together with this log. */
   readonly #ahead = new Set<NodeId>();
 
-  constructor(self: NodeId, voters: readonly NodeId[], memory: Memory) {
+  constructor(self: NodeId, voters: readonly NodeId[], memory: VoterState) {
     this.#self = self;
     this.#others = voters.filter((voter) => voter !== self);
-    this.#memory = memory;
+    this.#state = memory;
     this.#known.set(self, memory.name);
   }
 
-  get memory(): Memory {
-    return this.#memory;
+  get memory(): VoterState {
+    return this.#state;
   }
 
   get counts(): boolean {
-    return this.#memory.counts;
+    return this.#state.counts;
   }
 
   /** Explains to operators why this voter has no voting right. Undefined if it has the right. */
@@ -86,34 +86,34 @@ export class VoterStanding {
   }
 
   /** The request to send to the other voters periodically. Undefined once this voter has its voting right. */
-  get question(): StandingMessage | undefined {
+  get question(): VotingRightMessage | undefined {
     return this.counts ? undefined : { t: 'memories', known: this.#list() };
   }
 
   /** Founds the cluster at once if this is the only voter. Returns whether this call granted the voting right. */
   begin(): boolean {
     if (this.counts || this.#others.length > 0) return false;
-    this.#found(this.#list());
+    this.#foundCluster(this.#list());
     return true;
   }
 
-  answer(from: NodeId, known: Founders): StandingMessage | undefined {
+  answer(from: NodeId, known: Founders): VotingRightMessage | undefined {
     const asker = nameIn(known, from);
     if (asker === undefined) return undefined;
-    const { founders, counts } = this.#memory;
-    const isWhole = known.length === this.#others.length + 1 && nameIn(known, this.#self) === this.#memory.name;
+    const { founders, counts } = this.#state;
+    const isWhole = known.length === this.#others.length + 1 && nameIn(known, this.#self) === this.#state.name;
     const agrees = isWhole && (counts ? isSame(founders, known) : true);
-    return { t: 'memory', asker, memory: this.#memory, confirmed: agrees ? known : null };
+    return { t: 'memory', asker, memory: this.#state, confirmed: agrees ? known : null };
   }
 
   /**
    * Handles another voter's reply. Returns `counts` if this voter has gained its voting right, which the caller must
    * persist before using it. Returns `ask` if the list of log names has changed and must be sent to the others again.
    */
-  onAnswer(from: NodeId, answer: Extract<StandingMessage, { t: 'memory' }>): 'counts' | 'ask' | 'nothing' {
-    if (this.counts || answer.asker !== this.#memory.name || !this.#others.includes(from)) return 'nothing';
+  onAnswer(from: NodeId, answer: Extract<VotingRightMessage, { t: 'memory' }>): 'counts' | 'ask' | 'nothing' {
+    if (this.counts || answer.asker !== this.#state.name || !this.#others.includes(from)) return 'nothing';
     const { name, counts, founders } = answer.memory;
-    if (founders !== null && nameIn(founders, this.#self) === this.#memory.name) return this.#found(founders);
+    if (founders !== null && nameIn(founders, this.#self) === this.#state.name) return this.#foundCluster(founders);
     if (counts) this.#ahead.add(from);
     const isNews = this.#known.get(from) !== name;
     if (isNews) {
@@ -121,7 +121,7 @@ export class VoterStanding {
       this.#confirmed.clear();
     }
     if (isSame(answer.confirmed, this.#list())) this.#confirmed.add(from);
-    if (this.#confirmed.size === this.#others.length) return this.#found(this.#list());
+    if (this.#confirmed.size === this.#others.length) return this.#foundCluster(this.#list());
     return isNews && this.#known.size > this.#others.length ? 'ask' : 'nothing';
   }
 
@@ -129,14 +129,14 @@ export class VoterStanding {
    * Handles a committed VOTER entry for this node. Returns whether the entry grants this log its voting right, which
    * the caller must persist before using it.
    */
-  onLetIn(name: string | undefined): boolean {
-    if (this.counts || name !== this.#memory.name) return false;
-    this.#memory = { ...this.#memory, counts: true };
+  onVoterEntry(name: string | undefined): boolean {
+    if (this.counts || name !== this.#state.name) return false;
+    this.#state = { ...this.#state, counts: true };
     return true;
   }
 
-  #found(founders: Founders): 'counts' {
-    this.#memory = { ...this.#memory, counts: true, founders };
+  #foundCluster(founders: Founders): 'counts' {
+    this.#state = { ...this.#state, counts: true, founders };
     return 'counts';
   }
 

@@ -8,34 +8,34 @@ import type { DurableEntry } from './referee.ts';
 
 const NOTHING: DurableEntry = { term: 0, index: 0 as LogIndex };
 
-export class ToldPosition {
-  readonly #patience: number;
+export class RefereePosition {
+  readonly #timeout: number;
   #stored: DurableEntry = NOTHING;
   /** The first index known to have the same term as `#stored`. All entries from there to `#stored` have that term. */
   #firstOfTerm = 0 as LogIndex;
   #accepted: DurableEntry = NOTHING;
-  #heard = -Infinity;
+  #lastReplyAt = -Infinity;
   #keptUp = -Infinity;
 
   /**
    * `timeout` is how many milliseconds the other node may be silent or behind before the referee may get ahead of it.
    * All `now` arguments must come from one monotonic clock.
    */
-  constructor(patience: number) {
-    this.#patience = patience;
+  constructor(timeout: number) {
+    this.#timeout = timeout;
   }
 
   /** Records that the leader's log is durable up to `entry`. */
   stored(entry: DurableEntry, now: number): void {
     if (entry.term !== this.#stored.term) this.#firstOfTerm = entry.index;
-    if (this.#isLevel) this.#keptUp = now;
+    if (this.#isPeerUpToDate) this.#keptUp = now;
     this.#stored = entry;
   }
 
   /** Records a reply from the other node. */
-  heard(now: number): void {
-    this.#heard = now;
-    if (this.#isLevel) this.#keptUp = now;
+  replied(now: number): void {
+    this.#lastReplyAt = now;
+    if (this.#isPeerUpToDate) this.#keptUp = now;
   }
 
   /** Records that the other node has acknowledged the entries up to `match` to the leader of `term`. */
@@ -44,11 +44,11 @@ export class ToldPosition {
       this.#accepted = { term, index: match };
       this.#keptUp = now;
     }
-    this.heard(now);
+    this.replied(now);
   }
 
   peerKeepsUp(now: number): boolean {
-    return now - this.#heard < this.#patience && now - this.#keptUp < this.#patience;
+    return now - this.#lastReplyAt < this.#timeout && now - this.#keptUp < this.#timeout;
   }
 
   /** Returns the position to report to the referee. `leadRequest` uses it only if it is of the leader's term. */
@@ -59,7 +59,7 @@ export class ToldPosition {
     return index < this.#stored.index ? { term, index } : this.#stored;
   }
 
-  get #isLevel(): boolean {
+  get #isPeerUpToDate(): boolean {
     return this.#accepted.term === this.#stored.term && this.#accepted.index >= this.#stored.index;
   }
 }

@@ -17,11 +17,11 @@ export interface RefereeServer {
 /** The Redis server is reachable, but cannot be used as a referee. */
 export class RefereeRefused extends Error {
   override readonly name = 'RefereeRefused';
-  readonly cure: string;
+  readonly fix: string;
 
-  constructor({ reason, cure }: ServerProblem) {
+  constructor({ reason, fix }: ServerProblem) {
     super(reason);
-    this.cure = cure;
+    this.fix = fix;
   }
 }
 
@@ -51,7 +51,7 @@ export class RefereeConnection {
     const connection = new RefereeConnection(new Redis(optionsOf(server)), server, onEnd);
     try {
       await connection.#connect();
-      await connection.examine(false);
+      await connection.validate(false);
       return connection;
     } catch (error) {
       const { message } = error as Error;
@@ -59,7 +59,7 @@ export class RefereeConnection {
       if (!/^(WRONGPASS|NOAUTH|NOPERM|ERR invalid password|ERR AUTH)/.test(message)) throw error;
       throw new RefereeRefused({
         reason: message,
-        cure: 'Correct the user or password in referee.url, or referee.password_file.',
+        fix: 'Correct the user or password in referee.url, or referee.password_file.',
       });
     }
   }
@@ -94,12 +94,12 @@ export class RefereeConnection {
    * Throws RefereeRefused if the server is unsuitable as a referee. `accepted` means that the server has passed this
    * check before, in which case a rewrite of its append-only file is allowed.
    */
-  async examine(accepted: boolean): Promise<void> {
+  async validate(accepted: boolean): Promise<void> {
     const facts = await this.#facts();
     const problem = problemOf(facts, this.#server.trustSettings);
     if (problem !== undefined) throw new RefereeRefused(problem);
     if (!accepted && isRewriting(facts))
-      throw new RefereeRefused({ reason: 'Redis is rewriting its append-only file', cure: 'Wait.' });
+      throw new RefereeRefused({ reason: 'Redis is rewriting its append-only file', fix: 'Wait.' });
   }
 
   async #facts(): Promise<ServerFacts> {

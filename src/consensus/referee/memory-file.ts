@@ -1,30 +1,30 @@
 import { join } from 'node:path';
 import { z } from 'zod';
-import { count, readNoted } from '../../runtime/noted.ts';
-import type { RefereeMemory } from '../core/referee-setup.ts';
+import { count, readStateFile } from '../../runtime/noted.ts';
+import type { RefereeRecord } from '../core/referee-setup.ts';
 import { nodeDisk } from '../disk.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 
 const FILE = 'referee.json';
 
-export const NOTHING_REMEMBERED: RefereeMemory = { id: null, term: 0, lastTerm: 0, lastIndex: 0 as LogIndex };
+export const EMPTY_RECORD: RefereeRecord = { id: null, term: 0, lastTerm: 0, lastIndex: 0 as LogIndex };
 
 /** The file in `data_dir` in which this node records the referee's state as it last saw it. */
-export class MemoryFile {
+export class RefereeRecordFile {
   readonly #directory: string;
-  #current: RefereeMemory;
+  #current: RefereeRecord;
 
   constructor(directory: string) {
     this.#directory = directory;
-    this.#current = (readNoted(join(directory, FILE), NOTED) as RefereeMemory | undefined) ?? NOTHING_REMEMBERED;
+    this.#current = (readStateFile(join(directory, FILE), RECORD_SCHEMA) as RefereeRecord | undefined) ?? EMPTY_RECORD;
   }
 
-  get current(): RefereeMemory {
+  get current(): RefereeRecord {
     return this.#current;
   }
 
   /** Saves the record. `current` changes at once, and the file is durable when the promise resolves. */
-  async save({ id, term, lastTerm, lastIndex }: RefereeMemory): Promise<void> {
+  async save({ id, term, lastTerm, lastIndex }: RefereeRecord): Promise<void> {
     this.#current = { id, term, lastTerm, lastIndex };
     const path = join(this.#directory, FILE);
     const file = await nodeDisk.open(`${path}.new`, true);
@@ -39,4 +39,4 @@ export class MemoryFile {
   }
 }
 
-const NOTED = z.looseObject({ id: z.string().nullable(), term: count, lastTerm: count, lastIndex: count });
+const RECORD_SCHEMA = z.looseObject({ id: z.string().nullable(), term: count, lastTerm: count, lastIndex: count });

@@ -1,19 +1,25 @@
 import { createHmac, randomUUID } from 'node:crypto';
 import type { Message } from '../core/messages.ts';
-import { nextStep, wentBack, type FoundReferee, type RefereeMemory, type SetupStep } from '../core/referee-setup.ts';
 import {
-  lead,
+  nextStep,
+  hasRegressed,
+  type FoundReferee,
+  type RefereeRecord,
+  type SetupStep,
+} from '../core/referee-setup.ts';
+import {
+  leadRequest,
   repliesTo,
   requestOf,
   type DurableEntry,
   type LogPosition,
   type RefereeRequest,
 } from '../core/referee.ts';
-import { ToldPosition } from '../core/told-position.ts';
+import { RefereePosition } from '../core/told-position.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { nameOf, RefereeConnection, RefereeRefused, type RefereeServer } from './connection.ts';
-import { MemoryFile, NOTHING_REMEMBERED } from './memory-file.ts';
+import { RefereeRecordFile, EMPTY_RECORD } from './memory-file.ts';
 
 /**
  * The referee's availability, as seen from this node.
@@ -55,8 +61,8 @@ interface Active {
 }
 
 /** Milliseconds between two polls of the referee's state. Every VALIDATE_EVERY polls, the server is validated again. */
-const ROUND = 1000;
-const EXAMINE_EVERY = 10;
+const POLL_INTERVAL = 1000;
+const VALIDATE_EVERY = 10;
 const RECONNECT_DELAY = 500;
 /** The limit on setup steps in one poll. An undisturbed setup needs at most three. */
 const MAX_STEPS = 5;
@@ -64,7 +70,7 @@ const MAX_STEPS = 5;
  * Two fractions of the election timeout. LEADER_STICKINESS is how long the referee ignores candidates after a leader's
  * request. PEER_SILENCE is how long the other node may be silent or behind before the leader relies on the referee.
  */
-const LEASE = 0.9;
+const LEADER_STICKINESS = 0.9;
 const PEER_SILENCE = 0.6;
 
 /**
@@ -74,13 +80,13 @@ const PEER_SILENCE = 0.6;
  */
 export class Referee {
   readonly #options: RefereeOptions;
-  readonly #file: MemoryFile;
+  readonly #file: RefereeRecordFile;
   readonly #key: string;
   readonly #owner: string;
-  #seen: RefereeMemory;
+  #seen: RefereeRecord;
   #active: Active | undefined;
   #status: RefereeStatus;
-  readonly #told: ToldPosition;
+  readonly #position: RefereePosition;
   /** The latest term in which this node was the leader, and the highest heartbeat round of that term. */
   #leading: { readonly term: number; readonly round: number } | undefined;
   /**
@@ -96,9 +102,9 @@ export class Referee {
   constructor(options: RefereeOptions) {
     const { cluster, self, other, server, directory } = options;
     this.#options = options;
-    this.#file = new MemoryFile(directory);
+    this.#file = new RefereeRecordFile(directory);
     this.#seen = this.#file.current;
-    this.#told = new ToldPosition(PEER_SILENCE * options.electionTimeout);
+    this.#position = new RefereePosition(PEER_SILENCE * options.electionTimeout);
     this.#key = `pgmm:${cluster.name}:referee`;
     const nodes = [self, other].sort((a, b) => a - b).join();
     // The owner token distinguishes this cluster from another cluster of the same name.
@@ -132,7 +138,7 @@ export class Referee {
   /** Forwards a message from this node's Raft core to the referee. */
   send(message: Message): void {
     const now = performance.now();
-    const request = requestOf(message, this.#told.at(now));
+    const request = requestOf(message, this.#position.at(now));
     if (request === null) return;
     if (request.op !== 'lead') {
       void this.#ask(request);
@@ -141,32 +147,32 @@ export class Referee {
     const { term, round } = request;
     this.#leading = { term, round: this.#leading?.term === term ? Math.max(this.#leading.round, round) : round };
     // While the other node keeps up, the two nodes form a majority, so one update per heartbeat is enough.
-    if (message.type === 'heartbeat' || !this.#told.peerKeepsUp(now)) this.#tell();
+    if (message.type === 'heartbeat' || !this.#position.peerKeepsUp(now)) this.#scheduleLeadRequest();
   }
 
   /** Records that this node's log is durable up to `entry`. */
   stored(entry: DurableEntry): void {
     const now = performance.now();
-    this.#told.stored(entry, now);
-    if (this.#leading?.term === entry.term && !this.#told.peerKeepsUp(now)) this.#tell();
+    this.#position.stored(entry, now);
+    if (this.#leading?.term === entry.term && !this.#position.peerKeepsUp(now)) this.#scheduleLeadRequest();
   }
 
   /** Observes a Raft message from the other node, to track whether that node keeps up. */
-  heardPeer(message: Message): void {
-    if (message.type === 'appendAccepted') this.#told.accepted(message.term, message.match, performance.now());
-    else if (message.type === 'heartbeatReply') this.#told.heard(performance.now());
+  onPeerMessage(message: Message): void {
+    if (message.type === 'appendAccepted') this.#position.accepted(message.term, message.match, performance.now());
+    else if (message.type === 'heartbeatReply') this.#position.replied(performance.now());
   }
 
-  #tell(): void {
+  #scheduleLeadRequest(): void {
     this.#due = true;
-    if (!this.#busy) void this.#tellAll();
+    if (!this.#busy) void this.#sendLeadRequests();
   }
 
-  async #tellAll(): Promise<void> {
+  async #sendLeadRequests(): Promise<void> {
     this.#busy = true;
     while (this.#due && this.#active !== undefined && this.#leading !== undefined) {
       this.#due = false;
-      await this.#ask(lead(this.#leading.term, this.#told.at(performance.now()), this.#leading.round));
+      await this.#ask(leadRequest(this.#leading.term, this.#position.at(performance.now()), this.#leading.round));
     }
     this.#busy = false;
   }
@@ -181,11 +187,17 @@ export class Referee {
     const { self, electionTimeout, answered, receive } = this.#options;
     const begun = performance.now();
     try {
-      const command = { op: 'raft', id, node: self, request, lease: Math.round(LEASE * electionTimeout) } as const;
+      const command = {
+        op: 'raft',
+        id,
+        node: self,
+        request,
+        lease: Math.round(LEADER_STICKINESS * electionTimeout),
+      } as const;
       const { verdict, found } = await connection.run(this.#key, this.#owner, command);
       // Ignore the answer if this node has meanwhile stopped using that referee state or connection.
       if (this.#active !== active) return;
-      if (verdict === 'foreign' || verdict === 'moved' || !this.#see(found)) {
+      if (verdict === 'foreign' || verdict === 'moved' || !this.#observe(found)) {
         this.#active = undefined;
         this.#wake();
         return;
@@ -198,9 +210,9 @@ export class Referee {
   }
 
   /** Records the referee's latest state. Returns false if it is older than a state seen earlier with the same id. */
-  #see(found: FoundReferee): boolean {
+  #observe(found: FoundReferee): boolean {
     if (found.id !== this.#seen.id) return true;
-    if (wentBack(this.#seen, found)) return false;
+    if (hasRegressed(this.#seen, found)) return false;
     this.#seen = found;
     return true;
   }
@@ -212,31 +224,31 @@ export class Referee {
       let connection: RefereeConnection | undefined;
       try {
         connection = await RefereeConnection.open(this.#options.server, () => this.#wake());
-        await this.#attend(connection);
+        await this.#poll(connection);
       } catch (error) {
         const refused = error instanceof RefereeRefused;
         const { message } = error as Error;
-        this.#report(refused ? 'refused' : 'connecting', refused ? `${message}. ${error.cure}` : message);
+        this.#report(refused ? 'refused' : 'connecting', refused ? `${message}. ${error.fix}` : message);
       } finally {
         this.#active = undefined;
         connection?.close('stopped');
       }
-      await this.#rest(RECONNECT_DELAY);
+      await this.#sleep(RECONNECT_DELAY);
     }
   }
 
   /** Polls the referee until `stop` is called. Throws when the connection ends. */
-  async #attend(connection: RefereeConnection): Promise<void> {
+  async #poll(connection: RefereeConnection): Promise<void> {
     for (let round = 1; !this.#stopped; round++) {
-      if (round % EXAMINE_EVERY === 0) await connection.examine(true);
-      await this.#settle(connection);
-      await this.#noteDown();
-      if (connection.endedBecause === undefined) await this.#rest(ROUND);
+      if (round % VALIDATE_EVERY === 0) await connection.validate(true);
+      await this.#runSetup(connection);
+      await this.#persistSeen();
+      if (connection.endedBecause === undefined) await this.#sleep(POLL_INTERVAL);
       if (connection.endedBecause !== undefined) throw new Error(connection.endedBecause);
     }
   }
 
-  async #settle(connection: RefereeConnection): Promise<void> {
+  async #runSetup(connection: RefereeConnection): Promise<void> {
     for (let n = 0; n < MAX_STEPS; n++) {
       const { verdict, found } = await connection.run(this.#key, this.#owner, { op: 'look' });
       if (verdict === 'foreign') throw new RefereeRefused(this.#foreign());
@@ -245,7 +257,7 @@ export class Referee {
       // covers everything that the previous state helped to decide.
       if (step !== 'ready') this.#active = undefined;
       if (step === 'ready') {
-        this.#see(found);
+        this.#observe(found);
         this.#activate(connection, found.id!);
         return;
       }
@@ -253,11 +265,11 @@ export class Referee {
         this.#report('waiting', `it is new, and votes once node ${this.#options.other} has also contacted it`);
         return;
       }
-      await this.#take(step, connection, found);
+      await this.#runSetupStep(step, connection, found);
     }
   }
 
-  async #take(
+  async #runSetupStep(
     step: Exclude<SetupStep, 'wait' | 'ready'>,
     connection: RefereeConnection,
     found: FoundReferee,
@@ -269,16 +281,16 @@ export class Referee {
         if (!isNew)
           log.error(this.#status, 'the referee has lost its state: it votes again once both nodes have initialized it');
         const id = randomUUID();
-        await this.#remember({ ...NOTHING_REMEMBERED, id });
+        await this.#remember({ ...EMPTY_RECORD, id });
         await connection.run(this.#key, this.#owner, { op: 'create', id, replaces: found.id, position: position() });
         return;
       }
       case 'join': {
         const id = found.id!;
         if (!isNew && this.#seen.id !== id) log.error(this.#status, 'the state of the referee has been replaced');
-        await this.#remember(NOTHING_REMEMBERED);
+        await this.#remember(EMPTY_RECORD);
         const { verdict } = await connection.run(this.#key, this.#owner, { op: 'join', id, position: position() });
-        if (verdict === 'yes') await this.#remember({ ...NOTHING_REMEMBERED, id });
+        if (verdict === 'yes') await this.#remember({ ...EMPTY_RECORD, id });
         return;
       }
       case 'discard':
@@ -295,15 +307,15 @@ export class Referee {
     return this.#options.self < this.#options.other;
   }
 
-  async #remember(memory: RefereeMemory): Promise<void> {
-    this.#seen = memory;
-    await this.#file.save(memory);
+  async #remember(record: RefereeRecord): Promise<void> {
+    this.#seen = record;
+    await this.#file.save(record);
   }
 
   /**
    * Persists the latest state seen, so that a restored old copy of the store is detected even after a proxy restart.
    */
-  async #noteDown(): Promise<void> {
+  async #persistSeen(): Promise<void> {
     const { current } = this.#file;
     const { term, lastTerm, lastIndex } = this.#seen;
     if (term === current.term && lastTerm === current.lastTerm && lastIndex === current.lastIndex) return;
@@ -316,10 +328,10 @@ export class Referee {
     this.#report('active', null);
   }
 
-  #foreign(): { reason: string; cure: string } {
+  #foreign(): { reason: string; fix: string } {
     return {
       reason: `its key ${this.#key} belongs to another cluster of that name, or one with other nodes or another secret`,
-      cure: 'Use another database or another Redis; or, if that cluster is gone, delete the key.',
+      fix: 'Use another database or another Redis; or, if that cluster is gone, delete the key.',
     };
   }
 
@@ -333,7 +345,7 @@ export class Referee {
   }
 
   /** Sleeps for the given time, or until `#wake` is called. */
-  async #rest(milliseconds: number): Promise<void> {
+  async #sleep(milliseconds: number): Promise<void> {
     if (this.#stopped) return;
     await new Promise<void>((resolve) => {
       const timer = setTimeout(resolve, milliseconds);

@@ -15,7 +15,7 @@ export interface ServerFacts {
 
 export interface ServerProblem {
   readonly reason: string;
-  readonly cure: string;
+  readonly fix: string;
 }
 
 const OLDEST_MAJOR = 7;
@@ -36,30 +36,30 @@ export const modeOf = (info: ServerFacts['info']): string | undefined =>
 function kindProblem(info: ServerFacts['info'], clients: ServerFacts['clients']): ServerProblem | undefined {
   const mode = modeOf(info);
   if (mode === 'sentinel')
-    return { reason: 'this is a Redis Sentinel: a failover loses votes that were given', cure: ONE_SERVER };
+    return { reason: 'this is a Redis Sentinel: a failover loses votes that were given', fix: ONE_SERVER };
   if (mode === 'cluster')
-    return { reason: 'this is a node of a Redis Cluster: a failover loses votes that were given', cure: ONE_SERVER };
+    return { reason: 'this is a node of a Redis Cluster: a failover loses votes that were given', fix: ONE_SERVER };
   if (mode !== 'standalone')
     return {
       reason: `INFO does not report a standalone server (redis_mode: ${mode ?? 'missing'})`,
-      cure: ONE_SERVER,
+      fix: ONE_SERVER,
     };
   const version = info.get('redis_version') ?? 'unknown';
   if (!(Number.parseInt(version, 10) >= OLDEST_MAJOR))
-    return { reason: `this is Redis ${version}`, cure: `Redis ${OLDEST_MAJOR} or newer is needed.` };
+    return { reason: `this is Redis ${version}`, fix: `Redis ${OLDEST_MAJOR} or newer is needed.` };
   if (info.get('role') !== 'master')
-    return { reason: 'this is a replica: it may lack votes that were given', cure: ONE_SERVER };
+    return { reason: 'this is a replica: it may lack votes that were given', fix: ONE_SERVER };
   if (clients?.some((name) => name.startsWith('sentinel-')) === true)
-    return { reason: 'a Redis Sentinel watches this server: a failover loses votes that were given', cure: ONE_SERVER };
+    return { reason: 'a Redis Sentinel watches this server: a failover loses votes that were given', fix: ONE_SERVER };
   return undefined;
 }
 
 function aofProblem(info: ServerFacts['info']): ServerProblem | undefined {
-  if (info.get('loading') === '1') return { reason: 'Redis is loading its data', cure: 'Wait.' };
+  if (info.get('loading') === '1') return { reason: 'Redis is loading its data', fix: 'Wait.' };
   if (info.get('aof_enabled') !== '1')
-    return { reason: 'appendonly is off: a restart would lose votes', cure: persist('CONFIG SET appendonly yes') };
+    return { reason: 'appendonly is off: a restart would lose votes', fix: persist('CONFIG SET appendonly yes') };
   if (info.get('aof_last_write_status') !== 'ok')
-    return { reason: 'Redis could not write its append-only file', cure: "See Redis's log; its disk may be full." };
+    return { reason: 'Redis could not write its append-only file', fix: "See Redis's log; its disk may be full." };
   return undefined;
 }
 
@@ -81,7 +81,7 @@ function settingsProblem(
     const command = settings === null ? 'CONFIG GET' : 'CLIENT LIST';
     return {
       reason: `Redis does not permit ${command}, so its settings cannot be checked`,
-      cure:
+      fix:
         'Let the user of referee.url use CONFIG GET and CLIENT LIST; or make sure of appendonly yes, appendfsync always, ' +
         'no-appendfsync-on-rewrite no and a server without failover, and set referee.trust_settings: true.',
     };
@@ -91,17 +91,17 @@ function settingsProblem(
   if (is('appendfsync') !== 'always')
     return {
       reason: `appendfsync is ${is('appendfsync')}: a crash would lose votes`,
-      cure: persist('CONFIG SET appendfsync always'),
+      fix: persist('CONFIG SET appendfsync always'),
     };
   if (is('no-appendfsync-on-rewrite') !== 'no')
     return {
       reason: 'no-appendfsync-on-rewrite is yes: a crash during a rewrite would lose votes',
-      cure: persist('CONFIG SET no-appendfsync-on-rewrite no'),
+      fix: persist('CONFIG SET no-appendfsync-on-rewrite no'),
     };
   if (is('maxmemory') !== '0' && is('maxmemory-policy').startsWith('allkeys-'))
     return {
       reason: `maxmemory-policy is ${is('maxmemory-policy')}: Redis may evict the votes`,
-      cure: persist('CONFIG SET maxmemory-policy noeviction'),
+      fix: persist('CONFIG SET maxmemory-policy noeviction'),
     };
   return undefined;
 }

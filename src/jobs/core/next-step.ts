@@ -68,16 +68,16 @@ function firstFailure(reports: readonly JobReport[], origin: NodeId): JobFailure
   const first = failed.find(({ node }) => node === origin) ?? failed.toSorted((a, b) => a.node - b.node).at(0);
   if (first?.failure === undefined) return undefined;
   const { sqlstate, message } = first.failure;
-  const saidByAll =
+  const isReportedByAll =
     failed.length === reports.length &&
     failed.every(({ failure }) => failure?.sqlstate === sqlstate && failure.message === message);
-  return saidByAll ? first.failure : { ...first.failure, node: first.node };
+  return isReportedByAll ? first.failure : { ...first.failure, node: first.node };
 }
 
 /**
  * Whether this node records the job's next step. The origin does while it is a member, because the client waits there.
  * Otherwise the member with the lowest ID does.
  */
-export function leads(self: NodeId, origin: NodeId, members: ReadonlySet<NodeId>): boolean {
+export function drivesJob(self: NodeId, origin: NodeId, members: ReadonlySet<NodeId>): boolean {
   return self === (members.has(origin) ? origin : Math.min(...members));
 }

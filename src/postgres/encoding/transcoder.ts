@@ -141,13 +141,13 @@ function failingMessage(type: number, { codePoint, message }: UntranslatableChar
 
 /** Adapts a function that converts whole messages, so that it accepts arbitrary chunks of a stream. */
 export function byMessage(convert: (message: Buffer) => Buffer): (piece: Buffer) => Buffer {
-  let held: Buffer[] = [];
+  let buffered: Buffer[] = [];
   let missing = 0;
   return (piece) => {
-    held.push(piece);
+    buffered.push(piece);
     missing -= piece.length;
     if (missing > 0) return NOTHING;
-    const bytes = held.length === 1 ? piece : Buffer.concat(held);
+    const bytes = buffered.length === 1 ? piece : Buffer.concat(buffered);
     const converted: Buffer[] = [];
     let at = 0;
     for (;;) {
@@ -157,7 +157,7 @@ export function byMessage(convert: (message: Buffer) => Buffer): (piece: Buffer)
       converted.push(convert(bytes.subarray(at, end)));
       at = end;
     }
-    held = at < bytes.length ? [bytes.subarray(at)] : [];
+    buffered = at < bytes.length ? [bytes.subarray(at)] : [];
     return converted.length === 1 ? converted[0] : Buffer.concat(converted);
   };
 }

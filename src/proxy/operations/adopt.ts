@@ -1,7 +1,7 @@
-import { CLIENTS_GIDS } from '../../catalog/sql/fragments.ts';
+import { CLIENT_PREPARED_GIDS } from '../../catalog/sql/fragments.ts';
 import { parseGid } from '../../commit/gid.ts';
 import { forgetBypasses } from '../../cluster/bypass-record.ts';
-import { IdentityFile, judgePostgres, newIdentity } from '../../cluster/identity/identity.ts';
+import { IdentityFile, validatePostgres, newIdentity } from '../../cluster/identity/identity.ts';
 import type { Config } from '../../config/schema.ts';
 import { connect } from '../../postgres/connect.ts';
 import { forgetSlots } from '../../replication/slots/database-slots.ts';
@@ -10,7 +10,7 @@ import { markPostgres, readPostgresIdentity } from '../../replication/postgres-i
 import { lockDirectory } from '../../runtime/directory-lock.ts';
 import { logIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
-import { OwnSequences } from '../../sequences/own-sequences.ts';
+import { SavedSequencePositions } from '../../sequences/own-sequences.ts';
 
 const APPLICATION_NAME = 'pgmm adopt';
 
@@ -33,14 +33,14 @@ WHERE l.mode = 'ShareRowExclusiveLock' AND l.relation IN (SELECT seqrelid FROM p
 export async function adopt(config: Config, lostLog: boolean, dryRun = false): Promise<string[]> {
   const release = lockDirectory(config.dataDir);
   try {
-    return await takeIn(config, lostLog, dryRun);
+    return await adoptLocked(config, lostLog, dryRun);
   } finally {
     release();
   }
 }
 
 /** Like `adopt`, for a caller that already holds the lock on `data_dir`. */
-export async function takeIn(config: Config, lostLog: boolean, dryRun = false): Promise<string[]> {
+export async function adoptLocked(config: Config, lostLog: boolean, dryRun = false): Promise<string[]> {
   const file = new IdentityFile(config.dataDir);
   const before = file.current;
   if (before === undefined && !lostLog)
@@ -54,7 +54,7 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
   try {
     const found = await readPostgresIdentity(client);
     const marked = { ...found, mark: { cluster: name, node: config.node, log: identity.log } };
-    const refused = judgePostgres(identity, false, marked, logIndex(Number.MAX_SAFE_INTEGER));
+    const refused = validatePostgres(identity, false, marked, logIndex(Number.MAX_SAFE_INTEGER));
     if (refused !== undefined) throw new Error(refused.reason);
     if (found.mark === undefined)
       throw new Error('this PostgreSQL has never been part of a cluster, so its data cannot be adopted');
@@ -63,8 +63,8 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
     if (dryRun)
       return [`node ${config.node} would continue with ${from}, which has committed entry ${found.committed}`];
     if (found.mark.node !== config.node) {
-      await dropPrepared(config, found.mark.node);
-      await sequences.goBeyond();
+      await rollBackCopiedTransactions(config, found.mark.node);
+      await sequences.restore();
       forgetBypasses(config.dataDir);
       forgetSlots(config.dataDir);
     }
@@ -92,19 +92,19 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
  * rolled back too: client-prepared transactions, which can stay open for days, and transactions that change the donor's
  * position in a sequence.
  */
-async function dropPrepared(config: Config, copied: number): Promise<void> {
+async function rollBackCopiedTransactions(config: Config, copied: number): Promise<void> {
   for (const { name: database } of await readDatabases(config)) {
     const client = await connect(config, database, APPLICATION_NAME);
     try {
       const { rows } = await client.ask<{ gid: string }>(
         'SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database()',
       );
-      const alone = new Set<string>();
-      for (const sql of [CLIENTS_GIDS, MOVING_SEQUENCES])
-        for (const { gid } of (await client.ask<{ gid: string }>(sql)).rows) alone.add(gid);
+      const ungrouped = new Set<string>();
+      for (const sql of [CLIENT_PREPARED_GIDS, MOVING_SEQUENCES])
+        for (const { gid } of (await client.ask<{ gid: string }>(sql)).rows) ungrouped.add(gid);
       for (const { gid } of rows) {
         const name = parseGid(gid);
-        if (name?.cluster === config.cluster.name && (name.node !== copied || alone.has(gid)))
+        if (name?.cluster === config.cluster.name && (name.node !== copied || ungrouped.has(gid)))
           await client.ask(`ROLLBACK PREPARED ${literal(gid)}`);
       }
     } finally {
@@ -123,9 +123,9 @@ export async function readDatabases(config: Config): Promise<readonly KnownDatab
   }
 }
 
-export async function ownSequences(config: Config): Promise<OwnSequences> {
+export async function ownSequences(config: Config): Promise<SavedSequencePositions> {
   const { dataDir, node } = config;
-  return new OwnSequences({ dataDir, node, databases: await readDatabases(config) }, (name) =>
+  return new SavedSequencePositions({ dataDir, node, databases: await readDatabases(config) }, (name) =>
     connect(config, name, APPLICATION_NAME),
   );
 }

@@ -4,15 +4,15 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { ConnectionError, errorCode } from '../../postgres/errors.ts';
 import { DataDirectory } from '../../reclone/data-directory.ts';
-import { LOGICAL_COPY_NOTE } from '../../reclone/logical-target.ts';
+import { LOGICAL_COPY_FILE } from '../../reclone/logical-target.ts';
 import { REQUEST_FILE } from '../../reclone/recloner.ts';
 import { isWitness, type Config } from '../../config/schema.ts';
 import { oldName } from '../../reclone/logical-copy/names.ts';
-import { dropFormer, putInPlace } from '../../reclone/logical-copy/swap.ts';
+import { dropFormer, swapDatabases } from '../../reclone/logical-copy/swap.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
 import type { Logger } from '../../runtime/log.ts';
-import { ownSequences, takeIn } from './adopt.ts';
+import { ownSequences, adoptLocked } from './adopt.ts';
 import { createLogicalTarget } from '../reclone-parts.ts';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 
@@ -21,7 +21,7 @@ import { IdentityFile } from '../../cluster/identity/identity.ts';
  * milliseconds.
  */
 const START_TIMEOUT = 600_000;
-const ATTEMPT_EVERY = 500;
+const RETRY_INTERVAL = 500;
 
 /**
  * Replaces this node's data with a completed copy from another node, if there is such a copy, and adopts the new data.
@@ -38,27 +38,27 @@ async function installDirectory(config: Config, log: Logger): Promise<void> {
   const { dataDirectory, stop, start, keepOld } = config.reclone;
   if (dataDirectory === undefined || stop === undefined || start === undefined) return;
   const data = new DataDirectory(dataDirectory);
-  if (!(await data.isDue())) return data.discardCopy();
+  if (!(await data.isInstallPending())) return data.discardCopy();
   log.info({ directory: data.path }, 'installing the copy of the data');
-  await noteSequences(config, log);
+  await saveSequencePositions(config, log);
   const old = await data.install({ stop, start }, keepOld, new Date());
   if (old !== undefined) log.warn(`the former data is in ${old}`);
   await whenReady(() => adopt(config, log));
-  await data.settle();
+  await data.finishInstall();
 }
 
 /** Installs a logical copy. The copy's state file in `data_dir` determines which steps remain. */
 async function installDatabases(config: Config, log: Logger): Promise<void> {
-  if (!existsSync(join(config.dataDir, LOGICAL_COPY_NOTE))) return;
+  if (!existsSync(join(config.dataDir, LOGICAL_COPY_FILE))) return;
   const target = createLogicalTarget(config);
   const note = await target.note();
   if (note === undefined || note.state === 'loading') return target.discard();
   const { header, time, state } = note;
   if (state === 'complete') {
     log.info({ donor: header.node, index: header.index }, 'installing the copied databases');
-    await noteSequences(config, log);
-    await putInPlace(target.server, header, time);
-    await target.placed(note);
+    await saveSequencePositions(config, log);
+    await swapDatabases(target.server, header, time);
+    await target.markPlaced(note);
   }
   await adopt(config, log);
   faultPoint('copy.adopted');
@@ -71,16 +71,16 @@ async function installDatabases(config: Config, log: Logger): Promise<void> {
       throw error;
     log.error({ err: error }, `could not drop the former databases (${oldName('…', time)}): ${error.message}`);
   }
-  await target.settle();
+  await target.finishInstall();
 }
 
 /**
  * Saves the positions of this node's sequences before its data is replaced. A failure is only logged, because
  * unreadable data is often the very reason for the reclone.
  */
-async function noteSequences(config: Config, log: Logger): Promise<void> {
+async function saveSequencePositions(config: Config, log: Logger): Promise<void> {
   try {
-    await whenReady(async () => (await ownSequences(config)).note(), IS_STARTING);
+    await whenReady(async () => (await ownSequences(config)).save(), IS_STARTING);
   } catch (error) {
     const { message } = error as Error;
     const isNewNode = (new IdentityFile(config.dataDir).current?.postgres ?? null) === null;
@@ -95,7 +95,7 @@ async function noteSequences(config: Config, log: Logger): Promise<void> {
  * was interrupted when the copy completed.
  */
 async function adopt(config: Config, log: Logger): Promise<void> {
-  for (const line of await takeIn(config, false)) log.info(line);
+  for (const line of await adoptLocked(config, false)) log.info(line);
   await rm(join(config.dataDir, REQUEST_FILE), { force: true });
 }
 
@@ -113,7 +113,7 @@ async function whenReady(work: () => Promise<void>, retried = NOT_READY): Promis
       return;
     } catch (error) {
       if (!retried.includes(errorCode(error)) || performance.now() > deadline) throw error;
-      await sleep(ATTEMPT_EVERY);
+      await sleep(RETRY_INTERVAL);
     }
   }
 }

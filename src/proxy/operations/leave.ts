@@ -7,13 +7,13 @@ import { lockDirectory } from '../../runtime/directory-lock.ts';
 import { endPrepared, findPrepared } from './prepared.ts';
 
 /** The name prefix of the proxy's replication slots and origins. */
-const OWN = 'pgmm_';
+const NAME_PREFIX = 'pgmm_';
 
 /**
  * Advances each sequence past the blocks of values that other nodes have used. A standalone server knows nothing of
  * these blocks, and would otherwise generate their values again.
  */
-const PASS_USED_BLOCKS = `
+const SKIP_USED_BLOCKS = `
 DO $do$ BEGIN
   SET LOCAL session_replication_role = replica;
   SET LOCAL search_path = pg_catalog;
@@ -100,7 +100,7 @@ export async function dropOwnSlots(client: pg.Client): Promise<void> {
   await client.query(
     `SELECT pg_catalog.pg_drop_replication_slot(slot_name) FROM pg_catalog.pg_replication_slots
      WHERE pg_catalog.starts_with(slot_name, $1)`,
-    [OWN],
+    [NAME_PREFIX],
   );
 }
 
@@ -108,7 +108,7 @@ async function dropOrigins(client: pg.Client): Promise<void> {
   await client.query(
     `SELECT pg_catalog.pg_replication_origin_drop(roname) FROM pg_catalog.pg_replication_origin
      WHERE pg_catalog.starts_with(roname, $1)`,
-    [OWN],
+    [NAME_PREFIX],
   );
 }
 
@@ -118,7 +118,7 @@ async function uninstall(client: pg.Client): Promise<boolean> {
     `SELECT pg_catalog.to_regnamespace('multimaster') IS NOT NULL AS found`,
   );
   if (!rows[0].found) return false;
-  await client.query(PASS_USED_BLOCKS);
+  await client.query(SKIP_USED_BLOCKS);
   await uninstallCatalog(client);
   return true;
 }

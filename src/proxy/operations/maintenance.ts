@@ -19,7 +19,7 @@ export const IN_MAINTENANCE = 'it is in maintenance';
  * The delay between the start of maintenance and the draining of sessions, in milliseconds. It lets short sessions end
  * normally, and lets a client that has just connected be served.
  */
-const GRACE = 1000;
+const GRACE_PERIOD = 1000;
 
 export interface MaintenanceOptions {
   readonly config: Pick<Config, 'node' | 'nodes' | 'dataDir'>;
@@ -57,7 +57,7 @@ export class Maintenance {
   }
 
   /** Checks whether the maintenance file has been created or removed, and acts on the change. Called periodically. */
-  look(): void {
+  poll(): void {
     const since = this.#read();
     if (since === this.#since) return;
     const { log, listener } = this.#options;
@@ -69,7 +69,7 @@ export class Maintenance {
     } else if (hasBegun) {
       log.warn('maintenance has begun: sessions end with their transactions, and new ones are refused');
       const error = this.#error('57P01', 'terminating connection due to administrator command');
-      this.#draining = setTimeout(() => listener().drain(error), GRACE);
+      this.#draining = setTimeout(() => listener().drain(error), GRACE_PERIOD);
     }
   }
 

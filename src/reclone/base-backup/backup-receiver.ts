@@ -26,7 +26,7 @@ export class BackupReceiver {
   #places: ReadonlyMap<string, string> | undefined;
   #archive: Archive | undefined;
   readonly #manifest = manifestReader();
-  #held = Buffer.alloc(0);
+  #buffered = Buffer.alloc(0);
   #inManifest = false;
 
   /** `directory` must exist and be empty. `place` is called before anything is unpacked. */
@@ -37,13 +37,13 @@ export class BackupReceiver {
 
   /** Unpacks the next bytes, and resolves when the receiver is ready for more. */
   async push(bytes: Buffer): Promise<void> {
-    let rest = this.#held.length === 0 ? bytes : Buffer.concat([this.#held, bytes]);
+    let rest = this.#buffered.length === 0 ? bytes : Buffer.concat([this.#buffered, bytes]);
     while (rest.length >= 4 && rest.length - 4 >= rest.readUInt32BE()) {
       const end = 4 + rest.readUInt32BE();
       await this.#chunk(rest.subarray(4, end));
       rest = rest.subarray(end);
     }
-    this.#held = Buffer.from(rest);
+    this.#buffered = Buffer.from(rest);
   }
 
   async #chunk(chunk: Buffer): Promise<void> {
@@ -79,7 +79,7 @@ export class BackupReceiver {
 
   /** Waits until everything is unpacked, and returns the manifest. Call it after the last `push`. */
   async finish(): Promise<Manifest> {
-    if (this.#held.length > 0) throw new Error('the copy ended in the middle of a message');
+    if (this.#buffered.length > 0) throw new Error('the copy ended in the middle of a message');
     await this.#archive?.finish();
     return this.#manifest.read();
   }

@@ -4,14 +4,14 @@ import { readDataRow } from '../../wire/backend-messages.ts';
 import { Backend } from '../../wire/codes.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
-import { UnlikeServer, type CopyPiece, type CopySource } from '../copy-source.ts';
+import { IncompatibleServer, type CopyPiece, type CopySource } from '../copy-source.ts';
 import { TABLESPACES } from './tablespaces.ts';
 
 /** Bytes that are buffered before reading from the server pauses. */
 const READ_AHEAD = 4 * 1024 * 1024;
 const SLOT_PREFIX = 'pgmm_copy_';
 /** The column with the size in kB in BASE_BACKUP's second result set, which lists tablespaces and data directory. */
-const SIZE = 2;
+const SIZE_COLUMN = 2;
 
 /**
  * Streams the data directory of a running server through BASE_BACKUP ("Streaming Replication Protocol" in PostgreSQL's
@@ -29,7 +29,7 @@ export class BaseBackup implements CopySource {
   #resultSets = 0;
   #total = 0;
   /** The frame that lists the tablespaces. It is queued only with the first data, when the total size is known. */
-  #first: Buffer | undefined;
+  #tablespaceFrame: Buffer | undefined;
   #ended = false;
   #error: Error | undefined;
   #wake: (() => void) | undefined;
@@ -43,7 +43,9 @@ export class BaseBackup implements CopySource {
     try {
       const major = Math.floor(server.serverVersion / 10_000);
       if (forMajor !== undefined && forMajor !== major)
-        throw new UnlikeServer(`it runs PostgreSQL ${major}, and a physical copy for PostgreSQL ${forMajor} is needed`);
+        throw new IncompatibleServer(
+          `it runs PostgreSQL ${major}, and a physical copy for PostgreSQL ${forMajor} is needed`,
+        );
       // Checkpoint first: the slot retains all WAL since the latest checkpoint, and that WAL counts towards
       // max_slot_wal_keep_size.
       await server.query('CHECKPOINT');
@@ -59,7 +61,7 @@ export class BaseBackup implements CopySource {
 
   private constructor(server: ServerConnection, rate: number, tablespaces: readonly (readonly (string | null)[])[]) {
     this.#server = server;
-    if (tablespaces.length > 0) this.#first = Buffer.from(`t${JSON.stringify(tablespaces)}`);
+    if (tablespaces.length > 0) this.#tablespaceFrame = Buffer.from(`t${JSON.stringify(tablespaces)}`);
     const kilobytes = Math.min(1024 * 1024, Math.max(32, Math.floor(rate / 1024)));
     const command =
       "BASE_BACKUP (LABEL 'pgmm', PROGRESS, CHECKPOINT 'fast', WAL, WAIT 0, MANIFEST 'yes', MANIFEST_CHECKSUMS 'SHA256', " +
@@ -73,10 +75,10 @@ export class BaseBackup implements CopySource {
   #message(type: number, bytes: Buffer, start: number, end: number): void {
     if (type === Backend.rowDescription) this.#resultSets += 1;
     else if (type === Backend.dataRow && this.#resultSets === 2)
-      this.#total += Number(readDataRow(bytes.subarray(start, end))[SIZE] ?? 0) * 1024;
+      this.#total += Number(readDataRow(bytes.subarray(start, end))[SIZE_COLUMN] ?? 0) * 1024;
     else if (type === Backend.copyData) {
-      if (this.#first !== undefined) this.#push(this.#first);
-      this.#first = undefined;
+      if (this.#tablespaceFrame !== undefined) this.#push(this.#tablespaceFrame);
+      this.#tablespaceFrame = undefined;
       this.#push(bytes.subarray(start + 5, end));
     }
   }

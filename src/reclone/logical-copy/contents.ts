@@ -21,7 +21,7 @@ const USER_SCHEMA = `n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_t
  * An SQL condition: column `a` is a stored generated column that calls a user's function. Its values are copied,
  * because the function may return a different result outside the session that wrote the row.
  */
-const IS_DOUBTFUL = `a.attgenerated = 's' AND (
+const IS_USER_GENERATED = `a.attgenerated = 's' AND (
   SELECT ${callsUserFunction('f.adbin')} FROM pg_catalog.pg_attrdef f WHERE f.adrelid = a.attrelid AND f.adnum = a.attnum)`;
 
 /** A table whose rows are copied, with the details that only the donor needs. */
@@ -45,10 +45,10 @@ const TABLES = `
 SELECT n.nspname AS schema, c.relname AS name, CASE c.relkind WHEN 'm' THEN 'materialized view' ELSE 'table' END AS kind,
   pg_catalog.pg_table_size(c.oid) AS size, e.condition, c.oid::pg_catalog.int8 AS oid,
   c.relkind = 'r' AND coalesce(e.condition, '') = '' AND NOT EXISTS (
-    SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND NOT a.attisdropped AND ${IS_DOUBTFUL}
+    SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND NOT a.attisdropped AND ${IS_USER_GENERATED}
   ) AS "isDirect",
   ARRAY(SELECT a.attname FROM pg_catalog.pg_attribute a
-    WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR ${IS_DOUBTFUL})
+    WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR ${IS_USER_GENERATED})
     ORDER BY a.attnum) AS columns
 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 LEFT JOIN LATERAL (
@@ -96,14 +96,14 @@ export async function invalidIndexes(connection: ServerConnection): Promise<Sche
      LEFT JOIN pg_catalog.pg_inherits h ON h.inhrelid = c.oid
      WHERE NOT i.indisvalid AND c.relkind = 'i' AND ${USER_SCHEMA}`,
   );
-  const made = rows.map(
+  const created = rows.map(
     ({ name, definition }) => `${definition};
       UPDATE pg_catalog.pg_index SET indisvalid = false, indisready = false WHERE indexrelid = ${literal(name)}::pg_catalog.regclass;`,
   );
   const attached = rows.flatMap(({ name, parent }) =>
     parent === null ? [] : [`ALTER INDEX ${parent} ATTACH PARTITION ${name};`],
   );
-  return { before: made.join('\n'), after: attached.join('\n') };
+  return { before: created.join('\n'), after: attached.join('\n') };
 }
 
 /**
@@ -115,7 +115,7 @@ export async function sentGeneratedColumns(connection: ServerConnection): Promis
     connection,
     `SELECT c.oid::pg_catalog.regclass AS relation, a.attname AS name
      FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_class c ON c.oid = a.attrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-     WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND ${USER_SCHEMA} AND ${IS_DOUBTFUL}`,
+     WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND ${USER_SCHEMA} AND ${IS_USER_GENERATED}`,
   );
   const mark = (generated: string): string =>
     rows
@@ -128,7 +128,7 @@ export async function sentGeneratedColumns(connection: ServerConnection): Promis
 }
 
 /** The proxy's records of the original definitions of tables and sequences, which the receiving node needs too. */
-const NOTES: readonly SourceTable[] = [
+const PROXY_TABLES: readonly SourceTable[] = [
   {
     schema: 'multimaster',
     name: 'identity',
@@ -180,11 +180,11 @@ const SUBSCRIPTIONS = Object.entries({
  * Returns the proxy's own tables that must be copied. The tables for sequence blocks and subscriptions are omitted if
  * empty, because an older receiving proxy does not have them. They stay empty while the cluster has such a proxy.
  */
-export async function readNotes(connection: ServerConnection): Promise<readonly SourceTable[]> {
-  const notes = [...NOTES];
+export async function readProxyTables(connection: ServerConnection): Promise<readonly SourceTable[]> {
+  const proxyTables = [...PROXY_TABLES];
   for (const table of [SEQUENCE_BLOCKS, ...SUBSCRIPTIONS])
-    if ((await connection.query(`SELECT FROM multimaster.${table.name} LIMIT 1`)).length > 0) notes.push(table);
-  return notes;
+    if ((await connection.query(`SELECT FROM multimaster.${table.name} LIMIT 1`)).length > 0) proxyTables.push(table);
+  return proxyTables;
 }
 
 /**

@@ -17,7 +17,7 @@ export async function* copyOut(connection: ServerConnection, statement: string):
   let size = 0;
   const state = { rows: 0, ended: false, failure: undefined as PgError | undefined };
   let wake: (() => void) | undefined;
-  const cut = (): void => {
+  const flushChunk = (): void => {
     if (gathered.length > 0) chunks.push(Buffer.concat(gathered));
     gathered = [];
     size = 0;
@@ -30,13 +30,13 @@ export async function* copyOut(connection: ServerConnection, statement: string):
       gathered.push(Buffer.from(bytes.subarray(start + 5, end)));
       size += end - start - 5;
       if (size < CHUNK) return;
-      cut();
+      flushChunk();
       if (chunks.length * CHUNK > READ_AHEAD) connection.pause();
     },
     done: (error) => {
       state.failure = error;
       state.ended = true;
-      cut();
+      flushChunk();
     },
   });
   for (;;) {

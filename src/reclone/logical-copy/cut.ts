@@ -2,14 +2,14 @@ import type { LogIndex } from '../../runtime/ids.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { COPY_READER } from '../../replication/apply/process-kinds.ts';
 import { quote } from '../../runtime/sql-text.ts';
-import type { HeldLook } from '../../replication/commit/commit-holds.ts';
+import type { PausedRead } from '../../replication/commit/commit-holds.ts';
 import { readEmptyTables, readTables, type SourceTable } from './contents.ts';
 
 export interface CutOptions {
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
   readonly databases: readonly string[];
   /** Pauses this node's commits for at most `limit` milliseconds while the callback runs. */
-  readonly hold: <T>(limit: number, look: () => Promise<T>) => Promise<HeldLook<T>>;
+  readonly pauseCommits: <T>(limit: number, read: () => Promise<T>) => Promise<PausedRead<T>>;
 }
 
 /** One database's snapshot within a cut, which is a set of snapshots taken at the same log index. */
@@ -28,10 +28,10 @@ export interface Cut {
 }
 
 /** Milliseconds for which commits may be paused, and for which a lock may be awaited during that pause. */
-const HOLD_LIMIT = 1000;
+const COMMIT_PAUSE_LIMIT = 1000;
 const LOCK_TIMEOUT = 300;
 const ATTEMPTS = 20;
-const PAUSE = 500;
+const RETRY_DELAY = 500;
 
 /**
  * Takes a _cut_: a snapshot of each database at the same log index, while commits are paused. A snapshot does not
@@ -43,7 +43,7 @@ export async function takeCut(options: CutOptions): Promise<Cut> {
     const readers: ServerConnection[] = [];
     try {
       for (const database of options.databases) readers.push(await connectReader(options.server, database));
-      const { index, found } = await options.hold(HOLD_LIMIT, () =>
+      const { index, found } = await options.pauseCommits(COMMIT_PAUSE_LIMIT, () =>
         Promise.all(readers.map((reader, at) => begin(reader, options.databases[at]))),
       );
       return { index, databases: found };
@@ -51,7 +51,7 @@ export async function takeCut(options: CutOptions): Promise<Cut> {
       for (const reader of readers) reader.destroy();
       const { message } = error as Error;
       if (left <= 1) throw new Error(`could not obtain a snapshot of all databases: ${message}`, { cause: error });
-      await new Promise((resolve) => setTimeout(resolve, PAUSE));
+      await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY));
     }
   }
 }

@@ -2,7 +2,7 @@ import { literal } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 
 /** Returns an SQL expression for the statement with which pg_dump adds constraint `k`. */
-const adds = (k: string): string => `pg_catalog.format(E'ALTER TABLE %s%s\\n    ADD CONSTRAINT %I %s',
+const addConstraintSql = (k: string): string => `pg_catalog.format(E'ALTER TABLE %s%s\\n    ADD CONSTRAINT %I %s',
     (SELECT 'ONLY ' FROM pg_catalog.pg_class WHERE oid = ${k}.conrelid AND relkind = 'r'), ${k}.conrelid::pg_catalog.regclass,
     ${k}.conname, pg_catalog.pg_get_constraintdef(${k}.oid))`;
 
@@ -11,7 +11,7 @@ const VALID_KEYS = `
 WITH RECURSIVE part (root, id) AS (
   SELECT k.oid, k.oid FROM pg_catalog.pg_constraint k WHERE k.contype = 'f' AND k.convalidated AND k.conparentid = 0
   UNION ALL SELECT part.root, k.oid FROM pg_catalog.pg_constraint k JOIN part ON k.conparentid = part.id)
-SELECT ${adds('r')}, ${adds('k')}, k.conrelid::pg_catalog.regclass, k.conname
+SELECT ${addConstraintSql('r')}, ${addConstraintSql('k')}, k.conrelid::pg_catalog.regclass, k.conname
 FROM part JOIN pg_catalog.pg_constraint r ON r.oid = part.root JOIN pg_catalog.pg_constraint k ON k.oid = part.id
   JOIN pg_catalog.pg_class c ON c.oid = k.conrelid
 WHERE k.confrelid = r.confrelid AND c.relkind = 'r' AND c.relpersistence = 'p'`;

@@ -86,13 +86,13 @@ function encode(kind: number, payload: Uint8Array): Buffer {
 
 /** Reassembles frames from a byte stream that may be split at any position. */
 export class FrameSplitter {
-  #held: Buffer[] = [];
-  #heldLength = 0;
+  #buffered: Buffer[] = [];
+  #bufferedLength = 0;
   #needed = 4;
 
   /** Whether no partial frame is buffered. */
   get isEmpty(): boolean {
-    return this.#heldLength === 0;
+    return this.#bufferedLength === 0;
   }
 
   /**
@@ -100,23 +100,23 @@ export class FrameSplitter {
    * is not a logical copy.
    */
   push(bytes: Buffer): CopyFrame[] {
-    this.#held.push(bytes);
-    this.#heldLength += bytes.length;
-    if (this.#heldLength < this.#needed) return [];
-    let rest = this.#held.length === 1 ? bytes : Buffer.concat(this.#held);
+    this.#buffered.push(bytes);
+    this.#bufferedLength += bytes.length;
+    if (this.#bufferedLength < this.#needed) return [];
+    let rest = this.#buffered.length === 1 ? bytes : Buffer.concat(this.#buffered);
     const frames: CopyFrame[] = [];
     this.#needed = 4;
     while (rest.length >= 4) {
       const length = rest.readUInt32BE();
-      if (length === 0 || length > MAX_FRAME) throw noCopy();
+      if (length === 0 || length > MAX_FRAME) throw notACopyError();
       this.#needed = 4 + length;
       if (rest.length < this.#needed) break;
       frames.push(decode(rest.subarray(4, this.#needed)));
       rest = rest.subarray(this.#needed);
       this.#needed = 4;
     }
-    this.#held = rest.length === 0 ? [] : [rest];
-    this.#heldLength = rest.length;
+    this.#buffered = rest.length === 0 ? [] : [rest];
+    this.#bufferedLength = rest.length;
     return frames;
   }
 }
@@ -128,7 +128,7 @@ function decode(body: Buffer): CopyFrame {
     case KIND.json:
       return readFrame(body.toString('utf8', 1));
     default:
-      throw noCopy();
+      throw notACopyError();
   }
 }
 
@@ -139,8 +139,8 @@ function readFrame(text: string): CopyFrame {
   } catch {
     frame = null;
   }
-  if (typeof frame?.type !== 'string') throw noCopy();
+  if (typeof frame?.type !== 'string') throw notACopyError();
   return frame as CopyFrame;
 }
 
-const noCopy = (): Error => new Error('the donor did not send a logical copy');
+const notACopyError = (): Error => new Error('the donor did not send a logical copy');

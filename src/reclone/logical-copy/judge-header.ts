@@ -2,7 +2,7 @@ import { COPY_FORMAT, type CopyHeader } from './frames.ts';
 import { copyName } from './names.ts';
 
 /** The properties of the receiving server that a copy's header is checked against. */
-export interface Surroundings {
+export interface ReceivingServer {
   readonly major: number;
   readonly databases: readonly string[];
   /** Names of extensions that can be created. */
@@ -10,7 +10,10 @@ export interface Surroundings {
 }
 
 /** Returns the reason why a copy with this header cannot be loaded, or undefined if the header is acceptable. */
-export function judgeHeader(header: CopyHeader, { major, databases, extensions }: Surroundings): string | undefined {
+export function validateHeader(
+  header: CopyHeader,
+  { major, databases, extensions }: ReceivingServer,
+): string | undefined {
   if ((header.format as number) !== COPY_FORMAT)
     return `the donor sent a logical copy of format ${header.format}, but this version supports ${COPY_FORMAT}`;
   if (header.major > major)

@@ -7,11 +7,11 @@ import { markPostgres } from '../../replication/postgres-identity.ts';
 import { LARGE_OBJECT_PAGES } from './contents.ts';
 import { copyIn, type CopyIn } from './copy-stream.ts';
 import { FrameSplitter, type CopiedTable, type CopyFrame, type CopyHeader, type DatabaseDefinition } from './frames.ts';
-import { judgeHeader } from './judge-header.ts';
+import { validateHeader } from './judge-header.ts';
 import { copyName } from './names.ts';
 import { findRoles } from './found-roles.ts';
 import { refuseForeignPrepared } from './swap.ts';
-import { explained, guarded, installGuard, REMOVE_GUARD, UNBLOCK } from './restore-guard.ts';
+import { explainBlockedFunction, guardPostData, installGuard, REMOVE_GUARD, UNBLOCK } from './restore-guard.ts';
 import { loadParser } from '../../sql/parser.ts';
 import { grantStatements, missingRoles } from './roles.ts';
 import type { TargetServer } from './target-server.ts';
@@ -27,7 +27,7 @@ export class CopyLoader {
   readonly #splitter = new FrameSplitter();
   #header: CopyHeader | undefined;
   readonly #definitions: DatabaseDefinition[] = [];
-  readonly #rest = new Map<string, string>();
+  readonly #postData = new Map<string, string>();
   /** The connection that loads rows into the current database. */
   #data: ServerConnection | undefined;
   #loading: { readonly table: CopiedTable; readonly copy: CopyIn } | undefined;
@@ -43,13 +43,13 @@ export class CopyLoader {
   /** Loads the next bytes, and resolves when the loader is ready for more. Rejects if the copy cannot be loaded. */
   async push(bytes: Buffer): Promise<void> {
     try {
-      for (const frame of this.#splitter.push(bytes)) await this.#take(frame);
+      for (const frame of this.#splitter.push(bytes)) await this.#loadFrame(frame);
     } catch (error) {
-      throw explained(error);
+      throw explainBlockedFunction(error);
     }
   }
 
-  async #take(frame: CopyFrame): Promise<void> {
+  async #loadFrame(frame: CopyFrame): Promise<void> {
     switch (frame.type) {
       case 'header':
         return this.#begin(frame.header);
@@ -64,7 +64,7 @@ export class CopyLoader {
       case 'table-end':
         return this.#endTable(frame.rows);
       case 'rest':
-        this.#rest.set(frame.database, frame.sql);
+        this.#postData.set(frame.database, frame.sql);
         return;
       case 'end':
         this.#ended = true;
@@ -77,7 +77,7 @@ export class CopyLoader {
       const found = await findRoles(client);
       const { rows } = await client.ask<{ name: string }>('SELECT name FROM pg_catalog.pg_available_extensions');
       const extensions = new Set(rows.map(({ name }) => name));
-      const objection = judgeHeader(header, { major: found.major, databases, extensions });
+      const objection = validateHeader(header, { major: found.major, databases, extensions });
       if (objection !== undefined) throw new Error(objection);
       await refuseForeignPrepared(client, header.databases);
       for (const statement of missingRoles(header.roles, found)) await client.ask(statement);
@@ -123,11 +123,11 @@ export class CopyLoader {
         row_security: 'off',
       },
     });
-    this.#keep(connection);
+    this.#track(connection);
     return connection;
   }
 
-  #keep(connection: { destroy(): void }): void {
+  #track(connection: { destroy(): void }): void {
     if (this.#abandoned) {
       connection.destroy();
       throw new Error('the copy was abandoned');
@@ -149,13 +149,13 @@ export class CopyLoader {
   async #beginTable(table: CopiedTable): Promise<void> {
     if (this.#data === undefined) throw new Error('the donor sent a table outside a database');
     const { schema, name, kind, columns } = table;
-    const whole = `${quote(schema)}.${quote(name)}`;
-    if (isPages(table)) await this.#data.query(`CREATE UNLOGGED TABLE ${whole} (${PAGE_COLUMNS})`);
+    const qualified = `${quote(schema)}.${quote(name)}`;
+    if (isPages(table)) await this.#data.query(`CREATE UNLOGGED TABLE ${qualified} (${PAGE_COLUMNS})`);
     await this.#data.query('BEGIN');
-    if (kind === 'materialized view') await this.#data.query(changeKind(whole, 'm', 'r'));
-    await this.#data.query(`${checks('waive', whole)}; ${markPartition(whole, false)}`);
+    if (kind === 'materialized view') await this.#data.query(changeKind(qualified, 'm', 'r'));
+    await this.#data.query(`${checks('waive', qualified)}; ${markPartition(qualified, false)}`);
     const list = columns.length === 0 ? '' : `(${columns.map(quote).join(', ')})`;
-    this.#loading = { table, copy: copyIn(this.#data, `COPY ${whole} ${list} FROM STDIN`) };
+    this.#loading = { table, copy: copyIn(this.#data, `COPY ${qualified} ${list} FROM STDIN`) };
   }
 
   async #endTable(expected: number): Promise<void> {
@@ -163,14 +163,14 @@ export class CopyLoader {
     if (table === undefined || copy === undefined || this.#data === undefined)
       throw new Error('the donor ended a table that it did not begin');
     this.#loading = undefined;
-    const whole = `${quote(table.schema)}.${quote(table.name)}`;
+    const qualified = `${quote(table.schema)}.${quote(table.name)}`;
     const rows = await copy.finish().catch((error: unknown) => {
-      throw new Error(`table ${whole}: ${(error as Error).message}`, { cause: error });
+      throw new Error(`table ${qualified}: ${(error as Error).message}`, { cause: error });
     });
-    if (rows !== expected) throw new Error(`received ${rows} of ${expected} rows of ${whole}`);
-    await this.#data.query(`${checks('restore', whole)}; ${markPartition(whole, true)}`);
-    if (table.kind === 'materialized view') await this.#data.query(changeKind(whole, 'r', 'm'));
-    if (isPages(table)) await this.#data.query(`${PUT_PAGES}; DROP TABLE ${whole}`);
+    if (rows !== expected) throw new Error(`received ${rows} of ${expected} rows of ${qualified}`);
+    await this.#data.query(`${checks('restore', qualified)}; ${markPartition(qualified, true)}`);
+    if (table.kind === 'materialized view') await this.#data.query(changeKind(qualified, 'r', 'm'));
+    if (isPages(table)) await this.#data.query(`${PUT_PAGES}; DROP TABLE ${qualified}`);
     await this.#data.query('COMMIT');
   }
 
@@ -181,13 +181,18 @@ export class CopyLoader {
   async finish(): Promise<CopyHeader> {
     this.#closeData();
     const header = this.#header;
-    if (header === undefined || !this.#ended || !this.#splitter.isEmpty || this.#rest.size !== this.#definitions.length)
+    if (
+      header === undefined ||
+      !this.#ended ||
+      !this.#splitter.isEmpty ||
+      this.#postData.size !== this.#definitions.length
+    )
       throw new Error('the copy ended before it was complete');
     await loadParser();
     try {
-      for (const [database, sql] of this.#rest) await this.#run(database, guarded(sql));
+      for (const [database, sql] of this.#postData) await this.#run(database, guardPostData(sql));
     } catch (error) {
-      throw explained(error);
+      throw explainBlockedFunction(error);
     }
     for (const definition of this.#definitions) await this.#finishDatabase(definition, header);
     return header;
@@ -215,7 +220,7 @@ export class CopyLoader {
     client.on('error', () => undefined);
     await client.connect();
     const { connection } = client as unknown as { connection: { stream: { destroy(): void } } };
-    this.#keep(connection.stream);
+    this.#track(connection.stream);
     try {
       await work(client);
     } finally {

@@ -3,7 +3,7 @@ import { quote } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
-import { UnlikeServer, type CopyPiece, type CopySource } from '../copy-source.ts';
+import { IncompatibleServer, type CopyPiece, type CopySource } from '../copy-source.ts';
 import {
   invalidIndexes,
   LARGE_OBJECT_PAGES,
@@ -11,7 +11,7 @@ import {
   readDatabase,
   readExtensions,
   readGlobals,
-  readNotes,
+  readProxyTables,
   sentGeneratedColumns,
   sequencePositions,
   type SourceTable,
@@ -30,7 +30,7 @@ import { withoutKeyChecks } from './foreign-keys.ts';
 import { COPY_FORMAT, encodeData, encodeFrame } from './frames.ts';
 import { queriedRows } from './queried-rows.ts';
 import { dumpSchema, type LibpqEnvironment, type SchemaDump } from './schema-dump.ts';
-import { findTools, toolPlaces, type DumpTools } from './tools.ts';
+import { findTools, toolPaths, type DumpTools } from './tools.ts';
 
 export interface LogicalCopyOptions extends CutOptions {
   readonly node: NodeId;
@@ -87,8 +87,10 @@ export class LogicalCopy implements CopySource {
       );
       const [{ major, programs }] = rows;
       if (major > forMajor)
-        throw new UnlikeServer(`it runs PostgreSQL ${major}, whose contents PostgreSQL ${forMajor} may not support`);
-      const tools = await findTools(toolPlaces(toolsDirectory, programs), major, forMajor);
+        throw new IncompatibleServer(
+          `it runs PostgreSQL ${major}, whose contents PostgreSQL ${forMajor} may not support`,
+        );
+      const tools = await findTools(toolPaths(toolsDirectory, programs), major, forMajor);
       return new LogicalCopy(options, { tools, control, cut: await takeCut(options) }, major);
     } catch (error) {
       await control.end();
@@ -107,10 +109,10 @@ export class LogicalCopy implements CopySource {
     this.#cut = cut;
     this.#total = cut.databases.flatMap(({ tables }) => tables.map(({ size }) => size)).reduce((a, b) => a + b, 0);
     this.#frames = this.#produce(major);
-    this.#watch = setInterval(() => void this.#giveWay(), WATCH_INTERVAL);
+    this.#watch = setInterval(() => void this.#failIfBlocking(), WATCH_INTERVAL);
   }
 
-  async #giveWay(): Promise<void> {
+  async #failIfBlocking(): Promise<void> {
     const pids = this.#cut.databases.map(({ reader }) => reader.pid);
     if (this.#writable !== undefined) pids.push(this.#writable.pid);
     try {
@@ -161,7 +163,7 @@ export class LogicalCopy implements CopySource {
     const { name, reader, tables } = database;
     yield encodeFrame({ type: 'database', database: await readDatabase(reader, name) });
     yield encodeFrame({ type: 'sql', sql: before });
-    for (const notes of await readNotes(reader)) yield* this.#table(database, notes);
+    for (const proxyTable of await readProxyTables(reader)) yield* this.#table(database, proxyTable);
     const objects = await largeObjects(reader);
     if (objects !== '') {
       yield encodeFrame({ type: 'sql', sql: objects });
@@ -233,7 +235,7 @@ export class LogicalCopy implements CopySource {
     const bytes = all.subarray(0, limit);
     this.#rest = all.subarray(limit);
     this.#sent += bytes.length;
-    await this.#keepPace();
+    await this.#throttle();
     if (this.#error !== undefined) throw this.#error;
     // If bytes are left over, the stream ends only with a later piece.
     const isLast = end && this.#rest.length === 0;
@@ -251,7 +253,7 @@ export class LogicalCopy implements CopySource {
     }
   }
 
-  async #keepPace(): Promise<void> {
+  async #throttle(): Promise<void> {
     const ahead = (this.#sent / this.#options.rate) * 1000 - (performance.now() - this.#began);
     if (ahead > 0) await new Promise((resolve) => setTimeout(resolve, ahead));
   }

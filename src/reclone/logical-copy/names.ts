@@ -6,7 +6,7 @@ const HASH_DIGITS = 16;
 
 /** Returns the name of the staging database into which a copy is loaded. Throws if that name would be too long. */
 export function copyName(database: string): string {
-  return named(database, '_pgmm_copy');
+  return withSuffix(database, '_pgmm_copy');
 }
 
 /**
@@ -26,7 +26,7 @@ export function timeOf(now: Date): string {
   return now.toISOString().replaceAll(/[-:]|\.\d+/g, '');
 }
 
-function named(database: string, suffix: string): string {
+function withSuffix(database: string, suffix: string): string {
   const name = `${database}${suffix}`;
   if (Buffer.byteLength(name) > MAX_NAME)
     throw new Error(`the name of database "${database}" leaves no room for "${suffix}"`);

@@ -26,7 +26,7 @@ const BLOCK = 'SELECT multimaster.copy_block();';
 export const REMOVE_GUARD = fragment('remove_restore_guard');
 
 /** Replaces the error of a blocked function with an error that names the operator's options. */
-export function explained(error: unknown): unknown {
+export function explainBlockedFunction(error: unknown): unknown {
   const name = new RegExp(`"statement_timeout": "${COPY_BLOCKED}(.*)"$`, 's').exec((error as Error).message)?.[1];
   if (name === undefined) return error;
   return new Error(
@@ -40,7 +40,7 @@ export function explained(error: unknown): unknown {
  * Rewrites a dump's post-data section so that functions are unblocked only for index builds, and CHECK constraints are
  * added without checking the rows.
  */
-export function guarded(script: string): string {
+export function guardPostData(script: string): string {
   const bytes = Buffer.from(script);
   const statements = parseBytes(bytes, 'utf8');
   if (statements === undefined) throw new Error('could not parse the schema that the donor has sent');

@@ -19,7 +19,7 @@ export interface SchemaDump {
 const MAX_OUTPUT = 512 * 1024 * 1024;
 const LOCK_WAIT = 5000;
 /** Tablespace assignments are not copied, because each node has its own tablespaces. */
-const LEFT_OUT = ['--no-tablespaces'];
+const OMIT_OPTIONS = ['--no-tablespaces'];
 
 /**
  * Dumps the schema of a database as of an exported snapshot, whose transaction must stay open meanwhile. `signal`
@@ -41,13 +41,13 @@ export async function dumpSchema(
   try {
     await run(tools.dump, [
       ...['--format=custom', '--compress=0', '--schema-only', '--exclude-schema=multimaster'],
-      ...[`--encoding=${codec?.encoding ?? 'UTF8'}`, '--no-password', ...LEFT_OUT],
+      ...[`--encoding=${codec?.encoding ?? 'UTF8'}`, '--no-password', ...OMIT_OPTIONS],
       ...[`--snapshot=${snapshot}`, `--lock-wait-timeout=${LOCK_WAIT}`, `--file=${archive}`],
     ]);
     await writeFile(list, wantedEntries(await run(tools.restore, ['--list', archive])));
     const section = async (name: string) =>
       withoutRestriction(
-        await run(tools.restore, [`--section=${name}`, `--use-list=${list}`, '--file=-', ...LEFT_OUT, archive]),
+        await run(tools.restore, [`--section=${name}`, `--use-list=${list}`, '--file=-', ...OMIT_OPTIONS, archive]),
       );
     return { before: await section('pre-data'), after: await section('post-data') };
   } finally {
@@ -72,8 +72,8 @@ async function runTool(
     return stdout;
   } catch (error) {
     const { stderr = '', message } = error as Error & { stderr?: Buffer };
-    const said = stderr.toString().trim();
-    throw new Error(said === '' ? message : `${program}: ${said}`, { cause: error });
+    const errorOutput = stderr.toString().trim();
+    throw new Error(errorOutput === '' ? message : `${program}: ${errorOutput}`, { cause: error });
   }
 }
 

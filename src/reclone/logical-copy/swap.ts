@@ -4,9 +4,9 @@ import { faultPoint } from '../../runtime/fault-points.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import { CommitProgress } from '../../commit/core/commit-progress.ts';
-import { noteCommitted, readCommitPositions } from '../../replication/commit/commit-origins.ts';
+import { persistCommitted, readCommitPositions } from '../../replication/commit/commit-origins.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
-import { findDatabases, forgetKey, noteFormer, noteKey } from '../../replication/databases/known-databases.ts';
+import { findDatabases, forgetKey, markFormer, recordKey } from '../../replication/databases/known-databases.ts';
 import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
 import { findRoles } from './found-roles.ts';
 import type { CopyHeader } from './frames.ts';
@@ -16,10 +16,10 @@ import type { TargetServer } from './target-server.ts';
 
 /** The timeout and the polling interval, in milliseconds, for terminating the sessions of a database. */
 const END_TIMEOUT = 30_000;
-const LOOK_EVERY = 100;
+const POLL_INTERVAL = 100;
 const DEPENDENT_OBJECTS = '2BP01';
 
-async function within(server: TargetServer, database: string, work: (client: ControlClient) => Promise<void>) {
+async function withClient(server: TargetServer, database: string, work: (client: ControlClient) => Promise<void>) {
   const client = new ControlClient({ ...server.server, database, applicationName: `${APPLICATION_NAME} copy` });
   client.on('error', () => undefined);
   await client.connect();
@@ -32,7 +32,7 @@ async function within(server: TargetServer, database: string, work: (client: Con
 }
 
 /** Returns the databases whose names end in `suffix`. */
-async function named(client: ControlClient, suffix: string): Promise<string[]> {
+async function databasesEndingIn(client: ControlClient, suffix: string): Promise<string[]> {
   const { rows } = await client.ask<{ name: string }>(
     'SELECT datname AS name FROM pg_catalog.pg_database WHERE pg_catalog.right(datname, $2) = $1',
     [suffix, suffix.length],
@@ -44,7 +44,7 @@ async function named(client: ControlClient, suffix: string): Promise<string[]> {
  * Deletes the disabled subscriptions of database $1 directly from the catalogs. PostgreSQL refuses to drop a database
  * with subscriptions, and DROP SUBSCRIPTION would drop the publisher's slot, which the cluster still uses.
  */
-const FORGET_SUBSCRIPTIONS = `
+const DELETE_SUBSCRIPTIONS = `
 WITH gone AS (
   DELETE FROM pg_catalog.pg_subscription s USING pg_catalog.pg_database d
   WHERE d.oid = s.subdbid AND d.datname = $1 AND NOT s.subenabled RETURNING s.oid
@@ -56,9 +56,9 @@ SELECT pg_catalog.pg_replication_origin_drop(o.roname) FROM gone JOIN pg_catalog
 
 /** Drops the staging databases of an incomplete copy, and the roles that were created for them. */
 export async function dropCopies(server: TargetServer): Promise<void> {
-  await within(server, server.maintenance, async (client) => {
-    for (const name of await named(client, copyName(''))) {
-      await client.ask(FORGET_SUBSCRIPTIONS, [name]);
+  await withClient(server, server.maintenance, async (client) => {
+    for (const name of await databasesEndingIn(client, copyName(''))) {
+      await client.ask(DELETE_SUBSCRIPTIONS, [name]);
       await client.ask(`ALTER DATABASE ${quote(name)} IS_TEMPLATE false`);
       await client.ask(`DROP DATABASE ${quote(name)} WITH (FORCE)`);
     }
@@ -75,10 +75,10 @@ export async function dropCopies(server: TargetServer): Promise<void> {
  * be running. After a failure or interruption at any point, another call resumes the work. The first database is
  * replaced first: it carries the donor's identity, which keeps a proxy from using a partly replaced server.
  */
-export async function putInPlace(server: TargetServer, header: CopyHeader, time: string): Promise<void> {
+export async function swapDatabases(server: TargetServer, header: CopyHeader, time: string): Promise<void> {
   const { index, roles, memberships, settings, databases, keys = databases, former = [] } = header;
   const { maintenance } = server;
-  await within(server, maintenance, async (client) => {
+  await withClient(server, maintenance, async (client) => {
     const obsolete = await findObsolete(client, header);
     if (obsolete.includes(maintenance))
       throw new Error(
@@ -86,7 +86,7 @@ export async function putInPlace(server: TargetServer, header: CopyHeader, time:
           'it directly on this server, and create an empty database of that name there',
       );
     await refuseForeignPrepared(client, [...databases, ...obsolete]);
-    for (const name of databases) await noteIndex(client, name, index);
+    for (const name of databases) await recordLogIndex(client, name, index);
     for (const name of databases.filter((one) => one !== maintenance)) {
       await replace(server, client, name, time);
       faultPoint('copy.first-replaced');
@@ -94,16 +94,17 @@ export async function putInPlace(server: TargetServer, header: CopyHeader, time:
   });
   // Swap the maintenance database in one transaction, because a later attempt must be able to connect to it.
   if (databases.includes(maintenance))
-    await within(server, databases[0], async (client) => {
+    await withClient(server, databases[0], async (client) => {
       await client.ask('BEGIN');
       await replace(server, client, maintenance, time);
       await client.ask('COMMIT');
     });
-  await within(server, maintenance, async (client) => {
-    for (const [at, name] of databases.entries()) if (keys[at] !== name) await noteKey(client, { key: keys[at], name });
+  await withClient(server, maintenance, async (client) => {
+    for (const [at, name] of databases.entries())
+      if (keys[at] !== name) await recordKey(client, { key: keys[at], name });
     for (const name of await findObsolete(client, header)) await retire(server, client, name, time);
-    await forgetFormer(client);
-    for (const name of former) await noteFormer(client, name);
+    await dropObsoleteOrigins(client);
+    for (const name of former) await markFormer(client, name);
     await client.ask('BEGIN');
     for (const statement of alignRoles(roles, memberships, settings, await findRoles(client)))
       await client.ask(statement);
@@ -148,11 +149,11 @@ async function find(client: ControlClient, name: string): Promise<Database | und
  * Records the copy's log index in the database's replication origin, so that the node catches up from there. The origin
  * is named after the database's OID, so it survives the rename.
  */
-async function noteIndex(client: ControlClient, name: string, index: LogIndex): Promise<void> {
+async function recordLogIndex(client: ControlClient, name: string, index: LogIndex): Promise<void> {
   const database = (await find(client, copyName(name))) ?? (await find(client, name));
   if (database === undefined) throw new Error(`could not find database "${name}" or its copy`);
   const { highest } = new CommitProgress([...(await readCommitPositions(client, database.oid)).values()]);
-  if (index > highest) await noteCommitted(client, database.oid, index);
+  if (index > highest) await persistCommitted(client, database.oid, index);
 }
 
 async function replace(server: TargetServer, client: ControlClient, name: string, time: string): Promise<void> {
@@ -174,7 +175,7 @@ async function retire(server: TargetServer, client: ControlClient, name: string,
   const former = await find(client, name);
   if (former === undefined) return;
   if (former.allowed)
-    await within(server, name, async (inside) => {
+    await withClient(server, name, async (inside) => {
       await rollBackPrepared(inside);
       if ((await inside.ask(HAS_OBJECTS)).rowCount === 0)
         await client.ask(`COMMENT ON DATABASE ${quote(name)} IS ${literal(EMPTY)}`);
@@ -222,12 +223,12 @@ async function dropSlots(client: ControlClient, database: string): Promise<void>
 
 async function endSessions(client: ControlClient, database: string): Promise<void> {
   const end = `SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE datname = $1`;
-  for (let waited = 0; ; waited += LOOK_EVERY) {
+  for (let waited = 0; ; waited += POLL_INTERVAL) {
     await client.ask('SELECT pg_catalog.pg_stat_clear_snapshot()');
     const { rowCount } = await client.ask(end, [database]);
     if (rowCount === 0) return;
     if (waited >= END_TIMEOUT) throw new Error(`could not terminate the sessions of database "${database}"`);
-    await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
+    await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL));
   }
 }
 
@@ -235,7 +236,7 @@ async function endSessions(client: ControlClient, database: string): Promise<voi
  * Drops the replication origins of databases that are no longer part of the cluster. Their positions could overstate
  * what this node has committed.
  */
-async function forgetFormer(client: ControlClient): Promise<void> {
+async function dropObsoleteOrigins(client: ControlClient): Promise<void> {
   await client.ask(
     `SELECT pg_catalog.pg_replication_origin_drop(o.roname) FROM pg_catalog.pg_replication_origin o
      LEFT JOIN pg_catalog.pg_database d ON d.oid::pg_catalog.text = pg_catalog.substring(o.roname, '^pgmm_[a-z]+_([0-9]+)')
@@ -254,11 +255,11 @@ export async function dropFormer(
   keepOld: boolean,
 ): Promise<string[]> {
   const left: string[] = [];
-  await within(server, server.maintenance, async (client) => {
+  await withClient(server, server.maintenance, async (client) => {
     const suffix = oldName('', time);
-    for (const former of await named(client, suffix)) {
+    for (const former of await databasesEndingIn(client, suffix)) {
       const name = databases.find((one) => oldName(one, time) === former) ?? former.slice(0, -suffix.length);
-      await client.ask(FORGET_SUBSCRIPTIONS, [former]);
+      await client.ask(DELETE_SUBSCRIPTIONS, [former]);
       if (keepOld && (await client.ask(WAS_EMPTY, [former])).rowCount === 0)
         left.push(`the former contents of database "${name}" are in "${former}", which accepts no connections`);
       else await client.ask(`DROP DATABASE ${quote(former)}`);

@@ -35,7 +35,7 @@ export function chooseTools(candidates: readonly Candidate[], from: number, to: 
  * Returns the paths at which to search for the tools. A configured directory is the only choice. Without one, the
  * server's own program directory comes first, and then the PATH.
  */
-export function toolPlaces(setting: string | undefined, serverPrograms: string | null): Candidate['tools'][] {
+export function toolPaths(setting: string | undefined, serverPrograms: string | null): Candidate['tools'][] {
   const inside = (directory: string) => ({ dump: join(directory, 'pg_dump'), restore: join(directory, 'pg_restore') });
   if (setting !== undefined) return [inside(setting)];
   return [...(serverPrograms === null ? [] : [inside(serverPrograms)]), { dump: 'pg_dump', restore: 'pg_restore' }];

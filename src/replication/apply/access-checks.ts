@@ -1,5 +1,5 @@
 import { SCHEMA_NAMES, TYPE_NAMES } from '../../catalog/sql/constants.ts';
-import { isSuperuser, reachesAllRows } from '../../catalog/sql/fragments.ts';
+import { isSuperuser, mayAccessAllRows } from '../../catalog/sql/fragments.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { Statement } from './statements.ts';
 import { nameArray, needsOwner, type TableAccess } from './table-access.ts';
@@ -18,12 +18,12 @@ const checks = new WeakMap<TableAccess, AccessChecks>();
 /** Returns the checks for a table. Their lock prevents changes to its definition until the transaction ends. */
 export function accessChecks(access: TableAccess): AccessChecks {
   let known = checks.get(access);
-  if (known === undefined) checks.set(access, (known = writeChecks(access)));
+  if (known === undefined) checks.set(access, (known = buildChecks(access)));
   return known;
 }
 
 /** Roles are checked at each execution, because ALTER ROLE can run in any database and invalidates no cached plan. */
-function writeChecks(access: TableAccess): AccessChecks {
+function buildChecks(access: TableAccess): AccessChecks {
   const { columns, types, ownerId } = access;
   const [name, owner] = [literal(access.name), literal(access.owner)];
   const statement = (sql: string): Statement => ({ key: sql, sql, parameters: [] });
@@ -38,7 +38,7 @@ function writeChecks(access: TableAccess): AccessChecks {
   const ofOwner = [
     `pg_catalog.pg_get_userbyid(${ownerId}) = ${owner}`,
     `${isSuperuser(ownerId)} = ${access.isOfSuperuser}`,
-    ...(access.needsView ? [] : [reachesAllRows(owner, name)]),
+    ...(access.needsView ? [] : [mayAccessAllRows(owner, name)]),
   ];
   return {
     'ROW SHARE': [statement(`LOCK TABLE ${tables} IN ROW SHARE MODE`), check],

@@ -1,7 +1,7 @@
 import type { Gid } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { CommitHelper } from '../commit/commit-connection.ts';
-import type { Members } from '../commit/commit-statements.ts';
+import type { GroupMembers } from '../commit/commit-statements.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
 import { dropTemporaryLeftovers, hasDependents } from '../databases/temporary-leftovers.ts';
 import { ApplySession, type ApplyResult, type ApplySessionOptions } from './apply-session.ts';
@@ -16,13 +16,13 @@ export interface ApplyPoolOptions extends ApplySessionOptions {
   /** The maximum number of sessions. Session n uses the replication origin `originPrefix` + n. */
   readonly sessions: number;
   /** The number of sessions to open at startup (default: all). More are opened when all are busy. */
-  readonly atFirst?: number;
+  readonly initialSessions?: number;
   readonly originPrefix: string;
   /** Cancels the statement that this backend runs; resolves once the signal was sent. */
   readonly cancelBackend: (pid: number) => Promise<void>;
   readonly applied: (gid: Gid, result: ApplyResult) => void;
   /** Called when an additional session could not be opened. The pool tries again later. */
-  readonly notGrown: (error: Error) => void;
+  readonly onGrowthFailed: (error: Error) => void;
   readonly closed: (error: PgError) => void;
 }
 
@@ -57,11 +57,11 @@ interface Running {
 
 /** Milliseconds before a cancel request is repeated. The pause doubles each time. */
 const FIRST_PAUSE = 5;
-const LAST_PAUSE = 1000;
+const LONGEST_PAUSE = 1000;
 /** Milliseconds to wait after a failed attempt to open another session. */
-const RETRY = 5000;
+const GROW_RETRY_DELAY = 5000;
 /** Milliseconds between restarts of postponed replays. */
-const RESUME = 50;
+const RESUME_INTERVAL = 50;
 /** Milliseconds for which a replay counts as blocked after `markWaiting`. */
 const STILL_WAITING = 1000;
 
@@ -93,7 +93,7 @@ export class ApplyPool {
 
   static async connect(options: ApplyPoolOptions): Promise<ApplyPool> {
     const pool = new ApplyPool(options);
-    const sessions = Array.from({ length: Math.min(options.atFirst ?? Infinity, options.sessions) }, (_, i) =>
+    const sessions = Array.from({ length: Math.min(options.initialSessions ?? Infinity, options.sessions) }, (_, i) =>
       ApplySession.connect(options, `${options.originPrefix}${i}`),
     );
     try {
@@ -140,7 +140,7 @@ export class ApplyPool {
   /**
    * Marks a replay as waiting for a lock that may be held for a long time. The mark expires, so call this repeatedly.
    */
-  noteWaiting(gid: Gid): void {
+  markWaiting(gid: Gid): void {
     for (const running of this.#running.values()) if (running.gid === gid) running.waitedAt = performance.now();
     this.#next();
   }
@@ -193,7 +193,7 @@ export class ApplyPool {
    * statements.
    */
   async #cancelBackend(pid: number, running: Running): Promise<void> {
-    for (let pause = FIRST_PAUSE; !running.done; pause = Math.min(pause * 2, LAST_PAUSE)) {
+    for (let pause = FIRST_PAUSE; !running.done; pause = Math.min(pause * 2, LONGEST_PAUSE)) {
       await this.#options.cancelBackend(pid).catch(() => undefined);
       let timer: NodeJS.Timeout | undefined;
       const later = new Promise((resolve) => (timer = setTimeout(resolve, pause)));
@@ -225,11 +225,11 @@ export class ApplyPool {
     }
     if (this.#queue.length === 0) return;
     void this.#grow();
-    this.#makeRoom();
+    this.#postponeNewest();
   }
 
   /** If every session waits for a lock, postpones the most recently started replay, so that a queued replay can run. */
-  #makeRoom(): void {
+  #postponeNewest(): void {
     for (const running of this.#running.values()) if (!isWaiting(running) || running.isPostponed) return;
     const last = [...this.#running].findLast(([, { mayBePostponed }]) => mayBePostponed);
     if (last === undefined) return;
@@ -249,7 +249,7 @@ export class ApplyPool {
         this.#queue.push(...this.#postponed.splice(0, this.hasWaiting ? 1 : this.#sessions.length));
       this.#next();
       this.#resumeLater();
-    }, RESUME).unref();
+    }, RESUME_INTERVAL).unref();
   }
 
   /** Returns a helper for each idle session, with which the committer can commit a group's transactions in parallel. */
@@ -258,7 +258,7 @@ export class ApplyPool {
     return idle.map((session) => (members) => this.#lend(session, members));
   }
 
-  async #lend(session: ApplySession, members: Members): Promise<void> {
+  async #lend(session: ApplySession, members: GroupMembers): Promise<void> {
     this.#lent.add(session);
     try {
       await session.commitMembers(members);
@@ -277,8 +277,8 @@ export class ApplyPool {
     try {
       session = await ApplySession.connect(this.#options, `${originPrefix}${this.#sessions.length}`);
     } catch (error) {
-      this.#options.notGrown(error as Error);
-      setTimeout(() => (this.#growing = false), RETRY).unref();
+      this.#options.onGrowthFailed(error as Error);
+      setTimeout(() => (this.#growing = false), GROW_RETRY_DELAY).unref();
       return;
     }
     this.#growing = false;
@@ -340,7 +340,7 @@ export class ApplyPool {
     running.done = true;
     await running.cancelling;
     if (result.type === 'failed' && source.isDecided === true && hasDependents(result.error))
-      result = { type: 'failed', error: await this.#makeWay(result.error) };
+      result = { type: 'failed', error: await this.#dropBlockingTemporaries(result.error) };
     this.#running.delete(session);
     if (running.isPostponed && result.type === 'failed' && !running.isCancelled && !this.#stopping) {
       this.#postponed.push({ gid, source });
@@ -354,7 +354,7 @@ export class ApplyPool {
    * Drops the temporary objects that made the replay of a decided transaction fail, so that the next try can succeed.
    * Returns the error to report for the failed try.
    */
-  async #makeWay(failure: PgError): Promise<PgError> {
+  async #dropBlockingTemporaries(failure: PgError): Promise<PgError> {
     const control = new ControlClient(this.#options.connection);
     try {
       await control.connect();

@@ -1,19 +1,19 @@
 import { ROLE_CHANGED, SLOT } from '../../catalog/sql/constants.ts';
 import { isChecksumFailure } from '../../commit/checksum.ts';
 import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
-import { namesText } from '../../commit/gid.ts';
+import { formatGidList } from '../../commit/gid.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
-import { CommitStatements, type Members } from '../commit/commit-statements.ts';
+import { CommitStatements, type GroupMembers } from '../commit/commit-statements.ts';
 import type { ReplicaEvents } from '../events.ts';
 import type { Notifications } from '../notifications.ts';
 import { ATTEMPTS, retryAfter, type Attempt, type Retry } from './attempts.ts';
 import { bufferOf, pieces, type RecordSource } from './pieces.ts';
 import { StatementPipeline } from './pipeline.ts';
-import type { Manner } from './replay-context.ts';
+import type { ReplayMode } from './replay-context.ts';
 import { RolePipeline } from './role-pipeline.ts';
 import { ReplayRole } from './role.ts';
 import { scanForSessions, sessionsOf } from './session-messages.ts';
@@ -32,7 +32,7 @@ export type ApplyResult =
   | { readonly type: 'lost'; readonly error: PgError };
 
 /** The result of an attempt that was rolled back and can be retried. `error` is reported if no attempt is left. */
-interface Again {
+interface RetryableFailure {
   readonly type: 'again';
   readonly error: PgError;
   readonly retry: Retry;
@@ -175,11 +175,11 @@ export class ApplySession {
   }
 
   async #addLocks(gid: Gid, records: Uint8Array): Promise<void> {
-    if (this.#stale) this.#forget();
+    if (this.#stale) this.#clearCaches();
     const role = this.#role;
     role.begin([], ATTEMPTS[0].writer);
-    const manner = { careful: false, large: false, together: undefined, isDecided: false };
-    const replay = this.#replayOf(gid, new WaivedChecks(role.asProxy, false), manner);
+    const mode = { careful: false, large: false, batching: undefined, isDecided: false };
+    const replay = this.#replayOf(gid, new WaivedChecks(role.asProxy, false), mode);
     const hasLocks = this.#isHolding;
     try {
       replay.begin(hasLocks);
@@ -258,7 +258,7 @@ export class ApplySession {
     const waived = new WaivedChecks(this.#role.asProxy, source.isNext === true);
     for (let at = 0; ;) {
       if (this.#slotChanges > 0) await this.#changeSlot();
-      if (this.#stale) this.#forget();
+      if (this.#stale) this.#clearCaches();
       const changes = new VerifiedChanges(gid, source, this.#options.requiresChecksums());
       const outcome = await this.#attempt(gid, changes, ATTEMPTS[at], waived);
       if (outcome.type === 'prepared' || outcome.type === 'lost') return outcome;
@@ -284,7 +284,7 @@ export class ApplySession {
     return this.#cancelled;
   }
 
-  #forget(): void {
+  #clearCaches(): void {
     this.#stale = this.#changePending;
     this.#cache.statements.clear();
     this.#pipeline.forget();
@@ -295,23 +295,23 @@ export class ApplySession {
     changes: VerifiedChanges,
     attempt: Attempt,
     waived: WaivedChecks,
-  ): Promise<ApplyResult | Again> {
+  ): Promise<ApplyResult | RetryableFailure> {
     const { source } = changes;
     const large = source.type === 'remote';
     const { careful } = attempt;
     const isBulk = source.type === 'remote' || source.data.length >= BULK_SIZE;
-    const together = isBulk ? attempt.together : undefined;
+    const batching = isBulk ? attempt.batching : undefined;
     const sessions = await this.#scanForSessions(source);
     if (sessions instanceof PgError) return { type: 'failed', error: sessions };
     const role = this.#role;
     role.begin(sessions, attempt.writer);
-    const replay = this.#replayOf(gid, waived, { careful, large, together, isDecided: source.isDecided === true });
+    const replay = this.#replayOf(gid, waived, { careful, large, batching, isDecided: source.isDecided === true });
     let error: PgError | undefined;
     try {
       replay.begin(this.#isHolding);
       this.#isHolding = false;
       await changes.feed(replay, () => this.#onPiece(gid));
-      await replay.finish(namesText(gid, source.members));
+      await replay.finish(formatGidList(gid, source.members));
       if (this.#cancelled !== undefined) throw this.#cancelled;
       // A small transaction sends its changes and PREPARE in one round trip. In these cases, check all results first.
       if (careful || large || replay.changesSchema) error = await this.#pipeline.settle();
@@ -321,7 +321,7 @@ export class ApplySession {
       }
       if (error === undefined && replay.changesSchema && this.#stale && (await replay.tablesChanged()))
         return await this.#undo(ROLLBACK, SCHEMA_CHANGED);
-      if (error === undefined && replay.changes.doubt === undefined) {
+      if (error === undefined && replay.changes.rowCountMismatch === undefined) {
         role.asProxy.once(`PREPARE TRANSACTION ${literal(gid)}`);
         error = await this.#pipeline.settle();
         if (error === undefined) return await this.#prepared(gid, replay);
@@ -330,7 +330,8 @@ export class ApplySession {
       const sent = await this.#pipeline.settle();
       error = failure instanceof PgError ? failure : (sent ?? new PgError('XX000', (failure as Error).message));
     }
-    if (error === undefined) return this.#undo(ROLLBACK, divergence(replay.changes.doubt ?? 'nothing was prepared'));
+    if (error === undefined)
+      return this.#undo(ROLLBACK, divergence(replay.changes.rowCountMismatch ?? 'nothing was prepared'));
     if (isChecksumFailure(error)) return this.#failed(gid, error);
     if (error.sqlstate === ROLE_CHANGED) {
       this.#stale = true;
@@ -349,7 +350,7 @@ export class ApplySession {
     return retry === undefined ? this.#failed(gid, waived.original(error)) : this.#undo(ROLLBACK, error, retry);
   }
 
-  #replayOf(gid: Gid, waived: WaivedChecks, manner: Manner): TransactionReplay {
+  #replayOf(gid: Gid, waived: WaivedChecks, mode: ReplayMode): TransactionReplay {
     return new TransactionReplay(
       {
         role: this.#role,
@@ -358,12 +359,12 @@ export class ApplySession {
         cache: this.#cache,
         ddl: (content, ordinal) => this.#options.statements.ddl(gid, content, ordinal),
         nestedDdl: (body, ordinal) => this.#options.statements.nestedDdl(gid, body, ordinal),
-        sequences: (content) => this.#options.statements.sequences(gid, content, !manner.isDecided),
+        sequences: (content) => this.#options.statements.sequences(gid, content, !mode.isDecided),
         notifies: (content) => this.#options.notifications.addReplayed(gid, content),
         schemaChanged: () => this.#options.onDdl(gid),
         rolesChanged: () => this.#options.onRoles(gid),
       },
-      manner,
+      mode,
     );
   }
 
@@ -397,9 +398,10 @@ export class ApplySession {
    * sent with the changes, the row counts are not known earlier. A crash before the rollback would leave the
    * transaction prepared without the missing row, but only on a node whose data had already diverged.
    */
-  async #prepared(gid: Gid, replay: TransactionReplay): Promise<ApplyResult | Again> {
+  async #prepared(gid: Gid, replay: TransactionReplay): Promise<ApplyResult | RetryableFailure> {
     const undo = `ROLLBACK PREPARED ${literal(gid)}`;
-    if (replay.changes.doubt !== undefined) return this.#undo(undo, divergence(replay.changes.doubt));
+    if (replay.changes.rowCountMismatch !== undefined)
+      return this.#undo(undo, divergence(replay.changes.rowCountMismatch));
     if (this.#stale && !replay.changesSchema && (await this.#mayHaveChanged(replay)))
       return this.#undo(undo, SCHEMA_CHANGED);
     return { type: 'prepared', rows: replay.rows };
@@ -417,7 +419,7 @@ export class ApplySession {
     }
   }
 
-  async #undo(sql: string, error: PgError, retry: Retry = 'next'): Promise<ApplyResult | Again> {
+  async #undo(sql: string, error: PgError, retry: Retry = 'next'): Promise<ApplyResult | RetryableFailure> {
     const failure = await this.#tryQuery(sql);
     return failure === undefined ? { type: 'again', error, retry } : { type: 'lost', error: failure };
   }
@@ -434,7 +436,7 @@ export class ApplySession {
     const rolledBack = await this.#tryQuery(ROLLBACK);
     if (rolledBack !== undefined) return { type: 'lost', error: rolledBack };
     // A statement may have failed because the table that it was prepared for has changed.
-    if (!INDEPENDENT_OF_SCHEMA.test(error.sqlstate)) this.#forget();
+    if (!INDEPENDENT_OF_SCHEMA.test(error.sqlstate)) this.#clearCaches();
     if (error.sqlstate === DUPLICATE_OBJECT && (await this.#isPrepared(gid))) return { type: 'prepared', rows: 0 };
     return { type: 'failed', error };
   }
@@ -442,7 +444,8 @@ export class ApplySession {
   async #isPrepared(gid: Gid): Promise<boolean> {
     try {
       return (
-        (await this.#uncancelled(`SELECT 1 FROM pg_catalog.pg_prepared_xacts WHERE gid = ${literal(gid)}`)).length > 0
+        (await this.#queryDespiteCancel(`SELECT 1 FROM pg_catalog.pg_prepared_xacts WHERE gid = ${literal(gid)}`))
+          .length > 0
       );
     } catch {
       return false; // The connection was lost, and the close listener reports that.
@@ -451,7 +454,7 @@ export class ApplySession {
 
   async #tryQuery(sql: string): Promise<PgError | undefined> {
     try {
-      await this.#uncancelled(sql);
+      await this.#queryDespiteCancel(sql);
       return undefined;
     } catch (error) {
       return error as PgError;
@@ -459,7 +462,7 @@ export class ApplySession {
   }
 
   /** Runs a cleanup query, and retries it if it is hit by a late cancel request that was meant for the replay. */
-  async #uncancelled(sql: string): Promise<(string | null)[][]> {
+  async #queryDespiteCancel(sql: string): Promise<(string | null)[][]> {
     for (;;) {
       try {
         return await this.#connection.query(sql);
@@ -470,7 +473,7 @@ export class ApplySession {
   }
 
   /** Commits transactions of one of this node's groups, on behalf of the committer. The session must be idle. */
-  commitMembers(members: Members): Promise<void> {
+  commitMembers(members: GroupMembers): Promise<void> {
     return this.#commitStatements.commitMembers(members);
   }
 

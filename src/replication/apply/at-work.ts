@@ -10,11 +10,11 @@ function processorTime(stat: string): number {
 }
 
 /** Detects whether backends make progress in a long statement. A backend that hangs uses no CPU time. */
-export class BackendsAtWork {
+export class BackendProgress {
   #before: ReadonlyMap<number, number> = new Map();
 
   /** Returns the PIDs that have used CPU time since the previous call. */
-  async look(client: ControlClient, pids: readonly number[]): Promise<ReadonlySet<number>> {
+  async poll(client: ControlClient, pids: readonly number[]): Promise<ReadonlySet<number>> {
     const { rows } = await client.ask<{ pid: number; stat: string | null }>({
       name: 'pgmm_at_work',
       text: STAT,

@@ -1,6 +1,6 @@
 import { GENERATED_DIFFERS } from '../../catalog/sql/constants.ts';
 import type { PgError } from '../../runtime/errors.ts';
-import type { Together } from './bulk/bulk-changes.ts';
+import type { Batching } from './bulk/bulk-changes.ts';
 import type { RowWriter } from './role.ts';
 
 /** How one attempt replays a transaction. */
@@ -8,7 +8,7 @@ export interface Attempt {
   /** True if every result is checked before PREPARE TRANSACTION is sent. That costs a round trip. */
   readonly careful: boolean;
   /** Which changes of a large transaction are combined into one statement. */
-  readonly together: Together;
+  readonly batching: Batching;
   readonly writer: RowWriter;
 }
 
@@ -17,10 +17,10 @@ export interface Attempt {
  * succeed: a row that was not found may be one of several equal rows, which another transaction changed concurrently.
  */
 export const ATTEMPTS: readonly Attempt[] = [
-  { careful: false, together: 'all', writer: 'client' },
-  { careful: true, together: 'keyless', writer: 'proxy' },
-  { careful: true, together: 'none', writer: 'client' },
-  { careful: true, together: 'none', writer: 'proxy' },
+  { careful: false, batching: 'all', writer: 'client' },
+  { careful: true, batching: 'keyless', writer: 'proxy' },
+  { careful: true, batching: 'none', writer: 'client' },
+  { careful: true, batching: 'none', writer: 'proxy' },
 ];
 
 /**

@@ -4,7 +4,7 @@ import type { Logger } from '../../runtime/log.ts';
 import type { ConflictVictim } from '../../ports/conflicts.ts';
 import type { DatabaseReplica } from '../database-replica.ts';
 
-export interface BackendsInTheWayOptions {
+export interface BlockingBackendsOptions {
   readonly databases: () => Iterable<DatabaseReplica>;
   /**
    * Returns the client transaction that runs in a backend, or undefined if the backend serves no session of this proxy.
@@ -14,10 +14,10 @@ export interface BackendsInTheWayOptions {
 }
 
 /** Aborts local transactions that block a replay or the creation of a replication slot. */
-export class BackendsInTheWay {
-  readonly #options: BackendsInTheWayOptions;
+export class BlockingBackends {
+  readonly #options: BlockingBackendsOptions;
 
-  constructor(options: BackendsInTheWayOptions) {
+  constructor(options: BlockingBackendsOptions) {
     this.#options = options;
   }
 
@@ -25,7 +25,7 @@ export class BackendsInTheWay {
    * Aborts the backend's transaction. Returns whether this call aborted it, because the same backend is reported as a
    * blocker repeatedly until its locks are released.
    */
-  async overrule(pid: number, error: ErrorReport): Promise<boolean> {
+  async abort(pid: number, error: ErrorReport): Promise<boolean> {
     const { sqlstate, message, detail, hint } = error;
     const victim = this.#options.victim(pid);
     return victim === undefined
@@ -53,14 +53,14 @@ export class BackendsInTheWay {
    * Aborts a transaction that blocks the creation of a slot. Returns false if the backend serves no client of this
    * proxy.
    */
-  endForSlot(pid: number): boolean {
+  abortForSlot(pid: number): boolean {
     const victim = this.#options.victim(pid);
-    void victim?.abort(slotAnew());
+    void victim?.abort(slotRecreatedError());
     return victim !== undefined;
   }
 }
 
-const slotAnew = (): PgError =>
+const slotRecreatedError = (): PgError =>
   new PgError('40001', 'could not serialize access because the replication slot of this node is being re-created', {
     detail: 'The other nodes would not receive all changes of the transaction.',
     hint: 'Retry the transaction.',

@@ -1,5 +1,5 @@
 import type { ControlClient } from '../../postgres/control-client.ts';
-import type { WantedTable } from './hot-rows.ts';
+import type { ContendedTable } from './hot-rows.ts';
 import { waitsOf, type Wait } from './wait-graph.ts';
 
 /** A replay's lock wait: the holder of the lock, and the backends that are queued ahead of the replay. */
@@ -16,7 +16,7 @@ export interface Blocked {
   /** The name of the table on which the replay waits, if it can be determined. */
   readonly table: string | undefined;
   /** The table whose row the replay waits for, if it could be read from the text of the running statement. */
-  readonly wanted: WantedTable | undefined;
+  readonly wanted: ContendedTable | undefined;
 }
 
 /** Matches the start of a statement that replays rows, and captures the quoted table name. */
@@ -79,17 +79,17 @@ ORDER BY pid, locktype = 'tuple' DESC, granted, mode = 'RowExclusiveLock' DESC, 
  * looked up only once, however many others wait for it.
  */
 export async function findBlockers(client: ControlClient, pids: readonly number[]): Promise<Blocked[]> {
-  const { blockers, wanted, ofTables } = await readWaits(client, pids);
+  const { blockers, wanted, tableLockWaiters } = await readWaits(client, pids);
   const waits = pids.flatMap((pid) => waitsOf(pid, blockers));
   if (waits.length === 0) return [];
   const prepared = await readPreparedHolders(
     client,
     waits.flatMap(({ end }) => (end.type === 'prepared' ? [end.waiter] : [])),
   );
-  const untold = [...new Set(waits.map(({ root }) => root))].filter((root) => !wanted.has(root));
-  const tables = await readTables(client, untold);
+  const withoutTable = [...new Set(waits.map(({ root }) => root))].filter((root) => !wanted.has(root));
+  const tables = await readTables(client, withoutTable);
   return waits.flatMap((wait) =>
-    describe(wait, prepared, wanted.get(wait.root), tables.get(wait.root), ofTables.has(wait.root)),
+    describe(wait, prepared, wanted.get(wait.root), tables.get(wait.root), tableLockWaiters.has(wait.root)),
   );
 }
 
@@ -105,13 +105,17 @@ const withoutPublic = (table: string): string => table.replace(/^public\./, '');
 interface Waits {
   readonly blockers: Map<number, readonly number[]>;
   /** The table on which each apply session waits, if its statement's text names the table. */
-  readonly wanted: Map<number, WantedTable>;
+  readonly wanted: Map<number, ContendedTable>;
   /** The backends that wait for a table lock. */
-  readonly ofTables: Set<number>;
+  readonly tableLockWaiters: Set<number>;
 }
 
 async function readWaits(client: ControlClient, roots: readonly number[]): Promise<Waits> {
-  const { blockers, wanted, ofTables }: Waits = { blockers: new Map(), wanted: new Map(), ofTables: new Set() };
+  const { blockers, wanted, tableLockWaiters }: Waits = {
+    blockers: new Map(),
+    wanted: new Map(),
+    tableLockWaiters: new Set(),
+  };
   const asked = new Set<number>([0]);
   let next = roots;
   while (next.length > 0) {
@@ -129,12 +133,12 @@ async function readWaits(client: ControlClient, roots: readonly number[]): Promi
     });
     for (const row of rows) {
       blockers.set(row.pid, [...new Set(row.blockers)]);
-      if (row.of_table) ofTables.add(row.pid);
+      if (row.of_table) tableLockWaiters.add(row.pid);
       if (row.shown !== null) wanted.set(row.pid, { quoted: row.quoted, shown: withoutPublic(row.shown) });
     }
     next = [...new Set(rows.flatMap((row) => row.blockers))].filter((pid) => !asked.has(pid));
   }
-  return { blockers, wanted, ofTables };
+  return { blockers, wanted, tableLockWaiters };
 }
 
 async function readPreparedHolders(client: ControlClient, waiters: readonly number[]): Promise<Map<number, string[]>> {
@@ -162,7 +166,7 @@ async function readTables(client: ControlClient, pids: readonly number[]): Promi
 function describe(
   { root, end, between }: Wait,
   prepared: ReadonlyMap<number, readonly string[]>,
-  wanted: WantedTable | undefined,
+  wanted: ContendedTable | undefined,
   table: string | undefined,
   isTableLock: boolean,
 ): Blocked[] {

@@ -1,6 +1,6 @@
 import { viewOf } from '../../runtime/bytes.ts';
 import { LARGE } from '../../wire/large-message.ts';
-import type { TuplePlaces } from '../pgoutput/tuple-places.ts';
+import type { TupleOffsets } from '../pgoutput/tuple-places.ts';
 
 const BACKSLASH = 0x5c;
 const TAB = 0x09;
@@ -45,7 +45,7 @@ export class CopyText {
   }
 
   /** Appends the given columns of a row, reading them directly from its record. `view` must be a view of `bytes`. */
-  rowAt(bytes: Buffer, view: DataView, { starts, ends }: TuplePlaces, columns: readonly number[]): void {
+  rowAt(bytes: Buffer, view: DataView, { starts, ends }: TupleOffsets, columns: readonly number[]): void {
     for (let i = 0; i < columns.length; i++) {
       if (i > 0) this.#byte(TAB);
       const start = starts[columns[i]];
@@ -77,7 +77,7 @@ export class CopyText {
   #plainValue(source: DataView, start: number, end: number): boolean {
     // The last word can extend up to three bytes past the value, in both the source and the destination.
     if (end + 3 > source.byteLength) return false;
-    this.#room(end - start + 3);
+    this.#reserve(end - start + 3);
     const view = this.#view;
     const shift = this.#length - start;
     for (let i = start; i < end; i += 4) {
@@ -92,7 +92,7 @@ export class CopyText {
 
   #value(bytes: Buffer, start: number, end: number): void {
     // In the worst case every byte is escaped, which doubles the length.
-    this.#room((end - start) * 2);
+    this.#reserve((end - start) * 2);
     const buffer = this.#buffer;
     let length = this.#length;
     for (let i = start; i < end; i++) {
@@ -108,11 +108,11 @@ export class CopyText {
   }
 
   #byte(byte: number): void {
-    this.#room(1);
+    this.#reserve(1);
     this.#buffer[this.#length++] = byte;
   }
 
-  #room(bytes: number): void {
+  #reserve(bytes: number): void {
     if (this.#length + bytes <= this.#buffer.length) return;
     const larger = Buffer.allocUnsafe(
       Math.max(this.#buffer.length * 2, this.#length + bytes, FIRST_SIZE + Math.min(this.#lastSize, LARGE)),

@@ -41,7 +41,7 @@ export class ExtensionScripts {
   }
 
   /** Whether this table's changes come from the script. All earlier statements of the replay must have completed. */
-  async make({ id, schema, name }: Relation): Promise<boolean> {
+  async writesTable({ id, schema, name }: Relation): Promise<boolean> {
     const known = this.#found?.get(id);
     if (known !== undefined) return known;
     const table = `pg_catalog.to_regclass(${literal(`${quote(schema)}.${quote(name)}`)})`;
@@ -50,8 +50,8 @@ export class ExtensionScripts {
          SELECT FROM pg_catalog.pg_depend d
          WHERE d.classid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.objid = ${table} AND d.deptype = 'e')`,
     );
-    const made = rows[0][0] === 't';
-    this.#found?.set(id, made);
-    return made;
+    const isWritten = rows[0][0] === 't';
+    this.#found?.set(id, isWritten);
+    return isWritten;
   }
 }

@@ -21,7 +21,7 @@ export interface ForeignKeyCheck {
 }
 
 /** The number of distinct keys that may accumulate before they are checked in the middle of the replay. */
-const MANY = 10_000;
+const MAX_PENDING_KEYS = 10_000;
 
 /** Whether an update gave the foreign key another value: `unknown` where the old row was not sent. */
 type Changed = 'yes' | 'no' | 'unknown';
@@ -87,8 +87,8 @@ export class ForeignKeyChecks {
    * Whether enough keys have accumulated for an intermediate check. The threshold grows with the keys left from the
    * last check. Otherwise, when children precede their parents, every new row would cause all keys to be checked again.
    */
-  get areMany(): boolean {
-    return this.#checks.size > MANY + 2 * this.#left;
+  get isFull(): boolean {
+    return this.#checks.size > MAX_PENDING_KEYS + 2 * this.#left;
   }
 
   get size(): number {
@@ -99,11 +99,11 @@ export class ForeignKeyChecks {
    * Reloads the tables and constraints of the pending checks, which a schema statement may have dropped or renamed.
    * `newId` supplies the ID of each new TableStatements.
    */
-  async lookAgain(connection: ServerConnection, newId: () => string): Promise<void> {
+  async reload(connection: ServerConnection, newId: () => string): Promise<void> {
     const now = new Map<string, Pick<ForeignKeyCheck, 'table' | 'placed'> | undefined>();
     for (const [key, { table, placed, ...rest }] of this.#checks) {
       const { oid } = placed.foreignKey;
-      if (!now.has(oid)) now.set(oid, await findAgain(connection, table, oid, newId));
+      if (!now.has(oid)) now.set(oid, await reloadForeignKey(connection, table, oid, newId));
       const found = now.get(oid);
       if (found === undefined) this.#checks.delete(key);
       else this.#checks.set(key, { ...found, ...rest });
@@ -118,7 +118,7 @@ export class ForeignKeyChecks {
   }
 
   /** Discards the checks of truncated tables, whose rows no longer need parents. */
-  emptied(tables: readonly string[]): void {
+  onTruncate(tables: readonly string[]): void {
     for (const [key, { table }] of this.#checks) if (tables.includes(table.name)) this.#checks.delete(key);
   }
 
@@ -128,7 +128,7 @@ export class ForeignKeyChecks {
   }
 
   /** Discards the keys collected since the last `confirm`, because the origin did not check them. */
-  drop(): void {
+  dropUnconfirmed(): void {
     for (const key of this.#checks.keys()) if (!this.#confirmed.has(key)) this.#checks.delete(key);
   }
 
@@ -191,7 +191,7 @@ const TABLE_OF = `SELECT n.nspname, c.relname FROM pg_catalog.pg_constraint k
   JOIN pg_catalog.pg_class c ON c.oid = k.conrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE k.oid = `;
 
 /** Reloads a foreign key and its table by the constraint's OID. Returns undefined if the constraint was dropped. */
-async function findAgain(
+async function reloadForeignKey(
   connection: ServerConnection,
   table: TableStatements,
   oid: string,

@@ -1,6 +1,6 @@
 import { ArrayText } from './bulk/array-text.ts';
 import { rowsWithout } from './bulk/many-rows.ts';
-import { MANY } from './bulk/sink.ts';
+import { MIN_BATCH_ROWS } from './bulk/sink.ts';
 import { constant, type PlacedForeignKey } from './placed-foreign-key.ts';
 import type { TableSink } from './role-batch.ts';
 import type { TableStatements } from './statements.ts';
@@ -26,7 +26,7 @@ export function sendProbes(
   probes: readonly Probe[],
 ): void {
   const ownerParses = placed.hasGenerated && needsOwner(table.info.access);
-  if (probes.length < MANY || ownerParses) {
+  if (probes.length < MIN_BATCH_ROWS || ownerParses) {
     for (const { values, check } of probes) {
       const onRows = (rows: number): void => {
         check.isNew ||= rows === 0;

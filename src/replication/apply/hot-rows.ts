@@ -8,10 +8,10 @@ import { readRowChange } from '../pgoutput/tuples.ts';
 /** Milliseconds after its last conflict for which a table counts as hot. */
 const HOT_FOR = 10_000;
 /** Transactions with more bytes of changes than this are not scanned for keys. */
-const LARGEST = 64 * 1024;
+const MAX_SCANNED_BYTES = 64 * 1024;
 
 /** A table on which a replay was found waiting. */
-export interface WantedTable {
+export interface ContendedTable {
   /** The qualified and quoted name, as `tableName` returns it. */
   readonly quoted: string;
   /** The name as PostgreSQL displays it, for use in messages. */
@@ -19,7 +19,7 @@ export interface WantedTable {
 }
 
 /** Another transaction that changes the same row. */
-export interface Clash {
+export interface RowConflict {
   readonly gid: Gid;
   readonly table: string;
 }
@@ -48,7 +48,7 @@ export class HotRows {
   readonly #tables = new Map<string, HotTable>();
   readonly #transactions = new Map<Gid, Changes>();
 
-  heat(database: string, { quoted, shown }: WantedTable, now: number): void {
+  markHot(database: string, { quoted, shown }: ContendedTable, now: number): void {
     this.#tables.set(`${database}\0${quoted}`, { shown, until: now + HOT_FOR });
   }
 
@@ -56,21 +56,21 @@ export class HotRows {
    * Registers a transaction that holds its row locks on this node or is about to take them. Returns the transactions
    * that it conflicts with. Throws if its changes are damaged.
    */
-  add(gid: Gid, database: string, data: Uint8Array, now: number): readonly Clash[] {
+  add(gid: Gid, database: string, data: Uint8Array, now: number): readonly RowConflict[] {
     for (const [name, { until }] of this.#tables) if (until <= now) this.#tables.delete(name);
-    if (this.#tables.size === 0 || data.length > LARGEST) return [];
+    if (this.#tables.size === 0 || data.length > MAX_SCANNED_BYTES) return [];
     const rows = this.#rowsOf(database, Buffer.from(data.buffer, data.byteOffset, data.length));
     if (rows.size === 0) return [];
     const origin = parseGid(gid)?.node;
-    const clashes: Clash[] = [];
-    for (const [other, its] of this.#transactions) {
-      const table = its.origin === origin ? undefined : sharedTable(rows, its.rows);
+    const conflicts: RowConflict[] = [];
+    for (const [other, otherChanges] of this.#transactions) {
+      const table = otherChanges.origin === origin ? undefined : sharedTable(rows, otherChanges.rows);
       if (table === undefined) continue;
       table.until = now + HOT_FOR;
-      clashes.push({ gid: other, table: table.shown });
+      conflicts.push({ gid: other, table: table.shown });
     }
     this.#transactions.set(gid, { origin, rows });
-    return clashes;
+    return conflicts;
   }
 
   /** Unregisters a transaction that was decided or aborted. */

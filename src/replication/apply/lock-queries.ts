@@ -4,7 +4,7 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { readDecoderBlockers, type DecoderBlocker } from '../decode/decoder-blockers.ts';
 import type { ApplyPool } from './apply-pool.ts';
-import { BackendsAtWork } from './at-work.ts';
+import { BackendProgress } from './at-work.ts';
 import { findBlockers, readAllWaits, type Blocked } from './blockers.ts';
 import { PROCESS_KIND, readProcessKinds, type ProcessKind } from './process-kinds.ts';
 import { findUsers, resolveLocks, type ResolvedLocks } from './table-users.ts';
@@ -15,7 +15,7 @@ type Replaying = Pick<ApplyPool, 'runningSince' | 'gidOf'>;
 export class LockQueries {
   readonly #client: ControlClient;
   readonly #pool: Replaying;
-  readonly #atWork = new BackendsAtWork();
+  readonly #progress = new BackendProgress();
 
   /** `client` must not be used for anything slow: conflicts are resolved only as fast as it answers. */
   constructor(client: ControlClient, pool: Replaying) {
@@ -36,10 +36,10 @@ export class LockQueries {
   }
 
   /** Returns the replays that have run for at least `age` milliseconds and made progress since the previous call. */
-  async atWork(age: number): Promise<Gid[]> {
+  async progressing(age: number): Promise<Gid[]> {
     const running = this.#pool.runningSince(performance.now() - age);
     if (running.size === 0) return [];
-    const working = await this.#atWork.look(this.#client, [...running.keys()]);
+    const working = await this.#progress.poll(this.#client, [...running.keys()]);
     return [...running].filter(([pid]) => working.has(pid)).map(([, gid]) => gid);
   }
 

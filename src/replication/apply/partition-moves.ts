@@ -1,5 +1,5 @@
 import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
-import { MANY } from './bulk/sink.ts';
+import { MIN_BATCH_ROWS } from './bulk/sink.ts';
 import type { TableRecord } from './delayed-deletes.ts';
 import type { ReplayRole } from './role.ts';
 import { TableStatements, type TableCache } from './statements.ts';
@@ -46,7 +46,7 @@ export class PartitionMoves {
     const count = (this.#counts.get(source) ?? 0) + 1;
     this.#counts.set(source, count);
     // Without a key, each UPDATE may have to read the whole partition.
-    if (route !== undefined && (source.relation.identity !== 'f' || count <= MANY)) return route;
+    if (route !== undefined && (source.relation.identity !== 'f' || count <= MIN_BATCH_ROWS)) return route;
     this.#locked.add(source);
     this.#role.asProxy.once(`LOCK TABLE ${source.only} IN EXCLUSIVE MODE`);
     return undefined;

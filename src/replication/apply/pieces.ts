@@ -18,13 +18,13 @@ export type RecordSource = {
 } & ({ readonly type: 'inline'; readonly data: Uint8Array } | RemoteSource);
 
 /** Whether this is the empty transaction that catch-up commits in place of a transaction in a dropped database. */
-export const isPassedOver = (source: RecordSource): boolean => source.type === 'inline' && source.data.length === 0;
+export const isPlaceholder = (source: RecordSource): boolean => source.type === 'inline' && source.data.length === 0;
 
 /** Piece sizes in bytes. Large pieces cost both proxies less, but could exceed the vote timeout on a slow link. */
 const PIECE = 256 * 1024;
 const LARGE_PIECE = 1024 * 1024;
 /** If a piece arrives within this many milliseconds, the next request asks for a large piece. */
-const QUICK = 100;
+const FAST_READ_TIME = 100;
 
 export const bufferOf = ({ buffer, byteOffset, byteLength }: Uint8Array): Buffer =>
   Buffer.from(buffer, byteOffset, byteLength);
@@ -35,7 +35,7 @@ export async function* pieces(source: RemoteSource, start = 0): AsyncIterable<Bu
   const read = async (offset: number): ReturnType<typeof source.read> => {
     const asked = performance.now();
     const piece = await source.read(offset, limit);
-    limit = performance.now() - asked < QUICK ? LARGE_PIECE : PIECE;
+    limit = performance.now() - asked < FAST_READ_TIME ? LARGE_PIECE : PIECE;
     return piece;
   };
   let next = read(start);

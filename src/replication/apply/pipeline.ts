@@ -158,13 +158,13 @@ export class StatementPipeline {
 
   /** Waits until the pipeline is no longer full. */
   async room(): Promise<void> {
-    while (this.full) await this.#oneAnswer();
+    while (this.full) await this.#nextReply();
   }
 
   /** Sends the buffered statements and waits for all results. Returns the first error, if any, and clears it. */
   async settle(): Promise<PgError | undefined> {
     this.send();
-    while (this.#outstanding > 0) await this.#oneAnswer();
+    while (this.#outstanding > 0) await this.#nextReply();
     const error = this.#error;
     this.#error = undefined;
     // A Parse that came after the error was skipped: none of this batch's names can be relied on.
@@ -174,7 +174,7 @@ export class StatementPipeline {
     return error;
   }
 
-  #oneAnswer(): Promise<void> {
+  #nextReply(): Promise<void> {
     return new Promise((resolve) => {
       this.#wake = () => {
         this.#wake = undefined;

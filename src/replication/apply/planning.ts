@@ -10,12 +10,12 @@ function enable(methods: Readonly<Record<string, boolean>>): string {
 /**
  * Multi-row statements are replanned each time. A plan cached for a small table would compare each row with each value.
  */
-export const MANY_VALUES = 'SET LOCAL plan_cache_mode = force_custom_plan';
-export const FEW_VALUES = 'SET LOCAL plan_cache_mode = force_generic_plan';
+export const USE_CUSTOM_PLANS = 'SET LOCAL plan_cache_mode = force_custom_plan';
+export const USE_GENERIC_PLANS = 'SET LOCAL plan_cache_mode = force_generic_plan';
 
 /** Forces hash joins. The planner would choose nested loops if stale statistics show a full table as empty. */
-export const IN_ANY_ORDER = enable({ hashjoin: true, nestloop: false });
-export const IN_ORDER = enable({ hashjoin: false, nestloop: true });
+export const USE_HASH_JOINS = enable({ hashjoin: true, nestloop: false });
+export const USE_NESTED_LOOPS = enable({ hashjoin: false, nestloop: true });
 
 /**
  * Restores normal planning for schema statements, which may scan whole tables, for example to validate a foreign key.

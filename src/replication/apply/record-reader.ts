@@ -8,8 +8,8 @@ export type TakeRun = (bytes: Buffer, at: number) => number;
 
 /** Splits a byte stream that arrives in arbitrary pieces into records of the form `[u32 length][bytes]`. */
 export class RecordReader {
-  #held: Buffer[] = [];
-  #heldLength = 0;
+  #buffered: Buffer[] = [];
+  #bufferedLength = 0;
   #large: LargeMessage | undefined;
 
   /**
@@ -25,20 +25,20 @@ export class RecordReader {
       this.#large = undefined;
       yield large.bytes.subarray(4);
       bytes = rest;
-    } else if (this.#heldLength > 0) {
-      const lacking = this.#needed() - this.#heldLength;
-      this.#held.push(piece);
-      this.#heldLength += piece.length;
+    } else if (this.#bufferedLength > 0) {
+      const lacking = this.#needed() - this.#bufferedLength;
+      this.#buffered.push(piece);
+      this.#bufferedLength += piece.length;
       if (piece.length < lacking) return;
-      if (this.#held[0].length < 4) bytes = Buffer.concat(this.#held, this.#heldLength);
+      if (this.#buffered[0].length < 4) bytes = Buffer.concat(this.#buffered, this.#bufferedLength);
       else {
         // Copy only the record that spans pieces, not the rest of this piece.
-        yield Buffer.concat(this.#held, this.#needed()).subarray(4);
+        yield Buffer.concat(this.#buffered, this.#needed()).subarray(4);
         bytes = piece.subarray(lacking);
       }
     }
-    this.#held = [];
-    this.#heldLength = 0;
+    this.#buffered = [];
+    this.#bufferedLength = 0;
     let at = 0;
     while (bytes.length - at >= 4) {
       const end = at + 4 + bytes.readUInt32BE(at);
@@ -47,23 +47,23 @@ export class RecordReader {
       at = takeRun?.(bytes, end) ?? end;
     }
     if (at === bytes.length) return;
-    this.#held = [bytes.subarray(at)];
+    this.#buffered = [bytes.subarray(at)];
     const needed = this.#needed();
     if (isLarge(needed)) {
       this.#large = new LargeMessage(needed, bytes.subarray(at));
-      this.#held = [];
-    } else this.#heldLength = bytes.length - at;
+      this.#buffered = [];
+    } else this.#bufferedLength = bytes.length - at;
   }
 
   /** Returns the size of the buffered record with its length field, or 4 if the length field is still incomplete. */
   #needed(): number {
-    const [first] = this.#held;
+    const [first] = this.#buffered;
     return first.length >= 4 ? 4 + first.readUInt32BE(0) : 4;
   }
 
   /** Throws unless the stream ended between two records. */
   finish(): void {
-    if (this.#heldLength > 0 || this.#large !== undefined)
+    if (this.#bufferedLength > 0 || this.#large !== undefined)
       throw new Error('the changes of a transaction end in the middle of a record');
   }
 }

@@ -1,4 +1,4 @@
-import type { Together } from './bulk/bulk-changes.ts';
+import type { Batching } from './bulk/bulk-changes.ts';
 import type { RolePipeline } from './role-pipeline.ts';
 import type { ReplayRole } from './role.ts';
 import type { SchemaRename } from './schema-names.ts';
@@ -38,13 +38,13 @@ export interface ReplayContext {
 }
 
 /** How a transaction is replayed. */
-export interface Manner {
+export interface ReplayMode {
   /** True if every result is checked before PREPARE TRANSACTION is sent. */
   readonly careful: boolean;
   /** True if the transaction's changes are fetched in pieces. */
   readonly large: boolean;
   /** Which changes are combined into one statement. Undefined if the transaction is too small for batching. */
-  readonly together: Together | undefined;
+  readonly batching: Batching | undefined;
   /**
    * True if the decision log has already committed the transaction, so its foreign keys have been validated. This node
    * is then catching up, and has no local writers.

@@ -7,7 +7,7 @@ import { PREPARED_PID } from '../../ports/migrations.ts';
 import type { ReplicaEvents } from '../events.ts';
 import type { Blocked } from './blockers.ts';
 import type { DatabaseReplica } from '../database-replica.ts';
-import type { WantedTable } from './hot-rows.ts';
+import type { ContendedTable } from './hot-rows.ts';
 import type { ProcessKind } from './process-kinds.ts';
 
 export interface ReplayWatchOptions {
@@ -20,24 +20,24 @@ export interface ReplayWatchOptions {
   readonly mayBeAwaited: (pid: number) => boolean;
   readonly events: Pick<ReplicaEvents, 'blocked' | 'progress'>;
   /** Called when a replay is found waiting for a row of this table. */
-  readonly wanted: (database: string, table: WantedTable) => void;
+  readonly onContention: (database: string, table: ContendedTable) => void;
   readonly log: Logger;
 }
 
 /** The maximum milliseconds between two checks of a blocked replay. */
-const MAX_PATIENCE = 200;
+const MAX_BLOCKED_INTERVAL = 200;
 /** Milliseconds after which a replay is first checked for progress, and between such checks. */
-const LONG = 1000;
+const PROGRESS_INTERVAL = 1000;
 /** The maximum milliseconds between two checks of a replay that is not blocked. */
-const PATIENCE_AT_WORK = 50;
+const MAX_UNBLOCKED_INTERVAL = 50;
 /** After this many consecutive checks without a blocker, the delay before a replay's first check doubles. */
-const IN_VAIN = 8;
+const EMPTY_CHECKS_PER_BACKOFF = 8;
 /** Milliseconds between two warnings about transactions that were prepared directly on PostgreSQL. */
 const WARNING_INTERVAL = 60_000;
 
 type Kinds = ReadonlyMap<number, ProcessKind>;
 
-interface Patience {
+interface Backoff {
   readonly holder: string;
   readonly pause: number;
   readonly until: number;
@@ -46,11 +46,11 @@ interface Patience {
 /** Polls PostgreSQL for the blockers of slow replays, and reports them so that conflicts can be resolved. */
 export class ReplayWatch {
   readonly #options: ReplayWatchOptions;
-  #looking: NodeJS.Timeout | undefined;
+  #timer: NodeJS.Timeout | undefined;
   /** For each replay that was checked: its last blocker, and when the next check is due. */
-  readonly #patience = new Map<Gid, Patience>();
-  #lookedAtWork = 0;
-  #inVain = 0;
+  readonly #backoffs = new Map<Gid, Backoff>();
+  #progressCheckedAt = 0;
+  #emptyChecks = 0;
   #warnedAt = -Infinity;
   #stopped = false;
 
@@ -61,58 +61,63 @@ export class ReplayWatch {
   /** Starts polling. Call this whenever a replay begins, because polling stops while there are no replays. */
   begin(): void {
     if (this.#stopped) return;
-    this.#looking ??= setTimeout(() => void this.#look(), this.#firstLook);
+    this.#timer ??= setTimeout(() => void this.#check(), this.#firstCheckDelay);
   }
 
   /**
    * Milliseconds for which a replay runs before its first check. The delay grows while checks find no blocker, because
    * they would only add load to a server that is already slow.
    */
-  get #firstLook(): number {
+  get #firstCheckDelay(): number {
     const { conflictCheckAfter } = this.#options;
-    const longest = Math.max(conflictCheckAfter, PATIENCE_AT_WORK);
-    return Math.min(conflictCheckAfter * 2 ** Math.floor(this.#inVain / IN_VAIN), longest);
+    const longest = Math.max(conflictCheckAfter, MAX_UNBLOCKED_INTERVAL);
+    return Math.min(conflictCheckAfter * 2 ** Math.floor(this.#emptyChecks / EMPTY_CHECKS_PER_BACKOFF), longest);
   }
 
   /** Discards the state of a replay that has ended. */
   forget(gid: Gid): void {
-    this.#patience.delete(gid);
+    this.#backoffs.delete(gid);
   }
 
   stop(): void {
     this.#stopped = true;
-    clearTimeout(this.#looking);
+    clearTimeout(this.#timer);
   }
 
-  async #look(): Promise<void> {
+  async #check(): Promise<void> {
     const { databases, log } = this.#options;
-    const age = this.#firstLook;
+    const age = this.#firstCheckDelay;
     let isBusy = false;
     try {
       for (const database of databases()) {
-        const isDue = (gid: Gid) => (this.#patience.get(gid)?.until ?? 0) <= performance.now();
+        const isDue = (gid: Gid) => (this.#backoffs.get(gid)?.until ?? 0) <= performance.now();
         const due = [...database.pool.runningSince(performance.now() - age).values()].filter(isDue);
         if (due.length === 0) continue;
         const blocked = database.lockQueries.blocked(age, isDue);
-        this.#inVain += 1;
-        const before = new Map(due.map((gid) => [gid, this.#patience.get(gid)]));
-        for (const gid of due) this.#wait(gid, '', before.get(gid), PATIENCE_AT_WORK);
+        this.#emptyChecks += 1;
+        const before = new Map(due.map((gid) => [gid, this.#backoffs.get(gid)]));
+        for (const gid of due) this.#scheduleCheck(gid, '', before.get(gid), MAX_UNBLOCKED_INTERVAL);
         const waits = await blocked;
         const kinds = await this.#kindsOf(waits, database);
         for (const { gid, blocked: found } of waits) {
           const { holder } = found;
-          this.#inVain = 0;
-          if (found.wanted !== undefined) this.#options.wanted(database.key, found.wanted);
+          this.#emptyChecks = 0;
+          if (found.wanted !== undefined) this.#options.onContention(database.key, found.wanted);
           this.#report(gid, { ...found, holder: this.#holderOf(found) }, database, kinds);
-          this.#wait(gid, holder.type === 'prepared' ? holder.gid : String(holder.pid), before.get(gid), MAX_PATIENCE);
+          this.#scheduleCheck(
+            gid,
+            holder.type === 'prepared' ? holder.gid : String(holder.pid),
+            before.get(gid),
+            MAX_BLOCKED_INTERVAL,
+          );
         }
       }
-      await this.#lookAtWork();
+      await this.#reportProgress();
     } catch (error) {
       log.warn({ err: error }, 'could not query the locks that replays wait for');
     }
     for (const { pool } of databases()) isBusy ||= pool.queued + pool.busy > 0;
-    this.#looking = undefined;
+    this.#timer = undefined;
     if (isBusy) this.begin();
   }
 
@@ -121,25 +126,25 @@ export class ReplayWatch {
    * already being resolved, and a check costs more with every session that waits for the row. `holder` is '' if there
    * is no blocker.
    */
-  #wait(gid: Gid, holder: string, before: Patience | undefined, longest: number): void {
+  #scheduleCheck(gid: Gid, holder: string, before: Backoff | undefined, longest: number): void {
     const shortest = this.#options.conflictCheckAfter / 2;
     // A different blocker is a new conflict, so the backoff restarts.
     const pause = before?.holder === holder ? Math.min(before.pause * 2, longest) : shortest;
-    this.#patience.set(gid, { holder, pause, until: performance.now() + pause });
+    this.#backoffs.set(gid, { holder, pause, until: performance.now() + pause });
   }
 
   /**
    * Reports the progress of long replays, and of the replays queued behind them. The origin then keeps waiting even if
    * a replay takes longer than the vote timeout.
    */
-  async #lookAtWork(): Promise<void> {
+  async #reportProgress(): Promise<void> {
     const now = performance.now();
-    if (now - this.#lookedAtWork < LONG) return;
-    this.#lookedAtWork = now;
+    if (now - this.#progressCheckedAt < PROGRESS_INTERVAL) return;
+    this.#progressCheckedAt = now;
     for (const { lockQueries, pool } of this.#options.databases()) {
-      const atWork = await lockQueries.atWork(LONG);
-      const behind = atWork.length > 0 || pool.hasWaiting ? pool.queuedGids() : [];
-      for (const gid of [...atWork, ...behind]) this.#options.events.progress(gid);
+      const progressing = await lockQueries.progressing(PROGRESS_INTERVAL);
+      const behind = progressing.length > 0 || pool.hasWaiting ? pool.queuedGids() : [];
+      for (const gid of [...progressing, ...behind]) this.#options.events.progress(gid);
     }
   }
 
@@ -178,19 +183,21 @@ export class ReplayWatch {
   #report(gid: Gid, { holder, between, table, isTableLock }: Blocked, database: DatabaseReplica, kinds: Kinds): void {
     const { events, victim } = this.#options;
     const other =
-      holder.type === 'prepared' ? (holder.gid as Gid) : (database.pool.gidOf(holder.pid) ?? victim(holder.pid)?.held);
+      holder.type === 'prepared'
+        ? (holder.gid as Gid)
+        : (database.pool.gidOf(holder.pid) ?? victim(holder.pid)?.unpreparedGid);
     if (other === gid) return;
     // Any backend ahead of the replay can block it, so consider the whole lock queue and not only the holder.
     const pids = holder.type === 'backend' && other === undefined ? [...between, holder.pid] : between;
-    if (pids.some((pid) => victim(pid)?.awaited === true)) {
+    if (pids.some((pid) => victim(pid)?.isRewrite === true)) {
       events.progress(gid);
-      database.pool.noteWaiting(gid);
+      database.pool.markWaiting(gid);
       if (holder.type === 'backend') return;
     }
     // A schema statement waits for the transactions that use its table, as it would on a single server.
     const users = pids.filter((pid) => database.pool.gidOf(pid) === undefined);
     if (isTableLock && users.length > 0 && users.every((pid) => this.#awaits(gid, pid, kinds))) {
-      database.pool.noteWaiting(gid);
+      database.pool.markWaiting(gid);
       for (const pid of users) events.blocked(gid, { type: 'backend', pid, isAwaited: true }, table);
       if (other !== undefined) events.blocked(gid, { type: 'transaction', gid: other, between: [] }, table);
       return;
@@ -201,20 +208,20 @@ export class ReplayWatch {
         return events.blocked(gid, { type: 'backend', pid, precedence }, table);
     }
     // A server process cannot retry as a client can, so it is terminated only for an already committed transaction.
-    const meet = (pid: number): void => {
+    const reportBackend = (pid: number): void => {
       const isAwaited = isOfServer(pid, kinds);
-      if (isAwaited) database.pool.noteWaiting(gid);
+      if (isAwaited) database.pool.markWaiting(gid);
       events.blocked(gid, { type: 'backend', pid, isAwaited }, table);
     };
     const clients = between.filter((pid) => database.pool.gidOf(pid) === undefined);
     if (other === undefined) {
-      if (holder.type === 'backend') meet(holder.pid);
+      if (holder.type === 'backend') reportBackend(holder.pid);
     } else {
       events.blocked(gid, { type: 'transaction', gid: other, between: clients }, table);
       if (!isOlder(gid, other)) return;
     }
     // Clients ahead of the replay in the lock queue would get the row next and lose then, so report them now.
-    for (const pid of clients) meet(pid);
+    for (const pid of clients) reportBackend(pid);
   }
 }
 

@@ -3,19 +3,19 @@ import type { Relation } from '../pgoutput/messages.ts';
 import type { RowLocks } from '../row-locks/lock-record.ts';
 import { ArrayText } from './bulk/array-text.ts';
 import { columnInfo, indexedColumn, lockByImage } from './bulk/many-rows.ts';
-import { MANY } from './bulk/sink.ts';
-import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES } from './planning.ts';
+import { MIN_BATCH_ROWS } from './bulk/sink.ts';
+import { USE_GENERIC_PLANS, USE_HASH_JOINS, USE_NESTED_LOOPS, USE_CUSTOM_PLANS } from './planning.ts';
 import type { RolePipeline } from './role-pipeline.ts';
 import type { TableStatements } from './statements.ts';
 
-const GONE = 'undefined_table OR invalid_schema_name OR wrong_object_type';
+const MISSING_TABLE_ERRORS = 'undefined_table OR invalid_schema_name OR wrong_object_type';
 
 /**
  * Returns a statement that locks a table, and ignores a name that is missing or no longer denotes a table. In that case
  * the replayed transaction has renamed or dropped the table, and so already holds a lock on it.
  */
 export function lockTable(name: string, mode: string): string {
-  return `DO ${literal(`BEGIN LOCK TABLE ONLY ${name} IN ${mode} MODE; EXCEPTION WHEN ${GONE} THEN NULL; END`)}`;
+  return `DO ${literal(`BEGIN LOCK TABLE ONLY ${name} IN ${mode} MODE; EXCEPTION WHEN ${MISSING_TABLE_ERRORS} THEN NULL; END`)}`;
 }
 
 /** Builds a Relation for a table with locked rows. It has only the columns that identify those rows. */
@@ -60,14 +60,14 @@ function columnArray(rows: readonly (readonly (Buffer | null)[])[], column: numb
 export async function lockRows(pipeline: RolePipeline, table: TableStatements, locked: RowLocks): Promise<void> {
   const { byKey, mode } = locked;
   const rows = locked.rows.map((row) => row.map((value) => value && Buffer.from(value)));
-  const byKeys = byKey && rows.length >= MANY ? lockByKeys(table, locked) : undefined;
+  const byKeys = byKey && rows.length >= MIN_BATCH_ROWS ? lockByKeys(table, locked) : undefined;
   if (byKeys !== undefined) {
     const keys = locked.columns.map((_, i) => columnArray(rows, i));
     pipeline.forTable(table.info.access, 'ROW SHARE').once(byKeys, keys);
     await pipeline.room();
     return;
   }
-  if (byKey || rows.length < MANY || table.writtenColumns.length === 0) {
+  if (byKey || rows.length < MIN_BATCH_ROWS || table.writtenColumns.length === 0) {
     for (const row of rows) {
       pipeline.forTable(table.info.access, 'ROW SHARE').prepared(table.lock(row, byKey, mode));
       if (pipeline.full) await pipeline.room();
@@ -76,9 +76,9 @@ export async function lockRows(pipeline: RolePipeline, table: TableStatements, l
   }
   const parameters = table.writtenColumns.map((i) => columnArray(rows, i));
   const sink = pipeline.forTable(table.info.access, 'ROW SHARE');
-  for (const sql of [MANY_VALUES, IN_ANY_ORDER]) sink.once(sql);
+  for (const sql of [USE_CUSTOM_PLANS, USE_HASH_JOINS]) sink.once(sql);
   const indexed = indexedColumn(table, (i) => !rows.every((row) => Buffer.isBuffer(row[i])));
   sink.once(lockByImage(table, indexed, mode), parameters);
-  for (const sql of [IN_ORDER, FEW_VALUES]) sink.once(sql);
+  for (const sql of [USE_NESTED_LOOPS, USE_GENERIC_PLANS]) sink.once(sql);
   await pipeline.room();
 }

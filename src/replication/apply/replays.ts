@@ -2,10 +2,10 @@ import type { Gid, NodeId } from '../../runtime/ids.ts';
 import { cancelledResult } from './apply-pool.ts';
 import type { ApplyResult } from './apply-session.ts';
 import type { DatabasesInUse } from '../databases/databases-in-use.ts';
-import { HotRows, type Clash } from './hot-rows.ts';
+import { HotRows, type RowConflict } from './hot-rows.ts';
 import type { Replay } from '../commit/open-requests.ts';
 import type { LocalReplicaOptions } from '../replica-options.ts';
-import { isPassedOver } from './pieces.ts';
+import { isPlaceholder } from './pieces.ts';
 import { ReplayWatch, type ReplayWatchOptions } from './replay-watch.ts';
 
 export interface ReplaysOptions extends Pick<LocalReplicaOptions, 'conflictCheckAfter' | 'victim' | 'events' | 'log'> {
@@ -34,7 +34,7 @@ export class Replays {
       victim,
       mayBeAwaited,
       events,
-      wanted: (database, table) => this.#hot.heat(database, table, performance.now()),
+      onContention: (database, table) => this.#hot.markHot(database, table, performance.now()),
       log,
     });
   }
@@ -48,10 +48,10 @@ export class Replays {
     if (replay === undefined) return;
     const { database, source, isCancelled } = replay;
     const mayLose = source.type === 'inline' && source.isDecided !== true && !isCancelled;
-    const clashes = mayLose ? this.#clashes(gid, database, source.data) : [];
-    if (clashes.length === 0) return this.#start(gid);
+    const conflicts = mayLose ? this.#findConflicts(gid, database, source.data) : [];
+    if (conflicts.length === 0) return this.#start(gid);
     const before = generation();
-    for (const { gid: other, table } of clashes)
+    for (const { gid: other, table } of conflicts)
       events.blocked(gid, { type: 'transaction', gid: other, between: [] }, table);
     queueMicrotask(() => {
       if (before === generation()) this.#start(gid);
@@ -62,7 +62,7 @@ export class Replays {
    * Registers a decoded transaction of this node, and reports the replays that change the same rows as blocked by it.
    */
   ownDecoded(gid: Gid, database: string, data: Uint8Array): void {
-    for (const { gid: replayed, table } of this.#clashes(gid, database, data))
+    for (const { gid: replayed, table } of this.#findConflicts(gid, database, data))
       this.#options.events.blocked(replayed, { type: 'transaction', gid, between: [] }, table);
   }
 
@@ -70,7 +70,7 @@ export class Replays {
    * Returns the conflicts that HotRows finds. An error is only logged: a missed conflict appears later as a lock wait,
    * and damaged changes fail in their replay.
    */
-  #clashes(gid: Gid, database: string, data: Uint8Array): readonly Clash[] {
+  #findConflicts(gid: Gid, database: string, data: Uint8Array): readonly RowConflict[] {
     try {
       return this.#hot.add(gid, database, data, performance.now());
     } catch (error) {
@@ -98,7 +98,7 @@ export class Replays {
       });
       return;
     }
-    const replica = isPassedOver(source) ? databases.getOrHome(database) : databases.get(database);
+    const replica = isPlaceholder(source) ? databases.getOrFirst(database) : databases.get(database);
     if (replica === undefined) {
       if (isUp()) this.#fail(gid, `database "${database}" is not replicated on this node`);
       return;
@@ -128,8 +128,9 @@ export class Replays {
       case 'failed': {
         const { sqlstate, message, hint, fields } = result.error;
         // Name the node in PostgreSQL's "insufficient resources" errors, or the client would suspect its own node.
-        const isOfMachine = sqlstate.startsWith('53') && 'R' in fields;
-        const detail = result.error.detail ?? (isOfMachine ? `It happened on node ${this.#options.node}.` : undefined);
+        const isResourceError = sqlstate.startsWith('53') && 'R' in fields;
+        const detail =
+          result.error.detail ?? (isResourceError ? `It happened on node ${this.#options.node}.` : undefined);
         return events.applied(gid, { sqlstate, message, detail, hint, fields: { ...fields } });
       }
     }

@@ -6,9 +6,9 @@ import { DelayedDeletes, type TableRecord } from './delayed-deletes.ts';
 import type { ForeignKeyChecks } from './foreign-key-checks.ts';
 import { IdentityColumns, sendRow } from './identity-columns.ts';
 import { asUpdate, PartitionMoves } from './partition-moves.ts';
-import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES } from './planning.ts';
+import { USE_GENERIC_PLANS, USE_HASH_JOINS, USE_NESTED_LOOPS, USE_CUSTOM_PLANS } from './planning.ts';
 import type { TableSink } from './role-batch.ts';
-import type { Manner, ReplayContext } from './replay-context.ts';
+import type { ReplayMode, ReplayContext } from './replay-context.ts';
 import type { TableStatements, Statement } from './statements.ts';
 
 /** Turns the row changes of one replay into statements, and checks the row count of each. */
@@ -31,11 +31,11 @@ export class RowChanges {
   /** True if an UPDATE assumed that an identity column is unchanged. If the assumption is wrong, it finds no row. */
   assumesIdentity = false;
   /** Describes the first unexpected row count. The attempt then fails, but the next attempt may succeed. */
-  doubt: string | undefined;
+  rowCountMismatch: string | undefined;
 
   constructor(
     context: ReplayContext,
-    { careful, together, isDecided }: Manner,
+    { careful, batching, isDecided }: ReplayMode,
     checks: ForeignKeyChecks,
     beforeLookup: () => Promise<void>,
   ) {
@@ -45,14 +45,14 @@ export class RowChanges {
     this.#isDecided = isDecided;
     this.identity = new IdentityColumns(context.role.asProxy);
     this.#moves = new PartitionMoves(context.role, context.cache, beforeLookup);
-    if (together !== undefined) {
+    if (batching !== undefined) {
       this.bulk = new BulkChanges(
         {
           one: (table, change) => this.#send(table, change),
           many: (table, statement, rows, allRows) => this.#sendMany(table, statement, rows, allRows),
           copy: (table, data) => this.#sendCopy(table, data),
         },
-        together,
+        batching,
       );
     }
   }
@@ -74,9 +74,9 @@ export class RowChanges {
       if (statement.identity !== undefined) this.identity.open(route);
       const sink = this.#sinkFor(inserted.table, 'update', route);
       // A generic plan would lock all partitions.
-      sink.once(MANY_VALUES);
+      sink.once(USE_CUSTOM_PLANS);
       sendRow(sink, statement, (rows) => this.#onRowResult(rows, deleted.table, 'update'));
-      sink.once(FEW_VALUES);
+      sink.once(USE_GENERIC_PLANS);
     }
   }
 
@@ -117,25 +117,25 @@ export class RowChanges {
   }
 
   #onRowResult(rows: number, table: TableStatements, type: RowChange['type']): void {
-    if (rows === 0) this.doubt ??= `row to ${type} not found in table ${table.name}`;
-    if (rows > 1) this.doubt ??= `${rows} rows instead of one to ${type} in table ${table.name}`;
+    if (rows === 0) this.rowCountMismatch ??= `row to ${type} not found in table ${table.name}`;
+    if (rows > 1) this.rowCountMismatch ??= `${rows} rows instead of one to ${type} in table ${table.name}`;
   }
 
   #sendMany(table: TableStatements, statement: Statement, rows: number, allRows: boolean): void {
     this.hasBulk = true;
     const check = (found: number) => {
-      if (found !== rows) this.doubt ??= `${found} rows instead of ${rows} to change in table ${table.name}`;
+      if (found !== rows) this.rowCountMismatch ??= `${found} rows instead of ${rows} to change in table ${table.name}`;
     };
     const sink = this.#sinkFor(table, 'update');
-    sink.once(MANY_VALUES);
+    sink.once(USE_CUSTOM_PLANS);
     if (allRows) {
-      sink.once(IN_ANY_ORDER);
+      sink.once(USE_HASH_JOINS);
       sink.once(statement.sql, statement.parameters, check);
-      sink.once(IN_ORDER);
+      sink.once(USE_NESTED_LOOPS);
     } else {
       sink.prepared(statement, check);
     }
-    sink.once(FEW_VALUES);
+    sink.once(USE_GENERIC_PLANS);
   }
 
   #sendCopy(table: TableStatements, data: Buffer): void {

@@ -26,7 +26,7 @@ export class SchemaNames {
     else if (!this.#names.has(from)) this.#names.set(from, to);
   }
 
-  now(before: string): string {
+  currentName(before: string): string {
     return this.#names.get(before) ?? before;
   }
 }

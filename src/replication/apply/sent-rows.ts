@@ -8,7 +8,7 @@ import { SENT_ROWS, SENT_STATEMENTS } from '../decode/transaction-records.ts';
  * has no effect by itself, because only a superuser can create a transfer table.
  */
 export class SentRows {
-  readonly #early = new Map<number, Relation>();
+  readonly #awaited = new Map<number, Relation>();
   /** The origin's OID of the table whose rows carry statements to run. */
   #statements: number | undefined;
   #relation: Pick<Relation, 'schema' | 'name'> | undefined;
@@ -19,7 +19,8 @@ export class SentRows {
     if (relation === undefined) return;
     const { schema, name } = relation;
     this.#relation = relation;
-    for (const [id, early] of this.#early) if (early.schema === schema && early.name === name) this.#early.delete(id);
+    for (const [id, early] of this.#awaited)
+      if (early.schema === schema && early.name === name) this.#awaited.delete(id);
   }
 
   /**
@@ -28,22 +29,22 @@ export class SentRows {
    * were.
    */
   awaits(relation: Relation): void {
-    this.#early.set(relation.id, relation);
+    this.#awaited.set(relation.id, relation);
   }
 
   isAwaited(relation: number): boolean {
-    return this.#early.has(relation);
+    return this.#awaited.has(relation);
   }
 
   finish(): void {
-    for (const { schema, name } of this.#early.values())
+    for (const { schema, name } of this.#awaited.values())
       throw new PgError('42P01', `table "${schema}"."${name}" does not exist on this node`);
   }
 
   /**
    * Whether a RELATION message describes the table that carries follow-up statements of DDL. If so, records its OID.
    */
-  bringsStatements(bytes: Buffer): boolean {
+  isStatementTable(bytes: Buffer): boolean {
     if (!bytes.toString('latin1', 5, 5 + SENT_STATEMENTS.length).startsWith(SENT_STATEMENTS)) return false;
     this.#statements = bytes.readUInt32BE(1);
     return true;
@@ -74,12 +75,12 @@ export class SentRows {
 }
 
 function readRelationName(content: Buffer): Pick<Relation, 'schema' | 'name'> | undefined {
-  let told: unknown;
+  let parsed: unknown;
   try {
-    told = JSON.parse(content.toString());
+    parsed = JSON.parse(content.toString());
   } catch {
     return undefined;
   }
-  const [schema, name] = Array.isArray(told) ? (told as unknown[]) : [];
+  const [schema, name] = Array.isArray(parsed) ? (parsed as unknown[]) : [];
   return typeof schema === 'string' && typeof name === 'string' ? { schema, name } : undefined;
 }

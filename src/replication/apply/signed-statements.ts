@@ -16,11 +16,11 @@ export class SignedStatements {
   readonly #ddl: DdlMessages;
   readonly #sequences: SequenceMessages;
   readonly #onOwn: (gid: Gid, statement: string) => void;
-  readonly #onClaims: ((gid: Gid) => void) | undefined;
+  readonly #onAllocation: ((gid: Gid) => void) | undefined;
 
   /** `onOwn` is called for DDL that a proxy issued itself, and `onAllocation` for each message about sequences. */
-  constructor(secret: string, onOwn: (gid: Gid, statement: string) => void, onClaims?: (gid: Gid) => void) {
-    this.#onClaims = onClaims;
+  constructor(secret: string, onOwn: (gid: Gid, statement: string) => void, onAllocation?: (gid: Gid) => void) {
+    this.#onAllocation = onAllocation;
     this.#ddl = new DdlMessages(secret);
     this.#sequences = new SequenceMessages(secret);
     this.#onOwn = onOwn;
@@ -47,7 +47,7 @@ export class SignedStatements {
 
   sequences(gid: Gid, content: Buffer, mayRefuse: boolean): readonly string[] {
     const statements = this.#sequences.replay(content, gid, mayRefuse);
-    this.#onClaims?.(gid);
+    this.#onAllocation?.(gid);
     if (statements !== undefined) return statements;
     throw new PgError('42501', 'a sequence claim was not sent by a proxy of this cluster', {
       detail: `Transaction "${gid}" contains a message without a valid signature.`,

@@ -42,11 +42,11 @@ export class StandInSessions {
   /** The running query for free connections. Concurrent requests share its result. */
   #asking: Promise<Room> | undefined;
   readonly #opening = new Set<Promise<ApplySession>>();
-  #freeTurns: number;
+  #freePermits: number;
   readonly #waiting: (() => void)[] = [];
 
   constructor(connect: () => Promise<ApplySession>, room: () => Promise<number>, atOnce = 2 * availableParallelism()) {
-    this.#freeTurns = atOnce;
+    this.#freePermits = atOnce;
     this.#connect = connect;
     this.#room = room;
   }
@@ -57,11 +57,11 @@ export class StandInSessions {
   async take(): Promise<ApplySession> {
     const spare = this.#takeSpare();
     if (spare !== undefined) return spare;
-    if (this.#freeTurns-- <= 0) await new Promise<void>((resolve) => this.#waiting.push(resolve));
+    if (this.#freePermits-- <= 0) await new Promise<void>((resolve) => this.#waiting.push(resolve));
     try {
       return this.#takeSpare() ?? (await this.#open());
     } finally {
-      this.#freeTurns += 1;
+      this.#freePermits += 1;
       this.#waiting.shift()?.();
     }
   }

@@ -133,7 +133,7 @@ export class TableStatements {
     const statement = this.#update(change, careful, setsIdentity);
     if (!setsIdentity) return statement;
     const values = this.relation.columns.flatMap(({ name }, i) =>
-      this.#always(i) ? [[name, row[i]?.toString() ?? null] as const] : [],
+      this.#isIdentityAlways(i) ? [[name, row[i]?.toString() ?? null] as const] : [],
     );
     return { ...statement, identity: Buffer.from(JSON.stringify(Object.fromEntries(values))) };
   }
@@ -171,7 +171,7 @@ export class TableStatements {
     const isUnique = (i: number): boolean => hasTrigger && this.#column(i)?.unique === true;
     const stays = (i: number): boolean => this.relation.columns[i].key && sameValue((old ?? row)[i], row[i]);
     const written = this.writtenColumns.filter(
-      (i) => row[i] !== undefined && !this.#always(i) && !(isUnique(i) && stays(i)),
+      (i) => row[i] !== undefined && !this.#isIdentityAlways(i) && !(isUnique(i) && stays(i)),
     );
     const assignments = written.map((i): Assignment => [i, parameters.add(row[i])]);
     const { condition, shape } = this.match(old ?? row, byKey, parameters, careful);
@@ -187,7 +187,7 @@ export class TableStatements {
       const partition = this.info.isThroughAncestor === true ? [`tableoid = ${this.info.oid}`] : [];
       const where = [condition(), ...unchanged, ...partition].join(' AND ');
       const update = (set: string): string => `UPDATE ${this.only} SET ${set} WHERE ${where}`;
-      if (written.length > 0 || this.#idleAssignment() !== undefined)
+      if (written.length > 0 || this.#noOpAssignment() !== undefined)
         return this.updateSql(assignments, sparesInputs ? (i) => this.#isInput(i) : isUnique, update);
       if (setsIdentity) return update(`${this.#quoted(this.writtenColumns[0])} = DEFAULT`);
       return `SELECT FROM ${this.only} WHERE ${where} FOR NO KEY UPDATE`;
@@ -200,8 +200,8 @@ export class TableStatements {
   }
 
   /** Returns a no-op assignment `c = c`, preferably of a column that is not unique. */
-  #idleAssignment(alias = ''): string | undefined {
-    const settable = this.writtenColumns.filter((i) => !this.#always(i));
+  #noOpAssignment(alias = ''): string | undefined {
+    const settable = this.writtenColumns.filter((i) => !this.#isIdentityAlways(i));
     const column = settable.find((i) => this.#column(i)?.unique !== true) ?? settable.at(0);
     return column === undefined ? undefined : `${this.#quoted(column)} = ${alias}${this.#quoted(column)}`;
   }
@@ -219,7 +219,7 @@ export class TableStatements {
   ): string {
     const setting = (some: readonly Assignment[]): string => {
       const set = some.map(([i, sent]) => `${this.#quoted(i)} = ${this.#newValue(i, sent, alias + this.#quoted(i))}`);
-      return update((set.length > 0 ? set : [this.#idleAssignment(alias)]).join(', '));
+      return update((set.length > 0 ? set : [this.#noOpAssignment(alias)]).join(', '));
     };
     const spared = assignments.filter(([i]) => isSpared(i));
     if (spared.length === 0) return setting(assignments);
@@ -243,7 +243,7 @@ export class TableStatements {
     return `CASE WHEN ${now}::${base}::pg_catalog.text COLLATE pg_catalog."C" IS NOT DISTINCT FROM ${sent}::${base}::pg_catalog.text THEN ${now} ELSE ${sent}::${base}::${type} END`;
   }
 
-  #always(i: number): boolean {
+  #isIdentityAlways(i: number): boolean {
     return this.#hiddenIdentity.includes(i) || this.#identityKey.includes(i);
   }
 

@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer';
-import { statedOrdinal } from '../../catalog/ddl-message.ts';
+import { unverifiedOrdinal } from '../../catalog/ddl-message.ts';
 import { CRON_JOBS } from '../../catalog/sql/constants.ts';
 import {
   CHECKED_PREFIX,
@@ -31,7 +31,7 @@ import { lockedRelation, lockTable } from './replayed-locks.ts';
 import { mayChangeRoles } from '../decode/role-statements.ts';
 import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../decode/transaction-records.ts';
 import type { ReplayRole } from './role.ts';
-import type { Manner, ReplayContext, ReplayedDdl } from './replay-context.ts';
+import type { ReplayMode, ReplayContext, ReplayedDdl } from './replay-context.ts';
 import { RowChanges } from './row-changes.ts';
 import { SchemaNames } from './schema-names.ts';
 import { SentRows } from './sent-rows.ts';
@@ -75,7 +75,7 @@ export class TransactionReplay {
   readonly #large: boolean;
   readonly #isDecided: boolean;
   /** True if a missing parent row does not fail the replay. */
-  #takesOrphans: boolean;
+  #allowsOrphans: boolean;
   readonly #tables = new Map<number, TableStatements>();
   readonly #relations = new Map<number, { readonly relation: Relation; readonly key: string }>();
   readonly #checks = new ForeignKeyChecks();
@@ -96,19 +96,19 @@ export class TransactionReplay {
   /** True if the transaction has run a schema statement, whose effects no other session sees before the commit. */
   changesSchema = false;
 
-  constructor(context: ReplayContext, manner: Manner) {
-    const { careful, large, isDecided } = manner;
+  constructor(context: ReplayContext, replayMode: ReplayMode) {
+    const { careful, large, isDecided } = replayMode;
     this.#context = context;
     this.#role = context.role;
     this.#scripts = new ExtensionScripts(context.role.catalog);
     this.#views = new FilledViews(context.role.asProxy);
     this.#refill = new Refill(context.role.asProxy);
-    this.changes = new RowChanges(context, manner, this.#checks, () => this.#beforeLookup());
+    this.changes = new RowChanges(context, replayMode, this.#checks, () => this.#beforeLookup());
     this.#parents = new ParentLookups(this.#checks, context.role, context.pipeline, () => this.#settled());
     this.#careful = careful;
     this.#large = large;
     this.#isDecided = isDecided;
-    this.#takesOrphans = isDecided;
+    this.#allowsOrphans = isDecided;
   }
 
   /** Replays one record. If this returns a promise, the caller must await it before passing the next record. */
@@ -169,7 +169,7 @@ export class TransactionReplay {
   }
 
   #onRelation(bytes: Buffer): Promise<void> | undefined {
-    if (this.#sent.bringsStatements(bytes)) return undefined;
+    if (this.#sent.isStatementTable(bytes)) return undefined;
     const key = this.#sent.key(bytes);
     const known = this.#context.cache.statements.get(key);
     const id = bytes.readUInt32BE(1);
@@ -243,7 +243,7 @@ export class TransactionReplay {
     if (!this.#scripts.running) return false;
     this.changes.flush();
     await this.#settled();
-    return this.#scripts.make(relation);
+    return this.#scripts.writesTable(relation);
   }
 
   #described(id: number): Relation {
@@ -290,11 +290,11 @@ export class TransactionReplay {
   }
 
   readonly #onParent = (rows: number): void => {
-    if (rows === 0) this.changes.doubt ??= 'a parent row is missing';
+    if (rows === 0) this.changes.rowCountMismatch ??= 'a parent row is missing';
   };
 
   #afterRow(): Promise<void> | undefined {
-    if (this.#checks.areMany) return this.#checkOnTheWay();
+    if (this.#checks.isFull) return this.#checkPendingKeys();
     return this.#context.pipeline.full ? this.#context.pipeline.room() : undefined;
   }
 
@@ -313,7 +313,7 @@ export class TransactionReplay {
       this.#refill.begin(id, tableName(relation), isView);
       await this.#settled();
     }
-    this.#checks.emptied(names);
+    this.#checks.onTruncate(names);
     if (this.#refill.isOpen) return;
     const tables = names.map((name) => ({ name, only: `ONLY ${name}` }));
     if (tables.length > 0)
@@ -337,14 +337,14 @@ export class TransactionReplay {
     role.resetSettings();
     this.#context.waived.openDomains();
     for (const { schema, table, mode } of tables)
-      role.asProxy.once(lockTable(tableName({ schema: this.#schemas.now(schema), name: table }), mode));
+      role.asProxy.once(lockTable(tableName({ schema: this.#schemas.currentName(schema), name: table }), mode));
     for (const locked of rows) await role.lockRows(await this.#lockedTable(locked), locked);
   }
 
   async #lockedTable(locked: RowLocks): Promise<TableStatements> {
     const { schema: before, table, columns, byKey } = locked;
     const { cache } = this.#context;
-    const schema = this.#schemas.now(before);
+    const schema = this.#schemas.currentName(before);
     const key = `locks ${JSON.stringify([schema, table, byKey, columns])}`;
     const known = cache.statements.get(key);
     if (known !== undefined) return known;
@@ -382,12 +382,12 @@ export class TransactionReplay {
     if (prefix === SEQUENCES_PREFIX) for (const sql of this.#context.sequences(content)) this.#role.asProxy.once(sql);
     if (prefix === SESSION_PREFIX) this.#role.nextSession();
     if (prefix === NOTIFY_PREFIX) this.#context.notifies(content);
-    if (prefix === UNCHECKED_PREFIX) this.#checks.drop();
-    if (prefix === MAY_SKIP_PREFIX) this.#takesOrphans = true;
+    if (prefix === UNCHECKED_PREFIX) this.#checks.dropUnconfirmed();
+    if (prefix === MAY_SKIP_PREFIX) this.#allowsOrphans = true;
     if (prefix === CHECKED_PREFIX) this.#checks.confirm();
     // An end message matters only if it ends an extension's script, both here and for readers of this node's WAL.
     if (prefix === END_PREFIX && !this.#scripts.end()) return undefined;
-    this.#repeat(prefix, content);
+    this.#emitMessage(prefix, content);
     if (prefix === NAMES_PREFIX) this.#role.asProxy.once(CHECK_NAMES, [asBytea(content)]);
     if (prefix === GENERATED_PREFIX) this.#role.asProxy.once(COMPARE_CHECKSUMS, [asBytea(content)]);
     return undefined;
@@ -397,13 +397,13 @@ export class TransactionReplay {
    * Writes a logical message to this node's WAL too. It is passed as bytea, as encoding conversion would break a
    * signature.
    */
-  #repeat(prefix: string, content: Buffer): void {
+  #emitMessage(prefix: string, content: Buffer): void {
     this.#role.asProxy.once(EMIT_BYTES, [Buffer.from(prefix), asBytea(content)]);
   }
 
   #runDdl(content: Buffer): Promise<void> {
     // Ordinals must increase. A copy of an earlier message is then verified with the wrong ordinal, and is rejected.
-    const ordinal = Math.max(statedOrdinal(content) ?? 0, this.#nextOrdinal);
+    const ordinal = Math.max(unverifiedOrdinal(content) ?? 0, this.#nextOrdinal);
     this.#nextOrdinal = ordinal + 1;
     return this.#runStatement(this.#context.ddl(content, ordinal), content);
   }
@@ -419,13 +419,13 @@ export class TransactionReplay {
     const { pipeline, cache } = this.#context;
     const role = this.#role;
     // Check pending foreign keys now, before the statement can change the tables' names and keys.
-    if (this.#checks.size > 0) await this.#checkOnTheWay();
+    if (this.#checks.size > 0) await this.#checkPendingKeys();
     role.resetSettings();
     this.changes.identity.close();
     this.#context.waived.close();
     role.asProxy.once(PLAN_FREELY);
     // The message precedes the statement's changes in this node's WAL too, for nodes that catch up from it.
-    this.#repeat(DDL_PREFIX, content);
+    this.#emitMessage(DDL_PREFIX, content);
     role.runSchemaStatement(statements);
     if (!this.#isDecided) role.asProxy.once(REFUSE_BESIDE_DETACH);
     role.asProxy.once(PLAN_BY_KEY);
@@ -437,7 +437,7 @@ export class TransactionReplay {
     cache.isTentative = true;
     this.#tables.clear();
     pipeline.forget();
-    if (this.#checks.size > 0) await this.#checks.lookAgain(role.catalog, () => String(++cache.lookups));
+    if (this.#checks.size > 0) await this.#checks.reload(role.catalog, () => String(++cache.lookups));
     this.#context.schemaChanged();
     if (mayChangeRoles(content)) this.#context.rolesChanged();
   }
@@ -455,9 +455,9 @@ export class TransactionReplay {
     role.resetSettings();
     if (this.#careful || this.#large) {
       await this.#settled();
-      if (this.changes.doubt !== undefined) return;
+      if (this.changes.rowCountMismatch !== undefined) return;
       const missing = await this.#parents.missing();
-      if (!this.#takesOrphans) await this.#parents.refuseOrphans(missing);
+      if (!this.#allowsOrphans) await this.#parents.refuseOrphans(missing);
     } else {
       await this.#parents.send(this.#onParent);
     }
@@ -466,13 +466,13 @@ export class TransactionReplay {
     if (this.#digest !== undefined && !this.#isDecided) role.asProxy.once(COMPARE_DIGEST, [this.#digest]);
     role.asProxy.prepared({ key: 'emit', sql: EMIT, parameters: [Buffer.from(GID_PREFIX), Buffer.from(names)] });
     // Drain the pipeline before the caller's ROLLBACK. Statements left in it would run outside the transaction.
-    if (this.changes.doubt !== undefined) await this.#settled();
+    if (this.changes.rowCountMismatch !== undefined) await this.#settled();
   }
 
   /**
    * Checks the foreign keys collected so far. Keeps only those without a parent, which a later record may still insert.
    */
-  async #checkOnTheWay(): Promise<void> {
+  async #checkPendingKeys(): Promise<void> {
     this.changes.bulk?.flush();
     this.#checks.keepOnly(await this.#parents.missing());
   }

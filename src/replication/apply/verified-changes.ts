@@ -1,7 +1,7 @@
 import { ChecksumVerifier, isChecksumFailure } from '../../commit/checksum.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
-import { bufferOf, isPassedOver, pieces, type RecordSource } from './pieces.ts';
+import { bufferOf, isPlaceholder, pieces, type RecordSource } from './pieces.ts';
 import { RecordReader } from './record-reader.ts';
 import type { TransactionReplay } from './transaction-replay.ts';
 
@@ -16,7 +16,7 @@ export class VerifiedChanges {
 
   constructor(gid: Gid, source: RecordSource, requiresChecksum: boolean) {
     this.source = source;
-    const isRequired = requiresChecksum && !(source.isDecided === true && isPassedOver(source));
+    const isRequired = requiresChecksum && !(source.isDecided === true && isPlaceholder(source));
     this.#verifier = new ChecksumVerifier({ gid, members: source.members, isRequired });
   }
 

@@ -1,7 +1,7 @@
 import type { Logger } from '../../runtime/log.ts';
 import type { DatabaseReplica } from '../database-replica.ts';
 
-export interface LaneWishes {
+export interface LaneOptions {
   /** The setting `commit.order`. */
   readonly order: 'strict' | 'relaxed';
   readonly committers: number;
@@ -9,8 +9,8 @@ export interface LaneWishes {
 }
 
 /** Returns the number of lanes (parallel committers) to use. All databases must use the same number. */
-export async function chooseLanes(databases: readonly DatabaseReplica[], wishes: LaneWishes): Promise<number> {
-  const { order, committers, log } = wishes;
+export async function chooseLanes(databases: readonly DatabaseReplica[], options: LaneOptions): Promise<number> {
+  const { order, committers, log } = options;
   const ready = await Promise.all(databases.map((one) => one.lanesAreReady()));
   if (order === 'strict') return 1;
   const hasRoom = await databases[0].hasRoomForLanes(databases.length);

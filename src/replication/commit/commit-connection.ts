@@ -2,15 +2,15 @@ import type { CommitConnection } from '../../commit/committer.ts';
 import type { DueCommit } from '../../commit/core/commit-queue.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
 import { lsn, type Gid, type LogIndex } from '../../runtime/ids.ts';
-import type { HeldTransaction } from '../../ports/commits.ts';
+import type { UnpreparedTransaction } from '../../ports/commits.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { CommitDelay } from './commit-delay.ts';
-import { CommitStatements, type Members } from './commit-statements.ts';
-import type { HeldTransactions } from './held-transactions.ts';
+import { CommitStatements, type GroupMembers } from './commit-statements.ts';
+import type { UnpreparedTransactions } from './held-transactions.ts';
 import { lendOrigin, reclaimOrigin } from './lent-origins.ts';
 
 /** Commits some of a group's transactions on another session, whose replication origin stays at position 0. */
-export type CommitHelper = (members: Members) => Promise<void>;
+export type CommitHelper = (members: GroupMembers) => Promise<void>;
 
 /**
  * Returns the helpers that are idle now, which must be used at once. Waiting for a busy session could deadlock, because
@@ -23,7 +23,7 @@ export interface OriginCommitOptions {
   readonly connection: ServerConnection;
   readonly origin: string;
   readonly helpers: CommitHelpers;
-  readonly held: HeldTransactions;
+  readonly unprepared: UnpreparedTransactions;
   /**
    * Called if the replication origin was lent and not returned. Its position is unreliable until the proxy reconnects.
    */
@@ -38,17 +38,17 @@ export class OriginCommitConnection implements CommitConnection {
   readonly #connection: ServerConnection;
   readonly #origin: string;
   readonly #helpers: CommitHelpers;
-  readonly #held: HeldTransactions;
+  readonly #unprepared: UnpreparedTransactions;
   readonly #originLost: (error: Error) => void;
   readonly #statements: CommitStatements;
   readonly #delay = new CommitDelay();
 
-  constructor({ connection, origin, helpers, held, originLost }: OriginCommitOptions) {
+  constructor({ connection, origin, helpers, unprepared, originLost }: OriginCommitOptions) {
     this.#connection = connection;
     this.#statements = new CommitStatements(connection);
     this.#origin = origin;
     this.#helpers = helpers;
-    this.#held = held;
+    this.#unprepared = unprepared;
     this.#originLost = originLost;
   }
 
@@ -65,12 +65,12 @@ export class OriginCommitConnection implements CommitConnection {
     let from = 0;
     for (const [at, entry] of entries.entries()) {
       const { names, time } = entry;
-      const held = this.#held.get(entry.gid);
-      if (names.length === 1 && held === undefined) continue;
+      const unprepared = this.#unprepared.get(entry.gid);
+      if (names.length === 1 && unprepared === undefined) continue;
       if (at > from) await this.#commitLast(entries.slice(from, at), done);
       from = at;
-      if (held !== undefined) {
-        await this.#commitHeld(entry, held);
+      if (unprepared !== undefined) {
+        await this.#commitUnprepared(entry, unprepared);
         done(entry.index);
         from += 1;
         continue;
@@ -85,12 +85,12 @@ export class OriginCommitConnection implements CommitConnection {
    * Commits an unprepared transaction in its client's session. Only one session at a time can use a replication origin,
    * so the committer lends its origin to that session for the COMMIT.
    */
-  async #commitHeld({ gid, index, time }: DueCommit, held: HeldTransaction): Promise<void> {
+  async #commitUnprepared({ gid, index, time }: DueCommit, unprepared: UnpreparedTransaction): Promise<void> {
     const position = lsn(BigInt(index));
     try {
-      const seal = await lendOrigin(this.#connection, this.#origin, held.xid, position);
+      const seal = await lendOrigin(this.#connection, this.#origin, unprepared.xid, position);
       faultPoint('coordinator.origin.lent');
-      await this.#held.commit(gid, held, { name: this.#origin, position, time: time / 1000, seal });
+      await this.#unprepared.commit(gid, unprepared, { name: this.#origin, position, time: time / 1000, seal });
       await reclaimOrigin(this.#connection, this.#origin);
     } catch (error) {
       this.#originLost(error as Error);
@@ -115,6 +115,6 @@ export class OriginCommitConnection implements CommitConnection {
   async #commitLast(entries: readonly DueCommit[], done: (index: LogIndex) => void): Promise<void> {
     const begun = performance.now();
     await this.#statements.commitEntries(entries, done);
-    this.#delay.took((performance.now() - begun) / entries.length);
+    this.#delay.record((performance.now() - begun) / entries.length);
   }
 }

@@ -1,10 +1,10 @@
 /** The flush time is estimated as the fastest of this many recent commits, because load slows some of them down. */
-const LAST = 8;
+const SAMPLES = 8;
 /** The minimum flush time, in milliseconds, at which it pays to wait for other commits. */
-const SLOW = 2;
+const MIN_FLUSH_TIME = 2;
 /** The delay is this fraction of the flush time, but at most MAX_DELAY milliseconds. */
-const SHARE = 1 / 6;
-const LONGEST = 2;
+const DELAY_FRACTION = 1 / 6;
+const MAX_DELAY = 2;
 
 /**
  * Computes `commit_delay` for the sessions that commit a group's transactions in parallel. Without a delay, the first
@@ -14,12 +14,12 @@ export class CommitDelay {
   readonly #times: number[] = [];
 
   /** Records the duration of a single commit. */
-  took(milliseconds: number): void {
-    if (this.#times.push(milliseconds) > LAST) this.#times.shift();
+  record(milliseconds: number): void {
+    if (this.#times.push(milliseconds) > SAMPLES) this.#times.shift();
   }
 
   get microseconds(): number {
-    const flush = this.#times.length < LAST ? 0 : Math.min(...this.#times);
-    return flush < SLOW ? 0 : Math.round(1000 * Math.min(flush * SHARE, LONGEST));
+    const flush = this.#times.length < SAMPLES ? 0 : Math.min(...this.#times);
+    return flush < MIN_FLUSH_TIME ? 0 : Math.round(1000 * Math.min(flush * DELAY_FRACTION, MAX_DELAY));
   }
 }

@@ -2,15 +2,15 @@ import type { Committer } from '../../commit/committer.ts';
 import { CommitProgress, type LanePositions } from '../../commit/core/commit-progress.ts';
 import { deadline } from '../../runtime/deadline.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
-import { furthest } from './commit-origins.ts';
+import { highestPositions } from './commit-origins.ts';
 
 /** The result of a read during a pause of commits, and the log index up to which all entries were committed then. */
-export interface HeldLook<T> {
+export interface PausedRead<T> {
   readonly index: LogIndex;
   readonly found: T;
 }
 
-export interface CommitHoldsOptions {
+export interface CommitPausesOptions {
   readonly committer: Committer;
   /** A counter that changes whenever the proxy reconnects to PostgreSQL. Undefined while it is disconnected. */
   readonly generation: () => number | undefined;
@@ -21,12 +21,12 @@ export interface CommitHoldsOptions {
 }
 
 /** Pauses commits on the local PostgreSQL, so that a caller can read the exact state at one log index. */
-export class CommitHolds {
-  readonly #options: CommitHoldsOptions;
+export class CommitPauses {
+  readonly #options: CommitPausesOptions;
   /** Serializes the pauses. If two overlapped, the end of the first would resume commits during the second. */
   #last: Promise<unknown> = Promise.resolve();
 
-  constructor(options: CommitHoldsOptions) {
+  constructor(options: CommitPausesOptions) {
     this.#options = options;
   }
 
@@ -34,35 +34,35 @@ export class CommitHolds {
    * Runs `read` while commits are paused. Returns its result with a log index: exactly the entries up to that index are
    * committed. Rejects after `limit` milliseconds. Commits then resume, and anything that `read` saw must be discarded.
    */
-  run<T>(limit: number, look: () => Promise<T>): Promise<HeldLook<T>> {
-    const held = this.#last.then(() => this.#hold(limit, look));
-    this.#last = held.catch(() => undefined);
-    return held;
+  run<T>(limit: number, read: () => Promise<T>): Promise<PausedRead<T>> {
+    const result = this.#last.then(() => this.#pause(limit, read));
+    this.#last = result.catch(() => undefined);
+    return result;
   }
 
-  async #hold<T>(limit: number, look: () => Promise<T>): Promise<HeldLook<T>> {
+  async #pause<T>(limit: number, read: () => Promise<T>): Promise<PausedRead<T>> {
     const { committer, generation } = this.#options;
     const before = generation();
     if (before === undefined) throw new Error('the local PostgreSQL is not connected');
-    const hold = committer.hold();
+    const pause = committer.pause();
     const late = deadline(limit, 'could not pause commits for long enough');
-    let seen: HeldLook<T>;
-    let wasHeld = false;
+    let seen: PausedRead<T>;
+    let wasPaused = false;
     try {
-      seen = await Promise.race([this.#lookAfter(hold.quiet, look), late.passed]);
+      seen = await Promise.race([this.#readAfter(pause.idle, read), late.passed]);
     } finally {
       late.clear();
-      wasHeld = hold.release();
+      wasPaused = pause.release();
     }
-    if (!wasHeld || generation() !== before) throw new Error('the connection to PostgreSQL was reset meanwhile');
+    if (!wasPaused || generation() !== before) throw new Error('the connection to PostgreSQL was reset meanwhile');
     return seen;
   }
 
-  async #lookAfter<T>(quiet: Promise<void>, look: () => Promise<T>): Promise<HeldLook<T>> {
+  async #readAfter<T>(quiet: Promise<void>, read: () => Promise<T>): Promise<PausedRead<T>> {
     await quiet;
     const index = this.#options.committed();
-    const found = await look();
-    const { highest } = new CommitProgress(furthest(await this.#options.positions()));
+    const found = await read();
+    const { highest } = new CommitProgress(highestPositions(await this.#options.positions()));
     if (highest > index) throw new Error(`entry ${highest} is committed, and some before it are not`);
     return { index, found };
   }

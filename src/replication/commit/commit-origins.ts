@@ -55,7 +55,7 @@ export async function readCommitPositions(
 export const toIndex = (position: string): LogIndex => logIndex(Number(parseLsn(position)));
 
 /** Returns each lane's highest position over all databases. The entries of all databases share the same lanes. */
-export function furthest(databases: readonly ReadonlyMap<number, LanePositions>[]): LanePositions[] {
+export function highestPositions(databases: readonly ReadonlyMap<number, LanePositions>[]): LanePositions[] {
   const sets = new Map<number, LogIndex[]>();
   for (const [lanes, positions] of databases.flatMap((one) => [...one])) {
     const before = sets.get(lanes) ?? [];
@@ -109,10 +109,10 @@ export async function hasRoomForLanes(control: ControlClient, lanes: number, dat
      LEFT JOIN pg_catalog.pg_replication_origin_status o ON true`,
   );
   const taken = rows.filter(({ name }) => name !== null);
-  const isThere = taken.filter(({ name }) => parseCommitOrigin(name!)?.lanes === lanes).length;
+  const existing = taken.filter(({ name }) => parseCommitOrigin(name!)?.lanes === lanes).length;
   // `persistCommitted` needs one more origin, that of the single lane, unless it is already tracked.
-  const note = taken.some(({ name }) => parseCommitOrigin(name!)?.lanes === 1) ? 0 : 1;
-  return rows[0].most - taken.length >= lanes * databases - isThere + note;
+  const extra = taken.some(({ name }) => parseCommitOrigin(name!)?.lanes === 1) ? 0 : 1;
+  return rows[0].most - taken.length >= lanes * databases - existing + extra;
 }
 
 /** Whether a node with this number of committers still needs this replication origin or `prepareLanes` marker. */
@@ -134,7 +134,7 @@ async function create(control: ControlClient, origins: readonly string[]): Promi
  * because an idle lane's position lags behind. The index is stored in the replication origin of the commit order
  * "strict", which no session holds while there are several lanes.
  */
-export async function noteCommitted(control: ControlClient, oid: string, index: LogIndex): Promise<void> {
+export async function persistCommitted(control: ControlClient, oid: string, index: LogIndex): Promise<void> {
   const origin = commitOrigin(oid, 0, 1);
   await create(control, [origin]);
   // Assign a transaction ID, so that the commit flushes the WAL.

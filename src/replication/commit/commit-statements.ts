@@ -1,5 +1,5 @@
 import type { DueCommit } from '../../commit/core/commit-queue.ts';
-import { namesText } from '../../commit/gid.ts';
+import { formatGidList } from '../../commit/gid.ts';
 import { GROUP_PREFIX } from '../../postgres/message-prefixes.ts';
 import { formatLsn, lsn, type Gid, type LogIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
@@ -36,7 +36,7 @@ const TEXTS = {
 const SET_UP = 3;
 
 /** Some of a group's transactions, to be committed on one session. The group's last transaction is never among them. */
-export interface Members {
+export interface GroupMembers {
   readonly names: readonly Gid[];
   /**
    * The time of the decision in milliseconds, used as the commit timestamp. Without it, PostgreSQL would give every
@@ -66,7 +66,7 @@ export class CommitStatements {
    * Commits transactions of a group at origin position 0. That position marks them as parts of a log entry that is not
    * fully committed yet (history/group-parts.ts).
    */
-  commitMembers({ names, time, delay, done }: Members): Promise<void> {
+  commitMembers({ names, time, delay, done }: GroupMembers): Promise<void> {
     const values = ['0/0', String(time / 1000)];
     if (delay === 0) this.#setUp('member', values);
     else this.#setUp('delayed', [...values, String(delay)]);
@@ -83,7 +83,7 @@ export class CommitStatements {
       const last = names[names.length - 1];
       const values = [formatLsn(lsn(BigInt(index))), String(time / 1000)];
       if (last === gid) this.#setUp('entry', values);
-      else this.#setUp('group', [...values, namesText(gid, members)]);
+      else this.#setUp('group', [...values, formatGidList(gid, members)]);
       this.#commit(last, at < entries.length - 1);
     }
     return this.#send((statement) => {
@@ -98,7 +98,7 @@ export class CommitStatements {
    */
   #setUp(name: keyof typeof TEXTS, values: readonly string[]): void {
     const writer = this.#writer;
-    if (!this.#isParsed) for (const [its, sql] of Object.entries(TEXTS)) writer.parse(its, sql);
+    if (!this.#isParsed) for (const [statementName, sql] of Object.entries(TEXTS)) writer.parse(statementName, sql);
     this.#isParsed = true;
     const parameters = values.map((value) => Buffer.from(value));
     writer.bind('begin', []).execute().bind(name, parameters).execute().bind('commit', []).execute();

@@ -1,40 +1,40 @@
 import type { Gid } from '../../runtime/ids.ts';
-import type { HeldTransaction, LentOrigin } from '../../ports/commits.ts';
+import type { UnpreparedTransaction, LentOrigin } from '../../ports/commits.ts';
 
 /**
  * This node's transactions that PostgreSQL cannot prepare. Each stays open in its client's session until its outcome is
  * decided (docs/internals/unprepared.md).
  */
-export class HeldTransactions {
-  readonly #held = new Map<Gid, { readonly database: string; readonly transaction: HeldTransaction }>();
+export class UnpreparedTransactions {
+  readonly #transactions = new Map<Gid, { readonly database: string; readonly transaction: UnpreparedTransaction }>();
 
-  hold(gid: Gid, database: string, transaction: HeldTransaction): void {
-    this.#held.set(gid, { database, transaction });
+  register(gid: Gid, database: string, transaction: UnpreparedTransaction): void {
+    this.#transactions.set(gid, { database, transaction });
   }
 
-  letGo(gid: Gid): void {
-    this.#held.delete(gid);
+  unregister(gid: Gid): void {
+    this.#transactions.delete(gid);
   }
 
-  get(gid: Gid): HeldTransaction | undefined {
-    return this.#held.get(gid)?.transaction;
+  get(gid: Gid): UnpreparedTransaction | undefined {
+    return this.#transactions.get(gid)?.transaction;
   }
 
   databaseOf(gid: Gid): string | undefined {
-    return this.#held.get(gid)?.database;
+    return this.#transactions.get(gid)?.database;
   }
 
   /** The gid and the database of each unprepared transaction. */
   get all(): readonly (readonly [Gid, string])[] {
-    return [...this.#held].map(([gid, { database }]) => [gid, database]);
+    return [...this.#transactions].map(([gid, { database }]) => [gid, database]);
   }
 
   /** Commits the transaction. It is unregistered even after a failure, because its COMMIT cannot be retried. */
-  async commit(gid: Gid, transaction: HeldTransaction, origin: LentOrigin): Promise<void> {
+  async commit(gid: Gid, transaction: UnpreparedTransaction, origin: LentOrigin): Promise<void> {
     try {
       await transaction.commit(origin);
     } finally {
-      this.#held.delete(gid);
+      this.#transactions.delete(gid);
     }
   }
 
@@ -43,7 +43,7 @@ export class HeldTransactions {
     const transaction = this.get(gid);
     if (transaction === undefined) return false;
     await transaction.rollBack();
-    this.#held.delete(gid);
+    this.#transactions.delete(gid);
     return true;
   }
 }

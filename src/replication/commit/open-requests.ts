@@ -22,7 +22,7 @@ export class OpenRequests {
   /** The database of each transaction that is to be rolled back. */
   readonly rollbacks = new Map<Gid, string>();
 
-  areIn(key: string): boolean {
+  hasAnyIn(key: string): boolean {
     const databases = [...this.commits.values(), ...this.replays.values()].map(({ database }) => database);
     return [...databases, ...this.rollbacks.values()].includes(key);
   }
@@ -36,7 +36,7 @@ export class OpenRequests {
 }
 
 /** The commit progress and the prepared transactions, as read from PostgreSQL. */
-export interface Found {
+export interface ServerCommitState {
   readonly progress: CommitProgress;
   readonly prepared: ReadonlyMap<Gid, string>;
 }
@@ -47,7 +47,7 @@ export interface Found {
  * absence of a prepared transaction. Returns undefined if the entry is neither committed nor prepared, which must not
  * happen.
  */
-export function remainder(entry: DueCommit, { progress, prepared }: Found): DueCommit | undefined {
+export function remainder(entry: DueCommit, { progress, prepared }: ServerCommitState): DueCommit | undefined {
   if (progress.has(entry.index)) return { ...entry, names: [] };
   const names = entry.names.filter((name) => prepared.has(name));
   // The entry's last transaction must still be prepared, because its commit would have advanced the origin.

@@ -25,7 +25,7 @@ export const isApplyOrigin = (name: string): boolean => name.startsWith(APPLY_PR
  * Terminates the backend that an "object in use" error names, if it is one of the proxy's connections. Such a backend
  * is left from an earlier run, and still holds a replication origin or slot.
  */
-async function endLeftover(control: ControlClient, error: Error): Promise<void> {
+async function terminateLeftover(control: ControlClient, error: Error): Promise<void> {
   const pid = /PID (\d+)/.exec(error.message)?.[1];
   if (pid === undefined) return;
   await control.ask(
@@ -43,7 +43,7 @@ const WRITERS = ['apply', 'committer', 'rollback'].map((purpose) => `${APPLICATI
  * lock wait does not notice that its client has disconnected, and could later prepare a transaction that the proxy no
  * longer tracks. Call this before opening new connections.
  */
-export async function endWriters(control: ControlClient): Promise<void> {
+export async function terminateWriters(control: ControlClient): Promise<void> {
   for (let left = ATTEMPTS; ; left--) {
     const { rowCount } = await control.ask(
       `SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity
@@ -66,7 +66,7 @@ export async function takeOver<T>(control: ControlClient, attempt: () => Promise
       return await attempt();
     } catch (error) {
       if (errorCode(error) !== OBJECT_IN_USE || left === 0) throw error;
-      await endLeftover(control, error as Error);
+      await terminateLeftover(control, error as Error);
       await new Promise((resolve) => setTimeout(resolve, PAUSE));
     }
   }

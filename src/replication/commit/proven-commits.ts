@@ -5,7 +5,7 @@ export interface ProvenCommitsOptions {
   /** The number of lanes (parallel committers), which is chosen whenever the proxy connects to PostgreSQL. */
   readonly lanes: () => number;
   /** Durably records in PostgreSQL that all entries up to `index` are committed. */
-  readonly note: (index: LogIndex) => Promise<void>;
+  readonly persist: (index: LogIndex) => Promise<void>;
 }
 
 /**
@@ -18,12 +18,12 @@ export class ProvenCommits {
    * The committed index that this process has observed, and the index that it has persisted while using several lanes.
    */
   #last = 0 as LogIndex;
-  #noted = 0 as LogIndex;
+  #persisted = 0 as LogIndex;
   /**
    * The progress that was last read from PostgreSQL, and the last index that was committed while using a single lane.
    */
   #found = new CommitProgress([]);
-  #singly = 0 as LogIndex;
+  #lastOfSingleLane = 0 as LogIndex;
 
   constructor(options: ProvenCommitsOptions) {
     this.#options = options;
@@ -38,17 +38,17 @@ export class ProvenCommits {
    * The log index up to which PostgreSQL can prove all commits after a restart. Infinity if it can prove every commit.
    */
   get proven(): LogIndex {
-    return this.#options.lanes() === 1 ? this.#found.provenBy(this.#singly) : this.#noted;
+    return this.#options.lanes() === 1 ? this.#found.provenBy(this.#lastOfSingleLane) : this.#persisted;
   }
 
   /** Records a commit. Calls must be in log order. */
   onCommitted(index: LogIndex): void {
     this.#last = index;
-    if (this.#options.lanes() === 1) this.#singly = index;
+    if (this.#options.lanes() === 1) this.#lastOfSingleLane = index;
   }
 
   /** Sets the progress that was read from PostgreSQL, from which committing resumes. */
-  goOnFrom(progress: CommitProgress): void {
+  resumeFrom(progress: CommitProgress): void {
     this.#found = progress;
   }
 
@@ -62,23 +62,23 @@ export class ProvenCommits {
    * understate the index if a lane was idle, so the index that this process observed is preferred. If PostgreSQL has
    * lost commits, its lower index is returned, which makes the core stop (I7).
    */
-  async complete(progress: CommitProgress): Promise<LogIndex> {
+  async reconcile(progress: CommitProgress): Promise<LogIndex> {
     const { contiguous } = progress;
     const hasAll = this.#last > contiguous && progress.has(this.#last);
     const committed = hasAll ? this.#last : contiguous;
     this.#last = Math.max(this.#last, committed) as LogIndex;
-    await this.#note(committed);
+    await this.#persist(committed);
     return committed;
   }
 
   /** Persists the observed index, so that it is still known after a restart. */
-  noteLast(): Promise<void> {
-    return this.#note(this.#last);
+  persistLast(): Promise<void> {
+    return this.#persist(this.#last);
   }
 
-  async #note(index: LogIndex): Promise<void> {
-    if (this.#options.lanes() === 1 || index <= this.#noted) return;
-    await this.#options.note(index);
-    this.#noted = index;
+  async #persist(index: LogIndex): Promise<void> {
+    if (this.#options.lanes() === 1 || index <= this.#persisted) return;
+    await this.#options.persist(index);
+    this.#persisted = index;
   }
 }

@@ -8,7 +8,7 @@ export interface RollbacksOptions {
    * Called when a rollback begins. Returns a predicate that becomes true when the rollback must no longer be retried,
    * because the connections were lost or PostgreSQL's state is being read again.
    */
-  readonly over: () => () => boolean;
+  readonly watchReset: () => () => boolean;
   readonly done: (gid: Gid) => void;
   readonly log: Logger;
 }
@@ -22,41 +22,42 @@ const RETRY_DELAY = 100;
  */
 export class Rollbacks {
   readonly #options: RollbacksOptions;
-  readonly #underWay = new Set<Promise<void>>();
+  readonly #inProgress = new Set<Promise<void>>();
 
   constructor(options: RollbacksOptions) {
     this.#options = options;
   }
 
   get size(): number {
-    return this.#underWay.size;
+    return this.#inProgress.size;
   }
 
   begin(gid: Gid, database: string): void {
     const work = this.#run(gid, database);
-    this.#underWay.add(work);
-    void work.finally(() => this.#underWay.delete(work));
+    this.#inProgress.add(work);
+    void work.finally(() => this.#inProgress.delete(work));
   }
 
   async #run(gid: Gid, database: string): Promise<void> {
-    const { rollBack, over, log } = this.#options;
-    const isOver = over();
-    let told = '';
-    while (!isOver()) {
+    const { rollBack, watchReset, log } = this.#options;
+    const wasReset = watchReset();
+    let lastLogged = '';
+    while (!wasReset()) {
       try {
         await rollBack(gid, database);
-        if (!isOver()) this.#options.done(gid);
+        if (!wasReset()) this.#options.done(gid);
         return;
       } catch (error) {
         const { message } = error as Error;
-        if (message !== told) log.warn({ err: error, gid }, 'could not roll back a prepared transaction; retrying');
-        told = message;
+        if (message !== lastLogged)
+          log.warn({ err: error, gid }, 'could not roll back a prepared transaction; retrying');
+        lastLogged = message;
       }
       await pause(RETRY_DELAY);
     }
   }
 
   async settled(): Promise<void> {
-    while (this.#underWay.size > 0) await Promise.all(this.#underWay);
+    while (this.#inProgress.size > 0) await Promise.all(this.#inProgress);
   }
 }

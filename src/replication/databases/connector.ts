@@ -6,41 +6,43 @@ import { DatabaseReplica, type DatabaseReplicaOptions } from '../database-replic
 import type { DatabasesInUse } from './databases-in-use.ts';
 import type { KnownDatabase } from './known-databases.ts';
 import type { LostDatabase } from './lost-databases.ts';
-import { Mending } from './mending.ts';
-import type { Found } from '../commit/open-requests.ts';
+import { ReconnectWindow } from './mending.ts';
+import type { ServerCommitState } from '../commit/open-requests.ts';
 import type { LocalReplicaOptions } from '../replica-options.ts';
 
 /** The options for adding a database that was just created, and has never been written to. */
-export interface Created {
+export interface NewDatabaseOptions {
   readonly isUnwanted: () => boolean;
 }
 
 /** The state and callbacks that the Connector needs from its owner, the LocalReplica. */
-interface ConnectionUser {
+interface ConnectorOwner {
   /** The commits that were requested and have not finished. */
   readonly commits: ReadonlyMap<LogIndex, DueCommit>;
   readonly databaseOptions: (known: KnownDatabase, generation: number) => DatabaseReplicaOptions;
   readonly isBusy: (replica: DatabaseReplica) => boolean;
   readonly isRecovering: () => boolean;
   readonly stopCommits: () => void;
-  readonly becomesQuiet: () => Promise<void>;
+  readonly quiesce: () => Promise<void>;
   /**
    * Uses the new connections to determine the outcome of the requests that were in progress. Resolves to undefined if
    * they cannot be resumed, so that a full recovery is needed.
    */
-  readonly findOut: (opening: ReadonlyMap<string, DatabaseReplica>) => Promise<Found | undefined>;
-  readonly connected: (found: Found | undefined) => void;
+  readonly resolveInterrupted: (
+    opening: ReadonlyMap<string, DatabaseReplica>,
+  ) => Promise<ServerCommitState | undefined>;
+  readonly connected: (found: ServerCommitState | undefined) => void;
   readonly readinessChanged: () => void;
   readonly down: () => void;
 }
 
 const RECONNECT_DELAY = 500;
-const MEND_DELAY = 50;
+const QUICK_RECONNECT_DELAY = 50;
 /**
  * The maximum milliseconds to wait for work on the old connections to end before reconnecting. The limit is needed
  * because a replay may wait for a client's lock for hours.
  */
-const QUIET_LIMIT = 500;
+const QUIESCE_TIMEOUT = 500;
 /** The number of databases that are opened in parallel. */
 export const OPENED_AT_ONCE = 4;
 
@@ -52,7 +54,7 @@ export const OPENED_AT_ONCE = 4;
 export class Connector {
   readonly #options: LocalReplicaOptions;
   readonly #databases: DatabasesInUse;
-  readonly #user: ConnectionUser;
+  readonly #owner: ConnectorOwner;
   /**
    * The keys of the databases whose background reconnect failed. The next full reconnect must open them before the node
    * continues.
@@ -63,7 +65,7 @@ export class Connector {
    * old, closed replicas.
    */
   #opening = new Map<string, DatabaseReplica>();
-  #mending: Mending | undefined;
+  #reconnectWindow: ReconnectWindow | undefined;
   /**
    * The transactions that were released during a reconnect, with their database keys. They are released again
    * afterwards, because a new decoder may have read them in the meantime.
@@ -73,15 +75,15 @@ export class Connector {
   #generation = 0;
   #up = false;
   #problem: string | undefined;
-  #lostBy: Error | undefined;
+  #lossCause: Error | undefined;
   #stopped = false;
   /** The number of parallel committers, which is chosen when connecting to PostgreSQL. */
   #lanes = 1;
 
-  constructor(options: LocalReplicaOptions, databases: DatabasesInUse, user: ConnectionUser) {
+  constructor(options: LocalReplicaOptions, databases: DatabasesInUse, owner: ConnectorOwner) {
     this.#options = options;
     this.#databases = databases;
-    this.#user = user;
+    this.#owner = owner;
   }
 
   start(): void {
@@ -91,7 +93,7 @@ export class Connector {
   /** Stops reconnecting. Existing connections stay open. */
   stop(): void {
     this.#stopped = true;
-    this.#mending?.end();
+    this.#reconnectWindow?.end();
   }
 
   get isUp(): boolean {
@@ -110,8 +112,8 @@ export class Connector {
     return this.#problem;
   }
 
-  get mending(): Mending | undefined {
-    return this.#mending;
+  get reconnectWindow(): ReconnectWindow | undefined {
+    return this.#reconnectWindow;
   }
 
   get lanes(): number {
@@ -129,9 +131,9 @@ export class Connector {
     while (!this.#stopped) {
       const generation = ++this.#generation;
       try {
-        if (this.#mending !== undefined) await Promise.race([this.#user.becomesQuiet(), pause(QUIET_LIMIT)]);
+        if (this.#reconnectWindow !== undefined) await Promise.race([this.#owner.quiesce(), pause(QUIESCE_TIMEOUT)]);
         const later = await this.#openNeeded(generation);
-        const found = await this.#user.findOut(this.#opening);
+        const found = await this.#owner.resolveInterrupted(this.#opening);
         this.mustBeCurrent(generation);
         if (found === undefined) {
           this.giveUp();
@@ -148,21 +150,21 @@ export class Connector {
         this.#failing.clear();
         this.#databases.lost.add(lost);
         this.#options.log.info('connected to the local PostgreSQL');
-        this.#user.readinessChanged();
-        if (found !== undefined) this.#endMending();
-        this.#user.connected(found);
+        this.#owner.readinessChanged();
+        if (found !== undefined) this.#endReconnectWindow();
+        this.#owner.connected(found);
         return;
       } catch (error) {
         // Report the original cause. Losing one connection closes the others, which then fail with secondary errors.
-        const { message } = (generation === this.#generation ? undefined : this.#lostBy) ?? (error as Error);
+        const { message } = (generation === this.#generation ? undefined : this.#lossCause) ?? (error as Error);
         const level = error instanceof AwaitsCopy ? 'info' : 'warn';
         if (message !== reported) this.#options.log[level](`could not connect to the local PostgreSQL yet: ${message}`);
         reported = message;
         this.#problem = message;
         for (const database of this.#opening.values()) database.close();
         this.#opening = new Map();
-        if (Mending.isHopeless(error)) this.giveUp();
-        const delay = this.#mending === undefined ? RECONNECT_DELAY : MEND_DELAY;
+        if (ReconnectWindow.isServerDown(error)) this.giveUp();
+        const delay = this.#reconnectWindow === undefined ? RECONNECT_DELAY : QUICK_RECONNECT_DELAY;
         await new Promise((resolve) => setTimeout(resolve, delay));
       }
     }
@@ -173,16 +175,16 @@ export class Connector {
    * reconnected in the background.
    */
   async #openNeeded(generation: number): Promise<LostDatabase[]> {
-    const [home, ...others] = await this.#options.databases();
+    const [firstDatabase, ...others] = await this.#options.databases();
     const { admission, order, log, database } = this.#options;
     // Open the first database before the others, because it is used to check that the server belongs to this node.
-    const first = await DatabaseReplica.open({ ...this.#user.databaseOptions(home, generation), admission });
-    this.#opening.set(home.key, first);
+    const first = await DatabaseReplica.open({ ...this.#owner.databaseOptions(firstDatabase, generation), admission });
+    this.#opening.set(firstDatabase.key, first);
     const needed: KnownDatabase[] = [];
     const later: LostDatabase[] = [];
     for (const known of others) {
       const replica = this.#databases.lastKnown(known.key);
-      if (replica === undefined || this.#failing.has(known.key) || this.#user.isBusy(replica)) needed.push(known);
+      if (replica === undefined || this.#failing.has(known.key) || this.#owner.isBusy(replica)) needed.push(known);
       else later.push({ known, replica });
     }
     const opened = [first, ...(await this.#open(needed, generation))];
@@ -205,7 +207,7 @@ export class Connector {
     const open = async (): Promise<void> => {
       for (let next = left.shift(); next !== undefined; next = left.shift()) {
         await this.#databases.lost.settled(next.key);
-        const replica = await DatabaseReplica.open(this.#user.databaseOptions(next, generation));
+        const replica = await DatabaseReplica.open(this.#owner.databaseOptions(next, generation));
         this.#opening.set(next.key, replica);
         opened.push(replica);
       }
@@ -227,7 +229,7 @@ export class Connector {
   onClosed(error: Error, generation: number, isLost = true): void {
     if (generation !== this.#generation || this.#stopped) return;
     this.#generation += 1;
-    this.#lostBy = error;
+    this.#lossCause = error;
     this.#problem = error.message;
     const what = isLost ? 'lost a connection to the local PostgreSQL' : 'the local PostgreSQL can no longer be used';
     this.#options.log.error(`${what}: ${error.message}`);
@@ -236,11 +238,13 @@ export class Connector {
     for (const database of [...this.#databases.values(), ...this.#opening.values()]) database.close();
     if (!wasUp) return; // #connect is running, and will retry
     // Stop the committer, so that no later commit is sent while earlier ones may have been lost.
-    this.#user.stopCommits();
-    if (isLost && !this.#user.isRecovering())
-      this.#mending = new Mending(this.#user.commits.keys(), this.#options.mendingLimit, () => this.giveUp());
-    else this.#user.down();
-    setTimeout(() => void this.#connect(), this.#mending === undefined ? RECONNECT_DELAY : 0);
+    this.#owner.stopCommits();
+    if (isLost && !this.#owner.isRecovering())
+      this.#reconnectWindow = new ReconnectWindow(this.#owner.commits.keys(), this.#options.reconnectTimeout, () =>
+        this.giveUp(),
+      );
+    else this.#owner.down();
+    setTimeout(() => void this.#connect(), this.#reconnectWindow === undefined ? RECONNECT_DELAY : 0);
   }
 
   /**
@@ -248,14 +252,14 @@ export class Connector {
    * long, or when the interrupted requests cannot be resumed.
    */
   giveUp(): void {
-    if (this.#mending === undefined) return;
-    this.#endMending();
-    this.#user.down();
+    if (this.#reconnectWindow === undefined) return;
+    this.#endReconnectWindow();
+    this.#owner.down();
   }
 
-  #endMending(): void {
-    this.#mending?.end();
-    this.#mending = undefined;
+  #endReconnectWindow(): void {
+    this.#reconnectWindow?.end();
+    this.#reconnectWindow = undefined;
   }
 
   /**
@@ -267,14 +271,14 @@ export class Connector {
     const { key } = database;
     const replica = this.#databases.get(key);
     const isOnlyThis =
-      this.#up && generation === this.#generation && replica !== undefined && replica !== this.#databases.home;
-    if (!isOnlyThis || this.#user.isBusy(replica)) return this.onClosed(error, generation);
+      this.#up && generation === this.#generation && replica !== undefined && replica !== this.#databases.firstDatabase;
+    if (!isOnlyThis || this.#owner.isBusy(replica)) return this.onClosed(error, generation);
     this.#options.log.warn({ database: database.name }, `reconnecting to a database: ${error.message}`);
     this.#databases.delete(key);
     this.#databases.lost.add([{ known: database, replica }]);
   }
 
-  async connectAnew(database: KnownDatabase): Promise<void> {
+  async reconnect(database: KnownDatabase): Promise<void> {
     const { key } = database;
     const generation = this.#generation;
     try {
@@ -290,11 +294,11 @@ export class Connector {
     this.#options.events.jobsChanged(key);
   }
 
-  async add(database: KnownDatabase, created?: Created): Promise<void> {
+  async add(database: KnownDatabase, created?: NewDatabaseOptions): Promise<void> {
     const generation = this.#generation;
     const isInUse = () => this.#up && generation === this.#generation;
     let isAdded = false;
-    const options = this.#user.databaseOptions(database, generation);
+    const options = this.#owner.databaseOptions(database, generation);
     const replica = await DatabaseReplica.open({
       ...options,
       isNew: created !== undefined,
@@ -312,10 +316,10 @@ export class Connector {
       throw error;
     }
     isAdded = true;
-    for (const entry of this.#user.commits.values())
+    for (const entry of this.#owner.commits.values())
       if (entry.database === database.key) replica.onCommitting(entry.gid);
     this.#databases.set(database.key, replica);
-    this.#user.readinessChanged();
+    this.#owner.readinessChanged();
   }
 }
 

@@ -1,6 +1,6 @@
 import type { ControlClient } from '../../postgres/control-client.ts';
 
-const IS_WRITTEN = `SELECT FROM pg_catalog.pg_stat_activity
+const HAS_WRITERS = `SELECT FROM pg_catalog.pg_stat_activity
   WHERE datname = pg_catalog.current_database() AND backend_xid IS NOT NULL LIMIT 1`;
 
 const CHANGED_ROWS = `SELECT CASE WHEN pg_catalog.current_setting('track_counts') = 'on' THEN
@@ -8,8 +8,8 @@ const CHANGED_ROWS = `SELECT CASE WHEN pg_catalog.current_setting('track_counts'
     + pg_catalog.pg_stat_get_db_tuples_deleted($1) END AS changed`;
 
 /** Whether some transaction is writing to the database that `control` is connected to. */
-export async function isWritten(control: ControlClient): Promise<boolean> {
-  return (await control.ask(IS_WRITTEN)).rowCount !== 0;
+export async function hasWriters(control: ControlClient): Promise<boolean> {
+  return (await control.ask(HAS_WRITERS)).rowCount !== 0;
 }
 
 /**

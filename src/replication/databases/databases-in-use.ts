@@ -19,7 +19,7 @@ export class DatabasesInUse {
   }
 
   /** The first database, which stores the cluster's own records. */
-  get home(): DatabaseReplica | undefined {
+  get firstDatabase(): DatabaseReplica | undefined {
     return this.#all.values().next().value;
   }
 
@@ -43,8 +43,8 @@ export class DatabasesInUse {
    * Returns the database, or the first database if it no longer exists here. A transaction of such a database is
    * replaced by an empty one, which is prepared and committed in the first database.
    */
-  getOrHome(key: string): DatabaseReplica | undefined {
-    return this.get(key) ?? this.home;
+  getOrFirst(key: string): DatabaseReplica | undefined {
+    return this.get(key) ?? this.firstDatabase;
   }
 
   values(): IterableIterator<DatabaseReplica> {
@@ -71,11 +71,11 @@ export class DatabasesInUse {
    * delay the commits that follow.
    */
   committer(key: string, lane: number): CommitConnection | undefined {
-    const returning = this.lost.need(key);
-    if (returning === undefined) return this.getOrHome(key)?.committer(lane);
+    const reconnected = this.lost.need(key);
+    if (reconnected === undefined) return this.getOrFirst(key)?.committer(lane);
     return {
       commit: async (entries, done, memberDone) => {
-        await returning;
+        await reconnected;
         const database = this.get(key);
         if (database === undefined) throw new Error(`database "${key}" is not connected`);
         await database.committer(lane).commit(entries, done, memberDone);

@@ -1,4 +1,4 @@
-import { isChosen, isPattern } from '../../config/databases.ts';
+import { isListedDatabase, isPattern } from '../../config/databases.ts';
 import { commandText } from '../../runtime/command-text.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
@@ -48,7 +48,7 @@ const LEFT_OUT = 'pgmm_left-out_';
  * The origin name prefix that marks, by key, a database that the other nodes have dropped and this node is about to
  * drop. Its last transactions were skipped during catch-up, so its data is incomplete.
  */
-const HOLLOW = 'pgmm_hollow_';
+const PENDING_DROP = 'pgmm_hollow_';
 
 const toHex = (text: string): string => Buffer.from(text).toString('hex');
 const fromHex = (hex: string): string => Buffer.from(hex, 'hex').toString();
@@ -63,7 +63,7 @@ LEFT JOIN LATERAL (
 
 const NAMES = `
 SELECT o.roname AS name FROM pg_catalog.pg_replication_origin o 
-WHERE o.roname ~ '^(${FORMER}|${LEFT_OUT}|${HOLLOW})' OR (
+WHERE o.roname ~ '^(${FORMER}|${LEFT_OUT}|${PENDING_DROP})' OR (
   pg_catalog.starts_with(o.roname, '${LABEL}')
   AND NOT EXISTS (SELECT FROM pg_catalog.pg_database d WHERE pg_catalog.starts_with(o.roname, '${LABEL}' || d.oid || '_')))`;
 
@@ -84,7 +84,7 @@ export interface FoundDatabases {
   /** The names of databases that have missed commits, because the configuration did not list them for some time. */
   readonly leftOut: readonly string[];
   /** The keys of databases that are about to be dropped, and whose last transactions were skipped during catch-up. */
-  readonly hollow: readonly string[];
+  readonly pendingDrop: readonly string[];
 }
 
 /** Reads the server's databases, and the keys and markers that are recorded for them. */
@@ -94,7 +94,9 @@ export async function findDatabases(client: Pick<ControlClient, 'ask'>): Promise
   return {
     present: rows.map(({ label, ...found }) => ({ ...found, key: label === null ? undefined : fromHex(label) })),
     former: new Set(others.filter((one) => one.startsWith(FORMER)).map((one) => fromHex(one.slice(FORMER.length)))),
-    hollow: others.filter((one) => one.startsWith(HOLLOW)).map((one) => fromHex(one.slice(HOLLOW.length))),
+    pendingDrop: others
+      .filter((one) => one.startsWith(PENDING_DROP))
+      .map((one) => fromHex(one.slice(PENDING_DROP.length))),
     leftOut: others.filter((one) => one.startsWith(LEFT_OUT)).map((one) => fromHex(one.slice(LEFT_OUT.length))),
     missing: others.filter((one) => one.startsWith(LABEL)).map((one) => fromHex(one.replace(/^.*_/, ''))),
   };
@@ -116,10 +118,10 @@ export function pickDatabases(found: FoundDatabases, databases: readonly string[
     if (key !== undefined) return allowed ? [{ key, name }] : [];
     if (databases.includes(name)) return found.former.has(name) || keys.has(name) ? [] : [{ key: name, name }];
     const isFree = !found.former.has(name) && !keys.has(name) && !KEY.test(name) && !COPY.test(name);
-    return allowed && !template && isFree && isChosen(name, databases) ? [{ key: name, name }] : [];
+    return allowed && !template && isFree && isListedDatabase(name, databases) ? [{ key: name, name }] : [];
   });
-  const isHome = ({ key }: KnownDatabase): number => Number(key === databases[0]);
-  return known.sort((a, b) => isHome(b) - isHome(a));
+  const isFirst = ({ key }: KnownDatabase): number => Number(key === databases[0]);
+  return known.sort((a, b) => isFirst(b) - isFirst(a));
 }
 
 /** The server lacks a database that it must have. */
@@ -155,17 +157,17 @@ export function chooseDatabases(found: FoundDatabases, databases: readonly strin
   return known;
 }
 
-const NOTE = `
+const RECORD_KEY = `
 SELECT pg_catalog.pg_replication_origin_create(n.name) FROM (
   SELECT '${LABEL}' || d.oid || '_' || $2::pg_catalog.text AS name FROM pg_catalog.pg_database d WHERE d.datname = $1
 ) n WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_replication_origin o WHERE o.roname = n.name)`;
 
 /** Records a database's key in the server, which makes the database part of the cluster. */
-export async function noteKey(client: ControlClient, { key, name }: KnownDatabase): Promise<void> {
-  await client.ask(NOTE, [name, toHex(key)]);
+export async function recordKey(client: ControlClient, { key, name }: KnownDatabase): Promise<void> {
+  await client.ask(RECORD_KEY, [name, toHex(key)]);
 }
 
-async function note(client: ControlClient, origin: string): Promise<void> {
+async function createMarker(client: ControlClient, origin: string): Promise<void> {
   await client.ask(
     `SELECT pg_catalog.pg_replication_origin_create($1) WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_replication_origin WHERE roname = $1)`,
     [origin],
@@ -176,17 +178,20 @@ async function note(client: ControlClient, origin: string): Promise<void> {
  * Records that a database that predates the cluster was dropped or renamed, so that its name is ignored if the
  * configuration still lists it.
  */
-export const noteFormer = (client: ControlClient, name: string): Promise<void> => note(client, FORMER + toHex(name));
+export const markFormer = (client: ControlClient, name: string): Promise<void> =>
+  createMarker(client, FORMER + toHex(name));
 
 /** Records that the database of this name, if it still exists, misses commits from now on. */
-export const noteLeftOut = (client: ControlClient, name: string): Promise<void> => note(client, LEFT_OUT + toHex(name));
+export const markLeftOut = (client: ControlClient, name: string): Promise<void> =>
+  createMarker(client, LEFT_OUT + toHex(name));
 
-export const noteHollow = (client: ControlClient, key: string): Promise<void> => note(client, HOLLOW + toHex(key));
+export const markPendingDrop = (client: ControlClient, key: string): Promise<void> =>
+  createMarker(client, PENDING_DROP + toHex(key));
 
-export async function forgetHollow(client: ControlClient, keys: readonly string[]): Promise<void> {
+export async function clearPendingDrop(client: ControlClient, keys: readonly string[]): Promise<void> {
   await client.ask(
     'SELECT pg_catalog.pg_replication_origin_drop(roname) FROM pg_catalog.pg_replication_origin WHERE roname = ANY ($1)',
-    [keys.map((key) => HOLLOW + toHex(key))],
+    [keys.map((key) => PENDING_DROP + toHex(key))],
   );
 }
 

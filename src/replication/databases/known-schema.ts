@@ -1,6 +1,6 @@
 import { loadLockSchema } from '../../catalog/lock-schema.ts';
-import { loadReach } from '../../catalog/reach.ts';
-import { RememberedAnswers } from '../../catalog/remembered-answers.ts';
+import { loadSideEffects } from '../../catalog/reach.ts';
+import { CatalogQueryCache } from '../../catalog/remembered-answers.ts';
 import { loadSafety } from '../../catalog/safety.ts';
 import type { Gid, Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
@@ -26,31 +26,31 @@ export interface KnownSchemaOptions {
  * The milliseconds for which the schema must be unchanged before side-effect analysis runs. The delay avoids repeating
  * the analysis after each statement of a migration.
  */
-const STILL = 500;
+const ANALYSIS_DELAY = 500;
 
 /** Caches information about one database's schema, and tracks the transactions whose commit invalidates it. */
 export class KnownSchema {
   readonly #options: KnownSchemaOptions;
-  readonly #answers: RememberedAnswers;
+  readonly #answers: CatalogQueryCache;
   /** The transactions that change the schema and are not yet committed locally. */
   readonly #ddl = new Set<Gid>();
   readonly #committingDdl = new Set<Gid>();
   readonly #roleChanges = new Set<Gid>();
   /** The number of committed schema changes. */
   #changes = 0;
-  #looking: Promise<void> | undefined;
+  #reloading: Promise<void> | undefined;
   #safety!: SafetyNames;
   #lockSchema: Promise<LockSchema> | undefined;
-  #still: NodeJS.Timeout | undefined;
+  #analysisTimer: NodeJS.Timeout | undefined;
 
   constructor(options: KnownSchemaOptions) {
     this.#options = options;
-    this.#answers = new RememberedAnswers(options.control);
+    this.#answers = new CatalogQueryCache(options.control);
   }
 
   /** Loads the initial state. Must be called once, before anything is committed. */
   async read(): Promise<void> {
-    this.#know(await loadSafety(this.#options.control, this.#answers));
+    this.#setSafety(await loadSafety(this.#options.control, this.#answers));
   }
 
   get safety(): SafetyNames {
@@ -78,7 +78,7 @@ export class KnownSchema {
    */
   forgetRoles(): void {
     this.#lockSchema = undefined;
-    this.#know({ ...this.#safety });
+    this.#setSafety({ ...this.#safety });
   }
 
   /** Unregisters a transaction that will not be committed. */
@@ -94,7 +94,7 @@ export class KnownSchema {
   committing(gid: Gid): void {
     if (!this.#ddl.has(gid)) return;
     this.#committingDdl.add(gid);
-    this.#know({ changingSince: this.#options.received(), ...this.#safety });
+    this.#setSafety({ changingSince: this.#options.received(), ...this.#safety });
     this.#options.changed(true);
   }
 
@@ -114,27 +114,27 @@ export class KnownSchema {
     this.#options.changed(this.#committingDdl.size > 0);
     this.#changes += 1;
     this.#lockSchema = undefined;
-    this.#looking ??= this.#look().finally(() => {
-      this.#looking = undefined;
+    this.#reloading ??= this.#reload().finally(() => {
+      this.#reloading = undefined;
     });
-    await this.#looking;
+    await this.#reloading;
   }
 
-  #know(safety: SafetyNames): void {
+  #setSafety(safety: SafetyNames): void {
     this.#safety = safety;
     this.#options.safetyChanged?.();
-    clearTimeout(this.#still);
-    if (safety.changingSince === undefined && !('reach' in safety))
-      this.#still = setTimeout(() => void this.#addReach(safety), STILL).unref();
+    clearTimeout(this.#analysisTimer);
+    if (safety.changingSince === undefined && !('sideEffects' in safety))
+      this.#analysisTimer = setTimeout(() => void this.#addSideEffects(safety), ANALYSIS_DELAY).unref();
   }
 
   /** Adds the side-effect analysis to `safety`. A failure is only logged: commits then cannot use the fast path. */
-  async #addReach(safety: SafetyNames): Promise<void> {
+  async #addSideEffects(safety: SafetyNames): Promise<void> {
     const { control, isClosed, log } = this.#options;
     if (isClosed()) return;
     try {
-      const reach = await loadReach(control);
-      if (this.#safety === safety) this.#know({ ...safety, reach });
+      const sideEffects = await loadSideEffects(control);
+      if (this.#safety === safety) this.#setSafety({ ...safety, sideEffects });
     } catch (error) {
       if (!isClosed())
         log.warn({ err: error }, 'could not analyze the side effects of tables and functions, so commits take longer');
@@ -145,14 +145,14 @@ export class KnownSchema {
    * Reloads `safety` until it is current. All changes that commit during one reload share the next reload, so a
    * migration of hundreds of statements does not queue up hundreds of reloads.
    */
-  async #look(): Promise<void> {
+  async #reload(): Promise<void> {
     const { control, isClosed } = this.#options;
     let seen: number;
     do {
       seen = this.#changes;
       const found = await loadSafety(control, this.#answers);
       const isSettled = seen === this.#changes && this.#committingDdl.size === 0;
-      this.#know(isSettled ? found : { ...found, changingSince: this.#safety.changingSince });
+      this.#setSafety(isSettled ? found : { ...found, changingSince: this.#safety.changingSince });
     } while (seen !== this.#changes && !isClosed());
   }
 }

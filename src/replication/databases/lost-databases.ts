@@ -60,13 +60,13 @@ export class LostDatabases {
    */
   need(key: string): Promise<void> | undefined {
     this.#neededAt.set(key, performance.now());
-    return this.#lost.has(key) ? this.#bringBack(key) : undefined;
+    return this.#lost.has(key) ? this.#reconnect(key) : undefined;
   }
 
   /** Reconnects all lost databases, `atOnce` at a time. Stops early if the whole server goes down. */
   async needAll(atOnce: number): Promise<void> {
     while (this.#lost.size > 0 && this.#options.isUp())
-      await Promise.all([...this.#lost.keys()].slice(0, atOnce).map((key) => this.#bringBack(key)));
+      await Promise.all([...this.#lost.keys()].slice(0, atOnce).map((key) => this.#reconnect(key)));
   }
 
   /**
@@ -88,7 +88,7 @@ export class LostDatabases {
     this.#isWorking = true;
     const neededAt = (key: string): number => this.#neededAt.get(key) ?? 0;
     while (this.#lost.size > 0 && this.#options.isUp())
-      await this.#bringBack([...this.#lost.keys()].reduce((one, key) => (neededAt(key) > neededAt(one) ? key : one)));
+      await this.#reconnect([...this.#lost.keys()].reduce((one, key) => (neededAt(key) > neededAt(one) ? key : one)));
     this.#isWorking = false;
   }
 
@@ -96,7 +96,7 @@ export class LostDatabases {
    * Reconnects a database, or joins the attempt in progress. The loop is needed because an attempt fails if the whole
    * server is reconnected in the meantime.
    */
-  async #bringBack(key: string): Promise<void> {
+  async #reconnect(key: string): Promise<void> {
     const { isUp, connect } = this.#options;
     for (let lost = this.#lost.get(key); lost !== undefined && isUp(); lost = this.#lost.get(key)) {
       const attempt = this.#attempts.get(key) ?? connect(lost.known).finally(() => this.#attempts.delete(key));

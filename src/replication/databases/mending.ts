@@ -2,14 +2,14 @@ import { errorCode } from '../../postgres/errors.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 
 /** The error codes that mean that PostgreSQL is not running, or is starting or shutting down (57P03). */
-const AWAY = ['ECONNREFUSED', 'ENOENT', '57P03'];
+const SERVER_DOWN_CODES = ['ECONNREFUSED', 'ENOENT', '57P03'];
 
 /**
  * The period from losing connections, for example to pg_terminate_backend(), until they are replaced. The loss is
  * reported to the cluster node only if this takes too long. The node's votes stay valid meanwhile, because prepared
  * transactions survive a disconnection.
  */
-export class Mending {
+export class ReconnectWindow {
   readonly #inDoubt: ReadonlySet<LogIndex>;
   readonly #timer: NodeJS.Timeout;
 
@@ -17,9 +17,9 @@ export class Mending {
    * `sent` lists the log entries that the lost connections may have committed. `onTimeout` is called after `limit`
    * milliseconds.
    */
-  constructor(sent: Iterable<LogIndex>, limit: number, late: () => void) {
+  constructor(sent: Iterable<LogIndex>, limit: number, onTimeout: () => void) {
     this.#inDoubt = new Set(sent);
-    this.#timer = setTimeout(late, limit);
+    this.#timer = setTimeout(onTimeout, limit);
   }
 
   isInDoubt(index: LogIndex): boolean {
@@ -31,7 +31,7 @@ export class Mending {
   }
 
   /** Whether a connection error means that the PostgreSQL server itself is down. */
-  static isHopeless(error: unknown): boolean {
-    return AWAY.includes(errorCode(error));
+  static isServerDown(error: unknown): boolean {
+    return SERVER_DOWN_CODES.includes(errorCode(error));
   }
 }

@@ -26,7 +26,7 @@ export class OpenJobs {
   }
 
   /** Whether there is a job whose end is not yet committed locally. */
-  get areLeft(): boolean {
+  get hasAny(): boolean {
     return this.#open.size > 0;
   }
 

@@ -17,7 +17,7 @@ const OWNERS = `
  * Returns SQL that drops orphaned temporary objects. It lists the objects before it checks that they have no owner, so
  * it cannot drop the objects of a session that starts after the check.
  */
-const dropSql = (inTheWay: readonly string[]): string => `
+const dropSql = (blockingSchemas: readonly string[]): string => `
 DO $do$
 DECLARE
   one record;
@@ -33,7 +33,7 @@ BEGIN
       AND NOT EXISTS (SELECT FROM pg_depend p WHERE p.classid = d.classid AND p.objid = d.objid AND p.objsubid = 0 AND p.deptype IN ('i', 'e'))
     ORDER BY d.objid DESC
   LOOP
-    IF one.nspname = ANY (${literal(`{${inTheWay.join(',')}}`)}::name[]) AND one.nspname <> ALL (ended) THEN
+    IF one.nspname = ANY (${literal(`{${blockingSchemas.join(',')}}`)}::name[]) AND one.nspname <> ALL (ended) THEN
       PERFORM pg_terminate_backend(a.pid, 1000) ${OWNERS};
       ended := ended || one.nspname;
     END IF;

@@ -7,7 +7,7 @@ import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
  * changes. Schema statements and sequence messages are signed for the transaction's own gid. TRUNCATE and explicit
  * locks block more than the changed rows.
  */
-export function goesAlone(records: Buffer): boolean {
+export function isUngroupable(records: Buffer): boolean {
   for (let at = 0; at < records.length; at += 4 + records.readUInt32BE(at)) {
     const start = at + 4;
     switch (records[start]) {

@@ -47,7 +47,7 @@ export class DecoderWatch {
   /** Starts polling, because a commit may have to wait for the walsender. Polling stops once it has caught up. */
   expect(): void {
     this.#isExpected = true;
-    this.#lookLater();
+    this.#schedulePoll();
   }
 
   stop(): void {
@@ -55,11 +55,11 @@ export class DecoderWatch {
     clearTimeout(this.#timer);
   }
 
-  #lookLater(): void {
-    if (!this.#isStopped) this.#timer ??= setTimeout(() => void this.#look(), INTERVAL);
+  #schedulePoll(): void {
+    if (!this.#isStopped) this.#timer ??= setTimeout(() => void this.#poll(), INTERVAL);
   }
 
-  async #look(): Promise<void> {
+  async #poll(): Promise<void> {
     const { position, decoding, log } = this.#options;
     const before = this.#before;
     const now = await position().catch((error: unknown) => {
@@ -68,10 +68,10 @@ export class DecoderWatch {
     });
     const isBehind = now !== undefined && before !== undefined && now.sent < before.flushed;
     if (isBehind && now.sent !== before.sent) decoding();
-    const goesOn = isBehind || this.#isExpected;
-    this.#before = goesOn ? now : undefined;
+    const keepsPolling = isBehind || this.#isExpected;
+    this.#before = keepsPolling ? now : undefined;
     this.#isExpected = false;
     this.#timer = undefined;
-    if (goesOn) this.#lookLater();
+    if (keepsPolling) this.#schedulePoll();
   }
 }

@@ -1,6 +1,6 @@
-import { decodeHeld } from '../../catalog/held-message.ts';
+import { decodeUnprepared } from '../../catalog/held-message.ts';
 import type { Checksum } from '../../commit/checksum.ts';
-import { DDL_PREFIX, HELD_PREFIX } from '../../postgres/message-prefixes.ts';
+import { DDL_PREFIX, UNPREPARED_PREFIX } from '../../postgres/message-prefixes.ts';
 import { lsn, ZERO_LSN, type Gid, type Lsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { hasEscapes } from '../../postgres/encoding/codec.ts';
@@ -17,7 +17,7 @@ import {
   readStreamPrepare,
   readStreamXid,
 } from '../pgoutput/messages.ts';
-import { firmLength, StreamedTransactions, type Streamed, type StreamStore } from './streamed-transactions.ts';
+import { stableLength, StreamedTransactions, type Streamed, type StreamStore } from './streamed-transactions.ts';
 import type { Subtransactions } from './subtransactions.ts';
 import { TransactionRecords } from './transaction-records.ts';
 import { isCausedByChanges, UNKNOWN_TABLES } from './undecodable.ts';
@@ -86,10 +86,10 @@ export interface DecoderOptions extends WalsenderOptions {
 }
 
 /** The number of decoded bytes between two calls of `handlers.decoding`. */
-const LARGE = 1024 * 1024;
+const PROGRESS_BYTES = 1024 * 1024;
 
 /** The size in bytes from which it pays to begin a transaction's replay before it is fully decoded. */
-const WORTH_OFFERING = 4 * LARGE;
+const WORTH_OFFERING = 4 * PROGRESS_BYTES;
 
 const isOurs = (gid: string) => gid.startsWith('pgmm:');
 
@@ -117,12 +117,12 @@ export class Decoder {
   /** The number of bytes of the current transaction since the last call of `handlers.decoding`. */
   #bytes = 0;
   /** The gid of the transaction being decoded, if it was prepared outside the proxy and has no replication origin. */
-  #stranger: string | undefined;
+  #externalGid: string | undefined;
   /**
    * The tables changed by each transaction that was prepared outside the proxy and has not ended yet.
    * max_prepared_transactions bounds the size of this map.
    */
-  readonly #strangers = new Map<string, ReadonlySet<string>>();
+  readonly #externalPrepared = new Map<string, ReadonlySet<string>>();
   readonly #streamed: StreamedTransactions;
   /** The transaction being decoded, if it was committed without being prepared. */
   #plain: { readonly xid: number; hasOrigin: boolean } | undefined;
@@ -205,8 +205,8 @@ export class Decoder {
     const changed = new Set([...this.#records.end(), UNKNOWN_TABLES]);
     handlers.undecodable(error, xid, this.#gid);
     if (this.#plain?.hasOrigin === false) handlers.bypass(xid, [...changed]);
-    if (this.#stranger !== undefined) this.#strangers.set(this.#stranger, changed);
-    this.#current = this.#gid = this.#plain = this.#stranger = undefined;
+    if (this.#externalGid !== undefined) this.#externalPrepared.set(this.#externalGid, changed);
+    this.#current = this.#gid = this.#plain = this.#externalGid = undefined;
     this.#advance(end);
   }
 
@@ -243,8 +243,8 @@ export class Decoder {
 
   /** Whether no transaction is being decoded, is still needed, or is being tracked until its end. */
   get isIdle(): boolean {
-    const isWithin = this.#gid !== undefined || this.#plain !== undefined || this.#stranger !== undefined;
-    return !isWithin && this.#outstanding.length + this.#strangers.size === 0 && this.#streamed.isEmpty;
+    const isWithin = this.#gid !== undefined || this.#plain !== undefined || this.#externalGid !== undefined;
+    return !isWithin && this.#outstanding.length + this.#externalPrepared.size === 0 && this.#streamed.isEmpty;
   }
 
   stop(): void {
@@ -259,7 +259,7 @@ export class Decoder {
   #onMessage(bytes: Buffer, at: number, end: number): void {
     if (this.#postponed !== undefined) return void this.#postponed.push(Buffer.from(bytes.subarray(at, end)));
     const { current } = this.#streamed;
-    if (this.#walsender.mayHaveEscapes) this.#noteEscapes(current?.name ?? this.#gid, bytes.subarray(at, end));
+    if (this.#walsender.mayHaveEscapes) this.#reportEscapes(current?.name ?? this.#gid, bytes.subarray(at, end));
     if (current !== undefined) return this.#onStreamedMessage(current, bytes, at, end);
     switch (bytes[at]) {
       case Message.streamStart:
@@ -283,10 +283,10 @@ export class Decoder {
         this.#onCommit();
         return this.#advance(readLsn(bytes, at + 10));
       case Message.commitPrepared:
-        this.#onStrangersEnd(readCommitPrepared(bytes, at), true);
+        this.#onExternalEnd(readCommitPrepared(bytes, at), true);
         return this.#advance(readLsn(bytes, at + 10));
       case Message.rollbackPrepared:
-        this.#onStrangersEnd(readRollbackPrepared(bytes, at), false);
+        this.#onExternalEnd(readRollbackPrepared(bytes, at), false);
         return this.#advance(readLsn(bytes, at + 10));
       case Message.begin:
         this.#bytes = 0;
@@ -295,7 +295,7 @@ export class Decoder {
         return this.#records.begin(false);
       case Message.origin:
         if (this.#plain !== undefined) this.#plain.hasOrigin = true;
-        this.#stranger = undefined;
+        this.#externalGid = undefined;
         return;
       case Message.message:
         // Ignore non-transactional messages, whose flag is 0. They arrive between transactions.
@@ -307,7 +307,7 @@ export class Decoder {
     }
   }
 
-  #noteEscapes(gid: Gid | undefined, message: Buffer): void {
+  #reportEscapes(gid: Gid | undefined, message: Buffer): void {
     if (gid !== undefined && hasEscapes(message)) this.#options.handlers.escapes(gid);
   }
 
@@ -319,11 +319,11 @@ export class Decoder {
       return;
     }
     const start = this.#streamed.unwrap(streamed, bytes, at);
-    if (bytes[start] === Message.message && hasPrefix(bytes, start, HELD_PREFIX))
-      return this.#onHeld(streamed, bytes.subarray(start, end));
+    if (bytes[start] === Message.message && hasPrefix(bytes, start, UNPREPARED_PREFIX))
+      return this.#onUnprepared(streamed, bytes.subarray(start, end));
     if (bytes[start] === Message.message && isDdl(bytes, start, end)) streamed.hasDdl = true;
     streamed.records.add(bytes, start, end);
-    if (this.#count(end - start) && !streamed.hasGid && firmLength(streamed) >= WORTH_OFFERING)
+    if (this.#count(end - start) && !streamed.hasGid && stableLength(streamed) >= WORTH_OFFERING)
       this.#options.handlers.large(streamed.xid);
   }
 
@@ -336,16 +336,16 @@ export class Decoder {
   }
 
   /** Handles the signed message that follows the last change of an unprepared transaction. */
-  #onHeld(streamed: Streamed, message: Buffer): void {
-    const gid = decodeHeld(this.#options.secret, streamed.xid, readLogicalMessage(message).content);
+  #onUnprepared(streamed: Streamed, message: Buffer): void {
+    const gid = decodeUnprepared(this.#options.secret, streamed.xid, readLogicalMessage(message).content);
     if (gid === undefined || this.#streamed.end(streamed.xid) === undefined) return;
     const position = readLsn(message, 2);
     this.#complete(streamed, gid, { from: position, end: position, held: true });
   }
 
   #onStreamAbort(bytes: Buffer, at: number): void {
-    const asked = this.#streamed.abort(bytes, at);
-    if (asked !== undefined) this.#postponeUntil(asked, []);
+    const query = this.#streamed.abort(bytes, at);
+    if (query !== undefined) this.#postponeUntil(query, []);
   }
 
   /**
@@ -353,15 +353,15 @@ export class Decoder {
    * check has finished.
    */
   #awaitsCheck(xid: number, message: Buffer): boolean {
-    const asked = this.#streamed.dropAborted(xid);
-    if (asked !== undefined) this.#postponeUntil(asked, [Buffer.from(message)]);
-    return asked !== undefined;
+    const query = this.#streamed.dropAborted(xid);
+    if (query !== undefined) this.#postponeUntil(query, [Buffer.from(message)]);
+    return query !== undefined;
   }
 
-  #postponeUntil(asked: Promise<void>, postponed: Buffer[]): void {
+  #postponeUntil(query: Promise<void>, postponed: Buffer[]): void {
     this.#postponed = postponed;
     this.#walsender.pause();
-    asked
+    query
       .then(() => {
         if (this.#walsender.isStopped) return;
         this.#postponed = undefined;
@@ -384,16 +384,16 @@ export class Decoder {
   #complete(streamed: Streamed, gid: Gid, at: { readonly from: Lsn; readonly end: Lsn; readonly held: boolean }): void {
     const { handlers, streams } = this.#options;
     const changed = streamed.records.end();
-    this.#records.learnFrom(streamed.records);
+    this.#records.copyRelationsFrom(streamed.records);
     if (!handlers.wants(gid)) {
       streams.release(streamed.name);
-      if (!isOurs(gid) && !streamed.hasOrigin && changed.size > 0) this.#strangers.set(gid, changed);
+      if (!isOurs(gid) && !streamed.hasOrigin && changed.size > 0) this.#externalPrepared.set(gid, changed);
       return;
     }
     streams.rename(streamed.name, gid);
     if (streamed.hasDdl) handlers.ddl(gid);
     if (streamed.hasNestedDdl) handlers.nestedDdl(gid);
-    this.#tell(gid, streamed.records);
+    this.#reportFeatures(gid, streamed.records);
     this.#outstanding.push({ gid, before: lsn(at.from - 1n) });
     handlers.prepared(gid, streamed.records.checksum, streamed.xid, at.end, at.held);
   }
@@ -402,7 +402,7 @@ export class Decoder {
     const streamed = this.#streamed.end(xid);
     if (streamed === undefined) return;
     const changed = streamed.records.end();
-    this.#records.learnFrom(streamed.records);
+    this.#records.copyRelationsFrom(streamed.records);
     this.#options.streams.release(streamed.name);
     if (!streamed.hasOrigin && changed.size > 0) this.#options.handlers.bypass(xid, [...changed]);
   }
@@ -410,7 +410,7 @@ export class Decoder {
   /** Counts decoded bytes, and calls `handlers.decoding` at intervals. Returns whether it made that call. */
   #count(bytes: number): boolean {
     this.#bytes += bytes;
-    if (this.#bytes < LARGE) return false;
+    if (this.#bytes < PROGRESS_BYTES) return false;
     this.#bytes = 0;
     this.#options.handlers.decoding();
     return true;
@@ -423,7 +423,7 @@ export class Decoder {
     this.#current = { xid, end: endLsn };
     const wanted = this.#options.handlers.wants(gid as Gid);
     this.#records.begin(wanted);
-    this.#stranger = wanted || isOurs(gid) ? undefined : gid;
+    this.#externalGid = wanted || isOurs(gid) ? undefined : gid;
     if (!wanted) return;
     this.#options.streams.begin(gid as Gid);
     this.#gid = gid as Gid;
@@ -437,14 +437,17 @@ export class Decoder {
     const current = this.#current;
     this.#gid = this.#current = undefined;
     if (gid !== undefined && current !== undefined) {
-      this.#tell(gid, this.#records);
+      this.#reportFeatures(gid, this.#records);
       this.#options.handlers.prepared(gid, this.#records.checksum, current.xid, current.end, false);
     }
-    if (this.#stranger !== undefined && changed.size > 0) this.#strangers.set(this.#stranger, changed);
-    this.#stranger = undefined;
+    if (this.#externalGid !== undefined && changed.size > 0) this.#externalPrepared.set(this.#externalGid, changed);
+    this.#externalGid = undefined;
   }
 
-  #tell(gid: Gid, { notifications, changesLargeObjects, changesFiring, mayChangeRoles }: TransactionRecords): void {
+  #reportFeatures(
+    gid: Gid,
+    { notifications, changesLargeObjects, changesFiring, mayChangeRoles }: TransactionRecords,
+  ): void {
     if (mayChangeRoles) this.#options.handlers.roles(gid);
     if (changesFiring) this.#options.handlers.firing(gid);
     if (changesLargeObjects) this.#options.handlers.largeObjects(gid);
@@ -452,10 +455,10 @@ export class Decoder {
   }
 
   /** Handles the end of a transaction that was prepared outside the proxy. It counts as a bypass only if it commits. */
-  #onStrangersEnd({ xid, gid }: { xid: number; gid: string }, committed: boolean): void {
-    const changed = this.#strangers.get(gid);
+  #onExternalEnd({ xid, gid }: { xid: number; gid: string }, committed: boolean): void {
+    const changed = this.#externalPrepared.get(gid);
     if (changed === undefined) return;
-    this.#strangers.delete(gid);
+    this.#externalPrepared.delete(gid);
     if (committed) this.#options.handlers.bypass(xid, [...changed]);
   }
 

@@ -17,13 +17,13 @@ export interface LiveReaderOptions {
    * Whether a write transaction is open in the database. Decoding is not suspended then, because the next walsender
    * would have to read that transaction again from its start.
    */
-  readonly isWritten: () => Promise<boolean>;
+  readonly hasWriters: () => Promise<boolean>;
   /**
    * Returns the number of changed rows in the database's statistics, including catalogs; null if track_counts is off.
    */
   readonly changedRows: () => Promise<string | null>;
   /** Whether decoding may be suspended while the database is not being written to. */
-  readonly mayRest: boolean;
+  readonly maySuspend: boolean;
   /** The LSN up to which an earlier connection to this database had read the WAL. */
   readonly receivedBefore: Lsn;
   /** Called when the walsender lags but is making progress; see DecoderWatch. */
@@ -32,20 +32,20 @@ export interface LiveReaderOptions {
   readonly log: Logger;
 }
 
-const LOOK_INTERVAL = 1000;
+const POLL_INTERVAL = 1000;
 /** The milliseconds without a local write after which decoding is suspended. */
-const REST_AFTER = 10_000;
+const SUSPEND_AFTER = 10_000;
 /**
  * The maximum milliseconds of one suspension. During that time the slot retains unneeded WAL, and a bypass goes
  * undetected. Each suspension lasts a random 50 to 100 percent of this, so that databases are not all checked at once.
  */
-const REST = 30_000;
+const SUSPENSION_TIME = 30_000;
 /**
  * Decoding resumes after this many consecutive suspensions, or this many bytes of unread WAL, even if the statistics
  * show no change.
  */
-const MOST_RESTS = 20;
-const MOST_UNREAD = 32n * 1024n * 1024n;
+const MAX_SUSPENSIONS = 20;
+const MAX_UNREAD = 32n * 1024n * 1024n;
 /** The milliseconds between attempts to start a walsender while max_wal_senders is exhausted. */
 const RETRY = 200;
 const TOO_MANY_CONNECTIONS = '53300';
@@ -62,18 +62,18 @@ export class LiveReader {
   /** The running decoder; undefined before `begin` and while suspended. */
   #decoder: Decoder | undefined;
   /** Whether decoding is in the process of being suspended or resumed. */
-  #isTurning = false;
+  #isInTransition = false;
   #received: Lsn;
   /** The end of the flushed WAL at the time of `begin`. */
   #opened: Lsn | undefined;
   /** The LSN that the decoder must reach before it may be suspended. */
   #until: Lsn = ZERO_LSN;
   #neededAt = performance.now();
-  #restsUntil = 0;
+  #suspendedUntil = 0;
   /** The database's count of changed rows just before the decoder was last started. */
   #changedRows: string | null = null;
   /** The number of consecutive suspensions since the decoder last ran. */
-  #rests = 0;
+  #suspensions = 0;
   #timer: NodeJS.Timeout | undefined;
   #closed = false;
 
@@ -89,10 +89,10 @@ export class LiveReader {
     this.#slot = slot;
     await this.#start();
     this.#opened ??= this.#until;
-    if (this.#options.mayRest && !this.#closed) this.#timer ??= setInterval(() => this.#look(), LOOK_INTERVAL);
+    if (this.#options.maySuspend && !this.#closed) this.#timer ??= setInterval(() => this.#poll(), POLL_INTERVAL);
   }
 
-  get rests(): boolean {
+  get isSuspended(): boolean {
     return this.#timer !== undefined && this.#decoder === undefined;
   }
 
@@ -128,8 +128,8 @@ export class LiveReader {
 
   async #start(): Promise<void> {
     const { control, flushed, decoder: create, closed } = this.#options;
-    if (this.#options.mayRest) this.#changedRows = await this.#options.changedRows();
-    this.#rests = 0;
+    if (this.#options.maySuspend) this.#changedRows = await this.#options.changedRows();
+    this.#suspensions = 0;
     this.#until = await flushed();
     await takeOver(control, async () => {
       const decoder = create(this.#slot, (error) => {
@@ -147,24 +147,24 @@ export class LiveReader {
     else this.#watch.expect();
   }
 
-  #look(): void {
+  #poll(): void {
     if (this.#decoder === undefined) {
-      if (this.#isNeeded || performance.now() >= this.#restsUntil) this.#turn(() => this.#endRest());
-    } else if (this.#isDone(this.#decoder)) this.#turn(() => this.#rest());
+      if (this.#isNeeded || performance.now() >= this.#suspendedUntil) this.#transition(() => this.#resumeIfNeeded());
+    } else if (this.#isDone(this.#decoder)) this.#transition(() => this.#suspend());
   }
 
   #wake(): void {
-    if (this.#decoder === undefined) this.#turn(() => this.#startAgain());
+    if (this.#decoder === undefined) this.#transition(() => this.#resume());
   }
 
-  #turn(work: () => Promise<void>): void {
-    if (this.#isTurning) return;
-    this.#isTurning = true;
+  #transition(work: () => Promise<void>): void {
+    if (this.#isInTransition) return;
+    this.#isInTransition = true;
     work()
       .catch((error: unknown) => {
         if (!this.#closed) this.#options.closed(error as Error);
       })
-      .finally(() => (this.#isTurning = false));
+      .finally(() => (this.#isInTransition = false));
   }
 
   #isDone(decoder: Decoder): boolean {
@@ -172,39 +172,40 @@ export class LiveReader {
   }
 
   get #isNeeded(): boolean {
-    return performance.now() - this.#neededAt < REST_AFTER;
+    return performance.now() - this.#neededAt < SUSPEND_AFTER;
   }
 
-  async #rest(): Promise<void> {
+  async #suspend(): Promise<void> {
     const decoder = this.#decoder;
-    if (await this.#options.isWritten()) return;
+    if (await this.#options.hasWriters()) return;
     // Check again, because a write may have begun during the query.
     if (decoder === undefined || decoder !== this.#decoder || !this.#isDone(decoder)) return;
     this.#received = this.received;
-    this.#restOn();
+    this.#extendSuspension();
     this.#decoder = undefined;
     decoder.stop();
   }
 
-  #restOn(): void {
-    this.#rests += 1;
-    this.#restsUntil = performance.now() + REST * (0.5 + Math.random() / 2);
+  #extendSuspension(): void {
+    this.#suspensions += 1;
+    this.#suspendedUntil = performance.now() + SUSPENSION_TIME * (0.5 + Math.random() / 2);
   }
 
   /**
    * Resumes decoding, or extends the suspension if the statistics show no change. Querying them is about a hundred
    * times cheaper than starting a walsender.
    */
-  async #endRest(): Promise<void> {
+  async #resumeIfNeeded(): Promise<void> {
     const { changedRows, flushed } = this.#options;
     const isUnchanged = this.#changedRows !== null && (await changedRows()) === this.#changedRows;
-    const canWait = isUnchanged && this.#rests < MOST_RESTS && (await flushed()) - this.received < MOST_UNREAD;
-    if (canWait && !this.#isNeeded) this.#restOn();
-    else await this.#startAgain();
+    const canWait =
+      isUnchanged && this.#suspensions < MAX_SUSPENSIONS && (await flushed()) - this.received < MAX_UNREAD;
+    if (canWait && !this.#isNeeded) this.#extendSuspension();
+    else await this.#resume();
   }
 
   /** Resumes decoding. Retries while max_wal_senders is exhausted, because idle databases will soon free walsenders. */
-  async #startAgain(): Promise<void> {
+  async #resume(): Promise<void> {
     const { log, database } = this.#options;
     for (let isWaiting = false; !this.#closed; isWaiting = true) {
       try {

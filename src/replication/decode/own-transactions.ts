@@ -1,6 +1,6 @@
 import type { Gid, Lsn } from '../../runtime/ids.ts';
 import type { ReplicaEvents } from '../events.ts';
-import { goesAlone } from './alone.ts';
+import { isUngroupable } from './alone.ts';
 
 export interface OwnTransactionsOptions {
   /** True if this run of the proxy began the transaction. */
@@ -16,7 +16,7 @@ export class OwnTransactions {
   /** The transactions that are fully decoded. A restarted decoder skips them. */
   readonly #decoded = new Set<Gid>();
   /** The key of each transaction's database. */
-  readonly #origin = new Map<Gid, string>();
+  readonly #databaseOf = new Map<Gid, string>();
   /** The transactions that may have locked rows or tables, each with an LSN that precedes its locks. */
   readonly #locksSince = new Map<Gid, Lsn>();
 
@@ -36,7 +36,7 @@ export class OwnTransactions {
   /** Called by a decoder that has found a transaction. True if its changes are needed. */
   wants(gid: Gid, database: string): boolean {
     if (!this.#options.isOwn(gid) || this.#decoded.has(gid)) return false;
-    this.#origin.set(gid, database);
+    this.#databaseOf.set(gid, database);
     return true;
   }
 
@@ -45,20 +45,20 @@ export class OwnTransactions {
     const { replays, events } = this.#options;
     this.#decoded.add(gid);
     if (data !== undefined) replays.ownDecoded(gid, database, data);
-    events.decoded(gid, database, data, data === undefined || goesAlone(data));
+    events.decoded(gid, database, data, data === undefined || isUngroupable(data));
   }
 
   /** Whether any transaction of this database has not been released yet. */
-  areIn(database: string): boolean {
-    return [...this.#origin.values()].includes(database);
+  hasAnyIn(database: string): boolean {
+    return [...this.#databaseOf.values()].includes(database);
   }
 
   /** Forgets a transaction. Returns the key of its database, or undefined if no decoder has seen it. */
   release(gid: Gid): string | undefined {
     this.#locksSince.delete(gid);
     this.#decoded.delete(gid);
-    const database = this.#origin.get(gid);
-    this.#origin.delete(gid);
+    const database = this.#databaseOf.get(gid);
+    this.#databaseOf.delete(gid);
     return database;
   }
 

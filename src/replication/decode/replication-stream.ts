@@ -17,7 +17,7 @@ export interface StreamHandlers {
    * Whether each status update requests a keepalive with the server's position. Without that, the walsender of an idle
    * database reports its position only every 30 seconds.
    */
-  readonly asks?: boolean;
+  readonly requestsReply?: boolean;
 }
 
 /** Microseconds between the Unix epoch and PostgreSQL's, 2000-01-01. */
@@ -26,9 +26,9 @@ const POSTGRES_EPOCH = 946_684_800_000_000n;
 const CONNECTION_FAILURE = '08006';
 
 /** The number of consecutive row changes that indicates a large transaction, and turns on batched reads. */
-const MANY = 64;
+const BATCH_THRESHOLD = 64;
 /** The milliseconds between two batched reads of the socket. */
-const GATHER = 0.5;
+const BATCH_INTERVAL = 0.5;
 const NEVER_NOTIFIED = new Int32Array(new SharedArrayBuffer(4));
 
 const isRow = (type: number): boolean => type === Message.insert || type === Message.update || type === Message.delete;
@@ -48,8 +48,8 @@ export class ReplicationStream {
   /** Counts the row changes that were part of a long run. Batched reads continue while this number grows. */
   #rowsOfRuns = 0;
   #isPaused = false;
-  #isGathering = false;
-  #gatheredAt = 0;
+  #isBatching = false;
+  #batchReadAt = 0;
 
   /** `server` must be a replication connection to the slot's database. */
   constructor(server: ServerConnection, handlers: StreamHandlers) {
@@ -115,7 +115,7 @@ export class ReplicationStream {
 
   resume(): void {
     this.#isPaused = false;
-    if (!this.#isGathering) this.#server.resume();
+    if (!this.#isBatching) this.#server.resume();
   }
 
   /**
@@ -124,17 +124,17 @@ export class ReplicationStream {
    * wait stretches the iteration to BATCH_INTERVAL. A timer would be too slow: it takes at least a millisecond, and the
    * walsender fills a Unix-domain socket's buffer in less.
    */
-  #gather(): void {
-    this.#isGathering = true;
+  #readBatch(): void {
+    this.#isBatching = true;
     this.#server.pause();
     setImmediate(() => {
-      const left = this.#gatheredAt + GATHER - performance.now();
+      const left = this.#batchReadAt + BATCH_INTERVAL - performance.now();
       if (left > 0) Atomics.wait(NEVER_NOTIFIED, 0, 0, left);
-      this.#gatheredAt = performance.now();
+      this.#batchReadAt = performance.now();
       const rowsBefore = this.#rowsOfRuns;
       if (!this.#isPaused && !this.#stopped) this.#server.readNow();
-      if (this.#rowsOfRuns > rowsBefore) return this.#gather();
-      this.#isGathering = false;
+      if (this.#rowsOfRuns > rowsBefore) return this.#readBatch();
+      this.#isBatching = false;
       if (!this.#isPaused || this.#stopped) this.#server.resume();
     });
   }
@@ -149,13 +149,13 @@ export class ReplicationStream {
   /** Sends a "Standby status update" that reports the confirmed position as written, flushed and applied. */
   #sendStatus(): void {
     const confirmed = this.#handlers.confirmed();
-    const asks = this.#handlers.asks === true && !this.#stopped;
-    if (confirmed === ZERO_LSN && !asks) return;
+    const requestsReply = this.#handlers.requestsReply === true && !this.#stopped;
+    if (confirmed === ZERO_LSN && !requestsReply) return;
     const message = Buffer.allocUnsafe(34);
     message[0] = 0x72;
     for (const at of [1, 9, 17]) message.writeBigUInt64BE(confirmed, at);
     message.writeBigInt64BE(BigInt(Date.now()) * 1000n - POSTGRES_EPOCH, 25);
-    message[33] = asks ? 1 : 0;
+    message[33] = requestsReply ? 1 : 0;
     this.#server.write(new FrontendWriter(64).copyData(message).take());
   }
 
@@ -164,9 +164,9 @@ export class ReplicationStream {
     if (this.#stopped) return;
     if (bytes[at] === 0x77) {
       this.#rows = isRow(bytes[at + 25]) ? this.#rows + 1 : 0;
-      if (this.#rows >= MANY) {
+      if (this.#rows >= BATCH_THRESHOLD) {
         this.#rowsOfRuns += 1;
-        if (!this.#isGathering) this.#gather();
+        if (!this.#isBatching) this.#readBatch();
       }
       return this.#handlers.message(bytes, at + 25, end);
     }

@@ -50,9 +50,9 @@ const WRITE_SIZE = 1 << 20;
 /**
  * The milliseconds after which a reader that waits for the decoder gets an empty piece, so that it does not time out.
  */
-const NOTHING_YET = 50;
+const EMPTY_PIECE_DELAY = 50;
 
-const NOTHING: Piece = { bytes: Buffer.alloc(0), last: false };
+const EMPTY_PIECE: Piece = { bytes: Buffer.alloc(0), last: false };
 
 /**
  * The error for a transaction whose decoding was interrupted. The transaction itself is valid, so its client gets
@@ -91,7 +91,7 @@ export class TransactionSpool {
 
   /** Begins to store a transaction. Data from an earlier, interrupted decoding of it is handled as by `interrupt`. */
   begin(gid: Gid): void {
-    if (!this.#makeWay(gid)) return;
+    if (!this.#freeGid(gid)) return;
     this.#transactions.set(gid, {
       path: '',
       parts: [],
@@ -122,7 +122,7 @@ export class TransactionSpool {
   rename(from: Gid, to: Gid): void {
     const t = this.#transactions.get(from);
     if (t === undefined || from === to) return;
-    if (!this.#makeWay(to)) return this.release(from);
+    if (!this.#freeGid(to)) return this.release(from);
     this.#transactions.delete(from);
     this.#transactions.set(to, t);
   }
@@ -146,7 +146,7 @@ export class TransactionSpool {
   }
 
   /** Frees a gid for a new decoding. Returns false if the earlier entry has failed instead, and must stay. */
-  #makeWay(gid: Gid): boolean {
+  #freeGid(gid: Gid): boolean {
     this.interrupt(gid);
     return !this.#transactions.has(gid);
   }
@@ -177,10 +177,10 @@ export class TransactionSpool {
     t.parts.push(bytes);
     t.length += bytes.length;
     this.#inMemory += bytes.length;
-    const held = t.length - t.written;
+    const unwritten = t.length - t.written;
     if (t.length <= this.#options.inline && this.#inMemory <= this.#options.memory) return true;
-    if (held >= WRITE_SIZE) this.#write(gid, t);
-    return held < 8 * WRITE_SIZE;
+    if (unwritten >= WRITE_SIZE) this.#write(gid, t);
+    return unwritten < 8 * WRITE_SIZE;
   }
 
   /**
@@ -241,15 +241,15 @@ export class TransactionSpool {
         const bytes = t.parts[0].subarray(offset, offset + limit);
         return { bytes, last: offset + bytes.length === t.length };
       }
-      const firm = t.complete ? t.written : Math.min(t.written, t.offered ?? t.written);
-      const available = t.rewinding > 0 ? 0 : Math.min(limit, firm - offset);
+      const stable = t.complete ? t.written : Math.min(t.written, t.offered ?? t.written);
+      const available = t.rewinding > 0 ? 0 : Math.min(limit, stable - offset);
       if (t.file !== undefined && t.rewinding === 0 && (available > 0 || (t.complete && offset === t.length))) {
         const bytes = Buffer.allocUnsafe(Math.max(available, 0));
         const { bytesRead } = await t.file.read(bytes, 0, bytes.length, offset);
         if (bytesRead === 0 && bytes.length > 0) throw new PgError('58030', 'the spool file is truncated');
         return { bytes: bytes.subarray(0, bytesRead), last: t.complete && offset + bytesRead === t.length };
       }
-      if (t.offered !== undefined && performance.now() >= begun + NOTHING_YET) return NOTHING;
+      if (t.offered !== undefined && performance.now() >= begun + EMPTY_PIECE_DELAY) return EMPTY_PIECE;
       await this.#changed(t);
     }
   }
@@ -257,7 +257,7 @@ export class TransactionSpool {
   #changed(t: Spooled): Promise<void> {
     return new Promise((resolve) => {
       t.readers.push(resolve);
-      if (t.offered !== undefined) setTimeout(() => this.#wake(t), NOTHING_YET);
+      if (t.offered !== undefined) setTimeout(() => this.#wake(t), EMPTY_PIECE_DELAY);
     });
   }
 

@@ -1,12 +1,17 @@
 import { PUBLICATION } from '../../catalog/install.ts';
 import { checksumRecord } from '../../commit/checksum.ts';
-import { ESCAPES_SINCE, FIRING_SINCE, LARGE_OBJECTS, NESTED_DDL } from '../../commit/core/protocol-version.ts';
+import {
+  ESCAPES_SINCE,
+  FIRING_SINCE,
+  LARGE_OBJECTS_SINCE,
+  NESTED_DDL_SINCE,
+} from '../../commit/core/protocol-version.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ConnectionOptions } from '../../postgres/connection.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
-import type { HeldTransactions } from '../commit/held-transactions.ts';
+import type { UnpreparedTransactions } from '../commit/held-transactions.ts';
 import type { ReplicaEvents } from '../events.ts';
 import { Decoder, type DecoderOptions } from './decoder.ts';
 import type { KnownSchema } from '../databases/known-schema.ts';
@@ -29,7 +34,7 @@ export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransac
   readonly protocolVersion: () => number;
   readonly key: string;
   readonly own: OwnTransactions;
-  readonly held: HeldTransactions;
+  readonly unprepared: UnpreparedTransactions;
   readonly events: Pick<ReplicaEvents, 'decoding' | 'partlyDecoded' | 'undecodable' | 'bypass'>;
   readonly closed: (error: Error) => void;
   readonly log: Logger;
@@ -38,20 +43,20 @@ export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransac
 const PREPARED_AS =
   'SELECT gid FROM pg_catalog.pg_prepared_xact() WHERE transaction OPERATOR(pg_catalog.=) $1::pg_catalog.xid';
 /** The minimum milliseconds between two queries that check whether a large transaction is prepared. */
-const ASK_INTERVAL = 100;
+const QUERY_INTERVAL = 100;
 
 /** Creates a decoder that writes one database's local transactions to the spool, where other nodes fetch them. */
 export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
   const { connection, slot, spool, schema, locks, notifications, protocolVersion } = options;
   const { key, own, events, closed, log } = options;
-  let asksFrom = 0;
+  let nextQueryAt = 0;
   const offerIfPrepared = async (xid: number): Promise<void> => {
-    if (performance.now() < asksFrom) return;
-    asksFrom = Infinity;
+    if (performance.now() < nextQueryAt) return;
+    nextQueryAt = Infinity;
     const answer = await options.control.ask<{ gid: Gid }>(PREPARED_AS, [String(xid)]).catch((error: unknown) => {
       log.warn({ err: error, xid }, 'could not check whether a large transaction is prepared');
     });
-    asksFrom = performance.now() + ASK_INTERVAL;
+    nextQueryAt = performance.now() + QUERY_INTERVAL;
     const gid = answer?.rows.at(0)?.gid;
     if (gid !== undefined && decoder.offer(xid, gid)) events.partlyDecoded(gid, key);
   };
@@ -82,13 +87,13 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
       roles: (gid) => schema.addRoleChange(gid),
       nestedDdl: (gid) => {
         schema.add(gid);
-        if (protocolVersion() < NESTED_DDL) spool.fail(gid, NOT_READ_BY_ALL);
+        if (protocolVersion() < NESTED_DDL_SINCE) spool.fail(gid, NESTED_DDL_NEEDS_UPGRADE);
       },
       largeObjects: (gid) => {
-        if (protocolVersion() < LARGE_OBJECTS) spool.fail(gid, LARGE_OBJECTS_NOT_READ_BY_ALL);
+        if (protocolVersion() < LARGE_OBJECTS_SINCE) spool.fail(gid, LARGE_OBJECTS_NEED_UPGRADE);
       },
       firing: (gid) => {
-        if (protocolVersion() < FIRING_SINCE) spool.fail(gid, FIRING_NOT_KEPT_BY_ALL);
+        if (protocolVersion() < FIRING_SINCE) spool.fail(gid, REPLICA_TRIGGERS_NEED_UPGRADE);
       },
       notifies: (gid, messages) => {
         for (const message of messages) notifications.add(gid, message);
@@ -99,7 +104,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
         const failure = spool.failureOf(gid);
         if (failure?.sqlstate === '0A000') events.undecodable(gid, failure);
         const from = own.locksSince(gid);
-        if (from !== undefined) return void locks.complete(gid, checksum, { xid, from, to, held });
+        if (from !== undefined) return void locks.complete(gid, checksum, { xid, from, to, isUnprepared: held });
         spool.append(gid, checksumRecord(gid, checksum));
         own.onDecoded(gid, key, spool.complete(gid));
       },
@@ -115,7 +120,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
 function refusals(
   options: SpoolingDecoderOptions,
 ): Pick<DecoderOptions['handlers'], 'escapes' | 'undecodable' | 'notStreaming'> {
-  const { connection, spool, own, held, key, events, protocolVersion, log } = options;
+  const { connection, spool, own, unprepared, key, events, protocolVersion, log } = options;
   const fail = (gid: Gid, error: PgError): void => {
     spool.fail(gid, error);
     events.undecodable(gid, error);
@@ -124,14 +129,14 @@ function refusals(
   };
   return {
     escapes: (gid) => {
-      if (protocolVersion() < ESCAPES_SINCE) spool.fail(gid, ESCAPES_NOT_READ_BY_ALL);
+      if (protocolVersion() < ESCAPES_SINCE) spool.fail(gid, ESCAPES_NEED_UPGRADE);
     },
     undecodable: (error, xid, gid) => {
       log.warn({ err: error, database: connection.database, xid, gid }, 'PostgreSQL could not decode a transaction');
       if (gid !== undefined) fail(gid, undecodable(error));
     },
     notStreaming: (xid) => {
-      for (const [gid, database] of held.all) {
+      for (const [gid, database] of unprepared.all) {
         if (database !== key || !own.wants(gid, key)) continue;
         spool.begin(gid);
         fail(gid, notStreamed(xid));
@@ -140,25 +145,25 @@ function refusals(
   };
 }
 
-const ESCAPES_NOT_READ_BY_ALL = new PgError(
+const ESCAPES_NEED_UPGRADE = new PgError(
   '0A000',
   'characters that have no exact equivalent in UTF8 are not supported while nodes are being upgraded',
   { hint: 'Upgrade pgmm on all nodes first.' },
 );
 
-const NOT_READ_BY_ALL = new PgError(
+const NESTED_DDL_NEEDS_UPGRADE = new PgError(
   '0A000',
   'schema statements inside functions, DO blocks and triggers are not supported while nodes are being upgraded',
   { hint: 'Upgrade pgmm on all nodes first, or send the statement separately.' },
 );
 
-const LARGE_OBJECTS_NOT_READ_BY_ALL = new PgError(
+const LARGE_OBJECTS_NEED_UPGRADE = new PgError(
   '0A000',
   'changes of large objects are not supported while nodes are being upgraded',
   { hint: 'Upgrade pgmm on all nodes first.' },
 );
 
-const FIRING_NOT_KEPT_BY_ALL = new PgError(
+const REPLICA_TRIGGERS_NEED_UPGRADE = new PgError(
   '0A000',
   'ENABLE ALWAYS TRIGGER and ENABLE REPLICA TRIGGER are not supported while nodes are being upgraded',
   { hint: 'Upgrade pgmm on all nodes first.' },

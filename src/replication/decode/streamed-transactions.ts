@@ -25,7 +25,7 @@ export interface StreamStore {
  * A run of consecutive changes by one transaction or subtransaction, or a single logical message. `mark` is where it
  * begins in the records.
  */
-interface Turn {
+interface Span {
   readonly mark: RecordsMark;
   /**
    * The ID of the transaction or subtransaction that wrote the span. pgoutput labels every logical message with the
@@ -38,7 +38,7 @@ interface Turn {
  * Whether the span's writer is known to have begun before subtransaction `xid`. IDs are assigned in that order, and the
  * comparison allows for wraparound.
  */
-const isBefore = ({ writer }: Turn, xid: number): boolean => typeof writer === 'number' && ((writer - xid) | 0) < 0;
+const isBefore = ({ writer }: Span, xid: number): boolean => typeof writer === 'number' && ((writer - xid) | 0) < 0;
 
 /** The maximum number of spans whose subtransactions one query checks. */
 const MAX_CHECKED = 4096;
@@ -50,9 +50,9 @@ export interface Streamed {
   name: Gid;
   hasGid: boolean;
   /** The number of bytes before the last span that no rollback to a savepoint can undo. */
-  firm: number;
+  stable: number;
   readonly records: TransactionRecords;
-  readonly turns: Turn[];
+  readonly spans: Span[];
   /** Whether `dropAborted` has run since the transaction's last stream block. */
   isChecked: boolean;
   hasDdl: boolean;
@@ -64,8 +64,8 @@ export interface Streamed {
  * Returns the number of leading bytes that no rollback to a savepoint can undo. When the top-level transaction writes,
  * no savepoint is open, so all changes up to that write are final.
  */
-export function firmLength({ xid, turns, records, firm }: Streamed): number {
-  return turns.at(-1)?.writer === xid ? records.length : firm;
+export function stableLength({ xid, spans, records, stable }: Streamed): number {
+  return spans.at(-1)?.writer === xid ? records.length : stable;
 }
 
 /**
@@ -75,17 +75,17 @@ export function firmLength({ xid, turns, records, firm }: Streamed): number {
  */
 export class StreamedTransactions {
   readonly #store: StreamStore;
-  readonly #handOver: (name: Gid, records: Buffer) => void;
+  readonly #emit: (name: Gid, records: Buffer) => void;
   readonly #subtransactions: Subtransactions;
   readonly #streamed = new Map<number, Streamed>();
   #current: Streamed | undefined;
   /** Whether the current transaction's first block was received, and the transaction has been tracked since. */
   #isKnown = false;
 
-  constructor(store: StreamStore, handOver: (name: Gid, records: Buffer) => void, subtransactions: Subtransactions) {
+  constructor(store: StreamStore, emit: (name: Gid, records: Buffer) => void, subtransactions: Subtransactions) {
     this.#store = store;
     this.#subtransactions = subtransactions;
-    this.#handOver = handOver;
+    this.#emit = emit;
   }
 
   /** The transaction to which all messages belong between STREAM START and STREAM STOP; otherwise undefined. */
@@ -101,16 +101,16 @@ export class StreamedTransactions {
   }
 
   stop(): void {
-    if (this.#current?.hasGid === true) this.#store.offer(this.#current.name, firmLength(this.#current));
+    if (this.#current?.hasGid === true) this.#store.offer(this.#current.name, stableLength(this.#current));
     // Forget an untracked transaction after an empty block, because PostgreSQL may never report its end. An unprepared
     // transaction causes such a block if it changes the catalog during its COMMIT.
-    if (this.#current?.turns.length === 0 && !this.#isKnown) this.#forget(this.#current);
+    if (this.#current?.spans.length === 0 && !this.#isKnown) this.#forget(this.#current);
     this.#current = undefined;
   }
 
   #begin(xid: number): Streamed {
     const records = new TransactionRecords(
-      (bytes) => this.#handOver(streamed.name, bytes),
+      (bytes) => this.#emit(streamed.name, bytes),
       () => (streamed.hasNestedDdl = true),
     );
     records.begin(true);
@@ -119,9 +119,9 @@ export class StreamedTransactions {
       name: this.#store.beginUnnamed(),
       hasGid: false,
       records,
-      turns: [],
+      spans: [],
       isChecked: false,
-      firm: 0,
+      stable: 0,
       hasDdl: false,
       hasNestedDdl: false,
       hasOrigin: false,
@@ -140,7 +140,7 @@ export class StreamedTransactions {
     this.#store.rename(streamed.name, gid);
     streamed.name = gid;
     streamed.hasGid = true;
-    this.#store.offer(gid, firmLength(streamed));
+    this.#store.offer(gid, stableLength(streamed));
     return true;
   }
 
@@ -154,10 +154,10 @@ export class StreamedTransactions {
     const writer = type === Message.message ? readLsn(bytes, at + 6) : readStreamXid(bytes, at);
     // Every transaction has a logical message with its gid. That message changes nothing, so it joins the previous
     // span, which saves the query for its writer.
-    const joinsTurn = type === Message.message && streamed.turns.length > 0 && hasPrefix(bytes, at + 4, GID_PREFIX);
-    if (!joinsTurn && streamed.turns.at(-1)?.writer !== writer) {
-      streamed.firm = firmLength(streamed);
-      streamed.turns.push({ writer, mark: streamed.records.mark });
+    const joinsSpan = type === Message.message && streamed.spans.length > 0 && hasPrefix(bytes, at + 4, GID_PREFIX);
+    if (!joinsSpan && streamed.spans.at(-1)?.writer !== writer) {
+      streamed.stable = stableLength(streamed);
+      streamed.spans.push({ writer, mark: streamed.records.mark });
     }
     bytes[at + 4] = type;
     return at + 4;
@@ -175,13 +175,13 @@ export class StreamedTransactions {
       this.#forget(streamed);
       return undefined;
     }
-    const { turns } = streamed;
-    const earlier = (): number => turns.findLastIndex((turn) => isBefore(turn, xid)) + 1;
-    const later = turns.slice(earlier());
+    const { spans } = streamed;
+    const earlier = (): number => spans.findLastIndex((span) => isBefore(span, xid)) + 1;
+    const later = spans.slice(earlier());
     const firstKnown = later.findIndex(({ writer }) => typeof writer === 'number');
     const doubtful = firstKnown === -1 ? later : later.slice(0, firstKnown);
-    if (doubtful.length > 0) return this.#findWriters(doubtful).then(() => this.#keepTurns(streamed, earlier()));
-    this.#keepTurns(streamed, earlier());
+    if (doubtful.length > 0) return this.#findWriters(doubtful).then(() => this.#keepSpans(streamed, earlier()));
+    this.#keepSpans(streamed, earlier());
     return undefined;
   }
 
@@ -194,43 +194,43 @@ export class StreamedTransactions {
    */
   dropAborted(xid: number): Promise<void> | undefined {
     const streamed = this.#streamed.get(xid);
-    if (streamed === undefined || streamed.isChecked || firmLength(streamed) === streamed.records.length)
+    if (streamed === undefined || streamed.isChecked || stableLength(streamed) === streamed.records.length)
       return undefined;
     streamed.isChecked = true;
     return this.#dropAborted(streamed);
   }
 
   async #dropAborted(streamed: Streamed): Promise<void> {
-    const { turns } = streamed;
-    let kept = turns.length;
+    const { spans } = streamed;
+    let kept = spans.length;
     for (let count = 1; kept > 0; count = Math.min(2 * count, MAX_CHECKED)) {
       const first = Math.max(kept - count, 0);
-      const writers = await this.#findWriters(turns.slice(first, kept));
+      const writers = await this.#findWriters(spans.slice(first, kept));
       const aborted = await this.#subtransactions.abortedAmong(writers);
       // Keep the top-level transaction's spans even if it has aborted, because readers may already have them.
       kept = first + writers.findLastIndex((xid) => xid === streamed.xid || !aborted.has(xid)) + 1;
       if (kept > first) break;
     }
-    this.#keepTurns(streamed, kept);
+    this.#keepSpans(streamed, kept);
   }
 
   /**
    * Returns the ID of each span's writer. For logical messages, it queries the server and stores the ID in the span.
    */
-  async #findWriters(turns: readonly Turn[]): Promise<number[]> {
-    const messages = turns.filter(({ writer }) => typeof writer !== 'number');
+  async #findWriters(spans: readonly Span[]): Promise<number[]> {
+    const messages = spans.filter(({ writer }) => typeof writer !== 'number');
     if (messages.length > 0) {
       const writers = await this.#subtransactions.writersOf(messages.map(({ writer }) => writer as Lsn));
-      messages.forEach((turn, i) => (turn.writer = writers[i]));
+      messages.forEach((span, i) => (span.writer = writers[i]));
     }
-    return turns.map(({ writer }) => writer as number);
+    return spans.map(({ writer }) => writer as number);
   }
 
   /** Drops the changes that follow the first `count` spans, unless the decoder was closed meanwhile. */
-  #keepTurns({ xid, name, turns, records }: Streamed, count: number): void {
-    const undone = turns.splice(count).at(0);
+  #keepSpans({ xid, name, spans, records }: Streamed, count: number): void {
+    const undone = spans.splice(count).at(0);
     if (this.#streamed.has(xid) && undone !== undefined && undone.mark.checksum.bytes < records.length)
-      this.#store.truncate(name, records.backTo(undone.mark));
+      this.#store.truncate(name, records.rewindTo(undone.mark));
   }
 
   #forget({ xid, name }: Streamed): void {

@@ -44,13 +44,13 @@ ORDER BY p.n`;
  */
 async function readWriters(server: Server, ends: readonly Lsn[]): Promise<number[]> {
   const segment = BigInt((await server.ask<{ bytes: string }>(SEGMENT)).rows[0].bytes);
-  const behindHeader = (at: bigint): bigint =>
+  const skipPageHeader = (at: bigint): bigint =>
     at + BigInt(at % segment === 0n ? LONG_HEADER : at % BigInt(WAL_PAGE) === 0n ? SHORT_HEADER : 0);
   const words = async (positions: readonly bigint[]): Promise<Buffer[]> => {
     const { rows } = await server.ask<{ word: Buffer }>(WORDS, [positions.map((at) => formatLsn(lsn(at)))]);
     return rows.map(({ word }) => word);
   };
-  const starts = await words(ends.map((end) => behindHeader(behindHeader(end) + 8n)));
+  const starts = await words(ends.map((end) => skipPageHeader(skipPageHeader(end) + 8n)));
   const headers = await words(starts.map((word) => word.readBigUInt64LE()));
   return headers.map((word) => word.readUInt32LE(4));
 }

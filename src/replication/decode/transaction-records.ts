@@ -1,5 +1,5 @@
 import { EMPTY_CHECKSUM, extendChecksum, type Checksum } from '../../commit/checksum.ts';
-import { DDL_PREFIX, HELD_PREFIX, NOTIFY_PREFIX } from '../../postgres/message-prefixes.ts';
+import { DDL_PREFIX, UNPREPARED_PREFIX, NOTIFY_PREFIX } from '../../postgres/message-prefixes.ts';
 import {
   hasPrefix,
   readLogicalMessage,
@@ -40,8 +40,8 @@ export const SENT_STATEMENTS = `${OWN_SCHEMA}\0replayed_statement\0`;
 
 function isOwn(schema: string, name: string): boolean {
   if (schema !== OWN_SCHEMA) return false;
-  const told = `${schema}\0${name}\0`;
-  return !told.startsWith(SENT_ROWS) && told !== SENT_STATEMENTS;
+  const text = `${schema}\0${name}\0`;
+  return !text.startsWith(SENT_ROWS) && text !== SENT_STATEMENTS;
 }
 
 /** Matches ENABLE ALWAYS TRIGGER and ENABLE REPLICA TRIGGER in JSON text, where line breaks and tabs are escaped. */
@@ -50,7 +50,7 @@ const FIRES_AS_REPLICA = /enable(\s|\\[nrt])+(always|replica)(\s|\\[nrt])+trigge
 /** The number of buffered bytes at which records are emitted. */
 const CHUNK = 64 * 1024;
 /** The initial size in bytes of a transaction's buffer. */
-const SMALLEST = 1024;
+const INITIAL_SIZE = 1024;
 
 /** A position in a transaction's records, to which `rewindTo` can return. */
 export interface RecordsMark {
@@ -76,7 +76,7 @@ export class TransactionRecords {
   /**
    * The relation of the last change. It saves lookups, because large transactions change many rows of a table in a row.
    */
-  #lastNeeded: number | undefined;
+  #lastRelation: number | undefined;
   #notifications: Buffer[] = [];
   #changesLargeObjects = false;
   #changesFiring = false;
@@ -85,21 +85,21 @@ export class TransactionRecords {
    * The buffer that collects records, to avoid an allocation per record. A flush emits a view of it, so it is then
    * replaced rather than reused.
    */
-  #gathered = Buffer.alloc(0);
+  #buffer = Buffer.alloc(0);
   #length = 0;
   /** The number of bytes of the transaction that have been emitted. */
-  #handed = 0;
+  #emitted = 0;
   /** The checksum of at least all emitted records. It is extended in batches, because each call of zlib is costly. */
   #checksum = EMPTY_CHECKSUM;
   #count = 0;
   /** The copier for large transactions. It is created once a transaction has emitted its first chunk. */
   #copier: Copier | undefined;
-  readonly #handOver: (records: Buffer) => void;
+  readonly #emit: (records: Buffer) => void;
   readonly #onStatement: () => void;
 
   /** `emit` receives the records. `onStatement` is called for each schema statement that ran inside a function. */
-  constructor(handOver: (records: Buffer) => void, onStatement: () => void = () => undefined) {
-    this.#handOver = handOver;
+  constructor(emit: (records: Buffer) => void, onStatement: () => void = () => undefined) {
+    this.#emit = emit;
     this.#onStatement = onStatement;
   }
 
@@ -107,20 +107,20 @@ export class TransactionRecords {
   begin(wanted: boolean): void {
     this.#described = wanted ? new Set() : undefined;
     this.#changed = new Set();
-    this.#lastNeeded = undefined;
+    this.#lastRelation = undefined;
     this.#notifications = [];
     this.#changesLargeObjects = false;
     this.#changesFiring = false;
     this.#namesRoles = false;
-    this.#handed = 0;
+    this.#emitted = 0;
     this.#checksum = EMPTY_CHECKSUM;
     this.#count = 0;
   }
 
   /** Copies the relation descriptions from a streamed transaction, because the server does not send them again. */
-  learnFrom(streamed: TransactionRecords): void {
+  copyRelationsFrom(streamed: TransactionRecords): void {
     for (const [id, relation] of streamed.#relations) this.#relations.set(id, relation);
-    this.#lastNeeded = undefined;
+    this.#lastRelation = undefined;
   }
 
   /** The number of relations that the walsender has described, including those that have since been dropped. */
@@ -131,12 +131,12 @@ export class TransactionRecords {
   /** Forgets the relation descriptions, because a new walsender sends them again. */
   forgetRelations(): void {
     this.#relations.clear();
-    this.#lastNeeded = undefined;
+    this.#lastRelation = undefined;
   }
 
   /** Bytes of the transaction's records so far. */
   get length(): number {
-    return this.#handed + this.#length;
+    return this.#emitted + this.#length;
   }
 
   /** The checksum of the transaction's records so far. It stays valid until the next `begin`. */
@@ -148,7 +148,7 @@ export class TransactionRecords {
   #updateChecksum(): void {
     const { records, bytes } = this.#checksum;
     if (bytes === this.length) return;
-    const added = this.#gathered.subarray(bytes - this.#handed, this.#length);
+    const added = this.#buffer.subarray(bytes - this.#emitted, this.#length);
     this.#checksum = extendChecksum(this.#checksum, added, this.#count - records);
   }
 
@@ -158,17 +158,17 @@ export class TransactionRecords {
   }
 
   /** Discards the records after a mark. Returns how many of the already emitted bytes remain valid. */
-  backTo({ checksum, changed, notifications }: RecordsMark): number {
-    this.#length = Math.max(checksum.bytes - this.#handed, 0);
-    this.#handed = Math.min(checksum.bytes, this.#handed);
+  rewindTo({ checksum, changed, notifications }: RecordsMark): number {
+    this.#length = Math.max(checksum.bytes - this.#emitted, 0);
+    this.#emitted = Math.min(checksum.bytes, this.#emitted);
     this.#checksum = checksum;
     this.#count = checksum.records;
     this.#changed = new Set([...this.#changed].slice(0, changed));
     this.#notifications.length = notifications;
     // The discarded records may include RELATION messages, so all relations must be described again.
     this.#described?.clear();
-    this.#lastNeeded = undefined;
-    return this.#handed;
+    this.#lastRelation = undefined;
+    return this.#emitted;
   }
 
   /** The transaction's notifications. Valid until the next `begin`. */
@@ -214,27 +214,27 @@ export class TransactionRecords {
       case Message.insert:
       case Message.update:
       case Message.delete:
-        if (this.#need(readRelationId(bytes, at))) this.#record(bytes, at, end);
+        if (this.#useRelation(readRelationId(bytes, at))) this.#record(bytes, at, end);
         else if (bytes[at] === Message.insert) this.#onOwnRow(bytes.subarray(at, end));
         return;
       case Message.truncate:
-        for (const id of readTruncate(bytes.subarray(at, end)).relations) this.#need(id);
+        for (const id of readTruncate(bytes.subarray(at, end)).relations) this.#useRelation(id);
         return this.#record(bytes, at, end);
       case Message.message:
-        if (hasPrefix(bytes, at, HELD_PREFIX)) return;
-        if (hasPrefix(bytes, at, DDL_PREFIX)) this.#noteStatement(bytes.subarray(at, end));
-        this.#noteNotification(bytes, at, end);
+        if (hasPrefix(bytes, at, UNPREPARED_PREFIX)) return;
+        if (hasPrefix(bytes, at, DDL_PREFIX)) this.#scanStatement(bytes.subarray(at, end));
+        this.#collectNotification(bytes, at, end);
         return this.#record(bytes, at, end);
       default:
     }
   }
 
-  #noteStatement(told: Buffer): void {
-    this.#changesFiring ||= FIRES_AS_REPLICA.test(told.toString('latin1'));
-    this.#namesRoles ||= mayChangeRoles(told);
+  #scanStatement(text: Buffer): void {
+    this.#changesFiring ||= FIRES_AS_REPLICA.test(text.toString('latin1'));
+    this.#namesRoles ||= mayChangeRoles(text);
   }
 
-  #noteNotification(bytes: Buffer, at: number, end: number): void {
+  #collectNotification(bytes: Buffer, at: number, end: number): void {
     if (this.#described === undefined || !hasPrefix(bytes, at, NOTIFY_PREFIX)) return;
     this.#notifications.push(Buffer.from(readLogicalMessage(bytes.subarray(at, end)).content));
   }
@@ -242,7 +242,7 @@ export class TransactionRecords {
   #onRelation(bytes: Buffer): void {
     const { id, schema, name } = readRelation(bytes);
     const own = isOwn(schema, name);
-    this.#lastNeeded = undefined;
+    this.#lastRelation = undefined;
     this.#relations.set(id, { bytes, name: `${schema}.${name}`, own });
     if (this.#described === undefined || own) return;
     this.#described.add(id);
@@ -257,7 +257,7 @@ export class TransactionRecords {
     const body = readRowChange(insert).row?.at(1);
     if (!Buffer.isBuffer(body)) throw new Error('a schema statement was decoded without its text');
     this.#onStatement();
-    this.#noteStatement(body);
+    this.#scanStatement(body);
     const record = Buffer.concat([Buffer.from([STATEMENT_RECORD]), body]);
     this.#record(record, 0, record.length);
   }
@@ -276,8 +276,8 @@ export class TransactionRecords {
    * Marks a relation as changed, and adds its RELATION message if the transaction lacks it. Returns false for the
    * proxy's own tables, whose rows are not replicated.
    */
-  #need(id: number): boolean {
-    if (id === this.#lastNeeded) return true;
+  #useRelation(id: number): boolean {
+    if (id === this.#lastRelation) return true;
     const relation = this.#relations.get(id);
     if (relation === undefined) throw new Error(`pgoutput did not describe relation ${id}`);
     if (relation.own) return false;
@@ -286,7 +286,7 @@ export class TransactionRecords {
       this.#described.add(id);
       this.#record(relation.bytes, 0, relation.bytes.length);
     }
-    this.#lastNeeded = id;
+    this.#lastRelation = id;
     return true;
   }
 
@@ -295,14 +295,15 @@ export class TransactionRecords {
     // A large message arrives in its own buffer, which is emitted without copying.
     const apart = isLarge(end - at);
     const needed = this.#length + 4 + (apart ? 0 : end - at);
-    if (needed > this.#gathered.length) {
+    if (needed > this.#buffer.length) {
       // A transaction that has filled one chunk will probably fill the next, so allocate the full size at once.
-      const ample = this.#handed > 0 ? CHUNK + SMALLEST : Math.max(Math.min(2 * needed, CHUNK + SMALLEST), SMALLEST);
+      const ample =
+        this.#emitted > 0 ? CHUNK + INITIAL_SIZE : Math.max(Math.min(2 * needed, CHUNK + INITIAL_SIZE), INITIAL_SIZE);
       const larger = Buffer.allocUnsafe(Math.max(needed, ample));
-      this.#gathered.copy(larger, 0, 0, this.#length);
-      this.#gathered = larger;
+      this.#buffer.copy(larger, 0, 0, this.#length);
+      this.#buffer = larger;
     }
-    this.#gathered.writeUInt32BE(end - at, this.#length);
+    this.#buffer.writeUInt32BE(end - at, this.#length);
     if (!apart) this.#copy(bytes, at, end);
     this.#length = needed;
     this.#count += 1;
@@ -310,22 +311,22 @@ export class TransactionRecords {
     if (!apart) return;
     const body = bytes.subarray(at, end);
     this.#checksum = extendChecksum(this.#checksum, body, 0);
-    this.#handed += body.length;
-    this.#handOver(body);
+    this.#emitted += body.length;
+    this.#emit(body);
   }
 
   #copy(bytes: Buffer, at: number, end: number): void {
-    if (this.#handed === 0) bytes.copy(this.#gathered, this.#length + 4, at, end);
-    else (this.#copier ??= new Copier()).copy(bytes, at, end, this.#gathered, this.#length + 4);
+    if (this.#emitted === 0) bytes.copy(this.#buffer, this.#length + 4, at, end);
+    else (this.#copier ??= new Copier()).copy(bytes, at, end, this.#buffer, this.#length + 4);
   }
 
   #flush(): void {
     if (this.#length === 0) return;
     this.#updateChecksum();
-    const records = this.#gathered.subarray(0, this.#length);
-    this.#gathered = Buffer.alloc(0);
+    const records = this.#buffer.subarray(0, this.#length);
+    this.#buffer = Buffer.alloc(0);
     this.#length = 0;
-    this.#handed += records.length;
-    this.#handOver(records);
+    this.#emitted += records.length;
+    this.#emit(records);
   }
 }

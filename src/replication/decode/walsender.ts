@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { STREAM_FROM } from '../../catalog/held-message.ts';
+import { STREAMING_THRESHOLD } from '../../catalog/held-message.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { asPgError, errorCode } from '../../postgres/errors.ts';
 import type { PgError } from '../../runtime/errors.ts';
@@ -69,7 +69,7 @@ export class Walsender {
     const server = await ServerConnection.connect({
       ...connection,
       replication: true,
-      settings: { ...connection.settings, logical_decoding_work_mem: `${STREAM_FROM}B` },
+      settings: { ...connection.settings, logical_decoding_work_mem: `${STREAMING_THRESHOLD}B` },
     });
     if (this.#isStopped) {
       server.end();

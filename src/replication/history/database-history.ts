@@ -21,7 +21,7 @@ export interface DatabaseHistoryOptions {
   readonly preparedNow: () => Promise<readonly string[]>;
   readonly flushedNow: () => Promise<Lsn>;
   /** Returns the highest log index whose COMMIT PREPARED may have been sent. */
-  readonly handedOut: () => LogIndex;
+  readonly dispatched: () => LogIndex;
   /** Returns the log index up to which all entries are committed locally. */
   readonly committed: () => LogIndex;
   readonly retention: Retention;
@@ -66,12 +66,12 @@ export class DatabaseHistory {
 
   /** Releases the WAL that no node needs: all nodes have committed up to `needed`. */
   async advance(needed: LogIndex): Promise<void> {
-    const { connection, handedOut, retention, log } = this.#options;
+    const { connection, dispatched, retention, log } = this.#options;
     const slot = this.#options.slot();
     if (slot === undefined || (await this.#mayBeWithinGroup())) return;
-    const surrender = await slot.advance(handedOut, () => this.committedOrSent(), needed, retention);
-    if (surrender === undefined) return;
-    const { from, reason } = surrender;
+    const loss = await slot.advance(dispatched, () => this.committedOrSent(), needed, retention);
+    if (loss === undefined) return;
+    const { from, reason } = loss;
     const what =
       reason === 'retention'
         ? 'retention is exceeded'
@@ -100,7 +100,7 @@ export class DatabaseHistory {
    */
   async committedOrSent(): Promise<LogIndex> {
     const { highest } = new CommitProgress([...(await readCommitPositions(this.#options.control)).values()]);
-    return Math.max(highest, this.#options.handedOut()) as LogIndex;
+    return Math.max(highest, this.#options.dispatched()) as LogIndex;
   }
 
   /** Returns the approximate number of bytes of WAL since a log entry was committed. */

@@ -1,7 +1,7 @@
-import { readNames } from '../../commit/gid.ts';
+import { parseGidList } from '../../commit/gid.ts';
 
 /** The transaction or group that one log entry commits. */
-export interface Unit {
+export interface CommittedEntry {
   readonly gid: string;
   /** The gids of the group's transactions; undefined if the entry is not a group. */
   readonly members: readonly string[] | undefined;
@@ -32,9 +32,9 @@ export class GroupParts {
    * Returns the log entry that transaction `name` completes. If `needsRecords` is set, throws when an earlier
    * transaction of the group was not read. That can happen because a slot's position can be in the middle of a group.
    */
-  complete(name: string, needsRecords = true): Unit {
+  complete(name: string, needsRecords = true): CommittedEntry {
     const group = this.#groups.get(name);
-    if (group === undefined) return { ...readNames(name), records: [] };
+    if (group === undefined) return { ...parseGidList(name), records: [] };
     this.#groups.delete(name);
     const [gid, ...members] = group;
     const records = members.slice(0, -1).map((member) => {

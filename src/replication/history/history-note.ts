@@ -7,7 +7,7 @@ import { count } from '../../runtime/noted.ts';
 import type { Sample } from './wal-samples.ts';
 
 /** The content of a history slot's state file in `data_dir`. */
-export interface HistoryNote {
+export interface HistoryState {
   /** The slot has every commit whose log index is higher than this. */
   readonly from: LogIndex;
   readonly samples: readonly Sample[];
@@ -20,26 +20,26 @@ export interface HistoryNote {
 const SAMPLE = z.tuple([count, count, z.string().regex(/^[\dA-F]{1,8}\/[\dA-F]{1,8}$/i)]);
 /** Older proxies store no samples. */
 const SAMPLES = z.array(SAMPLE).default([]);
-const NOTE = z.looseObject({ from: count });
+const STATE = z.looseObject({ from: count });
 
-export function writeNote(file: string, { from, samples }: HistoryNote): Promise<void> {
+export function writeHistoryState(file: string, { from, samples }: HistoryState): Promise<void> {
   const now = performance.now();
   const stored = samples.map(({ at, index, position }) => [Math.round(now - at), index, formatLsn(position)]);
   return replaceDurably(file, JSON.stringify({ from, samples: stored }));
 }
 
 /** Reads the state file. Returns undefined if it is missing or damaged; the slot then serves only future commits. */
-export function readNote(file: string, log: Pick<Logger, 'warn'>): HistoryNote | undefined {
-  let note: z.infer<typeof NOTE>;
+export function readHistoryState(file: string, log: Pick<Logger, 'warn'>): HistoryState | undefined {
+  let state: z.infer<typeof STATE>;
   try {
-    note = NOTE.parse(JSON.parse(readFileSync(file, 'utf8')));
+    state = STATE.parse(JSON.parse(readFileSync(file, 'utf8')));
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
     if (!(error instanceof SyntaxError || error instanceof z.ZodError)) throw error;
     log.warn({ file }, 'could not read the damaged state file of a history slot: its history begins now');
     return undefined;
   }
-  const { success, data = [] } = SAMPLES.safeParse(note['samples']);
+  const { success, data = [] } = SAMPLES.safeParse(state['samples']);
   if (!success)
     log.warn({ file }, 'could not read the damaged WAL samples of a history slot: retention counts from now');
   const now = performance.now();
@@ -49,5 +49,5 @@ export function readNote(file: string, log: Pick<Logger, 'warn'>): HistoryNote |
     position: parseLsn(position),
     nextXid: 0n,
   }));
-  return { from: logIndex(note.from), samples };
+  return { from: logIndex(state.from), samples };
 }

@@ -1,6 +1,6 @@
 import { checksumRecord } from '../../commit/checksum.ts';
 import { COMMIT_WINDOW } from '../../commit/core/commit-progress.ts';
-import { readNames } from '../../commit/gid.ts';
+import { parseGidList } from '../../commit/gid.ts';
 import { GID_PREFIX, GROUP_PREFIX } from '../../postgres/message-prefixes.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { logIndex, ZERO_LSN, type LogIndex, type Lsn } from '../../runtime/ids.ts';
@@ -11,7 +11,7 @@ import { isApplyOrigin } from '../commit/origins.ts';
 import { Message, readLogicalMessage, readLsn } from '../pgoutput/messages.ts';
 import { ReplicationStream } from '../decode/replication-stream.ts';
 import { TransactionRecords } from '../decode/transaction-records.ts';
-import { GroupParts, type Unit } from './group-parts.ts';
+import { GroupParts, type CommittedEntry } from './group-parts.ts';
 
 interface HistoryHandlers {
   /**
@@ -87,7 +87,7 @@ export class HistoryReader {
       },
       confirmed: () => this.#received,
       closed: (error) => handlers.closed(error),
-      asks: true,
+      requestsReply: true,
     });
     try {
       await server.query(
@@ -116,10 +116,10 @@ export class HistoryReader {
 
   #onRecords(records: Buffer): void {
     this.#part?.push(records);
-    if (this.#index !== undefined) this.#handOver(this.#index, records);
+    if (this.#index !== undefined) this.#emit(this.#index, records);
   }
 
-  #handOver(index: LogIndex, records: Buffer): void {
+  #emit(index: LogIndex, records: Buffer): void {
     if (!this.#options.handlers.piece(index, records)) this.#stream?.pause();
   }
 
@@ -171,23 +171,24 @@ export class HistoryReader {
 
   #onCommit(position: Lsn): void {
     this.#records.end();
-    if (!this.#options.headersOnly) this.#onRecords(checksumRecord(readNames(this.#gid).gid, this.#records.checksum));
+    if (!this.#options.headersOnly)
+      this.#onRecords(checksumRecord(parseGidList(this.#gid).gid, this.#records.checksum));
     const [index, part] = [this.#index, this.#part];
     this.#index = this.#part = undefined;
     if (position > this.#received) this.#received = position;
     if (part !== undefined) return this.#groups.keep(this.#gid, part);
-    const unit = this.#complete(index);
-    if (index === undefined || unit === undefined) return;
-    for (const records of unit.records) this.#handOver(index, records);
+    const entry = this.#complete(index);
+    if (index === undefined || entry === undefined) return;
+    for (const records of entry.records) this.#emit(index, records);
     this.#after = Math.max(this.#after, this.#isStrict ? index : index - COMMIT_WINDOW) as LogIndex;
-    this.#options.handlers.committed(index, unit.gid, this.#time, this.#after, unit.members);
+    this.#options.handlers.committed(index, entry.gid, this.#time, this.#after, entry.members);
   }
 
   /**
    * Returns the log entry that the current transaction completes. `index` is undefined for a skipped transaction, in
    * which case an incomplete group is not an error.
    */
-  #complete(index: LogIndex | undefined): Unit | undefined {
+  #complete(index: LogIndex | undefined): CommittedEntry | undefined {
     try {
       return this.#groups.complete(this.#gid, !this.#options.headersOnly);
     } catch (error) {

@@ -78,10 +78,10 @@ type OpenReader = (options: HistoryReaderOptions) => Reader;
 const READ_AHEAD = 4 * 1024 * 1024;
 /** The milliseconds for which a request waits for data, and after which a cursor without requests is closed. */
 const LONG_POLL = 500;
-const IDLE = 15_000;
+const IDLE_TIMEOUT = 15_000;
 
 /** One node's position and read-ahead buffer in one database's history, kept between its requests. */
-class Reading {
+class HistoryCursor {
   readonly #reader: Reader;
   readonly headersOnly: boolean;
   #pieces: HistoryPiece[] = [];
@@ -220,7 +220,7 @@ const EMPTY = Buffer.alloc(0);
 export class HistoryServer {
   readonly #source: (database: string) => HistorySource | undefined;
   readonly #open: OpenReader;
-  readonly #readings = new Map<string, Reading>();
+  readonly #cursors = new Map<string, HistoryCursor>();
 
   constructor(
     source: (database: string) => HistorySource | undefined,
@@ -237,31 +237,28 @@ export class HistoryServer {
     const source = this.#source(database);
     if (source === undefined) throw new Error(`database "${database}" is not available here`);
     if (after < source.from) throw new HistoryGone(`the history kept here begins after log index ${source.from}`);
-    let reading = this.#readings.get(key);
+    let cursor = this.#cursors.get(key);
     // Comparing positions does not detect every lost answer, so `fresh` is needed too. The position does not advance
     // within a transaction, and can stall for a while with the commit order "relaxed".
-    if (
-      reading !== undefined &&
-      (fresh === true || reading.position !== after || reading.headersOnly !== headersOnly)
-    ) {
-      this.#end(key, reading);
-      reading = undefined;
+    if (cursor !== undefined && (fresh === true || cursor.position !== after || cursor.headersOnly !== headersOnly)) {
+      this.#end(key, cursor);
+      cursor = undefined;
     }
-    if (reading === undefined) {
+    if (cursor === undefined) {
       const copy = `pgmm_reader_${reader}_${process.hrtime.bigint().toString(36)}`;
-      reading = new Reading({ ...source.readerOptions(), copy, after, headersOnly }, this.#open);
-      await reading.start();
-      this.#readings.set(key, reading);
+      cursor = new HistoryCursor({ ...source.readerOptions(), copy, after, headersOnly }, this.#open);
+      await cursor.start();
+      this.#cursors.set(key, cursor);
     }
-    clearTimeout(reading.idle);
-    if (headersOnly) void reading.mark(() => source.committed());
+    clearTimeout(cursor.idle);
+    if (headersOnly) void cursor.mark(() => source.committed());
     try {
-      const answer = await reading.take(request.limit);
-      const held = reading;
-      reading.idle = setTimeout(() => this.#end(key, held), IDLE);
+      const answer = await cursor.take(request.limit);
+      const current = cursor;
+      cursor.idle = setTimeout(() => this.#end(key, current), IDLE_TIMEOUT);
       return answer;
     } catch (error) {
-      this.#end(key, reading);
+      this.#end(key, cursor);
       throw error;
     }
   }
@@ -269,23 +266,22 @@ export class HistoryServer {
   /** Closes a node's cursor after an answer could not be delivered, so that its next request reads the data again. */
   forget(reader: NodeId, database: string): void {
     const key = keyOf(reader, database);
-    const reading = this.#readings.get(key);
-    if (reading !== undefined) this.#end(key, reading);
+    const cursor = this.#cursors.get(key);
+    if (cursor !== undefined) this.#end(key, cursor);
   }
 
   /** Closes all cursors of a database. */
   leave(database: string): void {
-    for (const [key, reading] of this.#readings)
-      if (key.slice(key.indexOf(' ') + 1) === database) this.#end(key, reading);
+    for (const [key, cursor] of this.#cursors) if (key.slice(key.indexOf(' ') + 1) === database) this.#end(key, cursor);
   }
 
-  #end(key: string, reading: Reading): void {
-    reading.stop();
-    if (this.#readings.get(key) === reading) this.#readings.delete(key);
+  #end(key: string, cursor: HistoryCursor): void {
+    cursor.stop();
+    if (this.#cursors.get(key) === cursor) this.#cursors.delete(key);
   }
 
   stop(): void {
-    for (const [key, reading] of this.#readings) this.#end(key, reading);
+    for (const [key, cursor] of this.#cursors) this.#end(key, cursor);
   }
 }
 

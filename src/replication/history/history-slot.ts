@@ -3,7 +3,7 @@ import { removeDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, parseLsn, ZERO_LSN, type LogIndex, type Lsn } from '../../runtime/ids.ts';
 import { findSlot, isUsable } from '../slots/slots.ts';
 import type { Logger } from '../../runtime/log.ts';
-import { readNote, writeNote } from './history-note.ts';
+import { readHistoryState, writeHistoryState } from './history-note.ts';
 import { addSample, type Sample } from './wal-samples.ts';
 
 /** The limits on the history that is retained for absent nodes. */
@@ -15,7 +15,7 @@ export interface Retention {
 }
 
 /** The report of `advance` that history which some node may still need has been discarded. */
-export interface Surrender {
+export interface HistoryLoss {
   /**
    * `retention`: a retention limit was exceeded. `server`: the slot was dropped, or PostgreSQL removed its WAL, as
    * max_slot_wal_keep_size allows.
@@ -28,7 +28,7 @@ export interface Surrender {
 export interface HistorySlotOptions {
   readonly control: ControlClient;
   /** Creates the slot, replacing any slot of that name. Waits for the server's running transactions to end. */
-  readonly make: (name: string) => Promise<void>;
+  readonly create: (name: string) => Promise<void>;
   readonly name: string;
   /** The path of the state file, which records the log index at which the slot's history begins. */
   readonly file: string;
@@ -54,14 +54,14 @@ const WAIT_FOR_WRITERS = 60_000;
  * advance rereads all WAL since the oldest transaction in progress began, which can be gigabytes if a transaction stays
  * open or prepared for hours.
  */
-const REST = 20;
-const LONGEST_REST = 600_000;
+const BACKOFF_FACTOR = 20;
+const MAX_BACKOFF = 600_000;
 
 /**
  * `oldest` is the ID of the oldest transaction in progress, or the next ID if there is none. `oldest + age` is the next
  * ID.
  */
-const WHERE_IT_IS = `
+const SAMPLE_QUERY = `
 SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS position, oldest::pg_catalog.text, pg_catalog.age(oldest::pg_catalog.xid)
 FROM pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot()) oldest`;
 
@@ -74,7 +74,7 @@ export class HistorySlot {
   readonly name: string;
   readonly #control: ControlClient;
   /** Creates the slot, replacing any slot of that name. */
-  readonly #make: (name: string) => Promise<void>;
+  readonly #create: (name: string) => Promise<void>;
   readonly #file: string;
   #from: LogIndex;
   #confirmed: Lsn;
@@ -89,17 +89,17 @@ export class HistorySlot {
    */
   #busy = false;
   /** The time before which the slot should not advance again, in monotonic milliseconds. */
-  #restsUntil = 0;
+  #nextAdvanceAt = 0;
 
   private constructor(
-    { control, make }: Pick<HistorySlotOptions, 'control' | 'make'>,
+    { control, create }: Pick<HistorySlotOptions, 'control' | 'create'>,
     name: string,
     file: string,
     from: LogIndex,
     confirmed: Lsn,
   ) {
     this.#control = control;
-    this.#make = make;
+    this.#create = create;
     this.name = name;
     this.#file = file;
     this.#from = from;
@@ -111,13 +111,13 @@ export class HistorySlot {
     const { control, name, file, committed } = options;
     const found = await findSlot(control, name);
     if (isUsable(found)) {
-      const note = readNote(file, options.log);
-      const kept = new HistorySlot(options, name, file, note?.from ?? (await committed()), found.confirmed);
-      kept.#restored = note?.samples ?? [];
+      const state = readHistoryState(file, options.log);
+      const kept = new HistorySlot(options, name, file, state?.from ?? (await committed()), found.confirmed);
+      kept.#restored = state?.samples ?? [];
       return kept;
     }
     const slot = new HistorySlot(options, name, file, 0 as LogIndex, ZERO_LSN);
-    await slot.#beginAnew(committed);
+    await slot.#recreate(committed);
     return slot;
   }
 
@@ -125,14 +125,14 @@ export class HistorySlot {
    * Creates the slot, replacing any existing one. The new slot has only later commits, and the state file must at no
    * point claim more.
    */
-  async #beginAnew(committed: () => Promise<LogIndex>): Promise<void> {
+  async #recreate(committed: () => Promise<LogIndex>): Promise<void> {
     // Remove the old state file durably first. After a crash, it would claim history that the new slot lacks.
     await removeDurably(this.#file);
-    await this.#make(this.name);
+    await this.#create(this.name);
     const from = await committed();
     const created = await findSlot(this.#control, this.name);
     if (created === undefined) throw new Error(`slot ${this.name} was dropped outside the proxy`);
-    await writeNote(this.#file, { from, samples: [] });
+    await writeHistoryState(this.#file, { from, samples: [] });
     this.#from = from;
     this.#confirmed = created.confirmed;
     this.#samples = [];
@@ -165,42 +165,46 @@ export class HistorySlot {
    * slot was lost and had to be re-created.
    */
   async advance(
-    handedOut: () => LogIndex,
+    dispatched: () => LogIndex,
     committed: () => Promise<LogIndex>,
     needed: LogIndex,
     retention: Retention,
-  ): Promise<Surrender | undefined> {
+  ): Promise<HistoryLoss | undefined> {
     if (this.#busy) return undefined;
     this.#busy = true;
     try {
       const found = await findSlot(this.#control, this.name);
       if (isUsable(found)) {
-        const surrender = await this.#moveOn(handedOut, needed, retention);
+        const loss = await this.#sampleAndAdvance(dispatched, needed, retention);
         if (this.#isRecordingDue(needed)) await this.#record(this.#from, needed);
-        return surrender;
+        return loss;
       }
-      await this.#beginAnew(committed);
+      await this.#recreate(committed);
       return { reason: 'server', needed, from: this.#from };
     } finally {
       this.#busy = false;
     }
   }
 
-  async #moveOn(handedOut: () => LogIndex, needed: LogIndex, retention: Retention): Promise<Surrender | undefined> {
-    const { rows } = await this.#control.ask<{ position: string; oldest: string; age: number }>(WHERE_IT_IS);
+  async #sampleAndAdvance(
+    dispatched: () => LogIndex,
+    needed: LogIndex,
+    retention: Retention,
+  ): Promise<HistoryLoss | undefined> {
+    const { rows } = await this.#control.ask<{ position: string; oldest: string; age: number }>(SAMPLE_QUERY);
     const oldest = BigInt(rows[0].oldest);
     const nextXid = oldest + BigInt(rows[0].age);
-    const newest = { at: performance.now(), index: handedOut(), position: parseLsn(rows[0].position), nextXid };
+    const newest = { at: performance.now(), index: dispatched(), position: parseLsn(rows[0].position), nextXid };
     this.#samples.push(...this.#restored.filter(({ position }) => position <= newest.position));
     this.#restored = [];
     addSample(this.#samples, newest);
     const unneeded = this.#samples.filter(({ index }) => index <= needed);
     const wanted = unneeded.findLast((one) => one.nextXid <= oldest || one.at <= newest.at - WAIT_FOR_WRITERS);
     const overdue = this.#overdue(newest, retention);
-    const isSurrender = overdue !== undefined && overdue.index > (unneeded.at(-1)?.index ?? needed);
-    const passed = isSurrender ? overdue : wanted;
+    const isLoss = overdue !== undefined && overdue.index > (unneeded.at(-1)?.index ?? needed);
+    const passed = isLoss ? overdue : wanted;
     if (passed === undefined || passed.position - this.#confirmed < STEP) return undefined;
-    if (overdue === undefined && newest.at < this.#restsUntil) return undefined;
+    if (overdue === undefined && newest.at < this.#nextAdvanceAt) return undefined;
     // Write the state file before advancing. After a crash in between, it claims too little history, never too much.
     await this.#record(passed.index, needed);
     this.#from = passed.index;
@@ -209,10 +213,10 @@ export class HistorySlot {
       formatLsn(passed.position),
     ]);
     const now = performance.now();
-    this.#restsUntil = now + Math.min(REST * (now - newest.at), LONGEST_REST);
+    this.#nextAdvanceAt = now + Math.min(BACKOFF_FACTOR * (now - newest.at), MAX_BACKOFF);
     this.#confirmed = passed.position;
     this.#samples = this.#samples.filter(({ position }) => position > passed.position);
-    return isSurrender ? { reason: 'retention', needed, from: passed.index } : undefined;
+    return isLoss ? { reason: 'retention', needed, from: passed.index } : undefined;
   }
 
   #isRecordingDue(needed: LogIndex): boolean {
@@ -225,7 +229,10 @@ export class HistorySlot {
    * age for `retention.time`.
    */
   async #record(from: LogIndex, needed: LogIndex): Promise<void> {
-    await writeNote(this.#file, { from, samples: this.#samples.filter(({ index }) => index > Math.max(from, needed)) });
+    await writeHistoryState(this.#file, {
+      from,
+      samples: this.#samples.filter(({ index }) => index > Math.max(from, needed)),
+    });
     this.#recordedAt = performance.now();
   }
 

@@ -8,7 +8,7 @@ export const NOT_SENT = -2;
  * The offsets of a row's values in its "TupleData". One instance is reused for many rows, because in a bulk change,
  * allocating an object per value would cost more than processing the value.
  */
-export class TuplePlaces {
+export class TupleOffsets {
   starts = new Int32Array(32);
   ends = new Int32Array(32);
 

@@ -6,7 +6,7 @@ import { ServerConnection, type ConnectionOptions } from '../../postgres/connect
 import type { OwnTransactions } from '../decode/own-transactions.ts';
 import type { TransactionSpool } from '../decode/spool.ts';
 import type { ReplicaEvents } from '../events.ts';
-import { LockSurvey, type LockQuestion } from './lock-survey.ts';
+import { LockSurvey, type SurveyTarget } from './lock-survey.ts';
 
 export interface LockCompletionOptions {
   readonly connection: ConnectionOptions;
@@ -37,11 +37,11 @@ export class LockCompletion {
    * Appends the transaction's locks and final checksum to the spool. If the locks cannot be determined, the transaction
    * fails, because it must not be replayed without them. `decoded` is the checksum of its changes.
    */
-  async complete(gid: Gid, decoded: Checksum, question: LockQuestion): Promise<void> {
+  async complete(gid: Gid, decoded: Checksum, target: SurveyTarget): Promise<void> {
     const { spool, key, own, events, isClosed, log } = this.#options;
     try {
       const survey = await this.#opened();
-      const records = await survey.look(question, () => events.decoding(key));
+      const records = await survey.findLocks(target, () => events.decoding(key));
       // After a reconnect, the transaction is decoded and completed again.
       if (isClosed()) return;
       let checksum = decoded;

@@ -6,7 +6,7 @@ import { FLUSH_WAL } from '../../postgres/flush-wal.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 import { tableName } from '../apply/statements.ts';
 import { byteRows } from './byte-rows.ts';
-import { handedOver } from './hand-over.ts';
+import { waitForLockTransfer } from './hand-over.ts';
 import { encodeLocks, type TableLock } from './lock-record.ts';
 import type { LockedFile, RowChoice } from './locked-file.ts';
 import { RowKeys, type LockedTable } from './row-keys.ts';
@@ -17,17 +17,17 @@ import { WAL_PAGE, WalReader } from './wal-reader.ts';
  * Identifies a transaction whose locks are needed, and its range of WAL. The transaction is either prepared, so that
  * its WAL is on disk, or unprepared and still open in its session (docs/internals/unprepared.md).
  */
-export interface LockQuestion {
+export interface SurveyTarget {
   readonly xid: number;
   /** True for an unprepared transaction. */
-  readonly held?: boolean;
+  readonly isUnprepared?: boolean;
   /** An LSN before the transaction's first WAL record, and an LSN after its last. */
   readonly from: Lsn;
   readonly to: Lsn;
 }
 
 /** A lock of an open transaction on a table or materialized view. */
-export interface HeldRelation extends TableLock {
+export interface LockedRelation extends TableLock {
   /** pg_class.relkind and relfilenode. */
   readonly kind: string;
   readonly node: number;
@@ -40,7 +40,7 @@ export interface OpenTransaction {
   /** An LSN after the transaction's latest record. The WAL is flushed up to this point. */
   readonly to: Lsn;
   /** All table locks of the transaction, including the weak locks that queries and row changes take. */
-  readonly relations: readonly HeldRelation[];
+  readonly relations: readonly LockedRelation[];
 }
 
 const nameOf = ({ schema, table }: { readonly schema: string; readonly table: string }): string =>
@@ -173,12 +173,9 @@ export class LockSurvey {
    * Returns the lock records to append to a transaction's changes. The result is empty if the changes imply all of its
    * locks. `progress` is called after each chunk of WAL and after each record.
    */
-  async look(question: LockQuestion, progress: () => void = () => undefined): Promise<Buffer[]> {
-    const found = new TransactionLocks(question.xid);
-    const [tables] = await Promise.all([
-      this.#tables(question),
-      this.read(found, question.from, question.to, { progress }),
-    ]);
+  async findLocks(target: SurveyTarget, progress: () => void = () => undefined): Promise<Buffer[]> {
+    const found = new TransactionLocks(target.xid);
+    const [tables] = await Promise.all([this.#tables(target), this.read(found, target.from, target.to, { progress })]);
     return await this.encode(tables, found, () => BEYOND_CHANGES, progress);
   }
 
@@ -261,9 +258,10 @@ export class LockSurvey {
     throw new PgError('58030', 'the WAL of a transaction that locked rows ends before the transaction does');
   }
 
-  async #tables({ xid, held = false }: LockQuestion): Promise<TableLock[]> {
-    if (!held) await handedOver(async () => (await this.#connection.query(`EXECUTE preparing ('${xid}')`)).length > 0);
-    return tableLocks(await this.#connection.query(`EXECUTE tables ('${xid}', ${held})`));
+  async #tables({ xid, isUnprepared: isUnprepared = false }: SurveyTarget): Promise<TableLock[]> {
+    if (!isUnprepared)
+      await waitForLockTransfer(async () => (await this.#connection.query(`EXECUTE preparing ('${xid}')`)).length > 0);
+    return tableLocks(await this.#connection.query(`EXECUTE tables ('${xid}', ${isUnprepared})`));
   }
 
   /**

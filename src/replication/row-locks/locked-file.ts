@@ -12,11 +12,11 @@ export type Change = LockStrength | typeof LEFT_PARTITION;
 export const LEFT_PARTITION = 4;
 
 /** The ctid of a row version as one integer: blocks have 32 bits, and offsets 16. */
-export type Place = number;
-export const place = (block: number, offset: number): Place => block * 65_536 + offset;
-const blockOf = (at: Place): number => Math.floor(at / 65_536);
-const offsetOf = (at: Place): number => at & 0xffff;
-export const formatPlace = (at: Place): string => `(${blockOf(at)},${offsetOf(at)})`;
+export type Ctid = number;
+export const ctid = (block: number, offset: number): Ctid => block * 65_536 + offset;
+const blockOf = (at: Ctid): number => Math.floor(at / 65_536);
+const offsetOf = (at: Ctid): number => at & 0xffff;
+export const formatCtid = (at: Ctid): string => `(${blockOf(at)},${offsetOf(at)})`;
 
 /** A list of MultiXactIds, the newest first. */
 interface Multixacts {
@@ -25,7 +25,7 @@ interface Multixacts {
 }
 
 export interface RowLock {
-  readonly place: Place;
+  readonly ctid: Ctid;
   /** A LockStrength or NO_LOCK. The transaction may hold a stronger lock as a member of one of the `multixacts`. */
   readonly strength: number;
   readonly multixacts: Multixacts | undefined;
@@ -67,14 +67,14 @@ type RowEvent = Partial<Record<'lock' | 'change' | 'held' | 'multixact', number>
  * A map keyed by ctid, with an array for each block. A Map with an entry for each row would stall the process to
  * rehash.
  */
-class PlaceMap<Value> {
+class CtidMap<Value> {
   readonly blocks = new Map<number, (Value | undefined)[]>();
 
-  get(at: Place): Value | undefined {
+  get(at: Ctid): Value | undefined {
     return this.blocks.get(blockOf(at))?.[offsetOf(at)];
   }
 
-  set(at: Place, value: Value): void {
+  set(at: Ctid, value: Value): void {
     let values = this.blocks.get(blockOf(at));
     if (values === undefined) this.blocks.set(blockOf(at), (values = []));
     values[offsetOf(at)] = value;
@@ -84,7 +84,7 @@ class PlaceMap<Value> {
 /** The number of rows that one statement looks up, and that one lock record lists. */
 const BATCH = 1000;
 /** The number of rows to examine before yielding to the event loop. */
-const WITHOUT_PAUSE = 20_000;
+const ROWS_PER_YIELD = 20_000;
 
 /**
  * The rows of one relation that a transaction has locked or changed. Each event takes constant time. A row is
@@ -93,10 +93,10 @@ const WITHOUT_PAUSE = 20_000;
 export class LockedFile {
   readonly file: RelationFile;
   readonly #transaction: TransactionState;
-  readonly #rows = new PlaceMap<RowState>();
+  readonly #rows = new CtidMap<RowState>();
   /** For each row version that an UPDATE has written: the row's original ctid, and the subtransaction that wrote it. */
-  readonly #originals = new PlaceMap<Place>();
-  readonly #writers = new PlaceMap<number>();
+  readonly #originals = new CtidMap<Ctid>();
+  readonly #writers = new CtidMap<number>();
   /** The most recent state. Consecutive rows with an equal state, as from one statement, share this object. */
   #latest: RowState | undefined;
   #lasting = 0;
@@ -131,20 +131,20 @@ export class LockedFile {
     this.#speculating = undefined;
   }
 
-  lock(xid: number, at: Place, strength: LockStrength): void {
+  lock(xid: number, at: Ctid, strength: LockStrength): void {
     this.#raise(xid, at, { lock: strength });
   }
 
-  lockInMultixact(xid: number, at: Place, multixact: number): void {
+  lockInMultixact(xid: number, at: Ctid, multixact: number): void {
     this.#raise(xid, at, { multixact });
   }
 
   /** Records an UPDATE or DELETE. `held` is the row's lock afterwards, which may stem from an earlier explicit lock. */
-  change(xid: number, at: Place, change: Change, held: number = change): void {
+  change(xid: number, at: Ctid, change: Change, held: number = change): void {
     this.#raise(xid, at, { change, held });
   }
 
-  move(xid: number, from: Place, to: Place): void {
+  move(xid: number, from: Ctid, to: Ctid): void {
     this.#originals.set(to, this.#original(from));
     this.#writers.set(to, xid);
     this.#writing.add(xid);
@@ -153,7 +153,7 @@ export class LockedFile {
   /**
    * Returns a row version's original ctid. A rolled-back version is ignored, because another row may reuse its ctid.
    */
-  #original(at: Place): Place {
+  #original(at: Ctid): Ctid {
     const writer = this.#writers.get(at);
     return writer === undefined || this.#transaction.aborted.has(writer) ? at : this.#originals.get(at)!;
   }
@@ -168,7 +168,7 @@ export class LockedFile {
    * Merges an event into the row's state. A lock that is no stronger than an earlier lock is not recorded, because any
    * rollback that undoes the earlier lock undoes the later one too.
    */
-  #raise(xid: number, at: Place, { lock = NO_LOCK, change = NO_LOCK, held = lock, multixact }: RowEvent): void {
+  #raise(xid: number, at: Ctid, { lock = NO_LOCK, change = NO_LOCK, held = lock, multixact }: RowEvent): void {
     const original = this.#original(at);
     const before = this.#surviving(this.#rows.get(original));
     const older = before?.multixacts;
@@ -199,10 +199,10 @@ export class LockedFile {
         if (states[offset] === undefined) continue;
         const state = this.#surviving(states[offset]);
         const isChosen = state !== undefined && state.round >= sinceRound && (!onlyExclusive || isExclusive(state));
-        const lock = isChosen ? rowLock(place(block, offset), state, withChanged) : undefined;
+        const lock = isChosen ? rowLock(ctid(block, offset), state, withChanged) : undefined;
         if (lock !== undefined) batch.push(lock);
         if (batch.length === BATCH) yield batch.splice(0);
-        if (++examined % WITHOUT_PAUSE === 0) await setImmediate();
+        if (++examined % ROWS_PER_YIELD === 0) await setImmediate();
       }
     }
     if (batch.length > 0) yield batch;
@@ -224,14 +224,10 @@ const holdSame = (a: RowState, b: RowState): boolean =>
 const areEqual = (a: RowState, b: RowState): boolean =>
   a.xid === b.xid && a.round === b.round && a.before === b.before && holdSame(a, b);
 
-function rowLock(
-  at: Place,
-  { locked, changed, held, multixacts }: RowState,
-  withChanged: boolean,
-): RowLock | undefined {
+function rowLock(at: Ctid, { locked, changed, held, multixacts }: RowState, withChanged: boolean): RowLock | undefined {
   // Do not list a row that moved to another partition. An older proxy replays the move as DELETE and INSERT, so a
   // statement that waited for this lock would skip the row, although it must fail.
   if (changed === LEFT_PARTITION) return undefined;
   const mayExceedChange = locked > changed || (multixacts !== undefined && changed < 3);
-  return withChanged || mayExceedChange ? { place: at, strength: held, multixacts } : undefined;
+  return withChanged || mayExceedChange ? { ctid: at, strength: held, multixacts } : undefined;
 }

@@ -1,6 +1,6 @@
 import type { Lsn } from '../../runtime/ids.ts';
 import type { TableLock } from './lock-record.ts';
-import type { HeldRelation, LockSurvey } from './lock-survey.ts';
+import type { LockedRelation, LockSurvey } from './lock-survey.ts';
 import type { LockedFile, RowChoice } from './locked-file.ts';
 import type { SurveyPool } from './survey-pool.ts';
 import { TransactionLocks } from './transaction-locks.ts';
@@ -22,7 +22,7 @@ export interface ListedLocks {
  * The maximum number of row locks to list for a table. Above it, shared row locks are omitted. If the exclusive row
  * locks alone exceed it, a table lock is listed instead.
  */
-const MOST_ROWS = 50_000;
+const MAX_ROWS = 50_000;
 /** Limits the cost of complete lists: on average, a list repeats at most this many rows of earlier lists. */
 const REPEATED_ROWS = 1000;
 
@@ -41,7 +41,7 @@ export class OpenTransactionLocks {
   #newRows = ALL_ROWS;
   #listedTables = '[]';
   /** The files that had too many locked rows for the previous list to include them all. */
-  #crowded: ReadonlySet<LockedFile> = new Set();
+  #overLimit: ReadonlySet<LockedFile> = new Set();
   #partialLists = 0;
   #listing: Promise<unknown> = Promise.resolve();
 
@@ -73,30 +73,30 @@ export class OpenTransactionLocks {
     const files = this.#found?.files ?? [];
     const tables = relations.filter(({ kind }) => kind !== 'm').map(tableLock);
     const whole = relations.filter(({ kind, mode }) => kind === 'm' && mode !== 'ACCESS SHARE');
-    const crowded = new Set<LockedFile>();
+    const overLimit = new Set<LockedFile>();
     for (const file of files) {
       const relation = relations.find(({ kind, node }) => kind === 'r' && node === file.file.node);
       if (relation === undefined || !(await hasTooMany(file, ALL_ROWS))) continue;
-      crowded.add(file);
+      overLimit.add(file);
       whole.push(relation);
       if (await hasTooMany(file, EXCLUSIVE_ROWS)) tables.push(tableLock({ ...relation, mode: 'EXCLUSIVE' }));
     }
     // After ROLLBACK TO, a table may be under the limit again, and its omitted rows must then be listed.
-    const hasShrunk = [...this.#crowded].some((file) => !crowded.has(file));
-    const records = await this.#encode(survey, tables, crowded, isComplete || hasShrunk);
-    this.#crowded = crowded;
+    const hasShrunk = [...this.#overLimit].some((file) => !overLimit.has(file));
+    const records = await this.#encode(survey, tables, overLimit, isComplete || hasShrunk);
+    this.#overLimit = overLimit;
     const written = isRead ? writtenAmong(relations, files) : relations.filter(mayBeWritten);
     return { records, written: rootsOf(written), whole: rootsOf(whole) };
   }
 
   /** Scans the WAL that was written since the previous list. Returns false if the scan stopped early. */
-  async #read(survey: LockSurvey, to: Lsn, relations: readonly HeldRelation[]): Promise<boolean> {
+  async #read(survey: LockSurvey, to: Lsn, relations: readonly LockedRelation[]): Promise<boolean> {
     const found = this.#found;
     if (found === undefined) return true;
     const withRows = relations.filter(({ kind, mode }) => kind === 'r' && mode.startsWith('ROW '));
     // The rest of the WAL adds nothing once the stand-in has to lock each of these tables as a whole.
     const isEnough = (): boolean =>
-      withRows.every(({ node }) => found.files.some(({ file, lasting }) => file.node === node && lasting > MOST_ROWS));
+      withRows.every(({ node }) => found.files.some(({ file, lasting }) => file.node === node && lasting > MAX_ROWS));
     const isRead = await survey.read(found, this.#from, to, { isEnough });
     if (isRead) this.#from = to;
     return isRead;
@@ -105,16 +105,16 @@ export class OpenTransactionLocks {
   async #encode(
     survey: LockSurvey,
     tables: readonly TableLock[],
-    crowded: ReadonlySet<LockedFile>,
+    overLimit: ReadonlySet<LockedFile>,
     isForced: boolean,
   ): Promise<Uint8Array | undefined> {
     const found = this.#found;
-    const within = (file: LockedFile, rows: RowChoice): RowChoice => ({ ...rows, onlyExclusive: crowded.has(file) });
+    const within = (file: LockedFile, rows: RowChoice): RowChoice => ({ ...rows, onlyExclusive: overLimit.has(file) });
     let rows = 0;
     let hasNewRows = false;
     for (const file of found?.files ?? []) {
-      const count = await file.count(within(file, ALL_ROWS), MOST_ROWS);
-      if (count > MOST_ROWS) continue;
+      const count = await file.count(within(file, ALL_ROWS), MAX_ROWS);
+      if (count > MAX_ROWS) continue;
       rows += count;
       hasNewRows ||= (await file.count(within(file, this.#newRows), 0)) > 0;
     }
@@ -130,18 +130,21 @@ export class OpenTransactionLocks {
 }
 
 const hasTooMany = async (file: LockedFile, rows: RowChoice): Promise<boolean> =>
-  (await file.count(rows, MOST_ROWS)) > MOST_ROWS;
+  (await file.count(rows, MAX_ROWS)) > MAX_ROWS;
 
 const tableLock = ({ schema, table, mode }: TableLock): TableLock => ({ schema, table, mode });
 
-const rootsOf = (relations: readonly HeldRelation[]): string[] => [...new Set(relations.flatMap(({ roots }) => roots))];
+const rootsOf = (relations: readonly LockedRelation[]): string[] => [
+  ...new Set(relations.flatMap(({ roots }) => roots)),
+];
 
 /** TRUNCATE and ALTER TABLE can give a table a new relfilenode, which other sessions cannot see before the commit. */
-const mayHaveNewFile = ({ mode }: HeldRelation): boolean => mode === 'ACCESS EXCLUSIVE';
+const mayHaveNewFile = ({ mode }: LockedRelation): boolean => mode === 'ACCESS EXCLUSIVE';
 
-const mayBeWritten = (relation: HeldRelation): boolean => relation.mode === 'ROW EXCLUSIVE' || mayHaveNewFile(relation);
+const mayBeWritten = (relation: LockedRelation): boolean =>
+  relation.mode === 'ROW EXCLUSIVE' || mayHaveNewFile(relation);
 
-function writtenAmong(relations: readonly HeldRelation[], files: readonly LockedFile[]): HeldRelation[] {
+function writtenAmong(relations: readonly LockedRelation[], files: readonly LockedFile[]): LockedRelation[] {
   const nodes = new Set(files.filter(({ isWritten }) => isWritten).map(({ file }) => file.node));
   return relations.filter((relation) => nodes.has(relation.node) || mayHaveNewFile(relation));
 }

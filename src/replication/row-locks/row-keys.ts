@@ -6,7 +6,7 @@ import { FrontendWriter } from '../../wire/frontend.ts';
 import { tableName } from '../apply/statements.ts';
 import { byteRows, type ByteRow } from './byte-rows.ts';
 import type { LockMode, RowLocks } from './lock-record.ts';
-import { formatPlace, NO_LOCK, type LockStrength, type Place, type RowLock } from './locked-file.ts';
+import { formatCtid, NO_LOCK, type LockStrength, type Ctid, type RowLock } from './locked-file.ts';
 import type { TransactionLocks } from './transaction-locks.ts';
 
 export type LockedTable = Omit<RowLocks, 'mode' | 'rows'>;
@@ -53,9 +53,9 @@ export class RowKeys {
     const table = this.#table;
     const groups = MODES.map((mode) => ({ mode, rows: [] as ByteRow[], size: 0 }));
     for await (const batch of batches) {
-      for (const [strength, places] of await this.#byStrength(batch)) {
+      for (const [strength, ctids] of await this.#byStrength(batch)) {
         const group = groups[strength];
-        for (const row of await this.#keys(places)) {
+        for (const row of await this.#keys(ctids)) {
           group.rows.push(row);
           for (const value of row) group.size += 8 + (value?.length ?? 0);
         }
@@ -67,17 +67,17 @@ export class RowKeys {
     for (const { mode, rows } of groups) if (rows.length > 0) yield { ...table, mode, rows };
   }
 
-  async #byStrength(rows: readonly RowLock[]): Promise<Map<number, Place[]>> {
+  async #byStrength(rows: readonly RowLock[]): Promise<Map<number, Ctid[]>> {
     const shared = await this.#memberStrengths([...new Set(rows.flatMap(multixactsOf))]);
-    const places = new Map<number, Place[]>();
+    const ctids = new Map<number, Ctid[]>();
     for (const row of rows) {
       const strength = multixactsOf(row).reduce((most, id) => Math.max(most, shared.get(id) ?? NO_LOCK), row.strength);
       if (strength === NO_LOCK) continue;
-      const list = places.get(strength) ?? [];
-      list.push(row.place);
-      places.set(strength, list);
+      const list = ctids.get(strength) ?? [];
+      list.push(row.ctid);
+      ctids.set(strength, list);
     }
-    return places;
+    return ctids;
   }
 
   /** Returns the transaction's strongest lock in each multixact. */
@@ -101,10 +101,10 @@ export class RowKeys {
    * behind a session that waits for the transaction, whose commit needs these keys. So if the lock is not free, the
    * rows are read through an alias (catalog/sql/locks/locked-rows.sql).
    */
-  async #keys(places: readonly Place[]): Promise<ByteRow[]> {
+  async #keys(ctids: readonly Ctid[]): Promise<ByteRow[]> {
     const { schema, table, columns } = this.#table;
     const rows = `${literal(tableName({ schema, name: table }))}, ARRAY[${columns.map(literal).join(', ')}]::name[],
-      '{"${places.map(formatPlace).join('","')}"}'`;
+      '{"${ctids.map(formatCtid).join('","')}"}'`;
     if (!this.#needsAlias) {
       try {
         return await this.#fetch(`open_locked_rows(${rows})`, '1ms');

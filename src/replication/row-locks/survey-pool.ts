@@ -1,9 +1,9 @@
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { LockSurvey } from './lock-survey.ts';
 
-const MOST_CONNECTIONS = 3;
+const MAX_CONNECTIONS = 3;
 /** Milliseconds after which an unused connection is closed. */
-const IDLE = 3000;
+const IDLE_TIMEOUT = 3000;
 
 /**
  * The lock timeout is needed because the surveyed transaction may hold a lock on a system catalog until it ends.
@@ -41,13 +41,13 @@ export class SurveyPool {
     try {
       return await work(await (shared.survey ??= this.#open(shared)));
     } finally {
-      if (--shared.users === 0) shared.idle = setTimeout(() => this.#close(shared), IDLE).unref();
+      if (--shared.users === 0) shared.idle = setTimeout(() => this.#close(shared), IDLE_TIMEOUT).unref();
     }
   }
 
   #choose(): Shared {
     const least = [...this.#all].sort((a, b) => a.users - b.users).at(0);
-    if (least !== undefined && (least.users === 0 || this.#all.size === MOST_CONNECTIONS)) return least;
+    if (least !== undefined && (least.users === 0 || this.#all.size === MAX_CONNECTIONS)) return least;
     const added: Shared = { users: 0 };
     this.#all.add(added);
     return added;

@@ -1,4 +1,4 @@
-import { LEFT_PARTITION, LockedFile, place, type LockStrength } from './locked-file.ts';
+import { LEFT_PARTITION, LockedFile, ctid, type LockStrength } from './locked-file.ts';
 import type { Block, WalRecord } from './wal-record.ts';
 import { readWalRecord, readXid } from './wal-record.ts';
 
@@ -98,7 +98,7 @@ export class TransactionLocks {
     const block = blocks.get(0);
     if (block === undefined) return;
     const bits = data[6];
-    const at = place(block.number, data.readUInt16LE(4));
+    const at = ctid(block.number, data.readUInt16LE(4));
     if ((bits & IS_MULTI) !== 0) this.#of(block).lockInMultixact(xid, at, data.readUInt32LE(0));
     else this.#of(block).lock(xid, at, strength(bits));
   }
@@ -114,7 +114,7 @@ export class TransactionLocks {
     if (block === undefined) return;
     const file = this.#of(block);
     if ((data[7] & DELETE_IS_SUPER) !== 0) file.withdrawSpeculative();
-    else file.change(xid, place(block.number, data.readUInt16LE(4)), data[7] & IS_PARTITION_MOVE ? LEFT_PARTITION : 3);
+    else file.change(xid, ctid(block.number, data.readUInt16LE(4)), data[7] & IS_PARTITION_MOVE ? LEFT_PARTITION : 3);
   }
 
   /** xl_heap_update: the fields of xl_heap_delete for the old row, then xmax and offset of the new row. */
@@ -123,9 +123,9 @@ export class TransactionLocks {
     const [to, from] = [blocks.get(0), blocks.get(1) ?? blocks.get(0)];
     if (to === undefined || from === undefined) return;
     // KEYS_UPDATED does not prove that the UPDATE changed a key, because an earlier FOR UPDATE lock sets it too.
-    const old = place(from.number, data.readUInt16LE(4));
+    const old = ctid(from.number, data.readUInt16LE(4));
     this.#of(from).change(xid, old, 2, (data[6] & KEYS_UPDATED) === 0 ? 2 : 3);
-    this.#of(to).move(xid, old, place(to.number, data.readUInt16LE(12)));
+    this.#of(to).move(xid, old, ctid(to.number, data.readUInt16LE(12)));
   }
 
   /**

@@ -22,8 +22,8 @@ export class WalReader {
   #page: bigint;
   /** The bytes still to skip of a record that began before the first page. */
   #skip: number | undefined;
-  #held: Buffer[] = [];
-  #heldLength = 0;
+  #buffered: Buffer[] = [];
+  #bufferedLength = 0;
   #needed = RECORD_HEADER;
   /** True after an XLOG_SWITCH record, which leaves the rest of the segment empty. */
   #switched = false;
@@ -65,11 +65,11 @@ export class WalReader {
 
   *#records(more: Buffer): Iterable<Buffer> {
     let bytes = more;
-    if (this.#heldLength > 0) {
-      this.#held.push(more);
-      this.#heldLength += more.length;
-      if (this.#heldLength < this.#needed) return;
-      bytes = Buffer.concat(this.#held, this.#heldLength);
+    if (this.#bufferedLength > 0) {
+      this.#buffered.push(more);
+      this.#bufferedLength += more.length;
+      if (this.#bufferedLength < this.#needed) return;
+      bytes = Buffer.concat(this.#buffered, this.#bufferedLength);
     }
     let at = 0;
     this.#needed = RECORD_HEADER;
@@ -89,8 +89,8 @@ export class WalReader {
       }
     }
     // Alignment can move `at` past the end only in a partial last page, because full pages end on an aligned offset.
-    this.#held = at < bytes.length ? [bytes.subarray(at)] : [];
-    this.#heldLength = Math.max(bytes.length - at, 0);
+    this.#buffered = at < bytes.length ? [bytes.subarray(at)] : [];
+    this.#bufferedLength = Math.max(bytes.length - at, 0);
   }
 }
 

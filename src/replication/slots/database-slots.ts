@@ -7,14 +7,14 @@ import type { ServerConnection } from '../../postgres/connection.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { ReplicaEvents } from '../events.ts';
 import { HistorySlot } from '../history/history-slot.ts';
-import { findSlot, isUsable, judgeLiveSlot, SlotMaker, type SlotWaits } from './slots.ts';
+import { findSlot, isUsable, checkLiveSlot, SlotCreator, type SlotWaits } from './slots.ts';
 
 export interface SlotUser {
   /**
    * Aborts the transaction of a backend that blocks the creation of an urgently needed slot. Does nothing and returns
    * false if the backend serves no client of this proxy.
    */
-  inTheWay(pid: number): boolean;
+  abortBlocker(pid: number): boolean;
   /** Called when `DatabaseSlots.unready` has changed. */
   readiness(): void;
 }
@@ -46,8 +46,8 @@ export interface DatabaseSlotsOptions {
 /** The milliseconds before a failed attempt to create the slots is retried. */
 const RETRY = 1000;
 const LOCK_NOT_AVAILABLE = '55P03';
-const MAKING = 'its replication slots are being re-created';
-const LIVE_ANEW =
+const RECREATING = 'its replication slots are being re-created';
+const LIVE_SLOT_LOST =
   "re-creating this node's decoding slot, which was dropped or has lost its WAL: writes that bypassed the proxy " +
   'meanwhile cannot be detected';
 
@@ -61,7 +61,7 @@ const LIVE_ANEW =
 export class DatabaseSlots {
   readonly live: string;
   readonly #options: DatabaseSlotsOptions;
-  readonly #maker: SlotMaker;
+  readonly #creator: SlotCreator;
   #history: HistorySlot | undefined;
   #unready: string | undefined;
   #warned: string | undefined;
@@ -70,7 +70,7 @@ export class DatabaseSlots {
   constructor(options: DatabaseSlotsOptions) {
     this.#options = options;
     this.live = `pgmm_live_${options.oid}`;
-    this.#maker = new SlotMaker(options.connect, options.watch, options.log);
+    this.#creator = new SlotCreator(options.connect, options.watch, options.log);
   }
 
   /** The history slot; undefined until it exists. */
@@ -92,26 +92,26 @@ export class DatabaseSlots {
    */
   async open(): Promise<void> {
     const { control, events, log, database, isNew } = this.#options;
-    if (isNew) return this.#makeFirst();
+    if (isNew) return this.#createInitial();
     const history = await findSlot(control, this.#historyName);
-    const wasHere = history !== undefined || existsSync(this.#historyNote);
-    const live = judgeLiveSlot(await findSlot(control, this.live), wasHere);
+    const hadSlots = history !== undefined || existsSync(this.#historyStateFile);
+    const live = checkLiveSlot(await findSlot(control, this.live), hadSlots);
     if (live === undefined && isUsable(history)) return this.#read();
     if (live?.unseen !== undefined) {
       events.unseen(database, live.unseen);
       const { from } = live.unseen;
-      log.error({ database, slot: this.live, from: from === undefined ? null : formatLsn(from) }, LIVE_ANEW);
+      log.error({ database, slot: this.live, from: from === undefined ? null : formatLsn(from) }, LIVE_SLOT_LOST);
     }
-    this.#unready = MAKING;
-    void this.#make(live !== undefined);
+    this.#unready = RECREATING;
+    void this.#createWithRetries(live !== undefined);
   }
 
   /**
    * Creates the slots of a new database in the foreground, so that a failure reaches the job that creates the database.
    * The history is complete, so it begins at log index 0.
    */
-  async #makeFirst(): Promise<void> {
-    await this.#makeNow(this.live, true);
+  async #createInitial(): Promise<void> {
+    await this.#createNow(this.live, true);
     await this.#read(() => Promise.resolve(0 as LogIndex));
   }
 
@@ -120,7 +120,7 @@ export class DatabaseSlots {
    * PostgreSQL waits for all write transactions on the server. The connection's lock_timeout interrupts that wait
    * periodically, so that `isUnwanted` can be checked.
    */
-  async #makeNow(name: string, twoPhase: boolean): Promise<void> {
+  async #createNow(name: string, twoPhase: boolean): Promise<void> {
     const { control, database, isUnwanted = () => false, log } = this.#options;
     for (let isWaiting = false; ; isWaiting = true) {
       try {
@@ -137,12 +137,12 @@ export class DatabaseSlots {
   }
 
   /** Creates the missing slots and starts decoding. Retries until that succeeds or `close` is called. */
-  async #make(isLiveMissing: boolean): Promise<void> {
+  async #createWithRetries(isLiveMissing: boolean): Promise<void> {
     const { database, log } = this.#options;
     let isMissing = isLiveMissing;
     while (!this.#closed) {
       try {
-        if (isMissing) await this.#maker.replace(this.live, true, (waits) => this.#onWaits(waits));
+        if (isMissing) await this.#creator.replace(this.live, true, (waits) => this.#onWaits(waits));
         isMissing = false;
         await this.#read();
         log.info({ database }, 'the replication slots of this database are ready');
@@ -167,12 +167,12 @@ export class DatabaseSlots {
     const { keeper, read, isNew, log } = this.#options;
     this.#history ??= await HistorySlot.open({
       control: keeper,
-      make: (name) =>
+      create: (name) =>
         isNew && this.#history === undefined
-          ? this.#makeNow(name, false)
-          : this.#maker.replace(name, false, (waits) => this.#onWaits(waits)),
+          ? this.#createNow(name, false)
+          : this.#creator.replace(name, false, (waits) => this.#onWaits(waits)),
       name: this.#historyName,
-      file: this.#historyNote,
+      file: this.#historyStateFile,
       committed,
       log,
     });
@@ -183,7 +183,7 @@ export class DatabaseSlots {
     return `pgmm_history_${this.#options.oid}`;
   }
 
-  get #historyNote(): string {
+  get #historyStateFile(): string {
     return join(this.#options.directory, `history-${this.#options.oid}.json`);
   }
 
@@ -194,11 +194,11 @@ export class DatabaseSlots {
    */
   #onWaits({ pids, own, prepared }: SlotWaits): void {
     if (this.#unready === undefined) return;
-    const strangers = pids
-      .filter((pid) => !this.#options.user.inTheWay(pid) && !own.includes(pid))
+    const external = pids
+      .filter((pid) => !this.#options.user.abortBlocker(pid) && !own.includes(pid))
       .map((pid) => `of process ${pid}`);
-    const waits = [...strangers, ...prepared.map((gid) => `prepared as "${gid}"`)].join(' and the one ');
-    const reason = waits === '' ? MAKING : `${MAKING}, which waits for the end of the transaction ${waits}`;
+    const waits = [...external, ...prepared.map((gid) => `prepared as "${gid}"`)].join(' and the one ');
+    const reason = waits === '' ? RECREATING : `${RECREATING}, which waits for the end of the transaction ${waits}`;
     // Warn only if two consecutive checks find the same blockers.
     if (waits !== '' && reason === this.#unready && reason !== this.#warned) {
       this.#warned = reason;

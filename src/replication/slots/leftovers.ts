@@ -2,7 +2,7 @@ import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { CommitProgress } from '../../commit/core/commit-progress.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
-import { furthest, isInUse, positionsByLanes, toIndex } from '../commit/commit-origins.ts';
+import { highestPositions, isInUse, positionsByLanes, toIndex } from '../commit/commit-origins.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 
 interface Origin {
@@ -27,7 +27,7 @@ export async function dropUnusedSlots(client: ControlClient, names: readonly str
 }
 
 /** Deletes the history slots' state files of dropped databases. */
-export async function removeUnusedNotes(client: ControlClient, directory: string): Promise<void> {
+export async function removeUnusedStateFiles(client: ControlClient, directory: string): Promise<void> {
   const { rows } = await client.ask<{ oid: string }>('SELECT oid::pg_catalog.text AS oid FROM pg_catalog.pg_database');
   for (const name of readdirSync(directory)) {
     const oid = /^history-(\d+)\.json$/.exec(name)?.[1];
@@ -47,16 +47,16 @@ export async function dropUnusedOrigins(
   historyFrom: LogIndex,
 ): Promise<void> {
   const { rows } = await client.ask<Origin>(ORIGINS);
-  const isUsed = ({ name, unused: isGone }: Origin): boolean => !isGone && isInUse(name, committers);
+  const isUsed = ({ name, unused: isDropped }: Origin): boolean => !isDropped && isInUse(name, committers);
   const unused = rows.filter((origin) => !isUsed(origin));
   if (unused.length === 0) return;
   const used = rows.filter(isUsed);
   const positions = positionsByLanes(used.map(({ name, position }) => [name, toIndex(position ?? '0/0')]));
-  const { contiguous } = new CommitProgress(furthest([positions]));
+  const { contiguous } = new CommitProgress(highestPositions([positions]));
   const names = unused
-    .filter(({ position, unused: isGone }) => {
+    .filter(({ position, unused: isDropped }) => {
       const index = toIndex(position ?? '0/0');
-      return index <= contiguous && (isGone || index <= historyFrom);
+      return index <= contiguous && (isDropped || index <= historyFrom);
     })
     .map(({ name }) => name);
   await client.ask(

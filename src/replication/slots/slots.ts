@@ -41,13 +41,13 @@ export interface UnseenWal {
  * will never be decoded; it is undefined for a database's first slot. `hadSlots` is true if the database has been
  * decoded before.
  */
-export function judgeLiveSlot(
+export function checkLiveSlot(
   found: FoundSlot | undefined,
-  wasHere: boolean,
+  hadSlots: boolean,
 ): { readonly unseen: UnseenWal | undefined } | undefined {
   if (isUsable(found)) return undefined;
   if (found?.isLost === true) return { unseen: { from: found.confirmed === ZERO_LSN ? undefined : found.confirmed } };
-  return { unseen: wasHere ? { from: undefined } : undefined };
+  return { unseen: hadSlots ? { from: undefined } : undefined };
 }
 
 /**
@@ -62,13 +62,13 @@ export interface SlotWaits {
 }
 
 /** The milliseconds between two queries for the blockers of a new slot. */
-const LOOK_EVERY = 500;
+const POLL_INTERVAL = 500;
 
 /**
  * Creates slots. PostgreSQL first waits for all write transactions on the server to end, including prepared ones. The
  * code that resolves this node's prepared transactions must therefore never wait for a slot.
  */
-export class SlotMaker {
+export class SlotCreator {
   readonly #connect: () => Promise<ServerConnection>;
   readonly #watch: ControlClient;
   readonly #log: Logger;
@@ -92,12 +92,12 @@ export class SlotMaker {
           `SELECT pg_catalog.pg_drop_replication_slot(slot_name) FROM pg_catalog.pg_replication_slots WHERE slot_name = ${literal(name)}`,
         ),
       );
-      const making = connection.query(
+      const creation = connection.query(
         `SELECT pg_catalog.pg_create_logical_replication_slot(${literal(name)}, 'pgoutput', false, ${twoPhase})`,
       );
-      const timer = setInterval(() => void this.#look(connection, waits), LOOK_EVERY);
+      const timer = setInterval(() => void this.#reportBlockers(connection, waits), POLL_INTERVAL);
       try {
-        await making;
+        await creation;
       } finally {
         clearInterval(timer);
       }
@@ -106,7 +106,7 @@ export class SlotMaker {
     }
   }
 
-  async #look({ pid }: ServerConnection, waits: (found: SlotWaits) => void): Promise<void> {
+  async #reportBlockers({ pid }: ServerConnection, waits: (found: SlotWaits) => void): Promise<void> {
     try {
       const { rows } = await this.#watch.ask<{ pid: number; prepared: string[]; own: boolean }>(
         `SELECT DISTINCT pid, CASE WHEN pid = 0 THEN ARRAY(

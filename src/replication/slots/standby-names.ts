@@ -7,7 +7,7 @@ import { APPLICATION_NAME } from '../commit/origins.ts';
  * PostgreSQL would wait for the decoder to confirm a transaction, and the decoder confirms it only after the cluster
  * has finished it.
  */
-export function countsOwnReaders(names: string): boolean {
+export function matchesOwnWalsenders(names: string): boolean {
   const found = names.match(/"(?:[^"]|"")*"|[^\s,()"]+/g) ?? [];
   return found
     .map((name) => name.replaceAll('"', '').toLowerCase())
@@ -29,5 +29,5 @@ export async function refuseOwnStandby(client: Pick<ControlClient, 'ask'>): Prom
     `SELECT pg_catalog.current_setting('synchronous_standby_names') AS names`,
   );
   const [{ names }] = rows;
-  if (countsOwnReaders(names)) throw new PgError('55000', `${waitsForItself(names)}: ${NAME_STANDBYS}`);
+  if (matchesOwnWalsenders(names)) throw new PgError('55000', `${waitsForItself(names)}: ${NAME_STANDBYS}`);
 }

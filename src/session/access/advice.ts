@@ -1,8 +1,8 @@
 import { namedDatabases } from '../../config/databases.ts';
 import { encryptsSessions, type Config } from '../../config/schema.ts';
-import { demandOf, placeOf } from './demands.ts';
+import { describeMethod, locationOf } from './demands.ts';
 import { examineRules } from './examine.ts';
-import type { Finding, Reach } from './examine.ts';
+import type { Finding, ClientOrigins } from './examine.ts';
 import { networksOf } from './networks.ts';
 import type { Applicant, HbaRule } from './rules.ts';
 import { BrokenRules, readFacts, readRules } from './server-rules.ts';
@@ -22,7 +22,7 @@ export interface Advice {
 
 const RELOAD = 'then SELECT pg_reload_conf();';
 /** A placeholder for roles that are created later. No real role is expected to have this name. */
-const ANY_OTHER = 'any other role';
+const FUTURE_ROLE = 'any other role';
 
 type Settings = Pick<Config, 'databases' | 'listen' | 'postgres'>;
 
@@ -45,7 +45,7 @@ export async function adviseOnRules(connection: Queries, config: Settings, unlis
       encrypted: encryptsSessions(config),
       networks,
     },
-    reach: reachOf(config, networks),
+    clientOrigins: clientOriginsOf(config, networks),
     offersTls: config.listen.tls !== undefined,
     ownRole: config.postgres.user,
   });
@@ -65,13 +65,13 @@ const isOwnLine = ({ problem, users }: Finding, { postgres }: Settings): boolean
 
 async function readApplicants(connection: Queries, config: Settings, rules: readonly HbaRule[]): Promise<Applicant[]> {
   const rows = await connection.query('SELECT rolname FROM pg_catalog.pg_authid WHERE rolcanlogin ORDER BY rolname');
-  const users = [...rows.map(([name]) => name ?? ''), ANY_OTHER];
+  const users = [...rows.map(([name]) => name ?? ''), FUTURE_ROLE];
   const whom = users.flatMap((user) => namedDatabases(config).map((database) => ({ user, database, physical: false })));
   return await Promise.all(whom.map(async (who) => (await readFacts(connection, who, rules)).applicant));
 }
 
 /** Returns where clients can connect from. A proxy that listens on a loopback address has only loopback clients. */
-function reachOf({ listen }: Settings, networks: ReturnType<typeof networksOf>): Reach {
+function clientOriginsOf({ listen }: Settings, networks: ReturnType<typeof networksOf>): ClientOrigins {
   const loopback = { localhost: ['127.0.0.1', '::1'], '127.0.0.1': ['127.0.0.1'], '::1': ['::1'] }[listen.host];
   if (loopback === undefined) return 'anywhere';
   const modes = listen.tls === undefined ? [false] : [false, true];
@@ -80,27 +80,30 @@ function reachOf({ listen }: Settings, networks: ReturnType<typeof networksOf>):
 
 function adviceOn({ problem, own, applied, users, isForAll }: Finding, { postgres }: Settings): Advice {
   const whom = users.length > 5 ? `${users.slice(0, 5).join(', ')} and ${users.length - 5} more` : users.join(', ');
-  const asks = `${placeOf(own)} asks clients for ${demandOf(own)}`;
+  const asks = `${locationOf(own)} asks clients for ${describeMethod(own)}`;
   switch (problem) {
     case 'unjudgeable':
-      return warning(`${asks}, which does not pass through a proxy: they are refused (${whom})`, PASSES);
+      return warning(
+        `${asks}, which does not pass through a proxy: they are refused (${whom})`,
+        UNSUPPORTED_METHOD_FIX,
+      );
     case 'no-way': {
       const found =
-        `${placeOf(own)} admits clients, but ` +
-        `${applied === undefined ? 'no line admits' : `${placeOf(applied)} rejects`} the proxy's connection for ` +
+        `${locationOf(own)} admits clients, but ` +
+        `${applied === undefined ? 'no line admits' : `${locationOf(applied)} rejects`} the proxy's connection for ` +
         `them: they are refused (${whom})`;
       return warning(found, `Add a line for connections from this proxy, ${RELOAD}`);
     }
     case 'less': {
-      const line = applied === undefined ? 'another line' : placeOf(applied);
-      const found = `${asks}, and ${line}, which PostgreSQL applies to the proxy's connection for them, for ${applied === undefined ? 'less' : demandOf(applied)}: they are refused (${whom})`;
+      const line = applied === undefined ? 'another line' : locationOf(applied);
+      const found = `${asks}, and ${line}, which PostgreSQL applies to the proxy's connection for them, for ${applied === undefined ? 'less' : describeMethod(applied)}: they are refused (${whom})`;
       const cure = `Let ${line} ask for ${own.method}, ${RELOAD}\nThe proxy's own role (${postgres.user}) needs postgres.password or postgres.password_file then, or a separate line above.`;
       return isForAll ? failed(found, cure) : warning(found, cure);
     }
   }
 }
 
-const PASSES = 'Let the line ask for scram-sha-256, or let those clients connect to PostgreSQL itself.';
+const UNSUPPORTED_METHOD_FIX = 'Let the line ask for scram-sha-256, or let those clients connect to PostgreSQL itself.';
 
 /** Warns that clients without a matching line are admitted, unless some line covers all addresses. */
 function adviseOnUnlisted(rules: readonly HbaRule[]): Advice[] {

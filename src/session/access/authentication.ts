@@ -1,7 +1,7 @@
 import { PgError } from '../../runtime/errors.ts';
 import { withoutChannelBinding } from '../frontend/startup.ts';
 import { BINDING_FAILS, wantedBinding } from './channel-binding.ts';
-import { isLess } from './demands.ts';
+import { isWeaker } from './demands.ts';
 import type { Proof } from './demands.ts';
 
 /** The code of AuthenticationOk. `REQUESTS` has those of the password requests ("Message Formats" in the manual). */
@@ -25,13 +25,13 @@ export interface AuthenticationOptions {
  * has not been reloaded differs from the rules in effect.
  */
 export class Authentication {
-  readonly #asked: Proof;
+  readonly #required: Proof;
   readonly #options: AuthenticationOptions;
-  #shown: Proof = 'nothing';
+  #requested: Proof = 'nothing';
   #isBindingHidden = false;
 
-  constructor(asked: Proof, options: AuthenticationOptions = {}) {
-    this.#asked = asked;
+  constructor(required: Proof, options: AuthenticationOptions = {}) {
+    this.#required = required;
     this.#options = options;
   }
 
@@ -54,11 +54,11 @@ export class Authentication {
   }
 
   /** Checks an Authentication message from the server. Returns an error if the client must be refused. */
-  take(message: Buffer): PgError | undefined {
+  fromServer(message: Buffer): PgError | undefined {
     const code = message.readInt32BE(5);
-    this.#shown = REQUESTS.get(code) ?? this.#shown;
+    this.#requested = REQUESTS.get(code) ?? this.#requested;
     if (code !== OK) return undefined;
-    if (!isLess(this.#shown, this.#asked)) return this.#options.enter?.();
+    if (!isWeaker(this.#requested, this.#required)) return this.#options.enter?.();
     return new PgError(
       '28000',
       'PostgreSQL requested weaker authentication from this client than pg_hba.conf requires',

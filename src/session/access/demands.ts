@@ -5,17 +5,17 @@ export type Proof = 'nothing' | 'password' | 'md5' | 'sasl';
 
 const ORDER: readonly Proof[] = ['nothing', 'password', 'md5', 'sasl'];
 
-export const isLess = (shown: Proof, asked: Proof): boolean => ORDER.indexOf(shown) < ORDER.indexOf(asked);
+export const isWeaker = (shown: Proof, asked: Proof): boolean => ORDER.indexOf(shown) < ORDER.indexOf(asked);
 
 /** The authentication methods that check the password which PostgreSQL stores for the role. */
-const OWN_PASSWORD: ReadonlyMap<string, Proof> = new Map([
+const PASSWORD_METHODS: ReadonlyMap<string, Proof> = new Map([
   ['password', 'password'],
   ['md5', 'md5'],
   ['scram-sha-256', 'sasl'],
 ]);
 
 /** The authentication methods in which an external service checks the client's credentials. */
-const FOREIGN_PASSWORD: ReadonlyMap<string, Proof> = new Map([
+const EXTERNAL_METHODS: ReadonlyMap<string, Proof> = new Map([
   ...(['ldap', 'radius', 'pam', 'bsd'] as const).map((method): [string, Proof] => [method, 'password']),
   ['oauth', 'sasl'],
 ]);
@@ -26,30 +26,30 @@ const FOREIGN_PASSWORD: ReadonlyMap<string, Proof> = new Map([
  */
 export function proofFor({ method, options }: HbaRule): Proof | undefined {
   if (options.some((option) => option.startsWith('clientcert='))) return undefined;
-  return method === 'trust' ? 'nothing' : (OWN_PASSWORD.get(method) ?? FOREIGN_PASSWORD.get(method));
+  return method === 'trust' ? 'nothing' : (PASSWORD_METHODS.get(method) ?? EXTERNAL_METHODS.get(method));
 }
 
 /**
  * Whether `applied`, the rule that PostgreSQL applies to the proxy's connection, is at least as strict as `own`, the
  * rule that matches the client. If `applied` is stricter, the client must satisfy it.
  */
-export function asksEnough(applied: HbaRule, own: HbaRule): boolean {
+export function isStrictEnough(applied: HbaRule, own: HbaRule): boolean {
   const proof = proofFor(own);
   if (proof === undefined) return false;
   if (proof === 'nothing') return true;
-  if (FOREIGN_PASSWORD.has(own.method)) return applied.method === own.method && sameOptions(applied, own);
-  const asked = OWN_PASSWORD.get(applied.method);
+  if (EXTERNAL_METHODS.has(own.method)) return applied.method === own.method && sameOptions(applied, own);
+  const asked = PASSWORD_METHODS.get(applied.method);
   // Method md5 may satisfy scram-sha-256, because PostgreSQL uses SCRAM if the role's password is stored in that
   // format. `Authentication` checks later which exchange has really taken place.
-  return asked !== undefined && !isLess(asked, proof === 'sasl' ? 'md5' : proof);
+  return asked !== undefined && !isWeaker(asked, proof === 'sasl' ? 'md5' : proof);
 }
 
 const sameOptions = (a: HbaRule, b: HbaRule): boolean =>
   a.options.length === b.options.length && a.options.every((option) => b.options.includes(option));
 
 /** Formats a rule's location for messages. */
-export const placeOf = ({ file, line }: HbaRule): string => `line ${line} of ${file}`;
+export const locationOf = ({ file, line }: HbaRule): string => `line ${line} of ${file}`;
 
 /** Formats a rule's method and its `clientcert` option for messages. */
-export const demandOf = ({ method, options }: HbaRule): string =>
+export const describeMethod = ({ method, options }: HbaRule): string =>
   [method, ...options.filter((option) => option.startsWith('clientcert=') && method !== 'cert')].join(' with ');

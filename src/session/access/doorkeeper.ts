@@ -4,15 +4,15 @@ import type { Logger } from '../../runtime/log.ts';
 import { plainAddress } from './addresses.ts';
 import type { Caller } from './caller.ts';
 import { networksOf } from './networks.ts';
-import { judgeByOwnRules } from './own-rules.ts';
+import { checkAccessRules } from './own-rules.ts';
 import type { Origin } from './rules.ts';
 import { namesHosts } from './rules.ts';
 import { BrokenRules, readFacts, readRules } from './server-rules.ts';
-import type { Facts, Queries, ServerRules } from './server-rules.ts';
-import { judgeClient } from './verdict.ts';
+import type { ClientFacts, Queries, ServerRules } from './server-rules.ts';
+import { checkClient } from './verdict.ts';
 import type { Unlisted, Verdict } from './verdict.ts';
 
-export interface Judgement {
+export interface AccessDecision {
   readonly verdict: Verdict;
   /** Whether ALTER ROLE or ALTER DATABASE has turned default_transaction_read_only on for this client. */
   readonly readOnly: boolean;
@@ -22,9 +22,9 @@ export interface Judgement {
 }
 
 /** Admits or refuses clients as PostgreSQL would if they connected to it directly. */
-export interface Doorkeeper {
+export interface AccessCheck {
   /** Rejects if PostgreSQL cannot be queried. */
-  judge(caller: Caller): Promise<Judgement>;
+  check(caller: Caller): Promise<AccessDecision>;
   close(): void;
 }
 
@@ -33,7 +33,7 @@ interface Connection extends Queries {
   end(): void;
 }
 
-export interface DoorkeeperOptions {
+export interface AccessCheckOptions {
   /**
    * Opens a connection as the proxy's own role. Its source address is taken for that of sessions, unless `sessionHost`
    * is set.
@@ -52,30 +52,30 @@ export interface DoorkeeperOptions {
 }
 
 /** Checks clients against the `access` setting and pg_hba.conf, whose rules are cached until PostgreSQL reloads. */
-export class HbaDoorkeeper implements Doorkeeper {
-  readonly #options: DoorkeeperOptions;
+export class HbaAccessCheck implements AccessCheck {
+  readonly #options: AccessCheckOptions;
   #connection: Promise<Connection> | undefined;
-  #known: (ServerRules & { readonly loaded: string }) | undefined;
+  #cachedRules: (ServerRules & { readonly loaded: string }) | undefined;
   #closed = false;
 
-  constructor(options: DoorkeeperOptions) {
+  constructor(options: AccessCheckOptions) {
     this.#options = options;
   }
 
-  async judge(caller: Caller): Promise<Judgement> {
-    const own = judgeByOwnRules(this.#options.ownRules?.(), caller);
+  async check(caller: Caller): Promise<AccessDecision> {
+    const own = checkAccessRules(this.#options.ownRules?.(), caller);
     if (own.type === 'refused') return { verdict: own, readOnly: false };
-    return { ...(await this.#judgeByServer(caller)), maxConnections: own.maxConnections };
+    return { ...(await this.#checkHba(caller)), maxConnections: own.maxConnections };
   }
 
-  async #judgeByServer(caller: Caller): Promise<Judgement> {
-    const asked = await this.#connect();
+  async #checkHba(caller: Caller): Promise<AccessDecision> {
+    const connection = await this.#connect();
     try {
-      return await this.#judge(asked, caller);
+      return await this.#checkOn(connection, caller);
     } catch (error) {
       // An administrator or a firewall may have closed the idle connection. Retry once instead of refusing the client.
-      if (asked.closed === undefined) throw error;
-      return await this.#judge(await this.#connect(), caller);
+      if (connection.closed === undefined) throw error;
+      return await this.#checkOn(await this.#connect(), caller);
     }
   }
 
@@ -87,8 +87,8 @@ export class HbaDoorkeeper implements Doorkeeper {
     );
   }
 
-  async #judge(connection: Connection, caller: Caller): Promise<Judgement> {
-    const { known, facts } = await this.#ask(connection, caller);
+  async #checkOn(connection: Connection, caller: Caller): Promise<AccessDecision> {
+    const { known, facts } = await this.#readRulesAndFacts(connection, caller);
     const networks = networksOf(known);
     const address = caller.address === undefined ? undefined : plainAddress(caller.address);
     const named = known.rules.some(namesHosts);
@@ -103,16 +103,19 @@ export class HbaDoorkeeper implements Doorkeeper {
     const proxy = await origin(sessionHost, encryptsSessions);
     const { applicant, readOnly, serializable } = facts;
     return {
-      verdict: judgeClient(known.rules, { applicant, client, proxy }, this.#options.unlisted),
+      verdict: checkClient(known.rules, { applicant, client, proxy }, this.#options.unlisted),
       readOnly,
       serializable,
     };
   }
 
   /** Returns the rules and the facts about a client, both for the same version of pg_hba.conf. */
-  async #ask(connection: Connection, caller: Caller): Promise<{ known: ServerRules; facts: Facts }> {
+  async #readRulesAndFacts(
+    connection: Connection,
+    caller: Caller,
+  ): Promise<{ known: ServerRules; facts: ClientFacts }> {
     for (;;) {
-      const known = this.#known;
+      const known = this.#cachedRules;
       const facts = await readFacts(connection, caller, known?.rules ?? []);
       if (known?.loaded === facts.loaded) return { known, facts };
       await this.#read(connection, facts.loaded);
@@ -122,14 +125,15 @@ export class HbaDoorkeeper implements Doorkeeper {
   async #read(connection: Connection, loaded: string): Promise<void> {
     const { log } = this.#options;
     try {
-      const before = this.#known;
-      this.#known = { ...(await readRules(connection)), loaded };
+      const before = this.#cachedRules;
+      this.#cachedRules = { ...(await readRules(connection)), loaded };
       if (before !== undefined) this.#options.changed?.();
-      if (this.#known.isNewer) log.warn('pg_hba.conf has been changed and not loaded yet: SELECT pg_reload_conf();');
+      if (this.#cachedRules.isNewer)
+        log.warn('pg_hba.conf has been changed and not loaded yet: SELECT pg_reload_conf();');
     } catch (error) {
       // If the reloaded file has an error, keep the previous rules, as PostgreSQL does.
-      if (!(error instanceof BrokenRules) || this.#known === undefined) throw error;
-      this.#known = { ...this.#known, loaded };
+      if (!(error instanceof BrokenRules) || this.#cachedRules === undefined) throw error;
+      this.#cachedRules = { ...this.#cachedRules, loaded };
       log.error(`${error.message}: ${error.detail ?? ''}. The previous rules remain in effect`);
     }
   }
@@ -140,12 +144,12 @@ export class HbaDoorkeeper implements Doorkeeper {
       if (this.#closed) connection.end();
       return connection;
     };
-    const made = (this.#connection ?? Promise.reject(new Error('not connected yet'))).then(
+    const connecting = (this.#connection ?? Promise.reject(new Error('not connected yet'))).then(
       (connection) => (connection.closed === undefined ? connection : open()),
       open,
     );
-    this.#connection = made;
-    return made;
+    this.#connection = connecting;
+    return connecting;
   }
 }
 

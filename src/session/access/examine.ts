@@ -1,10 +1,10 @@
 import { covers } from './addresses.ts';
-import { asksEnough, proofFor } from './demands.ts';
-import { firstRule, fitsApplicant } from './rules.ts';
+import { isStrictEnough, proofFor } from './demands.ts';
+import { firstRule, matchesApplicant } from './rules.ts';
 import type { Applicant, HbaRule, Origin } from './rules.ts';
 
 /** Where clients may come from: some known addresses, or anywhere. */
-export type Reach = readonly Origin[] | 'anywhere';
+export type ClientOrigins = readonly Origin[] | 'anywhere';
 
 /** A line of pg_hba.conf that the proxy cannot enforce for some roles. */
 export interface Finding {
@@ -23,12 +23,12 @@ export interface Finding {
   readonly isForAll: boolean;
 }
 
-export interface Examined {
+export interface AccessSetup {
   readonly rules: readonly HbaRule[];
   /** Every login role with every listed database, including a placeholder for roles that are created later. */
   readonly applicants: readonly Applicant[];
   readonly proxy: Origin;
-  readonly reach: Reach;
+  readonly clientOrigins: ClientOrigins;
   /** Whether the proxy offers TLS to clients. */
   readonly offersTls: boolean;
   /** The role of the proxy's own connections, which often has a line of its own. */
@@ -36,23 +36,23 @@ export interface Examined {
 }
 
 /** Finds the rules that would fail for clients of the proxy, without waiting for such a client to connect. */
-export function examineRules(examined: Examined): Finding[] {
-  const { rules, applicants, ownRole } = examined;
+export function examineRules(setup: AccessSetup): Finding[] {
+  const { rules, applicants, ownRole } = setup;
   return rules.flatMap((own) => {
-    const here = applicants.filter((applicant) => mayApply(own, applicant, examined));
-    const judged = here.map((applicant) => ({ applicant, ...problemOf(own, applicant, examined) }));
-    const isForAll = !judged.some(({ problem, applicant }) => problem === undefined && applicant.user !== ownRole);
-    const others = judged.some(({ applicant }) => applicant.user !== ownRole);
-    return group(judged).map((found) => ({ ...found, own, isForAll: isForAll && others }));
+    const here = applicants.filter((applicant) => mayApply(own, applicant, setup));
+    const results = here.map((applicant) => ({ applicant, ...problemOf(own, applicant, setup) }));
+    const isForAll = !results.some(({ problem, applicant }) => problem === undefined && applicant.user !== ownRole);
+    const others = results.some(({ applicant }) => applicant.user !== ownRole);
+    return group(results).map((found) => ({ ...found, own, isForAll: isForAll && others }));
   });
 }
 
-type Judged = { readonly applicant: Applicant } & ReturnType<typeof problemOf>;
+type ApplicantProblem = { readonly applicant: Applicant } & ReturnType<typeof problemOf>;
 
 /** Merges the roles that have the same problem and the same applied line into one finding. */
-function group(judged: readonly Judged[]): Omit<Finding, 'own' | 'isForAll'>[] {
+function group(results: readonly ApplicantProblem[]): Omit<Finding, 'own' | 'isForAll'>[] {
   const found = new Map<string, { problem: Finding['problem']; applied: HbaRule | undefined; users: string[] }>();
-  for (const { problem, applied, applicant } of judged) {
+  for (const { problem, applied, applicant } of results) {
     if (problem === undefined) continue;
     const key = `${problem} ${applied?.file} ${applied?.line}`;
     const one = found.get(key) ?? { problem, applied, users: [] };
@@ -65,25 +65,25 @@ function group(judged: readonly Judged[]): Omit<Finding, 'own' | 'isForAll'>[] {
 function problemOf(
   own: HbaRule,
   applicant: Applicant,
-  { rules, proxy }: Examined,
+  { rules, proxy }: AccessSetup,
 ): { problem: Finding['problem'] | undefined; applied: HbaRule | undefined } {
   const applied = firstRule(rules, applicant, proxy);
   if (proofFor(own) === undefined) return { problem: 'unjudgeable', applied: undefined };
   if (applied === undefined || applied.method === 'reject') return { problem: 'no-way', applied };
-  return { problem: asksEnough(applied, own) ? undefined : 'less', applied };
+  return { problem: isStrictEnough(applied, own) ? undefined : 'less', applied };
 }
 
 /** Whether `own` can be the first matching rule for some client of the proxy. */
-function mayApply(own: HbaRule, applicant: Applicant, { rules, reach, offersTls }: Examined): boolean {
+function mayApply(own: HbaRule, applicant: Applicant, { rules, clientOrigins, offersTls }: AccessSetup): boolean {
   if (own.type === 'local' || own.type === 'hostgssenc' || own.method === 'reject') return false;
   if (own.type === 'hostssl' && !offersTls) return false;
-  if (reach !== 'anywhere') return reach.some((origin) => firstRule(rules, applicant, origin) === own);
-  if (!fitsApplicant(own, applicant)) return false;
+  if (clientOrigins !== 'anywhere') return clientOrigins.some((origin) => firstRule(rules, applicant, origin) === own);
+  if (!matchesApplicant(own, applicant)) return false;
   const earlier = rules.slice(0, rules.indexOf(own));
-  return !earlier.some((rule) => fitsApplicant(rule, applicant) && hides(rule, own));
+  return !earlier.some((rule) => matchesApplicant(rule, applicant) && shadows(rule, own));
 }
 
-function hides(earlier: HbaRule, later: HbaRule): boolean {
+function shadows(earlier: HbaRule, later: HbaRule): boolean {
   if (earlier.type !== 'host' && earlier.type !== later.type) return false;
   if (earlier.address === 'all') return true;
   if (earlier.address === null || earlier.netmask === null) return earlier.address === later.address;

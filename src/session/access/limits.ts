@@ -12,7 +12,7 @@ export const INPUT_TOO_LARGE: PgError = fatal('54000', 'terminating connection b
 });
 
 /** The connection counters of the whole proxy: one for each role and client address, and the total, SESSIONS. */
-export interface Places {
+export interface ConnectionCounters {
   isFull(name: string, limit: number): boolean;
   /** Increments a counter. Returns false instead if the counter has reached the limit. */
   take(name: string, limit: number): boolean;
@@ -22,13 +22,13 @@ export interface Places {
 /** The name of the counter of all sessions. It cannot collide with a role's name. */
 export const SESSIONS = '';
 
-const FROM = '\0';
+const ADDRESS_PREFIX = '\0';
 
 /** Returns the name of the counter for the socket's remote address. It cannot collide with a role's name. */
-export const placeOfAddress = ({ remoteAddress = '[local]' }: Socket): string =>
-  FROM + remoteAddress.replace(/^::ffff:/, '');
+export const counterOfAddress = ({ remoteAddress = '[local]' }: Socket): string =>
+  ADDRESS_PREFIX + remoteAddress.replace(/^::ffff:/, '');
 
-export class CountedPlaces implements Places {
+export class LocalConnectionCounters implements ConnectionCounters {
   readonly #open = new Map<string, number>();
   readonly #onSessions: ((open: number) => void) | undefined;
 
@@ -42,8 +42,8 @@ export class CountedPlaces implements Places {
 
   /** The number of sessions from each client address, in descending order. */
   get addresses(): [address: string, sessions: number][] {
-    const counted = [...this.#open].filter(([name]) => name.startsWith(FROM)).sort((a, b) => b[1] - a[1]);
-    return counted.map(([name, sessions]) => [name.slice(FROM.length), sessions]);
+    const counted = [...this.#open].filter(([name]) => name.startsWith(ADDRESS_PREFIX)).sort((a, b) => b[1] - a[1]);
+    return counted.map(([name, sessions]) => [name.slice(ADDRESS_PREFIX.length), sessions]);
   }
 
   isFull(name: string, limit: number): boolean {
@@ -72,12 +72,17 @@ export class CountedPlaces implements Places {
  * Counts the socket against its role's limit until it closes, or returns an error if the limit is reached. Call this
  * only after authentication, or any client could use up another role's connections.
  */
-export function enterAs(places: Places, user: string, socket: Socket, limit = Infinity): PgError | undefined {
-  if (!places.take(user, limit))
+export function countForRole(
+  counters: ConnectionCounters,
+  user: string,
+  socket: Socket,
+  limit = Infinity,
+): PgError | undefined {
+  if (!counters.take(user, limit))
     return fatal('53300', `too many connections for role "${user}"`, {
       detail: `The proxy's max_connections_per_user is ${limit}.`,
     });
-  if (socket.destroyed) places.leave(user);
-  else socket.once('close', () => places.leave(user));
+  if (socket.destroyed) counters.leave(user);
+  else socket.once('close', () => counters.leave(user));
   return undefined;
 }

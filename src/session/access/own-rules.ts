@@ -1,4 +1,4 @@
-import { isChosen } from '../../config/databases.ts';
+import { isListedDatabase } from '../../config/databases.ts';
 import type { AccessRule } from '../../config/schema.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import { parseNetwork } from '../../runtime/networks.ts';
@@ -11,7 +11,7 @@ export type OwnVerdict =
   | { readonly type: 'refused'; readonly error: PgError };
 
 /** Checks a client against the `access` setting. A client that is allowed here must still pass pg_hba.conf. */
-export function judgeByOwnRules(rules: readonly AccessRule[] | undefined, caller: Caller): OwnVerdict {
+export function checkAccessRules(rules: readonly AccessRule[] | undefined, caller: Caller): OwnVerdict {
   if (rules === undefined) return { type: 'allowed', maxConnections: undefined };
   const address = plainAddress(caller.address ?? '[local]');
   const refused = (detail: string): OwnVerdict => {
@@ -20,19 +20,19 @@ export function judgeByOwnRules(rules: readonly AccessRule[] | undefined, caller
   };
   const index = rules.findIndex((rule) => matches(rule, caller, address));
   if (index < 0) return refused('No rule of the setting "access" matches this client.');
-  const objection = objectionOf(rules[index], caller);
+  const objection = refusalReason(rules[index], caller);
   if (objection !== undefined) return refused(`Rule access[${index}] ${objection}.`);
   return { type: 'allowed', maxConnections: rules[index].maxConnectionsPerUser };
 }
 
 function matches({ addresses, users, databases }: AccessRule, caller: Caller, address: string): boolean {
   if (addresses?.some((network) => parseNetwork(network)?.contains(address)) === false) return false;
-  if (users !== undefined && !isChosen(caller.user, users)) return false;
+  if (users !== undefined && !isListedDatabase(caller.user, users)) return false;
   // A rule that lists databases never matches physical replication, which reads all databases.
-  return databases === undefined || (!caller.physical && isChosen(caller.database, databases));
+  return databases === undefined || (!caller.physical && isListedDatabase(caller.database, databases));
 }
 
-function objectionOf({ action }: AccessRule, { encrypted, certifiedName, user }: Caller): string | undefined {
+function refusalReason({ action }: AccessRule, { encrypted, certifiedName, user }: Caller): string | undefined {
   switch (action) {
     case 'allow':
       return undefined;

@@ -43,14 +43,14 @@ export interface Applicant {
 
 /** Returns the first matching rule, which is the one that PostgreSQL applies (check_hba in hba.c). */
 export function firstRule(rules: readonly HbaRule[], applicant: Applicant, origin: Origin): HbaRule | undefined {
-  return rules.find((rule) => fitsOrigin(rule, origin) && fitsApplicant(rule, applicant));
+  return rules.find((rule) => matchesOrigin(rule, origin) && matchesApplicant(rule, applicant));
 }
 
-export const fitsApplicant = (rule: HbaRule, applicant: Applicant): boolean =>
-  rule.databases.some((entry) => fitsDatabase(entry, applicant)) &&
-  rule.users.some((entry) => fitsUser(entry, applicant));
+export const matchesApplicant = (rule: HbaRule, applicant: Applicant): boolean =>
+  rule.databases.some((entry) => matchesDatabase(entry, applicant)) &&
+  rule.users.some((entry) => matchesUser(entry, applicant));
 
-function fitsDatabase(entry: string, { user, database, physical, roles, databasePatterns }: Applicant): boolean {
+function matchesDatabase(entry: string, { user, database, physical, roles, databasePatterns }: Applicant): boolean {
   if (physical) return entry === 'replication';
   switch (entry) {
     case 'all':
@@ -67,21 +67,21 @@ function fitsDatabase(entry: string, { user, database, physical, roles, database
   }
 }
 
-function fitsUser(entry: string, { user, roles, userPatterns }: Applicant): boolean {
+function matchesUser(entry: string, { user, roles, userPatterns }: Applicant): boolean {
   if (entry.startsWith('+')) return roles.has(entry.slice(1));
   return entry === 'all' || entry === user || userPatterns.has(entry);
 }
 
-function fitsOrigin(rule: HbaRule, origin: Origin): boolean {
+function matchesOrigin(rule: HbaRule, origin: Origin): boolean {
   if (rule.type === 'local' || origin.address === undefined)
     return rule.type === 'local' && origin.address === undefined;
   // The proxy declines GSSAPI encryption, so such a line never matches.
   if (rule.type === 'hostgssenc') return false;
   if (rule.type === (origin.encrypted ? 'hostnossl' : 'hostssl')) return false;
-  return fitsAddress(rule, origin.address, origin);
+  return matchesAddress(rule, origin.address, origin);
 }
 
-function fitsAddress({ address, netmask }: HbaRule, from: string, { hostName, networks }: Origin): boolean {
+function matchesAddress({ address, netmask }: HbaRule, from: string, { hostName, networks }: Origin): boolean {
   if (address === null) return false;
   if (netmask !== null) return isWithin(from, { address, netmask });
   switch (address) {
@@ -92,11 +92,11 @@ function fitsAddress({ address, netmask }: HbaRule, from: string, { hostName, ne
     case 'samenet':
       return networks.some((own) => isWithin(from, own));
     default:
-      return hostName !== undefined && fitsName(address.toLowerCase(), hostName.toLowerCase());
+      return hostName !== undefined && matchesHostName(address.toLowerCase(), hostName.toLowerCase());
   }
 }
 
-const fitsName = (pattern: string, name: string): boolean =>
+const matchesHostName = (pattern: string, name: string): boolean =>
   pattern.startsWith('.') ? name.endsWith(pattern) : name === pattern;
 
 /** Whether a rule has a host name, so that matching it needs a DNS lookup of the client's address. */

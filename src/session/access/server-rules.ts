@@ -69,7 +69,7 @@ export class BrokenRules extends PgError {
   }
 }
 
-export interface Facts {
+export interface ClientFacts {
   readonly loaded: string;
   readonly applicant: Applicant;
   /** Whether ALTER ROLE or ALTER DATABASE has turned default_transaction_read_only on for this client. */
@@ -118,7 +118,7 @@ export async function readFacts(
   connection: Queries,
   { user, database, physical }: Pick<Applicant, 'user' | 'database' | 'physical'>,
   rules: readonly HbaRule[],
-): Promise<Facts> {
+): Promise<ClientFacts> {
   const patterns = (column: 'databases' | 'users'): string => {
     const entries = connection.serverVersion < PATTERNS_SINCE ? [] : rules.flatMap((rule) => rule[column]);
     return JSON.stringify([...new Set(entries.filter((entry) => entry.startsWith('/')))]);

@@ -1,5 +1,5 @@
 import { PgError } from '../../runtime/errors.ts';
-import { asksEnough, demandOf, placeOf, proofFor } from './demands.ts';
+import { isStrictEnough, describeMethod, locationOf, proofFor } from './demands.ts';
 import type { Proof } from './demands.ts';
 import { firstRule } from './rules.ts';
 import type { Applicant, HbaRule, Origin } from './rules.ts';
@@ -24,7 +24,7 @@ export interface Parties {
  * the rule that matches the proxy's connection. So the client is admitted only if the proxy's rule is at least as
  * strict as its own.
  */
-export function judgeClient(rules: readonly HbaRule[], parties: Parties, unlisted: Unlisted): Verdict {
+export function checkClient(rules: readonly HbaRule[], parties: Parties, unlisted: Unlisted): Verdict {
   const { applicant, client, proxy } = parties;
   const own = firstRule(rules, applicant, client);
   const applied = firstRule(rules, applicant, proxy);
@@ -33,9 +33,10 @@ export function judgeClient(rules: readonly HbaRule[], parties: Parties, unliste
     if (proof !== undefined && proof !== 'nothing') return { type: 'admitted', proof };
   }
   if (own === undefined || own.method === 'reject') return refused(rejection(applicant, client, own !== undefined));
-  if (proofFor(own) === undefined) return refused(unjudgeable(own));
-  if (applied === undefined || applied.method === 'reject') return refused(noWay(applicant, proxy, own, applied));
-  if (!asksEnough(applied, own)) return refused(tooLittle(own, applied));
+  if (proofFor(own) === undefined) return refused(unsupportedMethod(own));
+  if (applied === undefined || applied.method === 'reject')
+    return refused(proxyRejected(applicant, proxy, own, applied));
+  if (!isStrictEnough(applied, own)) return refused(weakerMethod(own, applied));
   return { type: 'admitted', proof: proofFor(own) ?? 'sasl' };
 }
 
@@ -55,25 +56,25 @@ function rejection(applicant: Applicant, { address, encrypted }: Origin, explici
   return invalidAuthorization(`no pg_hba.conf entry for ${physical ? 'replication connection from ' : ''}${from}`);
 }
 
-const unjudgeable = (own: HbaRule): PgError =>
-  invalidAuthorization(`${demandOf(own)} authentication does not work through pg-multimaster`, {
-    detail: `${capital(placeOf(own))} requires it for this client.`,
+const unsupportedMethod = (own: HbaRule): PgError =>
+  invalidAuthorization(`${describeMethod(own)} authentication does not work through pg-multimaster`, {
+    detail: `${capital(locationOf(own))} requires it for this client.`,
     hint: 'Connect to the PostgreSQL server itself, or let that line ask for scram-sha-256.',
   });
 
-const tooLittle = (own: HbaRule, applied: HbaRule): PgError =>
+const weakerMethod = (own: HbaRule, applied: HbaRule): PgError =>
   invalidAuthorization('PostgreSQL would request weaker authentication than required through pg-multimaster', {
-    detail: `${capital(placeOf(own))} asks the client for ${demandOf(own)}, and ${placeOf(applied)}, which PostgreSQL applies to the proxy's connection, for ${demandOf(applied)}.`,
+    detail: `${capital(locationOf(own))} asks the client for ${describeMethod(own)}, and ${locationOf(applied)}, which PostgreSQL applies to the proxy's connection, for ${describeMethod(applied)}.`,
     hint: 'Connect as another role, or use the same method in both lines.',
   });
 
-function noWay({ user, database }: Applicant, { address }: Origin, own: HbaRule, applied?: HbaRule): PgError {
+function proxyRejected({ user, database }: Applicant, { address }: Origin, own: HbaRule, applied?: HbaRule): PgError {
   const from = address === undefined ? 'its Unix-domain socket' : `host "${address}"`;
-  const found = applied === undefined ? 'has no entry for' : `rejects, by ${placeOf(applied)},`;
+  const found = applied === undefined ? 'has no entry for' : `rejects, by ${locationOf(applied)},`;
   return invalidAuthorization(
     `pg_hba.conf ${found} the connection of pg-multimaster for user "${user}", database "${database}"`,
     {
-      detail: `${capital(placeOf(own))} admits the client, but PostgreSQL sees its proxy at ${from}.`,
+      detail: `${capital(locationOf(own))} admits the client, but PostgreSQL sees its proxy at ${from}.`,
       hint: 'Add an entry for the proxy with the same method.',
     },
   );

@@ -7,7 +7,7 @@ import type { ServerAddress } from './connect.ts';
 /** Milliseconds between cancel requests for one statement. */
 const CANCEL_INTERVAL = 20;
 /** Milliseconds of unsuccessful cancel requests after which `BackendEvents.stalled` is called. */
-const STALLED = 1000;
+const STALL_TIMEOUT = 1000;
 
 /** The process ID and the secret key of BackendKeyData. */
 export interface CancelKey {
@@ -45,7 +45,7 @@ export class BackendSocket {
     const socket = this.#socket;
     this.#events = events;
     socket.write(startup);
-    this.#direct.lend(events.data);
+    this.#direct.readBorrowed(events.data);
     socket.on('drain', () => {
       this.isFull = false;
       events.drain();
@@ -85,7 +85,7 @@ export class BackendSocket {
     const began = performance.now();
     const repeat = async (): Promise<void> => {
       while (key !== undefined && needed()) {
-        if (performance.now() - began > STALLED) this.#events?.stalled();
+        if (performance.now() - began > STALL_TIMEOUT) this.#events?.stalled();
         await cancelOnServer(this.#address, key.pid, key.key);
         if (needed()) await new Promise((resolve) => setTimeout(resolve, CANCEL_INTERVAL));
       }

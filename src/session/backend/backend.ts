@@ -25,7 +25,7 @@ class TemporaryState {
    * True if multimaster.enter_temporary_schema() has renamed the temporary schema for the statement in progress,
    * because that statement may create a sequence in it.
    */
-  isEntered = false;
+  isSchemaRenamed = false;
 
   get isOpen(): boolean {
     return this.opened !== undefined && this.opened.failed === undefined;
@@ -72,7 +72,7 @@ export class Backend<Socket extends BackendControl = BackendControl> {
     return this.key?.pid ?? 0;
   }
 
-  noteCursors(cursors: HoldableCursors | undefined): void {
+  recordCursors(cursors: HoldableCursors | undefined): void {
     if (this.holdsCursors !== 'writing') this.holdsCursors = cursors ?? this.holdsCursors;
   }
 

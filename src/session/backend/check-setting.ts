@@ -9,7 +9,7 @@ const PARTS = ['eplication_', 'EPLICATION_'].map((part) => new Needle(part));
  * Whether the bytes mention session_replication_role, which can disable triggers and with them foreign key checks. This
  * runs for every message, so a byte search rules most messages out before they are converted to a string.
  */
-export const namesCheckSetting = (bytes: Buffer, start = 0, end = bytes.length): boolean =>
+export const namesReplicationRole = (bytes: Buffer, start = 0, end = bytes.length): boolean =>
   PARTS.some((part) => part.find(bytes, start, end) >= 0) &&
   /session_replication_role/i.test(bytes.toString('latin1', start, end));
 
@@ -18,7 +18,7 @@ const SETS_WITHIN = /(?:^|[;\n]|\*\/)\s*do\b|set_config/i;
 
 /** Whether a statement may disable foreign key checks and enable them again before the proxy reads the setting. */
 export const maySkipChecks = (message: Buffer): boolean =>
-  namesCheckSetting(message) && SETS_WITHIN.test(message.toString('latin1'));
+  namesReplicationRole(message) && SETS_WITHIN.test(message.toString('latin1'));
 
 export const resetsAll = (kind: StatementKind): boolean => kind.type === 'set-read-only' && kind.sql === 'RESET ALL';
 
@@ -30,11 +30,11 @@ const SETS_BY_PARAMETER = /set_config\s*\(\s*\$/i;
  * - `may skip`: it may disable the checks, write rows, and enable the checks again.
  * - `by parameter`: it passes a parameter as the name to set_config(), so the effect depends on the Bind.
  */
-export type Checks = 'switches' | 'may skip' | 'by parameter';
+export type ChecksEffect = 'switches' | 'may skip' | 'by parameter';
 
-export function checksOf(kind: StatementKind, text: Buffer): Checks | undefined {
+export function checksOf(kind: StatementKind, text: Buffer): ChecksEffect | undefined {
   if (switchesChecks(kind) || resetsAll(kind)) return 'switches';
   if (kind.type !== 'write' || kind.certain) return undefined;
-  if (namesCheckSetting(text)) return maySkipChecks(text) ? 'may skip' : 'switches';
+  if (namesReplicationRole(text)) return maySkipChecks(text) ? 'may skip' : 'switches';
   return SETS_BY_PARAMETER.test(text.toString('latin1')) ? 'by parameter' : undefined;
 }

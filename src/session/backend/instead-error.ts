@@ -1,37 +1,37 @@
-import type { Instead } from '../../sql/kinds.ts';
+import type { Rewrite } from '../../sql/kinds.ts';
 import { charactersOf } from '../../sql/source.ts';
 import { editError, readErrorFields } from '../../wire/backend-messages.ts';
 
 /** Matches an internal query that consists of a prefix from the proxy, followed by the client's own text. */
-const RUN_AS = /^CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|^\/\* pgmm \*\//;
+const PROXY_PREFIX = /^CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|^\/\* pgmm \*\//;
 /**
  * Matches the first line of an error's CONTEXT that belongs to the proxy. The lines before it are the client's calls.
  */
-const INSIDE = /^.*(?:"CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|"\/\* pgmm \*\/|\bmultimaster\.)/m;
+const PROXY_FRAME = /^.*(?:"CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|"\/\* pgmm \*\/|\bmultimaster\.)/m;
 
 /**
  * Translates the error of a rewritten statement into the error that the client's original would have raised. The
  * position then refers to the client's text, and CONTEXT omits the proxy's calls. `offset` is the number of characters
  * that precede the statement in its Query.
  */
-export function insteadError(message: Buffer, { own }: Instead, offset: number): Buffer {
+export function translateRewriteError(message: Buffer, { own }: Rewrite, offset: number): Buffer {
   const { q: query = '', p: position } = readErrorFields(message);
-  const isOwn = own !== undefined && RUN_AS.test(query);
-  const at = isOwn ? Number(position) - charactersOf(query) + own.length : 0;
-  const place = isOwn && at > 0 ? { P: String(offset + own.before + at) } : undefined;
+  const isInClientText = own !== undefined && PROXY_PREFIX.test(query);
+  const at = isInClientText ? Number(position) - charactersOf(query) + own.length : 0;
+  const place = isInClientText && at > 0 ? { P: String(offset + own.before + at) } : undefined;
   return editError(
     message,
     (code, value) => {
       if (code === 'P' && own === undefined) return null;
       if (code === 'W') return own === undefined ? null : clientsPart(value);
-      return (code === 'q' || code === 'p') && (own === undefined || isOwn) ? null : undefined;
+      return (code === 'q' || code === 'p') && (own === undefined || isInClientText) ? null : undefined;
     },
     place,
   );
 }
 
 function clientsPart(stack: string): string | null {
-  const inside = INSIDE.exec(stack)?.index ?? stack.length;
+  const inside = PROXY_FRAME.exec(stack)?.index ?? stack.length;
   return inside === 0 ? null : stack.slice(0, inside).trimEnd();
 }
 

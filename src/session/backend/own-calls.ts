@@ -19,7 +19,7 @@ export function withoutOwnCalls(message: Buffer): Buffer {
  * The routines in PostgreSQL's source whose DEBUG messages the proxy causes. They report each event trigger that fires,
  * and the growth of catalog caches that the proxy's queries fill.
  */
-const TELLS_OF_OWN = /^(?:EventTriggerInvoke|RehashCatCache)/;
+const PROXY_DEBUG_ROUTINES = /^(?:EventTriggerInvoke|RehashCatCache)/;
 /** The routine in PostgreSQL's source that implements PL/pgSQL's RAISE. */
 const RAISE = 'exec_stmt_raise';
 
@@ -32,7 +32,7 @@ export function isOwnDebugging(notice: Buffer, isInjected: boolean): boolean {
   if (!notice.includes('VDEBUG\0')) return false;
   const { V: severity, R: routine = '', W: stack = '' }: Partial<Record<string, string>> = readErrorFields(notice);
   if (severity !== 'DEBUG' || routine === RAISE) return false;
-  if (isInjected || TELLS_OF_OWN.test(routine)) return true;
+  if (isInjected || PROXY_DEBUG_ROUTINES.test(routine)) return true;
   return (
     stack
       .split('\n')
@@ -45,8 +45,8 @@ function callsOfClient(stack: string): string | null | undefined {
   const lines = stack.split('\n');
   const first = lines.findIndex((line) => OWN.test(line));
   if (first === -1) return undefined;
-  const behind = lines.slice(lines.findLastIndex((line) => OWN.test(line)) + 1);
-  const next = behind.findIndex((line) => CALL.test(line));
-  const calls = [...lines.slice(0, first), ...(next === -1 ? [] : behind.slice(next))];
+  const outer = lines.slice(lines.findLastIndex((line) => OWN.test(line)) + 1);
+  const next = outer.findIndex((line) => CALL.test(line));
+  const calls = [...lines.slice(0, first), ...(next === -1 ? [] : outer.slice(next))];
   return calls.length === 0 ? null : calls.join('\n');
 }

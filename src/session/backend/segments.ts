@@ -1,5 +1,5 @@
 import { TAG_NOTICE } from '../../sql/kinds.ts';
-import type { Forgets, Instead } from '../../sql/kinds.ts';
+import type { Forgets, Rewrite } from '../../sql/kinds.ts';
 import { commandComplete, readDataRow, readError, readSqlState } from '../../wire/backend-messages.ts';
 import { Backend } from '../../wire/codes.ts';
 import type { TransactionStatus } from '../../wire/codes.ts';
@@ -31,7 +31,7 @@ export abstract class Segment {
   /**
    * True for the client's statements, whose errors the client receives. False for statements that the proxy injects.
    */
-  abstract readonly ofClient: boolean;
+  abstract readonly isFromClient: boolean;
 
   /**
    * Fields are assigned here, because V8 runs field initializers very slowly in a class with more than four subclasses.
@@ -58,7 +58,7 @@ export abstract class Segment {
 
 /** A segment whose messages and replies are forwarded unchanged. */
 export class PassSegment extends Segment {
-  readonly ofClient = true;
+  readonly isFromClient = true;
   /** True if the segment runs in an implicit transaction, which the backend's default makes read-only. */
   readonly implicit: boolean;
   /** The client's messages, kept so that they can be run again if the read turns out to write. */
@@ -73,7 +73,7 @@ export class PassSegment extends Segment {
   /** True if a statement in the segment may change the session's read level. */
   setsReads = false;
   /** False if the proxy injects the segment's Sync, so that the client does not expect the ReadyForQuery. */
-  tellsReady = true;
+  forwardsReady = true;
 
   constructor(implicit: boolean, retained?: Buffer) {
     super();
@@ -99,7 +99,7 @@ export class PassSegment extends Segment {
 
 /** A statement that the proxy injects. Only asynchronous messages, such as notices, are forwarded to the client. */
 export class InjectedSegment extends Segment {
-  readonly ofClient = false;
+  readonly isFromClient = false;
   readonly rows: (string | null)[][] = [];
   tag = '';
 
@@ -152,7 +152,7 @@ export interface Skip {
  * is buffered until the outcome is known. The client therefore never sees success for a statement whose commit fails.
  */
 export class ClientSegment extends Segment {
-  readonly ofClient = true;
+  readonly isFromClient = true;
   /** The injected BEGIN that precedes this segment. If the BEGIN fails, this segment's reply is dropped. */
   readonly after: InjectedSegment | undefined;
   /** The number of characters that precede this statement in the client's Query. It is added to error positions. */
@@ -162,7 +162,7 @@ export class ClientSegment extends Segment {
   /** True if the statement has lost a conflict, and the error was withheld from the client. */
   withheld = false;
   readonly #skip: Skip;
-  readonly #release: (held: Buffer[]) => void;
+  readonly #release: (buffered: Buffer[]) => void;
   /** True if the client's last message was a Flush. The client then waits for the replies, so none may be buffered. */
   flushing = false;
   /**
@@ -174,17 +174,17 @@ export class ClientSegment extends Segment {
   #ended = 0;
   /** The SQLSTATE of a notice to drop, because only the proxy's injected BEGIN causes it. */
   suppressed: string | undefined;
-  held: Buffer[] = [];
+  buffered: Buffer[] = [];
   /** The number of notices forwarded to the client. */
   notices = 0;
   /** The statement that runs in place of the client's, if the proxy has rewritten it. */
-  instead: Instead | undefined;
+  rewrite: Rewrite | undefined;
   /** True while the server waits for CopyData. */
   copying = false;
   commands = 0;
 
   constructor(options: {
-    release: (held: Buffer[]) => void;
+    release: (buffered: Buffer[]) => void;
     after?: InjectedSegment | undefined;
     offset?: number;
     skip?: Skip;
@@ -206,57 +206,57 @@ export class ClientSegment extends Segment {
       case Backend.functionCallResponse:
         return true;
       case Backend.notice:
-        return this.held.length > 0 || this.suppressed !== undefined || this.instead !== undefined;
+        return this.buffered.length > 0 || this.suppressed !== undefined || this.rewrite !== undefined;
       case Backend.notification:
       case Backend.closeComplete:
-        return this.held.length > 0;
+        return this.buffered.length > 0;
       default:
         return false;
     }
   }
 
   stream(type: number): boolean {
-    if (type === Backend.notice && this.#noticed()) return false;
+    if (type === Backend.notice && this.#skipNotice()) return false;
     if (this.after?.failed !== undefined) return isAsynchronous(type);
     if (type === Backend.copyInResponse) this.copying = true;
     if (isAsynchronous(type)) return true;
-    if (this.#skipped()) return false;
+    if (this.#skipMessage()) return false;
     this.release();
     return true;
   }
 
   whole(type: number, message: Buffer): boolean {
     if (this.after?.failed !== undefined) return false;
-    if (type === Backend.notice && this.instead !== undefined && readSqlState(message) === TAG_NOTICE) {
-      this.instead = { ...this.instead, tag: readError(message).message };
+    if (type === Backend.notice && this.rewrite !== undefined && readSqlState(message) === TAG_NOTICE) {
+      this.rewrite = { ...this.rewrite, tag: readError(message).message };
       return false;
     }
-    if (type === Backend.notice && (this.suppressed === readSqlState(message) || this.#noticed())) return false;
+    if (type === Backend.notice && (this.suppressed === readSqlState(message) || this.#skipNotice())) return false;
     const isEnd = type === Backend.commandComplete || type === Backend.emptyQuery || type === Backend.portalSuspended;
     const isAwaited = isEnd && ++this.#ended <= this.flushed;
-    if (!isAsynchronous(type) && this.#skipped()) return false;
+    if (!isAsynchronous(type) && this.#skipMessage()) return false;
     if (isEnd) {
       this.commands++;
       this.copying = false;
       this.release();
     }
-    if (this.held.length === 0 && (isAsynchronous(type) || this.flushing)) return true;
-    const tag = type === Backend.commandComplete ? this.instead?.tag : undefined;
-    this.held.push(tag === undefined ? Buffer.from(message) : commandComplete(tag));
+    if (this.buffered.length === 0 && (isAsynchronous(type) || this.flushing)) return true;
+    const tag = type === Backend.commandComplete ? this.rewrite?.tag : undefined;
+    this.buffered.push(tag === undefined ? Buffer.from(message) : commandComplete(tag));
     if (isAwaited) this.release();
     return false;
   }
 
   release(): void {
-    if (this.held.length === 0) return;
-    this.#release(this.held);
-    this.held = [];
+    if (this.buffered.length === 0) return;
+    this.#release(this.buffered);
+    this.buffered = [];
   }
 
   /**
    * Counts a notice. Returns true if it must be dropped, because an earlier attempt has already sent it to the client.
    */
-  #noticed(): boolean {
+  #skipNotice(): boolean {
     if ((this.#skip.notices ?? 0) <= 0) {
       this.notices++;
       return false;
@@ -265,7 +265,7 @@ export class ClientSegment extends Segment {
     return true;
   }
 
-  #skipped(): boolean {
+  #skipMessage(): boolean {
     if (this.#skip.left <= 0) return false;
     this.#skip.left--;
     return true;

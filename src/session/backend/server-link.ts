@@ -53,7 +53,7 @@ export class ServerLink implements ServerSink {
   readonly queue: Segment[] = [];
   status: TransactionStatus = 'I';
   /** True while the backend has default_transaction_read_only on, so that a forwarded read cannot write. */
-  netArmed = true;
+  serverReadOnly = true;
   /** The value of default_transaction_read_only that the client sees. */
   clientReadOnly: boolean;
   #startupReadOnly: boolean;
@@ -237,14 +237,14 @@ export class ServerLink implements ServerSink {
       this.idleAt = performance.now();
       // If an injected transaction ends while later segments are queued, their portals belong to the next transaction
       // and must be kept.
-      if (segment.ofClient || this.queue.length === 0) this.#statements.endTransaction();
+      if (segment.isFromClient || this.queue.length === 0) this.#statements.endTransaction();
       // A COMMIT that can succeed is never simply forwarded, so a block that ends here was rolled back.
       if (segment instanceof PassSegment) this.undoReadOnly();
     }
-    if (segment.ofClient || this.status !== 'E') this.#ownFailure = undefined;
+    if (segment.isFromClient || this.status !== 'E') this.#ownFailure = undefined;
     else this.#ownFailure ??= segment.failed;
     this.#events.segmentDone(segment);
-    return segment instanceof PassSegment && segment.tellsReady && !segment.retry;
+    return segment instanceof PassSegment && segment.forwardsReady && !segment.retry;
   }
 
   #forget(forgets: Forgets): void {
@@ -266,19 +266,19 @@ export class ServerLink implements ServerSink {
     }
     const replaced = this.#events.error(segment, fields['C'] ?? '', message);
     if (replaced === 'drop') return false;
-    const told = withoutOwnCalls(replaced ?? message);
-    if (told !== message) this.toClient.push(told);
-    return told === message;
+    const forClient = withoutOwnCalls(replaced ?? message);
+    if (forClient !== message) this.toClient.push(forClient);
+    return forClient === message;
   }
 
   #parameter(message: Buffer): boolean {
     const { name, value } = readParameterStatus(message);
     switch (name) {
       case READ_ONLY_SETTING: {
-        this.netArmed = value === 'on';
+        this.serverReadOnly = value === 'on';
         // Only the client turns the setting off, for example in a function. A change to "on" comes from the proxy or
         // from a rollback, and does not affect the client's value.
-        if (!this.netArmed) this.clientReadOnly = false;
+        if (!this.serverReadOnly) this.clientReadOnly = false;
         this.reportReadOnly();
         return false;
       }

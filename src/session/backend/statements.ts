@@ -1,8 +1,8 @@
-import { namesCheckSetting } from './check-setting.ts';
-import type { Checks } from './check-setting.ts';
+import { namesReplicationRole } from './check-setting.ts';
+import type { ChecksEffect } from './check-setting.ts';
 import type { Forgets, StatementKind } from '../../sql/kinds.ts';
-import { MAYBE } from '../../sql/kinds.ts';
-import type { Words } from '../../sql/reach.ts';
+import { POSSIBLE_WRITE } from '../../sql/kinds.ts';
+import type { WordHashes } from '../../sql/reach.ts';
 import type { StatementSource } from '../../sql/scopes/analyzer.ts';
 
 /** A text as the client sent it, and the client_encoding at that time. */
@@ -44,16 +44,16 @@ export interface Prepared extends Demand {
    */
   readonly readText?: Buffer | undefined;
   /** The hashes of the statement's words, if it is a query that the lexer understands. Empty for BEGIN and COMMIT. */
-  readonly words?: Words | undefined;
+  readonly words?: WordHashes | undefined;
   /** The tables that the statement inserts into, and the sequences that it names; see sql/sequence-targets.ts. */
   readonly targets?: readonly string[];
   /** True if the statement uses a function or view whose result the proxy supplies; see features/questions.ts. */
-  readonly asks: boolean;
+  readonly asksProxy: boolean;
   /** True if the text mentions pg_prepared_xacts. */
   readonly asksPrepared?: boolean;
   /** True if the statement may change the session's read level. */
   readonly setsReads: boolean;
-  readonly checks?: Checks | undefined;
+  readonly checks?: ChecksEffect | undefined;
   /** The parameter type list of the Parse message. Kept only for advisory lock statements, CALL and DO. */
   readonly parameterTypes?: Buffer | undefined;
   /** True if the statement may be retried when it is alone in an implicit transaction; see query/repeatable.ts. */
@@ -62,10 +62,10 @@ export interface Prepared extends Demand {
 
 export const UNKNOWN: Prepared = {
   name: '',
-  kind: MAYBE,
+  kind: POSSIBLE_WRITE,
   text: undefined,
   locks: true,
-  asks: false,
+  asksProxy: false,
   setsReads: false,
   repeatable: false,
 };
@@ -84,7 +84,7 @@ export class Statements {
   /** The Bind message of each portal whose statement may write, take locks or call a procedure. */
   readonly #binds = new Map<string, Buffer>();
 
-  announce(prepared: Prepared): void {
+  addPending(prepared: Prepared): void {
     this.#pending.set(prepared.name, prepared);
   }
 
@@ -109,20 +109,20 @@ export class Statements {
 
   /** Records a portal. The Bind message is kept only if the statement may write, take locks or call a procedure. */
   bind(portal: string, prepared: Prepared, bytes: Buffer, start: number, end: number): void {
-    const switches = prepared.checks === 'by parameter' && namesCheckSetting(bytes, start, end);
+    const switches = prepared.checks === 'by parameter' && namesReplicationRole(bytes, start, end);
     this.#portals.set(portal, switches ? { ...prepared, checks: 'switches' } : prepared);
     if (prepared.parameterTypes !== undefined) this.#binds.set(portal, Buffer.from(bytes.subarray(start, end)));
     else if (prepared.source !== undefined) this.#binds.set(portal, bytes.subarray(start, end));
   }
 
   /** Returns the Bind message of a portal, or an empty buffer if the message was not kept. */
-  boundBy(portal: string): Buffer {
+  bindMessageOf(portal: string): Buffer {
     return this.#binds.get(portal) ?? Buffer.alloc(0);
   }
 
   demandOf(portal: string): Demand {
     const prepared = this.portal(portal);
-    return prepared.source === undefined ? prepared : boundDemand(prepared, this.boundBy(portal));
+    return prepared.source === undefined ? prepared : boundDemand(prepared, this.bindMessageOf(portal));
   }
 
   portal(name: string): Prepared {

@@ -7,23 +7,23 @@ import type { Style } from '../backend/injected.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
 import { answered, answeredOrLost, refused } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
-import { claimLocks } from '../features/advisory-locks/unforeseen.ts';
-import { isToBeHeld, readyToHold } from '../features/held.ts';
-import type { HeldBySession } from '../features/held.ts';
-import { claimLateSequences } from '../features/last-look.ts';
-import { dueListening, listenAndHear } from '../features/listening.ts';
-import { parkingRefusal } from '../features/parking-refusal.ts';
+import { confirmLocks } from '../features/advisory-locks/unforeseen.ts';
+import { staysUnprepared, beginUnprepared } from '../features/held.ts';
+import type { UnpreparedInSession } from '../features/held.ts';
+import { allocateLateSequences } from '../features/last-look.ts';
+import { dueListening, listenAndDeliver } from '../features/listening.ts';
+import { clientPrepareRefusal } from '../features/parking-refusal.ts';
 import { cursorRefusal } from '../features/read-only-cursors.ts';
 import { reportToken } from '../features/reads.ts';
-import { renewBlocks, settleClaims } from '../features/sequences.ts';
+import { renewBlocks, completeAllocations } from '../features/sequences.ts';
 import { admitSerializable } from '../features/serializable.ts';
-import { tellSharedObjects } from '../features/shared-objects.ts';
+import { sendSharedObjects } from '../features/shared-objects.ts';
 import { applyOnCommit, isOnCommitDue, terminateBeforeOnCommit } from '../features/temporary-tables.ts';
 import { readCursors, readProbe, sendFullProbe } from './probe.ts';
 import type { Probe, ProbeResult, Written } from './probe.ts';
 import { failureOf, abortWith, takeAbort } from './rollback.ts';
 import type { CommitError } from './rollback.ts';
-import { checkDetail, showsRow } from './violation.ts';
+import { redactDetail, showsRow } from './violation.ts';
 import { readTimeout, waitFor, watch, waitForResult } from '../wait.ts';
 
 /**
@@ -36,14 +36,14 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
   const result = readProbe(context, probe);
   if (result.type === 'failed') return yield* abortWith(context, style, result.error);
   const cursors = result.type === 'written' ? undefined : readCursors(probe);
-  const ofCursor = cursors && (yield* cursorRefusal(context, cursors));
-  if (ofCursor !== undefined) return yield* refuse(context, style, ofCursor);
+  const cursorError = cursors && (yield* cursorRefusal(context, cursors));
+  if (cursorError !== undefined) return yield* refuse(context, style, cursorError);
   if (result.type !== 'written' && result.type !== 'read-only') return yield* probeAgain(context, style, result);
   if (result.type === 'written') {
     context.modes.writeProbed(result);
     if (result.isFastPath) context.hooks.count('confined');
   }
-  let refusal = result.advisoryLocks && (yield* claimLocks(context, style, result.advisoryLocks));
+  let refusal = result.advisoryLocks && (yield* confirmLocks(context, style, result.advisoryLocks));
   if (result.type === 'written') refusal ??= writeRefusal(context, result);
   if (refusal !== undefined) return yield* refuse(context, style, refusal);
   return yield* result.type === 'written' ? commitWrite(context, style, result) : commitRead(context, style);
@@ -59,19 +59,19 @@ function refuse(context: Context, style: Style, refusal: PgError): Procedure<Com
  * waits for the outcome. COMMIT PREPARED is run by the node's committer, not by this session.
  */
 function* commitWrite(context: Context, style: Style, written: Written): Procedure<CommitError> {
-  const features = usesFeatures(context, written) ? yield* readyFeatures(context, style, written) : NO_FEATURES;
+  const features = usesFeatures(context, written) ? yield* setUpFeatures(context, style, written) : NO_FEATURES;
   if (Buffer.isBuffer(features)) return yield* abortWith(context, style, features);
   const timeout = readsTimeoutEarly(context) ? yield* readTimeout(context, style) : undefined;
   if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
-  const { held, listening } = features;
+  const { unprepared, listening } = features;
   const { commits, database, locksSince } = context;
   const { leaseTerm } = context.transaction.lease;
-  const parkAs = context.transaction.clientPrepared?.name;
-  const gid = context.transactionName();
+  const clientName = context.transaction.clientPrepared?.name;
+  const gid = context.ensureGid();
 
   context.phase.beginCommit();
   if (locksSince !== undefined) context.locks.carry(gid, locksSince);
-  const sql = held === undefined ? `PREPARE TRANSACTION ${literal(gid)}` : yield* held.begin(gid);
+  const sql = unprepared === undefined ? `PREPARE TRANSACTION ${literal(gid)}` : yield* unprepared.begin(gid);
   if (listening.length > 0) commits.holdNotifications?.(database, gid);
   const replay = { isBlocked: false };
   const onBlocked = (): void => {
@@ -79,7 +79,16 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
     context.wake();
   };
   const { level } = written;
-  const pending = commits.begin({ gid, database, level, serializable: leaseTerm, held, parkAs, timeout, onBlocked });
+  const pending = commits.begin({
+    gid,
+    database,
+    level,
+    serializable: leaseTerm,
+    unprepared,
+    clientName,
+    timeout,
+    onBlocked,
+  });
   context.phase.handedToCoordinator(pending);
   const decision = watch(context, pending.outcome);
   if (pending.known !== undefined) yield* waitForResult(context, 'commit protocol', pending.known);
@@ -90,12 +99,12 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
   pending.prepared(error);
   if (error !== undefined) {
     abandonFeatures(context, gid, features);
-    if (!context.backend.isLost) return yield* endUnprepared(context, style, prepare, error);
-  } else if (held !== undefined) yield* held.serve(pending);
+    if (!context.backend.isLost) return yield* endAfterFailedPrepare(context, style, prepare, error);
+  } else if (unprepared !== undefined) yield* unprepared.serve(pending);
 
   yield* waitFor(context, 'commit protocol', { isOver: () => decision.isOver() || replay.isBlocked });
   if (!decision.isOver()) {
-    if (held === undefined) yield* awaitReplay(context, style, pending, decision.isOver);
+    if (unprepared === undefined) yield* awaitReplay(context, style, pending, decision.isOver);
     yield* waitFor(context, 'commit protocol', decision);
   }
   let outcome = decision.value();
@@ -106,10 +115,10 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
     if (isOnCommitDue(context)) yield* applyOnCommit(context, style);
     if (hasStepsAfterCommit(context)) yield* afterCommit(context, style, gid, outcome.index, listening);
   } else if (outcome.error.sqlstate === '40001') context.recordLoss();
-  else if (showsRow(outcome.error)) outcome = { ...outcome, error: yield* checkDetail(context, style, outcome.error) };
+  else if (showsRow(outcome.error)) outcome = { ...outcome, error: yield* redactDetail(context, style, outcome.error) };
   context.hooks.count(outcome.type);
   if (outcome.type === 'unknown' && isOnCommitDue(context)) yield* terminateBeforeOnCommit(context, outcome.error);
-  context.forgetTransaction();
+  context.resetTransaction();
   return outcome.type === 'committed' ? undefined : errorResponse(outcome.error);
 }
 
@@ -127,7 +136,7 @@ function* commitRead(context: Context, style: Style): Procedure<CommitError> {
     context.link.keepReadOnly();
     if (isOnCommitDue(context)) yield* applyOnCommit(context, style);
   }
-  context.forgetTransaction();
+  context.resetTransaction();
   context.hooks.count('read_only');
   return commit.failed === undefined ? undefined : failureOf(context, commit.failed);
 }
@@ -160,7 +169,7 @@ const PREPARE_HINT =
   'data. For NOTIFY in a function, use pg_notify().';
 
 /** Ends a transaction that the server refused to prepare. */
-function* endUnprepared(
+function* endAfterFailedPrepare(
   context: Context,
   style: Style,
   prepare: InjectedSegment,
@@ -168,7 +177,7 @@ function* endUnprepared(
 ): Procedure<CommitError> {
   const isClientPrepared = context.transaction.clientPrepared !== undefined;
   context.phase.endCommit();
-  context.forgetTransaction();
+  context.resetTransaction();
   context.hooks.count('aborted');
   if (context.link.status !== 'I') return yield* abortWith(context, style, prepare.failed);
   const failed = prepare.failed ?? errorResponse(error);
@@ -185,15 +194,15 @@ function* probeAgain(
   result: Extract<ProbeResult, { type: 'inconclusive' | 'sequences' | 'shared-objects' }>,
 ): Procedure<CommitError> {
   if (result.type === 'sequences') {
-    const error = yield* settleClaims(context, style, result.claims);
+    const error = yield* completeAllocations(context, style, result.allocations);
     if (error !== undefined) return error;
   } else if (result.type === 'shared-objects') {
-    const error = yield* tellSharedObjects(context, style);
+    const error = yield* sendSharedObjects(context, style);
     if (error !== undefined) return yield* abortWith(context, style, failureOf(context, error));
   }
-  const claimed = result.type !== 'inconclusive';
-  const failure = yield* commitTransaction(context, style, sendFullProbe(context, style, { claimed }));
-  if (result.type === 'sequences') yield* renewBlocks(context, result.claims);
+  const sequencesChecked = result.type !== 'inconclusive';
+  const failure = yield* commitTransaction(context, style, sendFullProbe(context, style, { sequencesChecked }));
+  if (result.type === 'sequences') yield* renewBlocks(context, result.allocations);
   return failure;
 }
 
@@ -215,7 +224,7 @@ function* awaitReplay(context: Context, style: Style, pending: PendingCommit, is
   if (timeout !== undefined) pending.interrupt(timeout.error, timeout.after);
   const error = yield* waitFor(context, 'blocked replay', {
     isOver,
-    keepActive: { style, comment: 'COMMIT: waiting for a table lock', sparesSnapshot: false },
+    keepActive: { style, comment: 'COMMIT: waiting for a table lock', avoidsSnapshot: false },
   });
   if (error !== undefined) pending.interrupt(error);
 }
@@ -223,12 +232,12 @@ function* awaitReplay(context: Context, style: Style, pending: PendingCommit, is
 /** The state that optional features add to the commit of a write. */
 interface Features {
   /** Set if the transaction stays open and unprepared until the outcome is known. */
-  readonly held: HeldBySession | undefined;
+  readonly unprepared: UnpreparedInSession | undefined;
   /** The LISTEN and UNLISTEN statements to run after the commit. */
   readonly listening: readonly string[];
 }
 
-const NO_FEATURES: Features = { held: undefined, listening: [] };
+const NO_FEATURES: Features = { unprepared: undefined, listening: [] };
 
 function usesFeatures({ gate, transaction }: Context, written: Written): boolean {
   if (gate !== undefined || transaction.clientPrepared !== undefined || transaction.schema.renames) return true;
@@ -239,18 +248,20 @@ function usesFeatures({ gate, transaction }: Context, written: Written): boolean
  * Sets up the features that the commit needs, before the transaction is registered with the coordinator. Returns an
  * ErrorResponse if the transaction must be rolled back.
  */
-function* readyFeatures(context: Context, style: Style, written: Written): Procedure<Features | Buffer> {
-  const refusal = parkingRefusal(context);
+function* setUpFeatures(context: Context, style: Style, written: Written): Procedure<Features | Buffer> {
+  const refusal = clientPrepareRefusal(context);
   if (refusal !== undefined) return errorResponse(refusal);
-  const held = isToBeHeld(context, written.mayNotPrepare) ? yield* readyToHold(context, style) : undefined;
-  if (Buffer.isBuffer(held)) return failureOf(context, held);
+  const unprepared = staysUnprepared(context, written.mayNotPrepare)
+    ? yield* beginUnprepared(context, style)
+    : undefined;
+  if (Buffer.isBuffer(unprepared)) return failureOf(context, unprepared);
   const listening = context.transaction.isMarked('listens') ? yield* dueListening(context, style) : [];
-  return Buffer.isBuffer(listening) ? failureOf(context, listening) : { held, listening };
+  return Buffer.isBuffer(listening) ? failureOf(context, listening) : { unprepared, listening };
 }
 
 /** Cleans up after PREPARE TRANSACTION, or its substitute for an unprepared transaction, has failed. */
-function abandonFeatures(context: Context, gid: Gid, { held, listening }: Features): void {
-  held?.lose();
+function abandonFeatures(context: Context, gid: Gid, { unprepared, listening }: Features): void {
+  unprepared?.lose();
   if (listening.length > 0) void context.commits.releaseNotifications?.(context.database, gid);
 }
 
@@ -266,6 +277,6 @@ function* afterCommit(
   listening: readonly string[],
 ): Procedure {
   reportToken(context, index);
-  if (context.backend.mayListen) yield* listenAndHear(context, style, gid, listening);
-  yield* claimLateSequences(context, style);
+  if (context.backend.mayListen) yield* listenAndDeliver(context, style, gid, listening);
+  yield* allocateLateSequences(context, style);
 }

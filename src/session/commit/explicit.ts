@@ -6,7 +6,7 @@ import type { Context, Procedure } from '../context.ts';
 import { queryMessage } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 import { PassSegment } from '../backend/segments.ts';
-import { settleLocks } from '../features/advisory-locks/taking.ts';
+import { reconcileLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { mayDeferLocks } from '../features/last-look.ts';
 import { leaseForDeferred } from '../features/lease.ts';
@@ -25,11 +25,11 @@ export function* commitExplicit(
   style: Style,
   chain: boolean,
 ): Procedure<{ error: CommitError; modes?: Modes }> {
-  const unleased = yield* leaseForDeferred(context, style);
-  if (unleased !== undefined) return { error: yield* abortWith(context, style, errorResponse(unleased)) };
+  const leaseError = yield* leaseForDeferred(context, style);
+  if (leaseError !== undefined) return { error: yield* abortWith(context, style, errorResponse(leaseError)) };
   const cursors = yield* keepCursors(context, style);
   if (Buffer.isBuffer(cursors)) return { error: yield* abortWith(context, style, failureOf(context, cursors)) };
-  if (mayDeferLocks(context) && !context.advisory.isFollowed) yield* beginUnforeseen(context);
+  if (mayDeferLocks(context) && !context.advisory.isTracking) yield* beginUnforeseen(context);
   const probe = sendProbe(context, style, chain);
   const error = yield* commitTransaction(context, style, probe);
   if (error !== undefined) return { error };
@@ -60,7 +60,7 @@ const modesSql = ({ isolation, readOnly, deferrable }: Modes): string =>
  * failed transaction was itself chained, the new one must inherit its modes, which only the proxy still knows.
  * Otherwise the client's default must apply, not the backend's, which is read-only.
  */
-export function* keepModes(context: Context, style: Style, before: TransactionStatus): Procedure {
+export function* restoreChainedModes(context: Context, style: Style, before: TransactionStatus): Procedure {
   const { link } = context;
   if (link.status !== 'T') return;
   // Without a failure the server has carried the modes over itself, and will also do so after later failures.
@@ -89,7 +89,7 @@ export function* commitQuery(context: Context, sql: Buffer): Procedure {
   }
   context.hooks.count('explicit');
   const { error } = yield* commitExplicit(context, 'simple', false);
-  if (context.hasLocksToSettle) yield* settleLocks(context, 'simple');
+  if (context.hasLocksToReconcile) yield* reconcileLocks(context, 'simple');
   if (error === undefined) context.sendComplete('COMMIT');
   else context.client.push(error);
   context.sendReady();

@@ -1,14 +1,14 @@
-import type { HashedReach, Words } from '../../sql/reach.ts';
+import type { HashedSideEffects, WordHashes } from '../../sql/reach.ts';
 
 /**
  * Tracks whether a transaction qualifies for the fast path. All its statements must pass side-effect analysis
  * (sql/reach.ts) under the same version of the schema.
  */
-export class Confinement {
+export class FastPath {
   /** The OIDs of the sequences from which the transaction may have taken values. */
   readonly sequences: number[] = [];
-  #reach: HashedReach | undefined;
-  #isBroken = false;
+  #sideEffects: HashedSideEffects | undefined;
+  #isRuledOut = false;
   #isReliedOn = false;
 
   /** True if the short probe has skipped its scan of the catalogs. */
@@ -25,14 +25,19 @@ export class Confinement {
   }
 
   /** Analyzes a statement that is about to be sent. A statement whose `words` are unknown rules out the fast path. */
-  add(reach: HashedReach | undefined, words: Words | undefined): void {
-    if (this.#isBroken) return;
-    this.#reach ??= reach;
-    if (words === undefined || reach === undefined || reach !== this.#reach || !reach.confines(words)) {
-      this.#isBroken = true;
+  add(sideEffects: HashedSideEffects | undefined, words: WordHashes | undefined): void {
+    if (this.#isRuledOut) return;
+    this.#sideEffects ??= sideEffects;
+    if (
+      words === undefined ||
+      sideEffects === undefined ||
+      sideEffects !== this.#sideEffects ||
+      !sideEffects.allowsFastPath(words)
+    ) {
+      this.#isRuledOut = true;
       return;
     }
-    for (const sequence of reach.sequencesOf(words))
+    for (const sequence of sideEffects.sequencesOf(words))
       if (!this.sequences.includes(sequence)) this.sequences.push(sequence);
   }
 
@@ -40,7 +45,7 @@ export class Confinement {
    * Whether the transaction still qualifies. Check this again after the statements have run, because a statement may
    * have waited for a concurrent CREATE TRIGGER and then fired the new trigger.
    */
-  holds(reach: HashedReach | undefined): boolean {
-    return !this.#isBroken && reach !== undefined && reach === this.#reach;
+  qualifies(sideEffects: HashedSideEffects | undefined): boolean {
+    return !this.#isRuledOut && sideEffects !== undefined && sideEffects === this.#sideEffects;
   }
 }

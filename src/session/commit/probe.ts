@@ -1,6 +1,6 @@
-import { readClaims, type SequenceClaims } from '../../catalog/sequence-message.ts';
+import { readAllocations, type SequenceAllocations } from '../../catalog/sequence-message.ts';
 import { PROXY_MARK } from '../../catalog/sql/constants.ts';
-import { MADE_VIEW } from '../../catalog/sql/fragments.ts';
+import { CREATED_TEMPORARY_VIEW } from '../../catalog/sql/fragments.ts';
 import { commitLevel, type CommitLevel } from '../../ports/commit-level.ts';
 import type { HeldLock } from '../../ports/locks.ts';
 import { literal } from '../../runtime/sql-text.ts';
@@ -12,8 +12,8 @@ import { InjectedSegment } from '../backend/segments.ts';
 import type { Context } from '../context.ts';
 import { takeCallCheck } from '../features/advisory-locks/unchecked-calls.ts';
 import { heldExpression, heldLocks } from '../features/advisory-locks/held.ts';
-import { fireLockingTriggers, lastLookExpression } from '../features/last-look.ts';
-import { claimExpression } from '../features/sequences.ts';
+import { fireLockingTriggers, finalCheckExpression } from '../features/last-look.ts';
+import { allocationExpression } from '../features/sequences.ts';
 import { sessionExpression } from '../features/session-state.ts';
 import { sendOnCommit } from '../features/temporary-tables.ts';
 import type { Modes } from '../modes.ts';
@@ -52,7 +52,7 @@ export type ProbeResult =
   /** The short probe could not decide, so the full probe must run. */
   | { readonly type: 'inconclusive' }
   /** Values of the transaction's sequences must be allocated to this node before the transaction is probed again. */
-  | { readonly type: 'sequences'; readonly claims: SequenceClaims }
+  | { readonly type: 'sequences'; readonly allocations: SequenceAllocations }
   /** Changes of roles or databases must be sent to the other nodes before the transaction is probed again. */
   | { readonly type: 'shared-objects' }
   | { readonly type: 'failed'; readonly error: Buffer | undefined };
@@ -80,16 +80,16 @@ function needsFullProbe(context: Context): boolean {
 }
 
 /** True if a trigger or function may have taken advisory locks. */
-const mayHoldHiddenLocks = ({ advisoryIfUsed, classifier, commits, doubtsLocks, gate }: Context): boolean =>
-  advisoryIfUsed?.isFollowed === true ||
+const mayHoldHiddenLocks = ({ advisoryIfUsed, classifier, commits, queriesMayLock, gate }: Context): boolean =>
+  advisoryIfUsed?.isTracking === true ||
   classifier.hidesAdvisoryLocks ||
-  doubtsLocks ||
+  queriesMayLock ||
   // At a COMMIT inside a stored procedure, deferred triggers fire before the probe and may have taken locks.
   (gate !== undefined && classifier.defersTriggers !== false && commits.advisoryLocks !== undefined);
 
 /** Whether the commit may take the fast path. Temporary tables rule it out, because side-effect analysis omits them. */
 const isFastPath = ({ transaction, classifier, backend }: Context): boolean =>
-  !backend.temporary.any && transaction.confinement.holds(classifier.reach);
+  !backend.temporary.any && transaction.fastPath.qualifies(classifier.sideEffects);
 
 const writer = new FrontendWriter();
 
@@ -99,9 +99,9 @@ const writer = new FrontendWriter();
  */
 function sendShortProbe(context: Context, style: Style): Probe {
   const { backend, link, transaction } = context;
-  const gid = context.transactionName();
+  const gid = context.ensureGid();
   const checksSequences = String(context.ddl.sequences !== undefined);
-  const sequences = isFastPath(context) ? transaction.confinement.relyOn() : null;
+  const sequences = isFastPath(context) ? transaction.fastPath.relyOn() : null;
   if (context.gate === undefined && backend.probeOid !== undefined)
     return link.add(new CallSegment(), writer.functionCall(backend.probeOid, [gid, checksSequences, sequences]).take());
   const array = sequences === null ? 'NULL' : literal(sequences);
@@ -131,7 +131,7 @@ class OidSegment extends InjectedSegment {
 }
 
 /** The offset of the result in a FunctionCallResponse. The four bytes before it are the result's length. */
-const RESULT = 9;
+const RESULT_OFFSET = 9;
 
 /** A short probe sent as a FunctionCall. Stores the result as a row, so that it is read like that of a statement. */
 class CallSegment extends InjectedSegment {
@@ -140,7 +140,7 @@ class CallSegment extends InjectedSegment {
   }
 
   override whole(_type: number, message: Buffer): boolean {
-    this.rows.push([message.readInt32BE(RESULT - 4) < 0 ? null : message.toString('latin1', RESULT)]);
+    this.rows.push([message.readInt32BE(RESULT_OFFSET - 4) < 0 ? null : message.toString('latin1', RESULT_OFFSET)]);
     return false;
   }
 }
@@ -175,24 +175,24 @@ const setting = (name: string): string => `pg_catalog.current_setting('${name}')
 export function sendFullProbe(
   context: Context,
   style: Style,
-  { chain = false, claimed = false }: { readonly chain?: boolean; readonly claimed?: boolean } = {},
+  { chain = false, sequencesChecked = false }: { readonly chain?: boolean; readonly sequencesChecked?: boolean } = {},
 ): Probe {
   const { sharedRows } = context.transaction.schema;
   const savepoints = context.transaction.isMarked('savepoints');
-  const claims = claimed ? undefined : claimExpression(context);
+  const allocations = sequencesChecked ? undefined : allocationExpression(context);
   const written = [
     `multimaster.unseen_change(${sharedRows ?? 'NULL'})`,
     sessionExpression(context),
-    lastLookExpression(context),
-    `multimaster.emit_message('pgmm:gid', ${literal(context.transactionName())})::pg_catalog.text`,
+    finalCheckExpression(context),
+    `multimaster.emit_message('pgmm:gid', ${literal(context.ensureGid())})::pg_catalog.text`,
   ].join(', ');
   const cursor = savepoints ? `WHEN ${HAS_HOLDABLE_CURSOR} THEN ${literal(HOLDABLE_CURSOR)} ` : '';
-  const held = `multimaster.held_mark(${savepoints})`;
-  const view = `CASE WHEN ${MADE_VIEW} THEN '${VIEW_MARK}' END`;
+  const unprepared = `multimaster.held_mark(${savepoints})`;
+  const view = `CASE WHEN ${CREATED_TEMPORARY_VIEW} THEN '${VIEW_MARK}' END`;
   const locks = [literal(LOCKS_MARK), heldExpression(), takeCallCheck(context) ?? []].flat().join(', ');
   const columns = [
-    `coalesce(${claims ?? 'NULL'}, CASE ${cursor}WHEN ${XID} IS NOT NULL THEN coalesce(${written}) END)`,
-    `pg_catalog.concat(${held}, ${view}, 'cursors=', cursors, ' ', ${setting('synchronous_commit')})`,
+    `coalesce(${allocations ?? 'NULL'}, CASE ${cursor}WHEN ${XID} IS NOT NULL THEN coalesce(${written}) END)`,
+    `pg_catalog.concat(${unprepared}, ${view}, 'cursors=', cursors, ' ', ${setting('synchronous_commit')})`,
     setting('transaction_isolation'),
     ...(chain ? ['was_read_only', setting('transaction_deferrable')] : []),
     SET_READ_ONLY,
@@ -220,7 +220,7 @@ export function readProbe(context: Context, probe: Probe): ProbeResult {
 
 function readShort(context: Context, commit: string | null): ProbeResult {
   if (commit === '') return READ_ONLY;
-  const isProbedOnFastPath = context.transaction.confinement.isReliedOn;
+  const isProbedOnFastPath = context.transaction.fastPath.isReliedOn;
   // Check the fast path again, because a statement may have waited for a concurrent CREATE TRIGGER.
   if (commit === null || (isProbedOnFastPath && !isFastPath(context))) return { type: 'inconclusive' };
   return {
@@ -228,7 +228,7 @@ function readShort(context: Context, commit: string | null): ProbeResult {
     level: levelOf(context, commit),
     isFastPath: isProbedOnFastPath,
     isSerializable: false,
-    mayNotPrepare: isMarkedHeld(commit),
+    mayNotPrepare: isMarkedUnprepared(commit),
     hasHoldableCursor: false,
     advisoryLocks: undefined,
   };
@@ -237,8 +237,8 @@ function readShort(context: Context, commit: string | null): ProbeResult {
 function readFull(context: Context, row: readonly (string | null)[]): ProbeResult {
   const [finding, commit, isolation] = row;
   if (commit?.includes(VIEW_MARK) === true) context.backend.temporary.hasViews = true;
-  const claims = readClaims(finding);
-  if (claims !== undefined) return { type: 'sequences', claims };
+  const allocations = readAllocations(finding);
+  if (allocations !== undefined) return { type: 'sequences', allocations };
   if (finding === SHARED_OBJECTS) return { type: 'shared-objects' };
   const last = row.at(-1) ?? '';
   const advisoryLocks = last.startsWith(LOCKS_MARK) ? heldLocks(last.slice(LOCKS_MARK.length)) : undefined;
@@ -248,7 +248,7 @@ function readFull(context: Context, row: readonly (string | null)[]): ProbeResul
     level: levelOf(context, commit),
     isFastPath: false,
     isSerializable: isolation === 'serializable',
-    mayNotPrepare: isMarkedHeld(commit),
+    mayNotPrepare: isMarkedUnprepared(commit),
     hasHoldableCursor: finding === HOLDABLE_CURSOR,
     advisoryLocks,
   };
@@ -258,8 +258,8 @@ function readFull(context: Context, row: readonly (string | null)[]): ProbeResul
  * Returns the commit level for the value of synchronous_commit, which is the last word of the probe's column `commit`.
  */
 const levelOf = ({ commits }: Context, commit: string | null): CommitLevel =>
-  commitLevel(commit?.slice(commit.lastIndexOf(' ') + 1), commits.usualLevel);
-const isMarkedHeld = (commit: string | null): boolean => commit?.startsWith('held ') === true;
+  commitLevel(commit?.slice(commit.lastIndexOf(' ') + 1), commits.defaultLevel);
+const isMarkedUnprepared = (commit: string | null): boolean => commit?.startsWith('held ') === true;
 
 /** Returns the statements that declared cursors WITH HOLD, if the probe may have made their transaction read-only. */
 export function readCursors(probe: Probe): Buffer[] | undefined {

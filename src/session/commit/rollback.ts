@@ -1,7 +1,7 @@
 import { PgError } from '../../runtime/errors.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import type { Style } from '../backend/injected.ts';
-import { answered, settled, uncancelled } from '../context.ts';
+import { answered, settled, awaitOwnCancel } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 
 /** The result of a commit: undefined on success, and otherwise the ErrorResponse for the client. */
@@ -20,18 +20,18 @@ export function* rollBack(context: Context, style: Style): Procedure {
     context.recordLoss();
     context.hooks.count('victim');
   }
-  yield* uncancelled(context);
+  yield* awaitOwnCancel(context);
   yield* settled(context);
   while (context.link.status !== 'I' && !context.backend.isLost) {
     yield* answered(context.injectFixed(style, 'ROLLBACK'));
     // A transaction can lose a conflict at any time, so a cancel request can hit even the ROLLBACK.
-    yield* uncancelled(context);
+    yield* awaitOwnCancel(context);
   }
   // End the abort only after the rollback. Until then the transaction blocks the winner, and would be aborted again.
   if (lost) context.phase.abortEnded();
   // A function may have taken or released session-level advisory locks, which a rollback does not undo.
-  if (context.advisoryIfUsed?.isFollowed === true && !context.backend.isLost) context.advisory.dirty = true;
-  context.forgetTransaction();
+  if (context.advisoryIfUsed?.isTracking === true && !context.backend.isLost) context.advisory.dirty = true;
+  context.resetTransaction();
 }
 
 /** Returns the error of a lost conflict, if any, and marks it as reported. Call this before the rollback. */

@@ -12,7 +12,7 @@ export const showsRow = ({ sqlstate, detail }: PgError): boolean => sqlstate.sta
  * column of the table. PostgreSQL applies the same rule, but also accepts privileges on just the key's columns. Call
  * this after the transaction has ended.
  */
-export function* checkDetail(context: Context, style: Style, error: PgError): Procedure<PgError> {
+export function* redactDetail(context: Context, style: Style, error: PgError): Procedure<PgError> {
   const { sqlstate, message, hint, fields } = error;
   if ('s' in fields && 't' in fields && context.gate === undefined && !context.backend.isLost) {
     const readable = context.inject(style, readableSql(fields['s'], fields['t']));

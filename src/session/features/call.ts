@@ -3,8 +3,8 @@ import { quote, textOf } from '../../runtime/sql-text.ts';
 import { GrammarFailure } from '../../sql/grammar.ts';
 import { ProcedureText, type Gating } from '../../sql/procedure-text.ts';
 import { editError, errorResponse } from '../../wire/backend-messages.ts';
-import { settleLocks } from './advisory-locks/taking.ts';
-import { beginUnforeseen, claimUnforeseen } from './advisory-locks/unforeseen.ts';
+import { reconcileLocks } from './advisory-locks/taking.ts';
+import { beginUnforeseen, confirmUnforeseen } from './advisory-locks/unforeseen.ts';
 import { answered, CANCELLED } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { Gate } from './gate.ts';
@@ -14,10 +14,10 @@ import { commitTransaction } from '../commit/commit.ts';
 import { sendProbe } from '../commit/probe.ts';
 import { rollBack, takeAbort } from '../commit/rollback.ts';
 import type { CommitError } from '../commit/rollback.ts';
-import { rearm } from '../query/fail.ts';
+import { restoreReadOnlyDefault } from '../query/fail.ts';
 import { mayTakeHiddenLocks } from '../query/route.ts';
 import { leaseFor } from './lease.ts';
-import { MAYBE, type StatementKind } from '../../sql/kinds.ts';
+import { POSSIBLE_WRITE, type StatementKind } from '../../sql/kinds.ts';
 
 /** All procedures to which one name may refer. */
 type Overloads = readonly { readonly id: string; readonly name: string; readonly text: ProcedureText }[];
@@ -83,9 +83,9 @@ function* findCalled(context: Context, style: Style, statement: ProcedureText): 
   const called = new Map<string, Overloads>();
   const names = new Set(statement.calls);
   for (const written of names) {
-    const asked = context.inject(style, `SELECT * FROM multimaster.procedures_named(${textOf(written)})`);
-    yield* answered(asked);
-    const overloads = asked.rows.map(([id, name, source]) => ({
+    const query = context.inject(style, `SELECT * FROM multimaster.procedures_named(${textOf(written)})`);
+    yield* answered(query);
+    const overloads = query.rows.map(([id, name, source]) => ({
       id: id ?? '',
       name: Buffer.from(name ?? '', 'hex').toString(),
       text: new ProcedureText(Buffer.from(source ?? '', 'hex').toString()),
@@ -126,22 +126,22 @@ export function* runCall(context: Context, call: CommittingCall, options: CallOp
     context.backend.socket.destroy();
   });
   const writes = context.link.clientReadOnly ? [] : ['SET default_transaction_read_only = off'];
-  let error = yield* locally(context, style, [DROP_COPIES, ...copies, ...writes]);
+  let error = yield* runLocally(context, style, [DROP_COPIES, ...copies, ...writes]);
   if (error === undefined) {
     yield* beginTransaction(context, options);
     context.link.add(gate, options.messages(context.encode(call.statement.gatedStatement(gating) ?? '')));
     context.call.sent(gate);
     // The server reports no transaction status until the statement ends, so set the status here.
     context.link.status = 'T';
-    error = yield* attend(context, gate, options, cancelRequests);
+    error = yield* serveGates(context, gate, options, cancelRequests);
   }
   context.call.end();
   context.client.push(...gate.answer);
   if (error !== undefined) context.client.push(withoutCopies(error));
   // If this cleanup fails, the copies are dropped before the next call.
-  yield* locally(context, style, [DROP_COPIES]);
-  while (!context.link.netArmed) yield* rearm(context);
-  yield* settleLocks(context, style);
+  yield* runLocally(context, style, [DROP_COPIES]);
+  while (!context.link.serverReadOnly) yield* restoreReadOnlyDefault(context);
+  yield* reconcileLocks(context, style);
   return error !== undefined;
 }
 
@@ -173,23 +173,23 @@ function nameCopies({ procedures }: CommittingCall, mailbox: number): { gating: 
 }
 
 /** Runs statements that affect only this session, in a transaction that is not replicated. */
-function* locally(context: Context, style: Style, statements: readonly string[]): Procedure<CommitError> {
+function* runLocally(context: Context, style: Style, statements: readonly string[]): Procedure<CommitError> {
   const steps = ['BEGIN READ WRITE', ...statements, 'COMMIT'].map((sql) => context.inject(style, sql));
   yield* answered(...steps);
   return steps.find(({ failed }) => failed !== undefined)?.failed;
 }
 
 function* beginTransaction(context: Context, { style, locks, takesLocks }: CallOptions): Procedure {
-  context.forgetTransaction();
-  yield* settleLocks(context, style);
+  context.resetTransaction();
+  yield* reconcileLocks(context, style);
   if (takesLocks || mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
   // A cancel request that ends the wait also ends the procedure, at its next gate.
-  yield* leaseFor(context, style, { kind: MAYBE, locks });
+  yield* leaseFor(context, style, { kind: POSSIBLE_WRITE, locks });
   context.willRun(locks);
 }
 
 /** Handles each gate at which the procedure stops, until the procedure ends. Returns its error, if any. */
-function* attend(context: Context, gate: Gate, options: CallOptions, cancelsSince: number): Procedure<CommitError> {
+function* serveGates(context: Context, gate: Gate, options: CallOptions, cancelsSince: number): Procedure<CommitError> {
   const { style } = options;
   let error: CommitError;
   while (error === undefined) {
@@ -200,7 +200,7 @@ function* attend(context: Context, gate: Gate, options: CallOptions, cancelsSinc
     error = takeAbort(context) ?? (canceled && errorResponse(canceled));
     if (error !== undefined) break;
     if (gate.at === 'begins') gate.inject('COMMIT');
-    else if (gate.at === 'unlocks') error = yield* claimBeforeUnlock(context, gate, style);
+    else if (gate.at === 'unlocks') error = yield* confirmBeforeUnlock(context, gate, style);
     else error = yield* commitTransaction(context, style, sendProbe(context, style));
   }
   if (gate.failed !== undefined) error ??= takeAbort(context) ?? gate.failed;
@@ -213,9 +213,9 @@ function* attend(context: Context, gate: Gate, options: CallOptions, cancelsSinc
  * Has the cluster confirm the procedure's advisory locks before the procedure unlocks one. The lock is released in the
  * cluster only when the transaction has ended, so that its next holder sees the transaction's writes.
  */
-function* claimBeforeUnlock(context: Context, gate: Gate, style: Style): Procedure<CommitError> {
+function* confirmBeforeUnlock(context: Context, gate: Gate, style: Style): Procedure<CommitError> {
   const { advisory, classifier } = context;
-  const error = advisory.isFollowed ? yield* claimUnforeseen(context, style, classifier.hidesLocksByOid) : undefined;
+  const error = advisory.isTracking ? yield* confirmUnforeseen(context, style, classifier.hidesLocksByOid) : undefined;
   if (error !== undefined) return errorResponse(error);
   if (advisory.any) advisory.endWithTransaction();
   gate.inject('COMMIT');

@@ -13,7 +13,7 @@ import { sessionValues } from '../../sql/session-values.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import type { ClientText } from '../backend/statements.ts';
 import { failureOf } from '../commit/rollback.ts';
-import { tellSharedObjects } from './shared-objects.ts';
+import { sendSharedObjects } from './shared-objects.ts';
 import {
   concernsTemporary,
   enterForSequence,
@@ -67,10 +67,10 @@ export function* describeDdl(context: Context, style: Style, text: ClientText): 
   });
   let statement = known ? text.bytes.toString() : (values[STATEMENT_SETTINGS.length] ?? '');
   for (const { start, end, expression } of sessionValues(statement, STATEMENT_SETTINGS).reverse()) {
-    const asked = context.inject(style, `SELECT ${inUtf8(expression)}`);
-    yield* answered(asked);
-    if (asked.failed !== undefined) return failureOf(context, asked.failed);
-    statement = statement.slice(0, start) + fromHex(asked.rows[0][0] ?? '') + statement.slice(end);
+    const query = context.inject(style, `SELECT ${inUtf8(expression)}`);
+    yield* answered(query);
+    if (query.failed !== undefined) return failureOf(context, query.failed);
+    statement = statement.slice(0, start) + fromHex(query.rows[0][0] ?? '') + statement.slice(end);
   }
   return {
     statement,
@@ -115,25 +115,25 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
   if (use === 'creates') return yield* leaveUnannounced(context, style);
   if (use === 'calls') return errorResponse(CALLS_TEMPORARY);
   const ordinal = ORDINAL_STEP * context.transaction.schema.add(ddl.statement);
-  const { message, token } = context.ddl.announce(context.transactionName(), ordinal, ddl);
+  const { message, token } = context.ddl.announce(context.ensureGid(), ordinal, ddl);
   // Hexadecimal is independent of client_encoding and standard_conforming_strings.
   const content = Buffer.from(message).toString('hex');
   const announcement = `multimaster.emit_message('pgmm:ddl', pg_catalog.decode('${content}', 'hex'))`;
-  const letThrough = `pg_catalog.set_config('multimaster.ddl', ${literal(token)}, true)`;
+  const setToken = `pg_catalog.set_config('multimaster.ddl', ${literal(token)}, true)`;
   const names = Buffer.from([ddl.role, ddl.sessionRole, ddl.statement].join(' ')).toString('hex');
   const noteRoles = `multimaster.note_roles(multimaster.from_utf8(pg_catalog.decode('${names}', 'hex')))`;
   // First handle the unannounced catalog changes of earlier functions and DO blocks. After the statement, they could
   // not be distinguished from its own changes.
   const announced = context.inject(
     style,
-    `${PROXY_MARK}SELECT ${[WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.schema.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${letThrough} IS NULL END`,
+    `${PROXY_MARK}SELECT ${[WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.schema.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${setToken} IS NULL END`,
   );
   yield* answered(announced);
   if (announced.failed !== undefined) return failureOf(context, announced.failed);
   if (announced.rows[0].at(-1) === 't') {
-    const error = yield* tellSharedObjects(context, style);
+    const error = yield* sendSharedObjects(context, style);
     if (error !== undefined) return failureOf(context, error);
-    const late = context.inject(style, `${PROXY_MARK}SELECT ${announcement}, ${letThrough}`);
+    const late = context.inject(style, `${PROXY_MARK}SELECT ${announcement}, ${setToken}`);
     yield* answered(late);
     if (late.failed !== undefined) return failureOf(context, late.failed);
   }

@@ -1,5 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
-import { insteadOf, type StatementKind } from '../../sql/kinds.ts';
+import { rewriteOf, type StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, readSqlState } from '../../wire/backend-messages.ts';
 import { answered, CANCELLED } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
@@ -26,7 +26,7 @@ export interface ExclusiveStatement {
 }
 
 /** The limit includes the first attempt. A retry keeps its conflict priority, so ever fewer transactions are older. */
-const TRIES = 10;
+const MAX_ATTEMPTS = 10;
 
 type Attempt = { readonly done: true } | { readonly done: false; readonly lost: Buffer };
 
@@ -40,7 +40,7 @@ type Attempt = { readonly done: true } | { readonly done: false; readonly lost: 
 export function* exclusive(context: Context, statement: ExclusiveStatement): Procedure {
   const began = performance.now();
   // The reply is not buffered, so a retry skips the notices that the client already has.
-  const told = { notices: 0 };
+  const sent = { notices: 0 };
   const last: { attempt?: Attempt } = {};
   let tries = 0;
   let lockTimeout: number | undefined;
@@ -48,22 +48,22 @@ export function* exclusive(context: Context, statement: ExclusiveStatement): Pro
     // A wait in the retry queue could exceed lock_timeout.
     queues: false,
     *attempt() {
-      last.attempt = yield* attemptOnce(context, statement, told);
+      last.attempt = yield* attemptOnce(context, statement, sent);
       if (last.attempt.done) return false;
       lockTimeout ??= yield* readLockTimeout(context, 'simple');
-      return ++tries < TRIES && performance.now() - began <= lockTimeout;
+      return ++tries < MAX_ATTEMPTS && performance.now() - began <= lockTimeout;
     },
   });
   if (result === 'cancelled') context.sendError(CANCELLED);
   else if (last.attempt?.done === false) context.client.push(last.attempt.lost);
 }
 
-function* attemptOnce(context: Context, statement: ExclusiveStatement, told: { notices: number }): Procedure<Attempt> {
+function* attemptOnce(context: Context, statement: ExclusiveStatement, sent: { notices: number }): Procedure<Attempt> {
   context.injectBegin('simple');
-  const unleased = yield* leaseFor(context, 'simple', statement);
-  if (unleased !== undefined) return yield* fail(context, errorResponse(unleased));
-  const unfinished = yield* awaitTables(context, 'simple', statement.kind);
-  if (unfinished !== undefined) return yield* fail(context, unfinished);
+  const leaseError = yield* leaseFor(context, 'simple', statement);
+  if (leaseError !== undefined) return yield* fail(context, errorResponse(leaseError));
+  const tableWaitError = yield* awaitTables(context, 'simple', statement.kind);
+  if (tableWaitError !== undefined) return yield* fail(context, tableWaitError);
   context.willRun(statement.locks);
   const error = yield* begin(context, statement);
   if (context.phase.isAborted()) return yield* lose(context);
@@ -71,16 +71,16 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, told: { n
   const segment = context.clientSegment({
     offset: statement.offset,
     repeatable: true,
-    skip: { left: 0, notices: told.notices },
+    skip: { left: 0, notices: sent.notices },
   });
   segment.closed = true;
-  segment.instead = insteadOf(statement.kind);
+  segment.rewrite = rewriteOf(statement.kind);
   context.link.add(segment, ...queryParts(statement.text));
   yield* answered(segment);
-  told.notices += segment.notices;
-  const late =
+  sent.notices += segment.notices;
+  const endError =
     segment.failed === undefined && statement.kind.type === 'ddl' ? yield* endDdl(context, 'simple') : undefined;
-  if (late !== undefined) return yield* fail(context, late);
+  if (endError !== undefined) return yield* fail(context, endError);
   // If a lost conflict has not interrupted the statement itself, the commit detects it.
   if (segment.failed === undefined) return yield* commit(context, segment);
   if (segment.withheld) return yield* lose(context);

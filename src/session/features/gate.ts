@@ -16,7 +16,7 @@ interface Injected {
  * commit path. An injected COMMIT lets the procedure continue to its next gate, and a ROLLBACK terminates it.
  */
 export class Gate extends Segment {
-  readonly ofClient = true;
+  readonly isFromClient = true;
   /** Where the procedure waits: before a COMMIT, at the beginning of the next transaction, or before an unlock. */
   at: 'commits' | 'begins' | 'unlocks' | undefined;
   /** The error of a cancel request or timeout that arrived while the procedure waited at a gate. */
@@ -75,19 +75,19 @@ export class Gate extends Segment {
 
   whole(type: number, message: Buffer): boolean {
     if (type !== Backend.notice) this.answer.push(Buffer.from(message));
-    else if (readSqlState(message) === GATE_SQLSTATE) this.#hear(readErrorFields(message)['M'] ?? '');
+    else if (readSqlState(message) === GATE_SQLSTATE) this.#onGateNotice(readErrorFields(message)['M'] ?? '');
     else return true;
     return false;
   }
 
-  #hear(notice: string): void {
+  #onGateNotice(notice: string): void {
     const [event, token = '', hex = ''] = notice.split(' ');
-    const said = Buffer.from(hex, 'hex').toString();
-    if (event === 'canceled') this.canceled = new PgError('57014', said);
+    const payload = Buffer.from(hex, 'hex').toString();
+    if (event === 'canceled') this.canceled = new PgError('57014', payload);
     if (event === 'canceled' || token === this.#token) return;
     this.#token = token;
     if (event === 'commits' || event === 'begins' || event === 'unlocks') this.at = event;
-    else this.#running?.segment.rows.push(readRecord(said));
+    else this.#running?.segment.rows.push(readRecord(payload));
     if (this.#running !== undefined) this.#running.segment.done = true;
     this.#running = undefined;
     this.#postNext();

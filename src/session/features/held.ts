@@ -2,15 +2,15 @@ import { PgError } from '../../runtime/errors.ts';
 import { formatLsn } from '../../runtime/ids.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
-import { answered, answeredOrLost, uncancelled } from '../context.ts';
+import { answered, answeredOrLost, awaitOwnCancel } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
-import type { HeldTransaction, LentOrigin, PendingCommit } from '../../ports/commits.ts';
+import type { UnpreparedTransaction, LentOrigin, PendingCommit } from '../../ports/commits.ts';
 import { waitFor } from '../wait.ts';
 
-const SESSION_GONE = new PgError('57P01', 'the session of an unprepared transaction has ended');
+const SESSION_LOST = new PgError('57P01', 'the session of an unprepared transaction has ended');
 
-interface Asked {
+interface EndRequest {
   /** The replication origin under which to commit, or undefined for a rollback. */
   readonly origin: LentOrigin | undefined;
   readonly done: () => void;
@@ -18,34 +18,41 @@ interface Asked {
 }
 
 /** Whether to commit without PREPARE TRANSACTION. `mayNotPrepare` is true if the probe expects PREPARE to fail. */
-export function isToBeHeld({ gate, transaction, isSerializable, commits }: Context, mayNotPrepare: boolean): boolean {
+export function staysUnprepared(
+  { gate, transaction, isSerializable, commits }: Context,
+  mayNotPrepare: boolean,
+): boolean {
   if (gate !== undefined) return true;
   if (transaction.clientPrepared !== undefined) return false;
   // Both indications can be false positives. So if an unprepared commit is not possible, PREPARE is tried anyway.
-  return (transaction.isMarked('unpreparable') || mayNotPrepare) && !isSerializable && commits.canHold?.() === true;
+  return (
+    (transaction.isMarked('unpreparable') || mayNotPrepare) &&
+    !isSerializable &&
+    commits.canCommitUnprepared?.() === true
+  );
 }
 
 /**
  * Fires the deferred triggers, as PREPARE TRANSACTION would. Returns the unprepared transaction, or the ErrorResponse
  * with which it has failed.
  */
-export function* readyToHold(context: Context, style: Style): Procedure<HeldBySession | Buffer> {
+export function* beginUnprepared(context: Context, style: Style): Procedure<UnpreparedInSession | Buffer> {
   const deferred =
     context.gate === undefined ? context.injectFixed(style, 'SELECT multimaster.fire_deferred()') : undefined;
   const ready = context.injectFixed(style, 'SELECT multimaster.ready_to_hold()');
   yield* answered(ready);
-  return deferred?.failed ?? ready.failed ?? new HeldBySession(context, style, BigInt(ready.rows[0][0] ?? 0));
+  return deferred?.failed ?? ready.failed ?? new UnpreparedInSession(context, style, BigInt(ready.rows[0][0] ?? 0));
 }
 
 /**
  * The session's side of an unprepared transaction. The session keeps the transaction open while the client waits, and
  * commits it or rolls it back when the commit protocol requests that.
  */
-export class HeldBySession implements HeldTransaction {
+export class UnpreparedInSession implements UnpreparedTransaction {
   readonly xid: bigint;
   readonly #context: Context;
   readonly #style: Style;
-  #asked: Asked | undefined;
+  #endRequest: EndRequest | undefined;
   readonly #toConfirm: (() => void)[] = [];
   #isOver = false;
 
@@ -58,10 +65,10 @@ export class HeldBySession implements HeldTransaction {
   /** Waits until no cancel request can hit the later COMMIT. Returns the statement to run in place of PREPARE. */
   *begin(gid: Gid): Procedure<string> {
     const context = this.#context;
-    yield* uncancelled(context);
+    yield* awaitOwnCancel(context);
     while (context.backend.clientCancels > 0) yield;
     context.phase.staysUnprepared(gid);
-    return `SELECT multimaster.hold(${literal(context.ddl.held?.(this.xid, gid) ?? '')})`;
+    return `SELECT multimaster.hold(${literal(context.ddl.unpreparedMessage?.(this.xid, gid) ?? '')})`;
   }
 
   confirm(isOpen: () => void): void {
@@ -70,17 +77,17 @@ export class HeldBySession implements HeldTransaction {
   }
 
   commit(origin: LentOrigin): Promise<void> {
-    return this.#ask(origin);
+    return this.#requestEnd(origin);
   }
 
   rollBack(): Promise<void> {
-    return this.#ask(undefined);
+    return this.#requestEnd(undefined);
   }
 
-  #ask(origin: LentOrigin | undefined): Promise<void> {
+  #requestEnd(origin: LentOrigin | undefined): Promise<void> {
     return new Promise((done, failed) => {
-      const before = this.#asked;
-      this.#asked = {
+      const before = this.#endRequest;
+      this.#endRequest = {
         origin,
         failed,
         done: () => {
@@ -97,27 +104,27 @@ export class HeldBySession implements HeldTransaction {
   /** Records that the session no longer has the transaction. A requested rollback succeeds, and a commit fails. */
   lose(): void {
     this.#isOver = true;
-    if (this.#asked?.origin === undefined) this.#asked?.done();
-    else this.#asked.failed(SESSION_GONE);
+    if (this.#endRequest?.origin === undefined) this.#endRequest?.done();
+    else this.#endRequest.failed(SESSION_LOST);
   }
 
   /** Carries out the commit protocol's requests until the transaction has ended in this session. */
   *serve(pending: PendingCommit): Procedure {
     const context = this.#context;
     const isOpen = (): boolean => !context.backend.isLost && context.link.status === 'T';
-    const hasWork = (): boolean => this.#asked !== undefined || this.#toConfirm.length > 0 || !isOpen();
-    while (this.#asked === undefined && isOpen()) {
+    const hasWork = (): boolean => this.#endRequest !== undefined || this.#toConfirm.length > 0 || !isOpen();
+    while (this.#endRequest === undefined && isOpen()) {
       const waiting = this.#toConfirm.splice(0);
       if (waiting.length === 0) yield* waitFor(context, 'commit protocol', { isOver: hasWork });
       else yield* answeredOrLost(context, context.injectFixed(this.#style, 'SELECT 1'));
       if (isOpen()) for (const confirmed of waiting) confirmed();
     }
-    const origin = this.#asked?.origin;
+    const origin = this.#endRequest?.origin;
     const isDone = isOpen() && (yield* origin === undefined ? this.#rollBack() : this.#commit(origin));
     this.#isOver = true;
-    if (isDone) return this.#asked?.done();
+    if (isDone) return this.#endRequest?.done();
     this.lose();
-    pending.lost(SESSION_GONE);
+    pending.lost(SESSION_LOST);
     // A cancel request may have left a failed transaction block open.
     yield* this.#rollBack();
   }

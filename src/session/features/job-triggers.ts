@@ -26,13 +26,13 @@ export function* checkEventTriggers(
 ): Procedure<'in transaction' | Buffer | undefined> {
   if (!TAGS.has(tag)) return undefined;
   const table = tag === 'CREATE INDEX' ? `pg_catalog.to_regclass(${plainLiteral(target ?? '')})` : 'NULL';
-  const asked = context.inject(
+  const query = context.inject(
     style,
     `SELECT multimaster.event_trigger_for(${literal(tag)}), pg_catalog.pg_relation_size(${table}), ${SHOWS_NOTICES}`,
   );
-  yield* answered(asked);
-  if (asked.failed !== undefined) return failureOf(context, asked.failed);
-  const [name, bytes, showsNotices] = asked.rows[0];
+  yield* answered(query);
+  if (query.failed !== undefined) return failureOf(context, query.failed);
+  const [name, bytes, showsNotices] = query.rows[0];
   if (name === null) return undefined;
   if (Number(bytes) > SMALL_TABLE) return errorResponse(tooLarge(name));
   const isReindex = tag === 'REINDEX';

@@ -3,7 +3,7 @@ import { plainLiteral } from '../../runtime/sql-text.ts';
 import type { JobStatement } from '../../sql/jobs.ts';
 import { noticeResponse } from '../../wire/backend-messages.ts';
 import { Backend } from '../../wire/codes.ts';
-import { answered, uncancelled } from '../context.ts';
+import { answered, awaitOwnCancel } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { statement, type Style } from '../backend/injected.ts';
 import type { JobWait } from '../../ports/schema.ts';
@@ -11,7 +11,7 @@ import { InjectedSegment } from '../backend/segments.ts';
 import type { ClientText } from '../backend/statements.ts';
 import { waitFor } from '../wait.ts';
 
-interface Ordered {
+interface SubmittedJob {
   readonly job: JobStatement;
   readonly text: ClientText;
   /** The client's lock_timeout in milliseconds, or Infinity if it is disabled. */
@@ -26,7 +26,7 @@ interface Ordered {
 const SHORTEST_TIMEOUT = 1000;
 
 /** The segment of await_job(). Its notices are dropped, because they only test whether the proxy is still connected. */
-class Standby extends InjectedSegment {
+class AwaitJobSegment extends InjectedSegment {
   override stream(type: number): boolean {
     return type === Backend.notification;
   }
@@ -37,13 +37,13 @@ export function* awaitJob(
   context: Context,
   style: Style,
   wait: JobWait,
-  ordered: Ordered,
+  submitted: SubmittedJob,
 ): Procedure<PgError | undefined> {
-  const mayStandBy = Math.min(ordered.lockTimeout, ordered.statementTimeout) >= SHORTEST_TIMEOUT;
+  const mayKeepActive = Math.min(submitted.lockTimeout, submitted.statementTimeout) >= SHORTEST_TIMEOUT;
   yield* waitFor(context, 'cluster job', {
     isOver: () => poll(context, wait),
     cancel: () => wait.cancel(),
-    meanwhile: mayStandBy ? standBy(context, style, wait, ordered) : undefined,
+    meanwhile: mayKeepActive ? keepBackendActive(context, style, wait, submitted) : undefined,
   });
   return wait.result?.error;
 }
@@ -59,16 +59,21 @@ function poll(context: Context, wait: JobWait): boolean {
  * Administrators and their tools watch the client's backend: this way pg_stat_activity shows the statement there, and
  * pg_cancel_backend() cancels the job.
  */
-function* standBy(context: Context, style: Style, wait: JobWait, { job, text, statementTimeout }: Ordered): Procedure {
+function* keepBackendActive(
+  context: Context,
+  style: Style,
+  wait: JobWait,
+  { job, text, statementTimeout }: SubmittedJob,
+): Procedure {
   const sql = `CALL multimaster.await_job(${plainLiteral(readable(text))}, ${job.shared === undefined})`;
   while (wait.result === undefined) {
     const began = performance.now();
-    const call = context.link.add(new Standby(), statement(style, sql));
+    const call = context.link.add(new AwaitJobSegment(), statement(style, sql));
     while (!poll(context, wait) && !call.done) yield;
     if (!call.done) {
       context.backend.interrupt(() => context.activity.state !== 'closed' && !call.done, context.wake);
       yield* answered(call);
-      return yield* uncancelled(context);
+      return yield* awaitOwnCancel(context);
     }
     if (call.error !== undefined && call.error.sqlstate !== '57014') {
       context.hooks.log.warn({ err: call.error }, 'could not show a session that waits for a job as active');

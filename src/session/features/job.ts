@@ -22,12 +22,12 @@ const READ_ONLY = (tag: string): PgError => new PgError('25006', `cannot execute
 
 const TIMEOUTS = ['lock_timeout', 'statement_timeout'];
 /** The session's settings that apply to a job in addition to those of any schema statement. */
-const LIMITS = [...TIMEOUTS, 'client_min_messages'];
+const JOB_SETTINGS = [...TIMEOUTS, 'client_min_messages'];
 /**
  * Reads the job's settings, and the timeouts in milliseconds. Also forces a flush of statistics: another backend runs
  * the job, and this backend's pending counts for the table must not be added after it.
  */
-const LIMITS_SQL = `SELECT ${LIMITS.map((name) => `pg_catalog.current_setting('${name}')`).join(', ')},
+const JOB_SETTINGS_SQL = `SELECT ${JOB_SETTINGS.map((name) => `pg_catalog.current_setting('${name}')`).join(', ')},
   ${TIMEOUTS.map((name) => `1000 * pg_catalog.date_part('epoch', pg_catalog.current_setting('${name}')::pg_catalog.interval)`).join(', ')},
   pg_catalog.pg_stat_force_next_flush()`;
 
@@ -44,7 +44,7 @@ export function* runJob(
   yield* settled(context);
   if (job.action === 'parallel-vacuum')
     return yield* vacuumInParallel(context, style, job, context.decode(text.bytes, 0, text.bytes.length));
-  if (yield* concernsTemporary(context, style, text)) return yield* runAlone(context, style, job, text);
+  if (yield* concernsTemporary(context, style, text)) return yield* runOnTemporary(context, style, job, text);
   if (context.ddl.jobs === undefined) return errorResponse(NO_JOBS);
   if (context.link.clientReadOnly) return errorResponse(READ_ONLY(job.tag));
   const firing = yield* checkEventTriggers(context, style, job);
@@ -52,29 +52,31 @@ export function* runJob(
   if (firing !== undefined) return firing;
   const ddl = yield* describeDdl(context, style, text);
   if (Buffer.isBuffer(ddl)) return ddl;
-  const limits = context.injectFixed(style, LIMITS_SQL);
+  const limits = context.injectFixed(style, JOB_SETTINGS_SQL);
   yield* answered(limits);
   if (limits.failed !== undefined) return failureOf(context, limits.failed);
   const settings = { ...ddl.settings };
-  LIMITS.forEach((name, i) => (settings[name] = limits.rows[0][i] ?? '0'));
+  JOB_SETTINGS.forEach((name, i) => (settings[name] = limits.rows[0][i] ?? '0'));
   // With a client_encoding other than UTF-8, the names in `job` were read as raw bytes. Parse the converted text.
   const kind = text.encoding === 'UTF8' || isAscii(text.bytes) ? undefined : classify(ddl.statement)?.at(0)?.kind;
-  const wait = context.ddl.jobs.order(
+  const wait = context.ddl.jobs.submit(
     context.database,
     kind?.type === 'job' ? kind.job : job,
     { ...ddl, settings },
     context.wake,
   );
-  const [lockTimeout, statementTimeout] = limits.rows[0].slice(LIMITS.length).map((value) => Number(value) || Infinity);
+  const [lockTimeout, statementTimeout] = limits.rows[0]
+    .slice(JOB_SETTINGS.length)
+    .map((value) => Number(value) || Infinity);
   const error = yield* awaitJob(context, style, wait, { job, text, lockTimeout, statementTimeout });
-  return error === undefined ? undefined : errorResponse(shifted(error, offset));
+  return error === undefined ? undefined : errorResponse(shiftErrorPosition(error, offset));
 }
 
 /**
  * Runs a job's statement on this node only, because it concerns temporary tables. No other session uses them, so
  * CONCURRENTLY is dropped, as PostgreSQL does for its native temporary tables.
  */
-function* runAlone(
+function* runOnTemporary(
   context: Context,
   style: Style,
   { action }: JobStatement,
@@ -91,8 +93,8 @@ function* runAlone(
 function* runInTransaction(context: Context, style: Style, { bytes }: ClientText): Procedure<Buffer | undefined> {
   const sql = withoutConcurrently(context.decode(bytes, 0, bytes.length));
   context.injectBegin(style);
-  const unleased = yield* leaseFor(context, style, { kind: DDL, locks: false });
-  if (unleased !== undefined) return yield* abortWith(context, style, errorResponse(unleased));
+  const leaseError = yield* leaseFor(context, style, { kind: DDL, locks: false });
+  if (leaseError !== undefined) return yield* abortWith(context, style, errorResponse(leaseError));
   context.willRun(false);
   let error = yield* announceDdl(context, style, context.clientText(sql));
   if (error === undefined) {
@@ -104,7 +106,7 @@ function* runInTransaction(context: Context, style: Style, { bytes }: ClientText
 }
 
 /** Makes an error's position relative to the client's whole text, instead of the start of the statement. */
-function shifted(error: PgError, offset: number): PgError {
+function shiftErrorPosition(error: PgError, offset: number): PgError {
   const { sqlstate, message, severity, detail, hint, position, fields } = error;
   if (position === undefined || offset === 0) return error;
   return new PgError(sqlstate, message, { severity, detail, hint, position: position + offset, fields: { ...fields } });

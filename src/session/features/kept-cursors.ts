@@ -44,10 +44,10 @@ export function* keepCursors(context: Context, style: Style): Procedure<readonly
   const { holdsCursors } = context.backend;
   // A transaction without writes commits in read-only mode, which keeps a cursor's query from writing. That fails with
   // savepoints, because the end of a savepoint undoes the mode.
-  const mayWrite = holdsCursors === 'writing' || context.transaction.isMarked('savepoints') || context.doubtsReads;
-  const asked = context.injectFixed(style, NEW_CURSORS + (mayWrite ? '' : HAS_WRITTEN));
-  yield* answered(asked);
-  if (asked.rows.length > 0 && holdsCursors === 'writing') {
+  const mayWrite = holdsCursors === 'writing' || context.transaction.isMarked('savepoints') || context.readsMayWrite;
+  const cursors = context.injectFixed(style, NEW_CURSORS + (mayWrite ? '' : HAS_WRITTEN));
+  yield* answered(cursors);
+  if (cursors.rows.length > 0 && holdsCursors === 'writing') {
     const deferred = context.injectFixed(style, MAY_HAVE_DEFERRED);
     yield* answered(deferred);
     if (deferred.failed !== undefined || deferred.rows.length > 0)
@@ -55,7 +55,7 @@ export function* keepCursors(context: Context, style: Style): Procedure<readonly
   }
   const decode = (bytes: Buffer): string => context.decode(bytes, 0, bytes.length);
   const kept: KeptCursor[] = [];
-  for (const [number, [hex, binary, scrolls]] of asked.rows.entries()) {
+  for (const [number, [hex, binary, scrolls]] of cursors.rows.entries()) {
     const name = decode(Buffer.from(hex ?? '', 'hex'));
     const described = context.link.add(new DescribingSegment(), describePortal(context.encode(name)));
     yield* answered(described);
@@ -76,7 +76,7 @@ export function* keepCursors(context: Context, style: Style): Procedure<readonly
     ];
     kept.push({ name, statements });
   }
-  return asked.failed ?? kept;
+  return cursors.failed ?? kept;
 }
 
 /** Declares the saved cursors again. The transaction has already committed, so a failure is only a warning. */

@@ -21,7 +21,7 @@ const HAS_UNKNOWN_TRIGGERS = `pg_catalog.pg_stat_get_xact_tuples_inserted(2620) 
  * Returns the probe's expression that queues the final check, which repeats the probe after the deferred triggers
  * (catalog/sql/commit/final-check.sql). The expression evaluates to NULL.
  */
-export function lastLookExpression({ classifier, commits, gate }: Context): string {
+export function finalCheckExpression({ classifier, commits, gate }: Context): string {
   // At a procedure's gate, the deferred triggers have already run.
   if (gate !== undefined) return 'NULL';
   const defers = classifier.defersTriggers;
@@ -33,9 +33,9 @@ export function lastLookExpression({ classifier, commits, gate }: Context): stri
 }
 
 /** True if a deferred trigger may take advisory locks. Side-effect analysis does not cover temporary tables. */
-export const mayDeferLocks = ({ classifier, backend, gate, doubtsLocks }: Context): boolean =>
+export const mayDeferLocks = ({ classifier, backend, gate, queriesMayLock }: Context): boolean =>
   gate === undefined &&
-  (doubtsLocks || (classifier.hidesAdvisoryLocks && (classifier.defersTriggers !== false || backend.temporary.any)));
+  (queriesMayLock || (classifier.hidesAdvisoryLocks && (classifier.defersTriggers !== false || backend.temporary.any)));
 
 /** Fires the deferred triggers that may take advisory locks ahead of the probe, so that the probe finds their locks. */
 export function fireLockingTriggers(context: Context, style: Style): InjectedSegment | undefined {
@@ -51,13 +51,13 @@ const TAKE_LATE_SEQUENCES = `SELECT pg_catalog.current_setting('${LATE_SEQUENCES
  * After a commit, allocates to this node the sequence values that deferred triggers have used, so that no other node
  * hands them out.
  */
-export function* claimLateSequences(context: Context, style: Style): Procedure {
+export function* allocateLateSequences(context: Context, style: Style): Procedure {
   const { classifier, database, ddl, gate } = context;
   if (classifier.defersTriggers === false || gate !== undefined || ddl.sequences === undefined) return;
   if (context.backend.isLost) return;
-  const asked = context.injectFixed(style, TAKE_LATE_SEQUENCES);
-  yield* answeredOrLost(context, asked);
-  const late = asked.rows.at(0)?.[0] ?? '';
+  const query = context.injectFixed(style, TAKE_LATE_SEQUENCES);
+  yield* answeredOrLost(context, query);
+  const late = query.rows.at(0)?.[0] ?? '';
   for (const relation of late === '' ? [] : late.split(',').map(Number))
-    yield* waitForResult(context, 'sequence allocation', ddl.sequences.claim(database, relation, false));
+    yield* waitForResult(context, 'sequence allocation', ddl.sequences.allocateUsed(database, relation, false));
 }

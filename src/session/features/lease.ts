@@ -9,7 +9,7 @@ import { waitFor } from '../wait.ts';
 const READ_ONLY = /\bread\s+only\b/i;
 
 /** Records whether a BEGIN or SET TRANSACTION specifies READ ONLY. */
-export function noteModes({ transaction }: Context, sql: string): void {
+export function recordReadOnly({ transaction }: Context, sql: string): void {
   if (READ_ONLY.test(sql)) transaction.mark('read only');
 }
 
@@ -22,14 +22,14 @@ export function* awaitLease(
   context: Context,
   style: Style,
   demand: Demand,
-  cut?: () => Procedure<boolean>,
+  awaitReplies?: () => Procedure<boolean>,
 ): Procedure<PgError | undefined> {
   if (context.transaction.lease.ticket?.state === 'waiting') {
-    if (cut !== undefined && !(yield* cut())) return undefined;
+    if (awaitReplies !== undefined && !(yield* awaitReplies())) return undefined;
     const error = yield* awaitWhole(context, style);
     if (error !== undefined || context.phase.isAborted()) return error;
   }
-  return yield* awaitScopes(context, style, demand, cut);
+  return yield* awaitScopes(context, style, demand, awaitReplies);
 }
 
 function takeWhole(context: Context): boolean {
@@ -53,7 +53,7 @@ function* awaitWhole(context: Context, style: Style): Procedure<PgError | undefi
 
 /** Takes the lease if the statement needs it. Returns the error that has ended the wait, if any. */
 export function* leaseFor(context: Context, style: Style, demand: Demand): Procedure<PgError | undefined> {
-  if (takeLease(context, demand, routeLease(context, demand, context.retries.runsAhead))) return undefined;
+  if (takeLease(context, demand, routeLease(context, demand, context.retries.isOptimistic))) return undefined;
   return yield* awaitLease(context, style, demand);
 }
 

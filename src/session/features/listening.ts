@@ -1,8 +1,8 @@
 import { SENDER_CHANNEL } from '../../catalog/sql/constants.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { quote } from '../../runtime/sql-text.ts';
-import type { Instead, StatementKind } from '../../sql/kinds.ts';
-import { channelIn, isListening } from '../../sql/listening.ts';
+import type { Rewrite, StatementKind } from '../../sql/kinds.ts';
+import { channelIn, isListenChange } from '../../sql/listening.ts';
 import { perform } from '../../sql/perform.ts';
 import { answered, answeredOrLost } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
@@ -11,7 +11,7 @@ import { SYNC, type Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 import { waitForResult } from '../wait.ts';
 
-const ASK = 'SELECT multimaster.due_listening()';
+const DUE_LISTENING_SQL = 'SELECT multimaster.due_listening()';
 
 /**
  * Returns the LISTEN and UNLISTEN statements to run if the current transaction commits, or an ErrorResponse if the
@@ -19,16 +19,16 @@ const ASK = 'SELECT multimaster.due_listening()';
  */
 export function* dueListening(context: Context, style: Style): Procedure<readonly string[] | Buffer> {
   context.backend.mayListen = true;
-  const asked = context.injectFixed(style, ASK);
-  yield* answered(asked);
-  if (asked.failed !== undefined) return asked.failed;
-  return (asked.rows.at(0)?.at(0) ?? '').split(' ').filter(isListening).flatMap(statementsOf);
+  const query = context.injectFixed(style, DUE_LISTENING_SQL);
+  yield* answered(query);
+  if (query.failed !== undefined) return query.failed;
+  return (query.rows.at(0)?.at(0) ?? '').split(' ').filter(isListenChange).flatMap(statementsOf);
 }
 
-const RESET_ALL: Instead = { sql: perform('multimaster.reset_all_but_listening()'), tag: 'RESET' };
+const RESET_ALL: Rewrite = { sql: perform('multimaster.reset_all_but_listening()'), tag: 'RESET' };
 
 /** Returns a replacement for RESET ALL, which would clear the setting that stores pending LISTEN and UNLISTEN. */
-export const keepListening = ({ transaction }: Context, kind: StatementKind): Instead | undefined =>
+export const keepListening = ({ transaction }: Context, kind: StatementKind): Rewrite | undefined =>
   transaction.isMarked('listens') && resetsAll(kind) ? RESET_ALL : undefined;
 
 function statementsOf(change: string): string[] {
@@ -42,7 +42,7 @@ function statementsOf(change: string): string[] {
  * a Sync, because PostgreSQL delivers notifications whenever a session becomes idle. The client thus receives its own
  * notifications before ReadyForQuery, as on a single server.
  */
-export function* listenAndHear(context: Context, style: Style, gid: Gid, statements: readonly string[]): Procedure {
+export function* listenAndDeliver(context: Context, style: Style, gid: Gid, statements: readonly string[]): Procedure {
   if (statements.length > 0) {
     yield* listen(context, style, statements);
     const delivery = context.commits.releaseNotifications?.(context.database, gid);

@@ -6,7 +6,7 @@ import type { ForeseenLocks } from '../../sql/lock-modes.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import type { Style } from '../backend/injected.ts';
 import { failureOf, takeAbort } from '../commit/rollback.ts';
-import { answered, CANCELLED, uncancelled } from '../context.ts';
+import { answered, CANCELLED, awaitOwnCancel } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { leaseFor } from './lease.ts';
 import { endsWait, readTimeout, waitFor, watch } from '../wait.ts';
@@ -15,7 +15,7 @@ import { endsWait, readTimeout, waitFor, watch } from '../wait.ts';
  * The maximum number of waits for a table's users. The statement then runs and queues for its locks in PostgreSQL, so
  * that a steady stream of new users cannot starve it.
  */
-const ROUNDS = 5;
+const MAX_WAITS = 5;
 
 const SAVEPOINT = 'SAVEPOINT "multimaster lock"';
 
@@ -67,13 +67,13 @@ class TableWait {
     const timeout = yield* readTimeout(context, this.#style);
     if (context.link.status !== 'T') return shown.find(({ failed }) => failed !== undefined)?.error ?? CANCELLED;
     const [searchPath, setRole, user] = shown.map(({ rows }) => rows[0][0] ?? '');
-    const session = { gid: context.transactionName(), database: context.database, backend: context.backend.pid };
+    const session = { gid: context.ensureGid(), database: context.database, backend: context.backend.pid };
     const migration = { ...session, locks, when, searchPath, role: setRole === 'none' ? user : setRole };
     const began = performance.now();
     let mayQueue = !noWait;
-    for (let round = 0; round < ROUNDS && !context.phase.isAborted(); round++) {
+    for (let round = 0; round < MAX_WAITS && !context.phase.isAborted(); round++) {
       const limit = noWait ? 0 : timeout && began + timeout.after - performance.now();
-      let step = yield* this.#ask({ ...migration, limit, mayQueue });
+      let step = yield* this.#awaitUsers({ ...migration, limit, mayQueue });
       if (!(step instanceof PgError) && step.type === 'queue') {
         mayQueue = false;
         step = yield* this.#queue(step.locks);
@@ -90,17 +90,17 @@ class TableWait {
     return undefined;
   }
 
-  *#ask(migration: Migration): Procedure<MigrationStep | PgError> {
+  *#awaitUsers(migration: Migration): Procedure<MigrationStep | PgError> {
     const context = this.#context;
     const step = watch(context, this.#migrations.wait(migration));
-    context.transaction.lease.claim?.settle();
+    context.transaction.lease.claim?.statementsEnded();
     const error = yield* waitFor(context, 'table users', {
       isOver: step.isOver,
       cancelsSince: this.#cancelsSince,
       keepActive: {
         style: this.#style,
         comment: `${this.#tables.summary}: waiting for a table lock`,
-        sparesSnapshot: this.#isLockTable || context.isSerializable,
+        avoidsSnapshot: this.#isLockTable || context.isSerializable,
       },
     });
     if (step.isOver()) return error ?? step.value();
@@ -114,7 +114,7 @@ class TableWait {
    */
   *#queue(locks: readonly RelationLock[]): Procedure<MigrationStep | PgError> {
     const context = this.#context;
-    const gid = context.transactionName();
+    const gid = context.ensureGid();
     const saved = context.injectFixed(this.#style, SAVEPOINT);
     yield* answered(saved);
     if (saved.error !== undefined) return saved.error;
@@ -127,7 +127,7 @@ class TableWait {
     if (leaves) context.backend.interrupt(() => !context.isSettled && !context.backend.isLost, context.wake);
     yield* answered(...sent);
     this.#migrations.stop(gid);
-    yield* uncancelled(context);
+    yield* awaitOwnCancel(context);
     const error = sent.find(({ failed }) => failed !== undefined)?.error;
     const endings = error === undefined ? ['RELEASE'] : ['ROLLBACK TO', 'RELEASE'];
     const ended = endings.map((command) => context.injectFixed(this.#style, `${command} ${SAVEPOINT}`));

@@ -14,7 +14,7 @@ const SAVEPOINT = 'SAVEPOINT "multimaster keys"';
 export function* findOtherKeys(context: Context, style: Style): Procedure<PgError | undefined> {
   const { claim, analysis } = context.transaction.lease;
   if (claim === undefined || context.isSerializable || context.link.encoding !== 'UTF8') return undefined;
-  const lookups = claim.unexplored.flatMap((scope) => {
+  const lookups = claim.scopesWithoutKeys.flatMap((scope) => {
     const lookup = analysis?.analyzer?.lookupOf(scope);
     return lookup === undefined ? [] : { scope, ...lookup };
   });

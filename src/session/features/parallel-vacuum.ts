@@ -17,12 +17,14 @@ export function* vacuumInParallel(
   sql: string,
 ): Procedure<Buffer | undefined> {
   const tables = concernedRelations(sql).map((table) => `multimaster.vacuums_without_workers(${table})`);
-  const asked = context.inject(style, `SELECT ${tables.join(', ')}`);
-  yield* answered(asked);
-  if (asked.failed !== undefined) return failureOf(context, asked.failed);
-  const [alone] = asked.rows;
-  const statements = alone.includes('t')
-    ? targets.map((target, i) => `${alone[i] === 't' ? each.replace(/parallel \d+/g, 'parallel 0') : each} ${target}`)
+  const query = context.inject(style, `SELECT ${tables.join(', ')}`);
+  yield* answered(query);
+  if (query.failed !== undefined) return failureOf(context, query.failed);
+  const [withoutWorkers] = query.rows;
+  const statements = withoutWorkers.includes('t')
+    ? targets.map(
+        (target, i) => `${withoutWorkers[i] === 't' ? each.replace(/parallel \d+/g, 'parallel 0') : each} ${target}`,
+      )
     : [sql];
   for (const statement of statements) {
     const vacuum = context.inject(style, statement);

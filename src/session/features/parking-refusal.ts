@@ -29,7 +29,7 @@ const NAMES_IN_USE = new PgError(
  * - The cluster's advisory locks end with their session, which a prepared transaction may outlive.
  * - Renames are unsafe: a node that lacks a prepared transaction replays it after its commit, using the old names.
  */
-export function parkingRefusal({ transaction, advisory, commits }: Context): PgError | undefined {
+export function clientPrepareRefusal({ transaction, advisory, commits }: Context): PgError | undefined {
   if (transaction.clientPrepared === undefined)
     return transaction.schema.renames && (commits.twoPhase?.known().length ?? 0) > 0 ? NAMES_IN_USE : undefined;
   if (transaction.schema.renames) return RENAMES;

@@ -60,7 +60,7 @@ async function lookUp(context: Context, names: ReadonlySet<string>, asksViews: b
 }
 
 function reveal(context: Context): string {
-  const gid = context.transactionName();
+  const gid = context.ensureGid();
   context.commits.reveal(gid);
   context.transaction.mark('gid revealed');
   return gid;

@@ -28,7 +28,7 @@ export function* cursorRefusal(context: Context, declarations: readonly Buffer[]
     if (query.type === 'refused') return query.error;
     if (query.holdsCursor !== 'reading') return MAY_WRITE;
   }
-  if (!context.doubtsReads) return undefined;
+  if (!context.readsMayWrite) return undefined;
   if (backend.temporary.hasViews) return MAY_WRITE;
   // If `keepCursors` has run and has not saved this cursor, the schema was not changing when COMMIT began.
   return keepsCursors(context) && context.gate === undefined ? undefined : NOT_ANALYZED;

@@ -9,7 +9,7 @@ export const AFTER_SETTING = 'multimaster.read_after';
 export const LEASE_SETTING = 'multimaster.write_lease';
 
 /** The values of the three settings. */
-type Texts = readonly [level: string, after: string, lease: string];
+type SettingValues = readonly [level: string, after: string, lease: string];
 
 /**
  * A session's cached settings for how current its reads must be; see session/features/reads.ts.
@@ -39,14 +39,14 @@ export class ReadState {
   /** The highest log index for which a read has already waited. */
   #reached = 0;
   /** The last valid values of the settings, which are restored if the client sets an invalid one. */
-  #texts: Texts;
+  #texts: SettingValues;
 
   constructor(level: ReadLevel) {
     this.level = level;
     this.#texts = [level, '', ''];
   }
 
-  get texts(): Texts {
+  get texts(): SettingValues {
     return this.#texts;
   }
 
@@ -64,14 +64,14 @@ export class ReadState {
   }
 
   /** Called before a statement that may change the settings. */
-  touch(): void {
+  expectChange(): void {
     this.changed = true;
     this.unsettled = true;
     this.active = true;
   }
 
   /** Called before a transaction control or savepoint statement, which may undo a change of the settings. */
-  control(): void {
+  expectTransactionControl(): void {
     if (this.unsettled) this.changed = true;
   }
 
@@ -85,7 +85,7 @@ export class ReadState {
    * Validates and caches the settings that PostgreSQL has reported. Returns an error if a value is invalid. `inBlock`
    * means that they were read in a transaction block, which may still undo them.
    */
-  told([level, after, lease]: Texts, inBlock: boolean, reads: Reads): PgError | undefined {
+  applySettings([level, after, lease]: SettingValues, inBlock: boolean, reads: Reads): PgError | undefined {
     const known = level === '' ? reads.level : READ_LEVELS.find((one) => one === level.toLowerCase());
     if (known === undefined) return invalid(LEVEL_SETTING, level, `Available values: ${READ_LEVELS.join(', ')}.`);
     const index = after === '' ? undefined : reads.parseToken(after);

@@ -25,7 +25,7 @@ const SHOW_ISOLATION = 'SHOW transaction_isolation';
  * invalid value causes a warning.
  */
 export function* beginReads(context: Context): Procedure {
-  const error = yield* ask(context, 'simple');
+  const error = yield* querySettings(context, 'simple');
   if (error === undefined) return;
   const { message, sqlstate, detail, hint } = error;
   context.client.push(noticeResponse(new PgError(sqlstate, message, { severity: 'WARNING', detail, hint })));
@@ -50,13 +50,13 @@ export function warnOfOldData(context: Context): void {
  * Waits, before a statement takes a snapshot, until this node has committed everything that the session's read level
  * requires. Returns the error, if any.
  */
-export function* attendReads(context: Context, style: Style): Procedure<PgError | undefined> {
+export function* awaitReadLevel(context: Context, style: Style): Procedure<PgError | undefined> {
   yield* settled(context);
   const { reads, link } = context;
   if (link.status === 'E') return undefined;
   if (link.status === 'I') reads.transactionEnded();
   if (reads.unsettled) {
-    const error = yield* ask(context, style);
+    const error = yield* querySettings(context, style);
     if (error !== undefined) return error;
   }
   const { needs } = reads;
@@ -92,7 +92,7 @@ export function reportToken(context: Context, index: LogIndex): void {
  * Queries the settings, and returns an error if one is invalid. Outside a transaction block, the last valid values are
  * then restored. Inside a block, the rollback after the error restores them.
  */
-function* ask(context: Context, style: Style): Procedure<PgError | undefined> {
+function* querySettings(context: Context, style: Style): Procedure<PgError | undefined> {
   yield* settled(context);
   const { reads, link } = context;
   const inBlock = link.status === 'T';
@@ -102,15 +102,15 @@ function* ask(context: Context, style: Style): Procedure<PgError | undefined> {
   if (failed !== undefined) return failed;
   // SELECT returns one row of three columns, and the three SHOW statements return one value each.
   const [level, after, lease] = steps.flatMap(({ rows }) => rows[0]);
-  const error = reads.told([level ?? '', after ?? '', lease ?? ''], inBlock, context.commits.reads);
+  const error = reads.applySettings([level ?? '', after ?? '', lease ?? ''], inBlock, context.commits.reads);
   if (inBlock) return error;
-  const [soundLevel, soundAfter, soundLease] = reads.texts;
+  const [validLevel, validAfter, validLease] = reads.texts;
   // Settings that are unset also get a value, because SHOW fails for an undefined custom setting.
-  if (level !== soundLevel || level === '')
-    set(context, style, LEVEL_SETTING, soundLevel || context.commits.reads.level);
-  if (after !== soundAfter) set(context, style, AFTER_SETTING, soundAfter);
-  if (lease !== soundLease || lease === '')
-    set(context, style, LEASE_SETTING, soundLease || (context.commits.lease.isDefault ? 'on' : 'off'));
+  if (level !== validLevel || level === '')
+    set(context, style, LEVEL_SETTING, validLevel || context.commits.reads.level);
+  if (after !== validAfter) set(context, style, AFTER_SETTING, validAfter);
+  if (lease !== validLease || lease === '')
+    set(context, style, LEASE_SETTING, validLease || (context.commits.lease.isDefault ? 'on' : 'off'));
   yield* settled(context);
   return error;
 }

@@ -11,7 +11,7 @@ import { isInUsableBlock, waitFor } from '../wait.ts';
 /** Builds a request for the lease. This assigns the gid, with the lease's priority if the session uses the lease. */
 export function leaseRequest(context: Context): LeaseRequest {
   context.transaction.lease.willRequest(context.usesLease);
-  return { gid: context.transactionName(), database: context.database, backend: context.backend.pid };
+  return { gid: context.ensureGid(), database: context.database, backend: context.backend.pid };
 }
 
 /** Returns the scopes that a statement needs, or undefined while the schema is still being read. */
@@ -26,7 +26,7 @@ function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Dem
   if (!analysis.isReady(context.wake)) return undefined;
   const { analyzer } = analysis;
   const scopes = analyzer?.privileges.limit(analyzer.scopesOf(source, link), link.user) ?? [WHOLE_DATABASE];
-  if (scopes.some(({ isWeak }) => isWeak === true)) analysis.doubt();
+  if (scopes.some(({ isWeak }) => isWeak === true)) analysis.invalidateIfOld();
   const isParse = source.parameterTypes !== undefined && source.bind === undefined;
   if (!isParse || scopes.length === 0) return scopes;
   // A Parse needs only TABLE_USE. But if the statement will need the whole database, request that at once: two
@@ -55,15 +55,21 @@ export function* awaitScopes(
   context: Context,
   style: Style,
   demand: Demand,
-  cut?: () => Procedure<boolean>,
+  awaitReplies?: () => Procedure<boolean>,
 ): Procedure<PgError | undefined> {
   const { lease } = context.transaction;
   let isGranted = false;
   const error = yield* waitFor(context, 'lease scopes', {
-    isOver: () => (isGranted ||= takeScopes(context, demand)) || lease.claim?.refusedIn !== undefined,
-    timed: { style, cut, mayQuery: true, hurry: () => lease.claim?.hurry(), onIdle: () => refineClaim(context, style) },
+    isOver: () => (isGranted ||= takeScopes(context, demand)) || lease.claim?.refusedTable !== undefined,
+    timed: {
+      style,
+      awaitReplies,
+      mayQuery: true,
+      hurry: () => lease.claim?.hurry(),
+      onIdle: () => refineClaim(context, style),
+    },
   });
-  const table = lease.claim?.refusedIn;
+  const table = lease.claim?.refusedTable;
   lease.claim?.withdraw();
   if (error !== undefined || table === undefined) return error;
   return new PgError('55P03', `could not obtain lock on row in relation "${table}"`);
@@ -71,6 +77,6 @@ export function* awaitScopes(
 
 /** Reports to the arbiter that no statement is running, and which rows exactly the waiting statement needs. */
 function* refineClaim(context: Context, style: Style): Procedure<PgError | undefined> {
-  context.transaction.lease.claim?.settle();
+  context.transaction.lease.claim?.statementsEnded();
   return isInUsableBlock(context) ? yield* findOtherKeys(context, style) : undefined;
 }

@@ -1,4 +1,4 @@
-import type { SequenceFronts } from '../../ports/schema.ts';
+import type { SequenceMover } from '../../ports/schema.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import { TokenBucket } from '../../runtime/token-bucket.ts';
 import type { Context, Procedure } from '../context.ts';
@@ -7,8 +7,8 @@ import { waitFor } from '../wait.ts';
 /** The rate limit for each target. Statements beyond this rate run without waiting for a sequence handover. */
 const [BURST, PER_SECOND] = [50, 5];
 /** The most statements that wait for one target at a time. More indicate a high rate, so they run without waiting. */
-const MOST_WAITING = 3;
-const MOST_KNOWN = 10_000;
+const MAX_WAITING = 3;
+const MAX_TARGETS = 10_000;
 
 interface Target {
   readonly name: string;
@@ -19,16 +19,16 @@ interface Target {
 }
 
 /** The targets by name and database, shared by all sessions of the process. */
-const KNOWN = new WeakMap<SequenceFronts, Map<string, Target>>();
+const TARGETS = new WeakMap<SequenceMover, Map<string, Target>>();
 
-function targetOf(fronts: SequenceFronts, database: string, name: string): Target {
-  const known = KNOWN.get(fronts) ?? new Map<string, Target>();
+function targetOf(sequenceMover: SequenceMover, database: string, name: string): Target {
+  const known = TARGETS.get(sequenceMover) ?? new Map<string, Target>();
   const key = `${name}\0${database}`;
   let target = known.get(key);
   if (target !== undefined) return target;
-  if (known.size >= MOST_KNOWN) known.clear();
+  if (known.size >= MAX_TARGETS) known.clear();
   target = { name, uses: new TokenBucket(BURST, PER_SECOND), edition: undefined, waiting: 0 };
-  KNOWN.set(fronts, known.set(key, target));
+  TARGETS.set(sequenceMover, known.set(key, target));
   return target;
 }
 
@@ -38,20 +38,20 @@ function targetOf(fronts: SequenceFronts, database: string, name: string): Targe
  */
 export function lacksSequences(context: Context, names: readonly string[]): boolean {
   const { transaction, database, link } = context;
-  const { fronts } = context.ddl;
-  if (names.length === 0 || fronts === undefined || !context.usesLease || link.status === 'E') return false;
+  const { sequenceMover } = context.ddl;
+  if (names.length === 0 || sequenceMover === undefined || !context.usesLease || link.status === 'E') return false;
   const { state } = transaction.sequenceFetch;
   if (state === 'done') transaction.sequenceFetch.forget();
   if (state !== 'none') return state === 'in progress';
-  const [{ edition }, now] = [fronts, performance.now()];
+  const [{ edition }, now] = [sequenceMover, performance.now()];
   const due = names
-    .map((name) => targetOf(fronts, database, name))
-    .filter((target) => target.uses.take(now) && target.edition !== edition && target.waiting < MOST_WAITING);
+    .map((name) => targetOf(sequenceMover, database, name))
+    .filter((target) => target.uses.take(now) && target.edition !== edition && target.waiting < MAX_WAITING);
   if (due.length === 0) return false;
   const onFetched = transaction.sequenceFetch.begin();
   const wanted = due.map(({ name }) => name);
   for (const target of due) target.waiting += 1;
-  void fronts.fetch(database, wanted).then(() => {
+  void sequenceMover.fetch(database, wanted).then(() => {
     for (const target of due) {
       target.edition = edition;
       target.waiting -= 1;

@@ -1,4 +1,4 @@
-import type { SequenceClaims } from '../../catalog/sequence-message.ts';
+import type { SequenceAllocations } from '../../catalog/sequence-message.ts';
 import { PROXY_MARK } from '../../catalog/sql/constants.ts';
 import { withTimeout } from '../../runtime/deadline.ts';
 import { PgError } from '../../runtime/errors.ts';
@@ -17,18 +17,23 @@ const RENEWAL_WAIT = 2000;
  * Returns the probe's expression that allocates the sequence values which the transaction has used. Undefined if the
  * session has no way to send allocations to other nodes.
  */
-export function claimExpression({ ddl, transaction }: Context): string | undefined {
+export function allocationExpression({ ddl, transaction }: Context): string | undefined {
   if (ddl.sequences === undefined) return undefined;
-  const [nodes, claimed] = [ddl.sequences.nodes.join(), transaction.clientPrepared?.allocatedSequences.join() ?? ''];
-  return `multimaster.claim_values('{${nodes}}', '{${claimed}}')`;
+  const [nodes, allocated] = [ddl.sequences.nodes.join(), transaction.clientPrepared?.allocatedSequences.join() ?? ''];
+  return `multimaster.claim_values('{${nodes}}', '{${allocated}}')`;
 }
 
 /**
  * Completes the sequence allocations that the probe has reported. If that fails, as when the transaction has used
  * another node's values, rolls the transaction back and returns the ErrorResponse.
  */
-export function* settleClaims(context: Context, style: Style, claims: SequenceClaims): Procedure<CommitError> {
-  const { told, lost, due } = claims.lost === undefined ? yield* claimApart(context, claims) : claims;
+export function* completeAllocations(
+  context: Context,
+  style: Style,
+  allocations: SequenceAllocations,
+): Procedure<CommitError> {
+  const { toSend, lost, due } =
+    allocations.lost === undefined ? yield* allocateSeparately(context, allocations) : allocations;
   if (lost !== undefined) {
     context.recordLoss();
     yield* rollBack(context, style);
@@ -37,7 +42,7 @@ export function* settleClaims(context: Context, style: Style, claims: SequenceCl
     context.sequenceFailures.valuesLost();
     return errorResponse(valuesLost(lost));
   }
-  const failed = told === undefined ? undefined : yield* sendClaims(context, style, told);
+  const failed = toSend === undefined ? undefined : yield* sendAllocations(context, style, toSend);
   return failed === undefined ? undefined : yield* abortWith(context, style, failureOf(context, failed));
 }
 
@@ -45,8 +50,8 @@ export function* settleClaims(context: Context, style: Style, claims: SequenceCl
  * Renews the sequence blocks that are nearly used up, after the transaction has released its locks. The client waits,
  * because its next transactions could otherwise run past the end of a block before the renewal has happened.
  */
-export function* renewBlocks(context: Context, { due, apart }: SequenceClaims): Procedure {
-  const relations = [...due, ...apart.map((claim) => claim.apart)];
+export function* renewBlocks(context: Context, { due, apart }: SequenceAllocations): Procedure {
+  const relations = [...due, ...apart.map((allocation) => allocation.apart)];
   if (relations.length === 0) return;
   const renewal = extend(context, relations).then(() => true);
   if (yield* waitForResult(context, 'sequence allocation', withTimeout(renewal, RENEWAL_WAIT, false))) return;
@@ -57,27 +62,27 @@ export function* renewBlocks(context: Context, { due, apart }: SequenceClaims): 
 }
 
 /** Allocates, in separate transactions, the sequence values that the client's transaction cannot allocate itself. */
-function* claimApart(context: Context, claims: SequenceClaims): Procedure<SequenceClaims> {
+function* allocateSeparately(context: Context, allocations: SequenceAllocations): Procedure<SequenceAllocations> {
   const { sequences } = context.ddl;
-  for (const { apart, sequence, set } of claims.apart) {
-    const isClaimed =
+  for (const { apart, sequence, set } of allocations.apart) {
+    const isAllocated =
       sequences !== undefined &&
-      (yield* waitForResult(context, 'sequence allocation', sequences.claim(context.database, apart, set)));
-    if (!isClaimed) return { ...claims, lost: sequence, due: [apart] };
+      (yield* waitForResult(context, 'sequence allocation', sequences.allocateUsed(context.database, apart, set)));
+    if (!isAllocated) return { ...allocations, lost: sequence, due: [apart] };
   }
-  return claims;
+  return allocations;
 }
 
 /** Writes the allocations to the transaction's WAL as a logical message. Returns the error, if any. */
-function* sendClaims(context: Context, style: Style, claims: string): Procedure<Buffer | undefined> {
-  const content = context.ddl.sequences?.carry(context.transactionName(), claims) ?? '';
+function* sendAllocations(context: Context, style: Style, allocations: string): Procedure<Buffer | undefined> {
+  const content = context.ddl.sequences?.allocationMessage(context.ensureGid(), allocations) ?? '';
   const hex = Buffer.from(content).toString('hex');
-  const told = context.inject(
+  const sent = context.inject(
     style,
     `${PROXY_MARK}SELECT multimaster.emit_message('pgmm:sequences', pg_catalog.decode('${hex}', 'hex'))`,
   );
-  yield* answered(told);
-  return told.failed;
+  yield* answered(sent);
+  return sent.failed;
 }
 
 /** Allocates more values for the sequences. The promise resolves even if the allocation fails. */
@@ -88,7 +93,7 @@ async function extend({ ddl: { sequences }, database }: Context, relations: read
 const UNIQUE_VIOLATION = '23505';
 
 /** Inspects an error for the client, and records the table of a unique violation, which a sequence may have caused. */
-export function noteDuplicate(context: Context, sqlstate: string, message: Buffer): void {
+export function recordDuplicate(context: Context, sqlstate: string, message: Buffer): void {
   if (sqlstate !== UNIQUE_VIOLATION || context.ddl.sequences?.inBlocks() !== true) return;
   const { s: schema, t: table } = readErrorFields(message);
   if (schema !== undefined && table !== undefined) context.sequenceFailures.duplicateFound({ schema, table });
@@ -98,17 +103,17 @@ export function noteDuplicate(context: Context, sqlstate: string, message: Buffe
  * Checks, after the transaction has ended, whether a sequence caused the recorded unique violation. If so, moves the
  * sequence to other values and returns true.
  */
-export function* leaveDuplicates(context: Context): Procedure<boolean> {
+export function* moveSequenceAfterDuplicate(context: Context): Procedure<boolean> {
   const { ddl, database } = context;
   const duplicateIn = context.sequenceFailures.takeDuplicate();
   if (duplicateIn === undefined || ddl.sequences === undefined) return false;
-  const hasMoved = ddl.sequences.suspect(database, duplicateIn.schema, duplicateIn.table);
+  const hasMoved = ddl.sequences.extendAfterDuplicate(database, duplicateIn.schema, duplicateIn.table);
   return yield* waitForResult(context, 'sequence allocation', hasMoved);
 }
 
 /** Whether a failed statement is worth a retry, because it used another node's values and the sequence has moved on. */
 export function* valuesMoved(context: Context): Procedure<boolean> {
-  return context.sequenceFailures.takeLoss() || (yield* leaveDuplicates(context));
+  return context.sequenceFailures.takeLoss() || (yield* moveSequenceAfterDuplicate(context));
 }
 
 export const valuesLost = (sequence: string): PgError =>

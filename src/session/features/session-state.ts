@@ -1,27 +1,27 @@
 import { literal } from '../../runtime/sql-text.ts';
 import { type StatementKind } from '../../sql/kinds.ts';
-import { maySkipChecks, namesCheckSetting, resetsAll } from '../backend/check-setting.ts';
+import { maySkipChecks, namesReplicationRole, resetsAll } from '../backend/check-setting.ts';
 import type { Context } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { Prepared } from '../backend/statements.ts';
 
-const tellSession = (names = 'NULL', ofUser = 'NULL'): string =>
+const reportSessionSql = (names = 'NULL', ofUser = 'NULL'): string =>
   `multimaster.tell_session(${names}, ${ofUser}, pg_catalog.current_schemas(false))`;
 
 /**
  * Sends the session's settings if the transaction uses checksums. The server must decide this, because the transaction
  * itself may have created the first table that has them (catalog/sql/replay/generated-columns.sql).
  */
-const TELL_FOR_CHECKSUMS = `CASE WHEN pg_catalog.current_setting('multimaster.checksums', true)
-  OPERATOR(pg_catalog.<>) '' THEN ${tellSession()} END`;
+const REPORT_FOR_CHECKSUMS = `CASE WHEN pg_catalog.current_setting('multimaster.checksums', true)
+  OPERATOR(pg_catalog.<>) '' THEN ${reportSessionSql()} END`;
 
 /** Reports that foreign key checks may have been skipped, so that the other nodes accept rows without a parent. */
-const TELL_SKIPPED = `CASE WHEN multimaster.emit_message('pgmm:may-skip', '') IS NULL THEN '' END`;
+const REPORT_SKIPPED = `CASE WHEN multimaster.emit_message('pgmm:may-skip', '') IS NULL THEN '' END`;
 
 /** Returns the probe's expressions that send the session's state to the other nodes. Each evaluates to NULL. */
 export function sessionExpression(context: Context): string {
-  const session = settingsExpression(context) ?? TELL_FOR_CHECKSUMS;
-  return context.transaction.isMarked('may skip checks') ? `${TELL_SKIPPED}, ${session}` : session;
+  const session = settingsExpression(context) ?? REPORT_FOR_CHECKSUMS;
+  return context.transaction.isMarked('may skip checks') ? `${REPORT_SKIPPED}, ${session}` : session;
 }
 
 /**
@@ -32,8 +32,8 @@ export function sessionExpression(context: Context): string {
 function settingsExpression({ classifier }: Context): string | undefined {
   const depends = classifier.dependsOnSession;
   if (depends === undefined) return undefined;
-  if (depends === 'unknown') return tellSession();
-  return tellSession(literal(`{${depends.names.join(',')}}`), String(depends.ofUser));
+  if (depends === 'unknown') return reportSessionSql();
+  return reportSessionSql(literal(`{${depends.names.join(',')}}`), String(depends.ofUser));
 }
 
 /**
@@ -43,29 +43,29 @@ function settingsExpression({ classifier }: Context): string | undefined {
 const CHANGES_SETTINGS = /(?:^|[;\n]|\*\/)\s*(?:set|reset|discard)\b|set_config/i;
 
 /** Reports to the other nodes whether foreign keys were checked for the rows written since the previous report. */
-const TELL_CHECKS = `multimaster.emit_message(CASE WHEN pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
+const REPORT_CHECKS = `multimaster.emit_message(CASE WHEN pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
   THEN 'pgmm:unchecked' ELSE 'pgmm:checked' END, '')::pg_catalog.text`;
 
 /**
  * Records that a statement may skip foreign key checks. The other nodes are informed only at COMMIT, because a query at
  * this point would take a snapshot.
  */
-export function noteSkippedChecks({ transaction }: Context): void {
+export function recordSkippedChecks({ transaction }: Context): void {
   transaction.mark('may skip checks');
 }
 
 /** Reports the session's state before an Execute that may change it. Called between two parts of a batch. */
-export function tellBeforeExecute(context: Context, { checks }: Prepared): void {
-  if (checks === 'may skip') noteSkippedChecks(context);
-  else tellOfRows(context, 'extended', checks === 'switches', true);
+export function reportBeforeExecute(context: Context, { checks }: Prepared): void {
+  if (checks === 'may skip') recordSkippedChecks(context);
+  else reportSessionState(context, 'extended', checks === 'switches', true);
 }
 
 /** Reports the session's settings before a Parse that mentions set_config(), if it begins a batch inside a block. */
-export function tellBeforeParse(context: Context, message: Buffer): void {
+export function reportBeforeParse(context: Context, message: Buffer): void {
   const { link, classifier, transaction } = context;
   if (link.status !== 'T' || link.open !== undefined || !transaction.hasRun) return;
   if (classifier.dependsOnSession !== undefined && /set_config/i.test(message.toString('latin1')))
-    tellOfRows(context, 'extended', false, true);
+    reportSessionState(context, 'extended', false, true);
 }
 
 /**
@@ -75,28 +75,28 @@ export function tellBeforeParse(context: Context, message: Buffer): void {
  * Nothing is sent before the transaction's first statement: the report takes a snapshot, after which PostgreSQL refuses
  * SET TRANSACTION ISOLATION LEVEL.
  */
-export function tellBeforeChange(context: Context, message: Buffer): void {
+export function reportBeforeChange(context: Context, message: Buffer): void {
   const { link } = context;
   if (link.status !== 'T' || link.open !== undefined) return;
-  if (maySkipChecks(message)) noteSkippedChecks(context);
+  if (maySkipChecks(message)) recordSkippedChecks(context);
   if (!context.transaction.hasRun) return;
-  const ofChecks = namesCheckSetting(message);
+  const ofChecks = namesReplicationRole(message);
   const ofSession =
     context.classifier.dependsOnSession !== undefined && CHANGES_SETTINGS.test(message.toString('latin1'));
-  tellOfRows(context, 'simple', ofChecks, ofSession);
+  reportSessionState(context, 'simple', ofChecks, ofSession);
 }
 
 /** Reports the session's state before a RESET ALL in a Query that runs statement by statement. */
-export function tellBeforeReset(context: Context, kind: StatementKind): void {
+export function reportBeforeReset(context: Context, kind: StatementKind): void {
   if (resetsAll(kind) && context.link.status === 'T' && context.transaction.hasRun)
-    tellOfRows(context, 'simple', true, true);
+    reportSessionState(context, 'simple', true, true);
 }
 
 /** Sends the state of foreign key checks, the settings, or both, if the transaction has written anything so far. */
-function tellOfRows(context: Context, style: Style, ofChecks: boolean, ofSession: boolean): void {
+function reportSessionState(context: Context, style: Style, ofChecks: boolean, ofSession: boolean): void {
   const session = ofSession ? settingsExpression(context) : undefined;
-  const told = [...(ofChecks ? [TELL_CHECKS] : []), ...(session === undefined ? [] : [session])];
-  if (told.length === 0) return;
-  const all = `pg_catalog.concat(${told.join(', ')})`;
+  const reports = [...(ofChecks ? [REPORT_CHECKS] : []), ...(session === undefined ? [] : [session])];
+  if (reports.length === 0) return;
+  const all = `pg_catalog.concat(${reports.join(', ')})`;
   context.inject(style, `SELECT CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN ${all} END`);
 }

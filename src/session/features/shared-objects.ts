@@ -6,7 +6,7 @@ import type { Style } from '../backend/injected.ts';
 import type { SharedObjects } from '../../ports/schema.ts';
 import { waitForResult } from '../wait.ts';
 
-const NOT_TOLD = refused(
+const CANNOT_REPLICATE = refused(
   'roles, databases and other objects of the whole server cannot be changed inside a function, a DO block or another statement',
   'Send CREATE ROLE, GRANT, ALTER DATABASE and similar statements separately.',
 );
@@ -16,19 +16,19 @@ const NOT_TOLD = refused(
  * trigger fires. The changes travel within the transaction (catalog/sql/roles/shared-objects.sql). Returns the error,
  * if any.
  */
-export function* tellSharedObjects(context: Context, style: Style): Procedure<Buffer | undefined> {
+export function* sendSharedObjects(context: Context, style: Style): Procedure<Buffer | undefined> {
   const before = yield* findCommitted(context);
   if (before === undefined) {
     context.hooks.count('refused');
-    return errorResponse(NOT_TOLD);
+    return errorResponse(CANNOT_REPLICATE);
   }
-  const told = context.inject(
+  const sent = context.inject(
     style,
     `SELECT multimaster.tell_shared_objects(${textOf(before.objects)}, '${before.seal}'), multimaster.shared_rows()`,
   );
-  yield* answered(told);
-  context.transaction.schema.sharedObjectsSent(told.rows.at(0)?.at(1) ?? undefined);
-  return told.failed;
+  yield* answered(sent);
+  context.transaction.schema.sharedObjectsSent(sent.rows.at(0)?.at(1) ?? undefined);
+  return sent.failed;
 }
 
 /** Reads the committed state of the shared objects on another connection. Returns undefined if that is not possible. */

@@ -9,7 +9,7 @@ import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { ClientText } from '../backend/statements.ts';
 import { failureOf } from '../commit/rollback.ts';
-import { noteDefinition } from './advisory-locks/unforeseen.ts';
+import { recordDefinition } from './advisory-locks/unforeseen.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
 
 const OPEN = ['BEGIN READ WRITE', 'SELECT multimaster.open_temporary_schema()', 'COMMIT'];
@@ -80,7 +80,7 @@ export function* terminateBeforeOnCommit(context: Context, { sqlstate, message, 
 }
 
 /** Records that the next statement is LISTEN or UNLISTEN, or creates a temporary object. Both need work at COMMIT. */
-export function* noteOfSession(
+export function* recordSessionEffects(
   context: Context,
   kind: Extract<StatementKind, { type: 'write' }>,
   sql: Buffer,
@@ -91,7 +91,7 @@ export function* noteOfSession(
   temporary.any = true;
   temporary.hasViews ||= kind.temporary.isView === true;
   temporary.actsAtCommit ||= kind.temporary.actsAtCommit;
-  yield* noteDefinition(context, sql, 'session');
+  yield* recordDefinition(context, sql, 'session');
 }
 
 const IS_OWN = 'c.relnamespace OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()';
@@ -104,12 +104,12 @@ const IS_OWN = 'c.relnamespace OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_sche
 export function* concernsTemporary(context: Context, style: Style, text: ClientText): Procedure<boolean> {
   const relations = concernedRelations(context.decode(text.bytes, 0, text.bytes.length));
   if (relations.length === 0) return false;
-  const asked = context.inject(
+  const query = context.inject(
     style,
     `SELECT pg_catalog.bool_or(${IS_OWN}), CASE WHEN pg_catalog.bool_or(${IS_OWN}) THEN pg_catalog.set_config('multimaster.of_temporary', CASE WHEN pg_catalog.bool_and(${IS_OWN}) THEN 'on' ELSE 'some' END, true) END, pg_catalog.set_config('multimaster.ddl', '', true) FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) ANY (ARRAY[${relations.join(', ')}]::pg_catalog.oid[])`,
   );
-  yield* answered(asked);
-  const concerns = asked.rows.at(0)?.at(0) === 't';
+  yield* answered(query);
+  const concerns = query.rows.at(0)?.at(0) === 't';
   context.backend.temporary.hasViews ||= concerns && /\bview\b/i.test(text.bytes.toString('latin1'));
   return concerns;
 }
@@ -130,7 +130,7 @@ export function temporarySchemaUse({ statement, settings }: AnnouncedDdl): 'crea
 export function* leaveUnannounced(context: Context, style: Style): Procedure<Buffer | undefined> {
   const { temporary } = context.backend;
   temporary.any = temporary.isChanged = true;
-  temporary.isEntered = false;
+  temporary.isSchemaRenamed = false;
   const cleared = context.injectFixed(style, `SET LOCAL multimaster.ddl = ''`);
   yield* answered(cleared);
   return cleared.failed && failureOf(context, cleared.failed);
@@ -143,8 +143,8 @@ const MAY_ADD_SEQUENCE = /\balter\s+table\b[^]*\badd\b[^]*\b((small|big)?serial[
  * unlogged like the table, and can be created in the temporary schema only after enter_temporary_schema().
  */
 export function* enterForSequence(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
-  context.backend.temporary.isEntered = MAY_ADD_SEQUENCE.test(text.bytes.toString('latin1'));
-  if (!context.backend.temporary.isEntered) return undefined;
+  context.backend.temporary.isSchemaRenamed = MAY_ADD_SEQUENCE.test(text.bytes.toString('latin1'));
+  if (!context.backend.temporary.isSchemaRenamed) return undefined;
   const entered = context.injectFixed(style, 'SELECT multimaster.enter_temporary_schema()');
   yield* answered(entered);
   return entered.failed && failureOf(context, entered.failed);
@@ -152,7 +152,7 @@ export function* enterForSequence(context: Context, style: Style, text: ClientTe
 
 /** Undoes `enterForSequence` after the statement has run. */
 export function* leaveAfterSequence(context: Context, style: Style): Procedure<Buffer | undefined> {
-  if (!context.backend.temporary.isEntered) return undefined;
+  if (!context.backend.temporary.isSchemaRenamed) return undefined;
   const left = context.injectFixed(style, 'SELECT multimaster.leave_temporary_schema()');
   yield* answered(left);
   return left.failed && failureOf(context, left.failed);

@@ -4,7 +4,7 @@ import { PgError } from '../../runtime/errors.ts';
 import { plainLiteral, textOf } from '../../runtime/sql-text.ts';
 import type { FinishPrepared } from '../../sql/kinds.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
-import { answered, refused, settled, uncancelled } from '../context.ts';
+import { answered, refused, settled, awaitOwnCancel } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { commitTransaction } from '../commit/commit.ts';
@@ -34,20 +34,21 @@ export function* prepareTransaction(context: Context, style: Style, name: string
   if (refusal !== undefined) return yield* abortWith(context, style, errorResponse(refusal));
   const ready = `multimaster.ready_to_park(${plainLiteral(name)}, ${twoPhase.known().length})`;
   const refusing = context.injectFixed(style, `SELECT multimaster.refuse_parking(${transaction.isMarked('listens')})`);
-  const asked = context.inject(style, `SELECT ${nameAndRole(name)}, ${ready}, multimaster.unclaimed_sequences()`);
-  yield* answered(asked);
-  const error = refusing.error ?? asked.error;
+  const query = context.inject(style, `SELECT ${nameAndRole(name)}, ${ready}, multimaster.unclaimed_sequences()`);
+  yield* answered(query);
+  const error = refusing.error ?? query.error;
   if (error !== undefined) {
     // Rebuild the error without its CONTEXT, which names a function that the client has not called.
     const { sqlstate, message, detail, hint } = error;
     const failed = errorResponse(new PgError(sqlstate, message, { detail, hint }));
     return yield* abortWith(context, style, failureOf(context, failed));
   }
-  const [hexName, hexRole, wrote, unclaimed] = asked.rows[0];
+  const [hexName, hexRole, wrote, unallocated] = query.rows[0];
   transaction.willPrepareForClient({
     name: { name: fromHex(hexName ?? ''), owner: fromHex(hexRole ?? '') },
     onlyReads: wrote === 'f',
-    allocatedSequences: unclaimed === null ? [] : yield* claimApart(context, unclaimed.split(',').map(Number)),
+    allocatedSequences:
+      unallocated === null ? [] : yield* allocateSeparately(context, unallocated.split(',').map(Number)),
   });
   return yield* commitTransaction(context, style, sendProbe(context, style));
 }
@@ -57,14 +58,14 @@ export function* prepareTransaction(context: Context, style: Style, name: string
  * An allocation in the client's transaction would block this node's other users of the sequence for as long as the
  * transaction stays prepared.
  */
-function* claimApart(context: Context, relations: readonly number[]): Procedure<number[]> {
+function* allocateSeparately(context: Context, relations: readonly number[]): Procedure<number[]> {
   const { sequences } = context.ddl;
   if (sequences === undefined) return [];
-  const claimed: number[] = [];
+  const allocated: number[] = [];
   for (const relation of relations)
-    if (yield* waitForResult(context, 'sequence allocation', sequences.claim(context.database, relation, false)))
-      claimed.push(relation);
-  return claimed;
+    if (yield* waitForResult(context, 'sequence allocation', sequences.allocateUsed(context.database, relation, false)))
+      allocated.push(relation);
+  return allocated;
 }
 
 const SESSION_SQL = `(SELECT r.rolsuper FROM pg_catalog.pg_roles r WHERE r.rolname OPERATOR(pg_catalog.=) current_user),
@@ -74,13 +75,13 @@ const SESSION_SQL = `(SELECT r.rolsuper FROM pg_catalog.pg_roles r WHERE r.rolna
 export function* finishPrepared(context: Context, style: Style, { name, tag }: FinishPrepared): Procedure<CommitError> {
   const { twoPhase } = context.commits;
   if (twoPhase === undefined) return errorResponse(NO_CLUSTER);
-  const asked = context.inject(style, `SELECT ${nameAndRole(name)}, ${SESSION_SQL}`);
-  yield* answered(asked);
-  if (asked.failed !== undefined) return asked.failed;
-  const [hexName, hexRole, superuser, level] = asked.rows[0];
+  const query = context.inject(style, `SELECT ${nameAndRole(name)}, ${SESSION_SQL}`);
+  yield* answered(query);
+  if (query.failed !== undefined) return query.failed;
+  const [hexName, hexRole, superuser, level] = query.rows[0];
   // A conflict may have aborted the session too late to cancel the query above. No transaction is open, so there is
   // nothing to roll back.
-  yield* uncancelled(context);
+  yield* awaitOwnCancel(context);
   context.phase.abortEnded();
   context.phase.beginCommit();
   const finished = twoPhase.finish({
@@ -89,7 +90,7 @@ export function* finishPrepared(context: Context, style: Style, { name, tag }: F
     database: context.database,
     role: fromHex(hexRole ?? ''),
     isSuperuser: superuser === 't',
-    level: commitLevel(level, context.commits.usualLevel),
+    level: commitLevel(level, context.commits.defaultLevel),
   });
   const result = yield* waitForResult(context, 'commit protocol', finished);
   context.phase.endCommit();

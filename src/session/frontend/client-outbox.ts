@@ -16,38 +16,38 @@ const PRELUDE: ReadonlySet<number> = new Set([
  * nothing of a failed attempt.
  */
 export class ClientOutbox extends Outbox {
-  #held: Buffer[] | undefined;
+  #buffered: Buffer[] | undefined;
   /** The number of bytes that can still be buffered. */
-  #room = 0;
+  #available = 0;
   /** True once a reply has been too long to buffer. */
   hasOverflowed = false;
   /** Called for each notice that the server sends. */
   onNotice: (() => void) | undefined;
 
   /** Starts to buffer the output. Beyond `limit` bytes, everything is released. Call only between whole messages. */
-  hold(limit: number): void {
-    this.#held = [];
-    this.#room = limit;
+  startBuffering(limit: number): void {
+    this.#buffered = [];
+    this.#available = limit;
   }
 
   override range(bytes: Buffer, start: number, end: number): void {
-    if (this.#held === undefined) {
+    if (this.#buffered === undefined) {
       super.range(bytes, start, end);
       return;
     }
-    this.#room -= end - start;
+    this.#available -= end - start;
     // Copy the bytes, because the next read from the server overwrites them.
-    this.#held.push(Buffer.from(bytes.subarray(start, end)));
-    this.hasOverflowed ||= this.#room < 0;
-    if (this.#room < 0) this.release();
+    this.#buffered.push(Buffer.from(bytes.subarray(start, end)));
+    this.hasOverflowed ||= this.#available < 0;
+    if (this.#available < 0) this.release();
   }
 
   /** Sends the buffered reply, and stops buffering. */
   release(): void {
-    const held = this.#held;
-    if (held === undefined) return;
-    this.#held = undefined;
-    this.push(...held);
+    const buffered = this.#buffered;
+    if (buffered === undefined) return;
+    this.#buffered = undefined;
+    this.push(...buffered);
   }
 
   /**
@@ -56,14 +56,14 @@ export class ClientOutbox extends Outbox {
    */
   discard(): void {
     const kept = this.#messages().filter(([type]) => type === Backend.parameterStatus || type === Backend.notification);
-    this.#held = undefined;
+    this.#buffered = undefined;
     this.push(...kept);
   }
 
   /** Removes the buffered notices that precede the first row or the completion, and sends those that are `wanted`. */
   releaseNotices(wanted: (notice: Buffer) => boolean): void {
-    if (this.#held === undefined) return;
-    const bytes = Buffer.concat(this.#held);
+    if (this.#buffered === undefined) return;
+    const bytes = Buffer.concat(this.#buffered);
     const kept: Buffer[] = [];
     let at = 0;
     // The last message may be incomplete.
@@ -73,11 +73,11 @@ export class ClientOutbox extends Outbox {
       else if (wanted(message)) super.range(message, 0, message.length);
       at += message.length;
     }
-    this.#held = [...kept, bytes.subarray(at)];
+    this.#buffered = [...kept, bytes.subarray(at)];
   }
 
   /** The SQLSTATE of the buffered reply's error, if any, and whether the reply contains a ParameterStatus. */
-  get heldAnswer(): { readonly sqlstate: string | undefined; readonly reports: boolean } {
+  get bufferedReply(): { readonly sqlstate: string | undefined; readonly reports: boolean } {
     const messages = this.#messages();
     const error = messages.find(([type]) => type === Backend.error);
     return {
@@ -87,7 +87,7 @@ export class ClientOutbox extends Outbox {
   }
 
   #messages(): Buffer[] {
-    const bytes = Buffer.concat(this.#held ?? []);
+    const bytes = Buffer.concat(this.#buffered ?? []);
     const messages: Buffer[] = [];
     for (let at = 0; at < bytes.length;) {
       const end = at + 1 + lengthAt(bytes, at + 1);

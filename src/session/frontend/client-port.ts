@@ -19,7 +19,7 @@ export interface ClientAddress {
 const LONGEST_PATH = 103;
 
 /** An event-loop iteration shorter than this, in milliseconds, is unlikely to have missed a new connection. */
-const SHORT_TURN = 0.2;
+const SHORT_ITERATION = 0.2;
 /** Milliseconds after which the port closes even though clients keep connecting. */
 const CLOSE_LIMIT = 500;
 
@@ -48,7 +48,7 @@ export class ClientPort {
   async #openSocket(path: string): Promise<void> {
     try {
       if (Buffer.byteLength(path) > LONGEST_PATH) throw new Error(`it is longer than ${LONGEST_PATH} bytes`);
-      if (await isLeftOver(path)) rmSync(path);
+      if (await isStaleSocket(path)) rmSync(path);
       await this.#listen({ path, readableAll: true, writableAll: true });
     } catch (error) {
       await this.close();
@@ -78,14 +78,14 @@ export class ClientPort {
     for (let isEmpty = false; !isEmpty && performance.now() < limit;) {
       const [accepted, began] = [this.#accepted, performance.now()];
       await setImmediate();
-      isEmpty = this.#accepted === accepted && performance.now() - began < SHORT_TURN;
+      isEmpty = this.#accepted === accepted && performance.now() - began < SHORT_ITERATION;
     }
     for (const server of this.#servers.splice(0)) server.close();
   }
 }
 
 /** Whether the path is a socket on which no process listens, such as a killed process leaves behind. */
-async function isLeftOver(path: string): Promise<boolean> {
+async function isStaleSocket(path: string): Promise<boolean> {
   if (lstatSync(path, { throwIfNoEntry: false })?.isSocket() !== true) return false;
   const socket = connect(path);
   try {

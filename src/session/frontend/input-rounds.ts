@@ -7,13 +7,13 @@ export interface Reader {
 }
 
 /** Up to this number of readers, an event-loop iteration cannot take too long, so input is not throttled. */
-const FEW = 64;
+const MAX_UNTHROTTLED = 64;
 /** The period, in milliseconds, of the timer that shows that the event loop still reaches its timers. */
 const INTERVAL = 50;
 /** The time, in milliseconds, that one event-loop iteration may take before all readers are paused. */
 const LIMIT = 100;
 /** The number of paused readers that resume in each event-loop iteration. */
-const AT_ONCE = 32;
+const BATCH_SIZE = 32;
 
 /**
  * Throttles the sessions' input to keep the event loop responsive. Node.js handles the input of all ready sockets
@@ -21,10 +21,10 @@ const AT_ONCE = 32;
  * peers receive nothing and consider this node dead. So if an iteration takes too long, all sessions are paused, and
  * then resumed a few at a time.
  */
-export class InputRounds {
+export class InputThrottle {
   readonly #readers = new Set<Reader>();
   /** The paused readers, longest waiting first. */
-  readonly #held = new Set<Reader>();
+  readonly #paused = new Set<Reader>();
   readonly #now: () => number;
   #timer: NodeJS.Timeout | undefined;
   #began = 0;
@@ -35,15 +35,15 @@ export class InputRounds {
 
   add(reader: Reader): void {
     this.#readers.add(reader);
-    if (this.#readers.size <= FEW) return;
+    if (this.#readers.size <= MAX_UNTHROTTLED) return;
     this.#began = this.#now();
     this.#timer ??= setInterval(() => (this.#began = this.#now()), INTERVAL);
   }
 
   delete(reader: Reader): void {
     this.#readers.delete(reader);
-    this.#held.delete(reader);
-    if (this.#readers.size > FEW) return;
+    this.#paused.delete(reader);
+    if (this.#readers.size > MAX_UNTHROTTLED) return;
     clearInterval(this.#timer);
     this.#timer = undefined;
   }
@@ -52,23 +52,23 @@ export class InputRounds {
   worked(): void {
     if (this.#timer === undefined || this.#now() - this.#began < LIMIT) return;
     this.#began = this.#now();
-    const isUnderWay = this.#held.size > 0;
+    const isResuming = this.#paused.size > 0;
     for (const reader of this.#readers) {
-      if (this.#held.has(reader)) continue;
-      this.#held.add(reader);
+      if (this.#paused.has(reader)) continue;
+      this.#paused.add(reader);
       reader.hold();
     }
-    if (!isUnderWay) setImmediate(() => this.#next());
+    if (!isResuming) setImmediate(() => this.#resumeBatch());
   }
 
-  #next(): void {
+  #resumeBatch(): void {
     this.#began = this.#now();
-    let left = AT_ONCE;
-    for (const reader of this.#held) {
+    let left = BATCH_SIZE;
+    for (const reader of this.#paused) {
       if (left-- === 0) break;
-      this.#held.delete(reader);
+      this.#paused.delete(reader);
       reader.release();
     }
-    if (this.#held.size > 0) setImmediate(() => this.#next());
+    if (this.#paused.size > 0) setImmediate(() => this.#resumeBatch());
   }
 }

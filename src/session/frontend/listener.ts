@@ -1,6 +1,6 @@
 import type { PgError } from '../../runtime/errors.ts';
 import { loadParser } from '../../sql/parser.ts';
-import { CountedPlaces } from '../access/limits.ts';
+import { LocalConnectionCounters } from '../access/limits.ts';
 import { ClientPort, type ClientAddress } from './client-port.ts';
 import type { ListenerTls } from './client-tls.ts';
 import type { SessionEvent, Traffic } from '../context.ts';
@@ -25,13 +25,13 @@ export interface Listener {
   /** Replaces the certificate for new connections. Undefined turns TLS off for them. */
   renewTls(tls: ListenerTls | undefined): void;
   readonly sessions: number;
-  readonly addresses: CountedPlaces['addresses'];
+  readonly addresses: LocalConnectionCounters['addresses'];
   readonly traffic: Readonly<Traffic>;
 }
 
 /** Creates a listener whose sessions run in this process, without workers. */
 export function createListener(options: ListenerOptions): Listener {
-  const places = new CountedPlaces(options.metrics?.sessions);
+  const places = new LocalConnectionCounters(options.metrics?.sessions);
   const reception = new Reception({ ...options, places, count: options.metrics?.count ?? ((): void => undefined) });
   const port = new ClientPort((socket) => reception.accept(socket));
   return {

@@ -50,7 +50,7 @@ class Negotiation {
     let received: Buffer = Buffer.alloc(0);
     const onData = (chunk: Buffer): void => {
       received = received.length === 0 ? chunk : Buffer.concat([received, chunk]);
-      const rest = this.#take(socket, received, stop);
+      const rest = this.#handlePacket(socket, received, stop);
       if (rest !== undefined) received = rest;
     };
     const stop = (): void => {
@@ -62,7 +62,7 @@ class Negotiation {
   }
 
   /** Handles the next packet. Returns the unconsumed bytes, or undefined if reading from this socket has stopped. */
-  #take(socket: Socket, received: Buffer, stop: () => void): Buffer | undefined {
+  #handlePacket(socket: Socket, received: Buffer, stop: () => void): Buffer | undefined {
     if (!this.#encrypted && received[0] === TLS_HANDSHAKE) {
       stop();
       this.#directTls(socket, received);

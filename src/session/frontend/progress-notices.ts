@@ -1,7 +1,7 @@
 import type { ClientOutbox } from './client-outbox.ts';
 
 /** The time, in milliseconds, for which a statement's first notice stays buffered if conflicts are retried. */
-const PATIENCE = 1000;
+const NOTICE_DELAY = 1000;
 
 /**
  * Sends a statement's notices early, while the rest of its reply is buffered for a possible retry. The notices of a
@@ -11,7 +11,7 @@ const PATIENCE = 1000;
 export class ProgressNotices {
   readonly #client: ClientOutbox;
   readonly #wake: () => void;
-  readonly #told: Buffer[] = [];
+  readonly #sent: Buffer[] = [];
   /** The number of notices of the current attempt that have been sent or omitted. */
   #count = 0;
   #delay: number;
@@ -21,7 +21,7 @@ export class ProgressNotices {
   constructor(client: ClientOutbox, retries: boolean, wake: () => void) {
     this.#client = client;
     this.#wake = wake;
-    this.#delay = retries ? PATIENCE : 0;
+    this.#delay = retries ? NOTICE_DELAY : 0;
   }
 
   beginAttempt(): void {
@@ -44,14 +44,14 @@ export class ProgressNotices {
 
   /** Drops the notices that the client already has. Called before the last attempt's buffered reply is sent. */
   dropRepeated(): void {
-    if (this.#told.length > 0) this.#release();
+    if (this.#sent.length > 0) this.#release();
   }
 
   #release(): void {
     this.#client.releaseNotices((notice) => {
-      const place = this.#count++;
-      const isNew = this.#told.at(place)?.equals(notice) !== true;
-      this.#told[place] = Buffer.from(notice);
+      const position = this.#count++;
+      const isNew = this.#sent.at(position)?.equals(notice) !== true;
+      this.#sent[position] = Buffer.from(notice);
       return isNew;
     });
   }

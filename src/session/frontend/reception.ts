@@ -2,7 +2,7 @@ import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { PgError } from '../../runtime/errors.ts';
 import type { Logger } from '../../runtime/log.ts';
-import { tuneSocket, waitForSlowReader } from '../../runtime/sockets.ts';
+import { tuneSocket, tolerateSlowReader } from '../../runtime/sockets.ts';
 import type { KeepaliveSettings } from '../../runtime/sockets.ts';
 import { Classifier } from '../../sql/classifier.ts';
 import { NOTHING_KNOWN, type SafetyNames } from '../../sql/names.ts';
@@ -10,16 +10,16 @@ import { errorResponse } from '../../wire/backend-messages.ts';
 import { startupMessage } from '../../wire/startup-packet.ts';
 import { Authentication } from '../access/authentication.ts';
 import { bindingPasses } from '../access/channel-binding.ts';
-import type { Doorkeeper } from '../access/doorkeeper.ts';
-import { INPUT_TOO_LARGE, SESSIONS, TOO_MANY_CLIENTS, enterAs, placeOfAddress } from '../access/limits.ts';
-import type { Places } from '../access/limits.ts';
+import type { AccessCheck } from '../access/doorkeeper.ts';
+import { INPUT_TOO_LARGE, SESSIONS, TOO_MANY_CLIENTS, countForRole, counterOfAddress } from '../access/limits.ts';
+import type { ConnectionCounters } from '../access/limits.ts';
 import { cancelOnServer } from '../backend/cancel.ts';
 import { certifiedName, secureContext, type ClientTls, type ListenerTls } from './client-tls.ts';
 import type { SessionEvent, Traffic } from '../context.ts';
 import { connectToServer } from '../backend/connect.ts';
 import type { ServerAddress } from '../backend/connect.ts';
 import type { EngineOptions } from '../engine.ts';
-import { InputRounds } from './input-rounds.ts';
+import { InputThrottle } from './input-rounds.ts';
 import { receiveStartup } from './negotiation.ts';
 import type { Startup } from './negotiation.ts';
 import type { Commits, LockCarrier } from '../../ports/commits.ts';
@@ -30,7 +30,7 @@ import { Backend } from '../backend/backend.ts';
 import { Relay } from './relay.ts';
 import { Session } from '../session.ts';
 import { databaseOf, fatal, planStartup } from './startup.ts';
-import type { StartupPlan, Who } from './startup.ts';
+import type { StartupPlan, Login } from './startup.ts';
 import { refuseClient } from './refuse-client.ts';
 
 interface ListenerLimits {
@@ -62,7 +62,7 @@ export interface ReceptionOptions {
    * error for the client.
    */
   readonly databases: { find(name: string): Promise<string | undefined> };
-  readonly doorkeeper: Pick<Doorkeeper, 'judge'>;
+  readonly accessCheck: Pick<AccessCheck, 'check'>;
   /** Returns the error with which all new clients are currently refused, if any. */
   readonly closed?: () => PgError | undefined;
   readonly tls?: ListenerTls | undefined;
@@ -76,7 +76,7 @@ export interface ReceptionOptions {
   readonly limits?: Partial<ListenerLimits>;
   readonly keepalive?: KeepaliveSettings;
   readonly log: Logger;
-  readonly places: Places;
+  readonly places: ConnectionCounters;
   readonly count: (event: SessionEvent) => void;
   /** Set if this process is one of several workers that share the client port. */
   readonly worker?: WorkerHooks;
@@ -99,7 +99,7 @@ export class Reception {
   readonly #classifiers = new Map<string, Classifier>();
   readonly traffic: Traffic = { fromClients: 0, fromServer: 0 };
   readonly #sessions = new Set<Session>();
-  readonly #rounds = new InputRounds();
+  readonly #throttle = new InputThrottle();
   /** The sessions by their backend's process ID and cancel key. */
   readonly #keys = new Map<string, Session>();
   /** All open client sockets. `#connecting` has those without a session. */
@@ -239,7 +239,7 @@ export class Reception {
    */
   async #admit(
     socket: Socket,
-    who: Who,
+    who: Login,
   ): Promise<({ readonly authenticate: (server: Socket) => Authentication } & Defaults) | undefined> {
     try {
       const caller = {
@@ -248,10 +248,10 @@ export class Reception {
         encrypted: socket instanceof TLSSocket,
         certifiedName: certifiedName(socket),
       };
-      const { verdict, maxConnections, ...defaults } = await this.#options.doorkeeper.judge(caller);
+      const { verdict, maxConnections, ...defaults } = await this.#options.accessCheck.check(caller);
       if (verdict.type === 'admitted') {
         const enter = (): PgError | undefined =>
-          enterAs(this.#options.places, who.user, socket, maxConnections ?? this.#limits.maxConnectionsPerUser);
+          countForRole(this.#options.places, who.user, socket, maxConnections ?? this.#limits.maxConnectionsPerUser);
         const authenticate = (server: Socket): Authentication =>
           new Authentication(verdict.proof, { bindingPasses: bindingPasses(socket, server), enter });
         return { authenticate, ...defaults };
@@ -286,7 +286,7 @@ export class Reception {
       if (keepalive !== undefined) {
         tuneSocket(connection, keepalive);
         // Both the client and the server may legitimately stop reading for a long time.
-        for (const one of [socket, connection]) waitForSlowReader(one, keepalive);
+        for (const one of [socket, connection]) tolerateSlowReader(one, keepalive);
       }
       if (!socket.destroyed) return connection;
       connection.destroy();
@@ -303,7 +303,7 @@ export class Reception {
   ): Session {
     const { commits, ddl, locks, registry, log, count, places, worker } = this.#options;
     const { database } = client;
-    const address = placeOfAddress(socket);
+    const address = counterOfAddress(socket);
     places.take(address, Number.MAX_SAFE_INTEGER);
     const backend = new Backend(new BackendSocket(server, this.#options.server));
     const session: Session = new Session(socket, {
@@ -327,17 +327,17 @@ export class Reception {
         // Log the reason, because a client that is still sending may see only a connection reset.
         if (error === INPUT_TOO_LARGE)
           log.warn({ address: socket.remoteAddress, database }, 'terminated a session that exceeded session.max_input');
-        session.lose(error);
+        session.terminate(error);
       },
       onWork: worker?.beforeStep,
       onWorked: () => {
         if (backend.key !== undefined) worker?.afterStep(backend.pid);
-        this.#rounds.worked();
+        this.#throttle.worked();
       },
       onClose: () => {
         session.engine.closed();
         this.#sessions.delete(session);
-        this.#rounds.delete(session);
+        this.#throttle.delete(session);
         places.leave(SESSIONS);
         places.leave(address);
         if (backend.key === undefined) return;
@@ -346,7 +346,7 @@ export class Reception {
       },
     });
     this.#sessions.add(session);
-    this.#rounds.add(session);
+    this.#throttle.add(session);
     return session;
   }
 

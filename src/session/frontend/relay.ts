@@ -33,7 +33,7 @@ export class Relay {
   readonly #fromClient = new ClientStream();
   #fromServer: Buffer = Buffer.alloc(0);
   #isAuthenticated = false;
-  #isJoined = false;
+  #isPiped = false;
 
   constructor(options: RelayOptions) {
     this.#options = options;
@@ -41,7 +41,7 @@ export class Relay {
     client.on('close', () => server.destroy());
     server.on('error', () => client.destroy());
     server.on('close', () => {
-      if (!this.#isJoined || !server.readableEnded) client.destroySoon();
+      if (!this.#isPiped || !server.readableEnded) client.destroySoon();
     });
   }
 
@@ -87,15 +87,15 @@ export class Relay {
         return;
       }
       this.#fromServer = bytes.subarray(end);
-      if (!this.#take(bytes[0], bytes.subarray(0, end))) return;
+      if (!this.#handleServerMessage(bytes[0], bytes.subarray(0, end))) return;
     }
   };
 
   /** Handles a server message during authentication. Returns false once the client has been admitted or refused. */
-  #take(type: number, message: Buffer): boolean {
+  #handleServerMessage(type: number, message: Buffer): boolean {
     const { client, authentication, instead } = this.#options;
     if (type === Backend.authentication) {
-      const refusal = authentication.take(message);
+      const refusal = authentication.fromServer(message);
       if (refusal !== undefined) return this.#end(errorResponse(refusal));
       this.#isAuthenticated = message.readInt32BE(5) === AUTHENTICATION_OK;
     } else if (this.#isAuthenticated && instead !== undefined && type !== Backend.notice) {
@@ -103,7 +103,7 @@ export class Relay {
     }
     client.write(type === Backend.authentication ? authentication.forClient(message) : message);
     if (!this.#isAuthenticated || instead !== undefined) return true;
-    this.#join();
+    this.#pipeSockets();
     return false;
   }
 
@@ -117,14 +117,14 @@ export class Relay {
   }
 
   /** Pipes the two sockets to each other, after the client has been admitted. */
-  #join(): void {
+  #pipeSockets(): void {
     const { client, server } = this.#options;
     server.off('data', this.#onServer);
     client.off('data', this.#onClient);
     const own = this.#options.isLogical ? new OwnChanges() : undefined;
     connect(server, this.#fromServer, own?.fromServer ?? new PassThrough(), client);
     connect(client, this.#fromClient.takeAll(), own?.fromClient ?? new PassThrough(), server);
-    this.#isJoined = true;
+    this.#isPiped = true;
   }
 }
 

@@ -12,10 +12,10 @@ export type StartupPlan =
    * The message is forwarded unchanged. The client is either a replication client, or is refused with the error
    * `instead` after it has authenticated.
    */
-  | { readonly type: 'relay'; readonly who: Who; readonly instead: PgError | undefined }
+  | { readonly type: 'relay'; readonly who: Login; readonly instead: PgError | undefined }
   | {
       readonly type: 'session';
-      readonly who: Who;
+      readonly who: Login;
       /** The cluster's key for the database. */
       readonly database: string;
       /** The startup parameters to send to the server. */
@@ -27,7 +27,7 @@ export type StartupPlan =
     };
 
 /** The role and database that a client requests, spelled as in PostgreSQL's catalogs. */
-export interface Who {
+export interface Login {
   readonly user: string;
   readonly database: string;
   /** Whether this is a physical replication connection, which has no database. */

@@ -1,15 +1,15 @@
 import { RELEASED } from '../../sql/advisory.ts';
-import { commitsOnItsWay, type JobStatement } from '../../sql/jobs.ts';
-import { insteadOf, isSetting, locksTables, MAYBE, mayCommit, needsTransaction } from '../../sql/kinds.ts';
+import { commitsInternally, type JobStatement } from '../../sql/jobs.ts';
+import { rewriteOf, isSetting, locksTables, POSSIBLE_WRITE, mayCommit, needsTransaction } from '../../sql/kinds.ts';
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { NO_TARGETS } from '../../sql/sequence-targets.ts';
 import { noticeResponse } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readExecute } from '../../wire/frontend-fields.ts';
-import { answered, needsHome, refused } from '../context.ts';
+import { answered, beginsSerializable, refused } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
-import { askForKeys, setDenied } from '../features/advisory-locks/taking.ts';
+import { queryKeys, setDenied } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { boundStatement } from '../backend/injected.ts';
 import { ClientSegment, PassSegment } from '../backend/segments.ts';
@@ -20,10 +20,15 @@ import type { Block, Forward } from './block.ts';
 import { examineCall, runCall } from '../features/call.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
 import { keepListening } from '../features/listening.ts';
-import { attendReads } from '../features/reads.ts';
-import { tellBeforeExecute } from '../features/session-state.ts';
+import { awaitReadLevel } from '../features/reads.ts';
+import { reportBeforeExecute } from '../features/session-state.ts';
 import { becomeSerializable } from '../features/serializable.ts';
-import { concernsTemporary, noteOfSession, openIfNeeded, openTemporarySchema } from '../features/temporary-tables.ts';
+import {
+  concernsTemporary,
+  recordSessionEffects,
+  openIfNeeded,
+  openTemporarySchema,
+} from '../features/temporary-tables.ts';
 import { recordDefaultLevel } from './effects.ts';
 import {
   concernsSession,
@@ -34,7 +39,7 @@ import {
   mayTakeHiddenLocks,
   routeLease,
 } from './route.ts';
-import { awaitLease, leaseForSerializable, noteModes, takeLease } from '../features/lease.ts';
+import { awaitLease, leaseForSerializable, recordReadOnly, takeLease } from '../features/lease.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
 import { continuesPipeline, executesOnce } from './look-ahead.ts';
 
@@ -63,14 +68,17 @@ export class BatchExecutor {
   *execute(prepared: Prepared, bytes: Buffer, start: number, end: number): Procedure {
     const { kind } = prepared;
     this.#sender.setFlushing(false);
-    yield* this.ready(prepared, this.#context.backend.statements.demandOf(readExecute(bytes, start, end)));
+    yield* this.ensureBlockAndLease(
+      prepared,
+      this.#context.backend.statements.demandOf(readExecute(bytes, start, end)),
+    );
     if (this.#sender.failed) return;
     const cancelled = yield* sequencesFor(this.#context, prepared.targets ?? NO_TARGETS);
     if (cancelled !== undefined) return yield* this.#block.refuse(cancelled);
     if (mayCommit(kind) && (yield* this.#committingCall(prepared, readExecute(bytes, start, end)))) return;
     if (this.#block.state !== 'none' && needsSettingsReport(this.#context, prepared)) {
-      if (!(yield* this.#sender.cut())) return;
-      if (this.#context.link.status === 'T') tellBeforeExecute(this.#context, prepared);
+      if (!(yield* this.#sender.awaitReplies())) return;
+      if (this.#context.link.status === 'T') reportBeforeExecute(this.#context, prepared);
     }
     if (kind.tables !== undefined && !(yield* this.#block.tables(kind))) return;
     recordDefaultLevel(this.#context, kind);
@@ -79,9 +87,9 @@ export class BatchExecutor {
     this.#followsLocal = kind.type === 'local' && kind.commits !== true && kind.forgets.what !== 'everything';
     this.#context.willRun(prepared.locks, isSetting(kind), prepared.words);
     recordCalls(this.#context, kind, prepared.source?.text ?? prepared.readText);
-    if (prepared.setsReads) this.#context.reads.touch();
-    else if (!needsTransaction(kind)) this.#context.reads.control();
-    const forward = (): void => this.#sender.forward(bytes, start, end, insteadOf(kind));
+    if (prepared.setsReads) this.#context.reads.expectChange();
+    else if (!needsTransaction(kind)) this.#context.reads.expectTransactionControl();
+    const forward = (): void => this.#sender.forward(bytes, start, end, rewriteOf(kind));
     switch (kind.type) {
       case 'commit':
         return yield* this.#block.commit(kind.chain, forward);
@@ -111,7 +119,7 @@ export class BatchExecutor {
       case 'set-read-only':
         return yield* this.#setReadOnly(kind);
       case 'write':
-        if (concernsSession(kind)) yield* noteOfSession(this.#context, kind, textOf(prepared).bytes);
+        if (concernsSession(kind)) yield* recordSessionEffects(this.#context, kind, textOf(prepared).bytes);
         if (!this.#context.classifier.firesAdvisoryLocks) return yield* this.#write(kind, forward);
         return yield* this.#block.locking(false, this.#write(kind, forward));
       case 'local':
@@ -135,10 +143,10 @@ export class BatchExecutor {
 
   /** Gets the lease for a transaction that is about to become SERIALIZABLE. Returns false if the batch has failed. */
   *#becomeSerializable(): Procedure<boolean> {
-    if (!(yield* this.#sender.cut())) return false;
+    if (!(yield* this.#sender.awaitReplies())) return false;
     const error = yield* becomeSerializable(this.#context, 'extended');
     if (error === undefined) return true;
-    this.#sender.releaseHeld();
+    this.#sender.sendBuffered();
     this.#fail(error);
     return false;
   }
@@ -151,13 +159,13 @@ export class BatchExecutor {
   *#committingCall(prepared: Prepared, portal: string): Procedure<boolean> {
     const context = this.#context;
     if (this.#block.state !== 'implicit' || this.#hasExecuted) return false;
-    const bind = context.backend.statements.boundBy(portal);
-    if (!(yield* this.#sender.cut())) return true;
+    const bind = context.backend.statements.bindMessageOf(portal);
+    if (!(yield* this.#sender.awaitReplies())) return true;
     const call = yield* examineCall(context, 'extended', { sql: textOf(prepared).bytes, kind: prepared.kind });
     // A gate cannot be used if more statements follow in the pipeline. PostgreSQL would keep the procedure's last
     // transaction open for them, but a gate must end that transaction with the call.
     if (call === undefined || (yield* continuesPipeline(context))) return false;
-    this.#sender.releaseHeld();
+    this.#sender.sendBuffered();
     yield* rollBack(context, 'extended');
     this.#sender.failed = yield* runCall(context, call, {
       style: 'extended',
@@ -165,19 +173,19 @@ export class BatchExecutor {
       takesLocks: prepared.kind.type === 'locking',
       messages: (sql) => boundStatement(sql, prepared.parameterTypes ?? Buffer.alloc(2), bind),
     });
-    this.#block.followServer();
+    this.#block.syncWithServer();
     return true;
   }
 
   /** Opens the implicit transaction and takes the write lease, if the statement needs them. */
-  *ready(prepared: Prepared, demand: Demand = prepared): Procedure {
+  *ensureBlockAndLease(prepared: Prepared, demand: Demand = prepared): Procedure {
     const context = this.#context;
     yield* this.#ensureBlock(prepared.kind);
     if (this.#sender.failed || this.#block.state === 'none') return;
     const inBlock = this.#block.state === 'explicit';
-    const need = routeLease(context, demand, context.retries.runsAhead && prepared.repeatable, inBlock);
+    const need = routeLease(context, demand, context.retries.isOptimistic && prepared.repeatable, inBlock);
     if (takeLease(context, demand, need)) return;
-    const error = yield* awaitLease(context, 'extended', demand, () => this.#sender.cut());
+    const error = yield* awaitLease(context, 'extended', demand, () => this.#sender.awaitReplies());
     if (error !== undefined) yield* this.#block.refuse(error);
   }
 
@@ -186,7 +194,7 @@ export class BatchExecutor {
     if (this.#block.state !== 'none') return;
     if (!needsTransaction(kind) && !(kind.type === 'job' && this.#followsLocal)) return;
     const context = this.#context;
-    if (this.#sender.segment !== undefined) yield* this.#sender.cut();
+    if (this.#sender.segment !== undefined) yield* this.#sender.awaitReplies();
     if (this.#sender.failed) return;
     const refusal = kind.type === 'write' && kind.certain ? context.commits.refusal() : undefined;
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
@@ -197,7 +205,7 @@ export class BatchExecutor {
     this.#sender.begin = context.injectBegin('extended');
     this.#block.state = 'implicit';
     this.#hasExecuted = false;
-    yield* this.attendReads();
+    yield* this.applyReadLevel();
   }
 
   /**
@@ -208,15 +216,15 @@ export class BatchExecutor {
     const context = this.#context;
     if (this.#block.state !== 'none' || context.backend.temporary.isOpen || context.ddl.temporaryTables !== true)
       return;
-    if (this.#sender.segment !== undefined) yield* this.#sender.cut();
+    if (this.#sender.segment !== undefined) yield* this.#sender.awaitReplies();
     if (!this.#sender.failed) openTemporarySchema(context, 'extended');
   }
 
   /** Waits for the read barrier if an earlier statement of this batch has changed the session's read level. */
-  *attendReads(): Procedure {
+  *applyReadLevel(): Procedure {
     if (!this.#context.reads.changed || this.#block.state === 'none') return;
-    yield* this.#sender.cut();
-    const error = this.#sender.failed ? undefined : yield* attendReads(this.#context, 'extended');
+    yield* this.#sender.awaitReplies();
+    const error = this.#sender.failed ? undefined : yield* awaitReadLevel(this.#context, 'extended');
     if (error !== undefined) yield* this.#block.refuse(error);
   }
 
@@ -225,7 +233,7 @@ export class BatchExecutor {
     const addsMode = kind.readWrite !== kind.unchanged;
     const bare = kind.unchanged === 'BEGIN' || kind.unchanged === 'START TRANSACTION';
     if (this.#block.state !== 'none' && bare) {
-      if (!(yield* this.#sender.cut())) return;
+      if (!(yield* this.#sender.awaitReplies())) return;
       // The proxy prepared this BEGIN with READ WRITE added, which can fail in a block that has already run a query.
       // Emulate the statement instead of running it.
       if (context.link.status === 'T') {
@@ -234,25 +242,25 @@ export class BatchExecutor {
       }
     }
     const opens = this.#block.state === 'none';
-    if (opens) context.forgetTransaction();
-    if (opens && needsHome(context, kind)) yield* leaseForSerializable(context);
-    noteModes(context, kind.unchanged);
+    if (opens) context.resetTransaction();
+    if (opens && beginsSerializable(context, kind)) yield* leaseForSerializable(context);
+    recordReadOnly(context, kind.unchanged);
     const segment = this.#sender.open();
     if (this.#block.state === 'implicit' && segment instanceof ClientSegment) segment.suppressed = IN_TRANSACTION;
     forward();
     if (this.#block.state === 'implicit') {
-      if (!(yield* this.#sender.cut())) return;
+      if (!(yield* this.#sender.awaitReplies())) return;
     }
     this.#block.state = 'explicit';
     // If the proxy added READ WRITE although the client's default is read-only, restore that default.
     if (!opens || !context.link.clientReadOnly || !addsMode) return;
-    yield* this.#sender.cut();
+    yield* this.#sender.awaitReplies();
     if (!this.#sender.failed) yield* answered(context.injectFixed('extended', 'SET TRANSACTION READ ONLY'));
   }
 
   /** Emulates BEGIN inside a block. An explicit block gets only a warning, and an implicit block becomes explicit. */
   #beginInBlock(sql: string): void {
-    this.#sender.releaseHeld();
+    this.#sender.sendBuffered();
     if (this.#block.state === 'explicit') this.#context.client.push(noticeResponse(ALREADY_IN_TRANSACTION));
     this.#context.sendComplete(sql.startsWith('START') ? 'START TRANSACTION' : 'BEGIN');
     this.#block.state = 'explicit';
@@ -275,9 +283,9 @@ export class BatchExecutor {
   *#jobOutsideBlock(job: JobStatement, text: ClientText): Procedure {
     const context = this.#context;
     yield* this.#block.job(job, text, 0);
-    if (this.#sender.failed || !commitsOnItsWay(job) || context.stream.peek() === Frontend.sync) return;
+    if (this.#sender.failed || !commitsInternally(job) || context.stream.peek() === Frontend.sync) return;
     if (job.tag !== 'VACUUM' && (yield* concernsTemporary(context, 'extended', text))) return;
-    yield* this.#ensureBlock(MAYBE);
+    yield* this.#ensureBlock(POSSIBLE_WRITE);
     this.#hasExecuted = true;
   }
 
@@ -286,8 +294,8 @@ export class BatchExecutor {
     const types = prepared.parameterTypes ?? Buffer.alloc(0);
     return this.#block.lock(statement, {
       forward,
-      askForKeys: () =>
-        askForKeys(context, 'extended', statement, { bind: context.backend.statements.boundBy(portal), types }),
+      queryKeys: () =>
+        queryKeys(context, 'extended', statement, { bind: context.backend.statements.bindMessageOf(portal), types }),
       runWithout: (denied) => this.#runWithout(denied, forward),
     });
   }
@@ -299,13 +307,13 @@ export class BatchExecutor {
   *#runWithout(denied: ReadonlySet<number>, forward: Forward): Procedure {
     if (denied.size > 0) yield* setDenied(this.#context, denied);
     forward();
-    if (denied.size > 0 && (yield* this.#sender.cut())) yield* setDenied(this.#context, new Set());
+    if (denied.size > 0 && (yield* this.#sender.awaitReplies())) yield* setDenied(this.#context, new Set());
   }
 
   *#setReadOnly(kind: Extract<StatementKind, { type: 'set-read-only' }>): Procedure {
     const context = this.#context;
-    if (!(yield* this.#sender.cut())) return;
-    this.#sender.releaseHeld();
+    if (!(yield* this.#sender.awaitReplies())) return;
+    this.#sender.sendBuffered();
     if (kind.sql !== undefined) {
       const step = context.inject('extended', keepListening(context, kind)?.sql ?? kind.sql);
       yield* answered(step);
@@ -324,17 +332,17 @@ export class BatchExecutor {
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
     if (locksTables(kind)) this.#context.takeConflictPriority();
     if (kind.prelude !== undefined && !(yield* this.#block.prelude(kind.prelude))) return;
-    if (kind.instead !== undefined) yield* this.#alone(forward);
-    else if (kind.asksReadOnly === true) yield* this.#block.withClientsDefault(this.#alone(forward));
+    if (kind.instead !== undefined) yield* this.#inOwnSegment(forward);
+    else if (kind.asksReadOnly === true) yield* this.#block.withClientsDefault(this.#inOwnSegment(forward));
     else if (kind.copyIn) yield* this.#copyIn(forward);
     else forward();
   }
 
   /** Runs the statement in a segment of its own. */
-  *#alone(forward: Forward): Procedure {
-    if (!(yield* this.#sender.cut())) return;
+  *#inOwnSegment(forward: Forward): Procedure {
+    if (!(yield* this.#sender.awaitReplies())) return;
     forward();
-    yield* this.#sender.cut();
+    yield* this.#sender.awaitReplies();
   }
 
   /**
@@ -342,7 +350,7 @@ export class BatchExecutor {
    * in copy-in mode (see "COPY Operations" in PostgreSQL's manual).
    */
   *#copyIn(forward: Forward): Procedure {
-    if (this.#sender.segment instanceof PassSegment) yield* this.#sender.cut();
+    if (this.#sender.segment instanceof PassSegment) yield* this.#sender.awaitReplies();
     if (this.#sender.failed) return;
     forward();
     const segment = this.#sender.open();

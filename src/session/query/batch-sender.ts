@@ -1,4 +1,4 @@
-import type { Instead } from '../../sql/kinds.ts';
+import type { Rewrite } from '../../sql/kinds.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
@@ -28,7 +28,7 @@ export class BatchSender {
   /** The BEGIN that the proxy injected for the current implicit transaction, if any. */
   begin: InjectedSegment | undefined;
   /** The final replies of the last finished segment, which the client has not been sent yet. */
-  held: Buffer[] = [];
+  buffered: Buffer[] = [];
   failed = false;
   #flushing = false;
 
@@ -36,14 +36,14 @@ export class BatchSender {
     this.#context = context;
     this.#skip = skip;
     this.segment = open;
-    if (open instanceof PassSegment) open.tellsReady = false;
+    if (open instanceof PassSegment) open.forwardsReady = false;
   }
 
   /**
    * Sets `failed` if an error has arrived. Errors of the client's statements have already been forwarded, but an error
    * of the injected BEGIN is sent to the client here.
    */
-  look(): void {
+  checkForErrors(): void {
     if (this.failed) return;
     if (this.begin?.failed !== undefined) this.#context.client.push(failureOf(this.#context, this.begin.failed));
     this.failed = this.begin?.failed !== undefined || this.segment?.failed !== undefined;
@@ -51,7 +51,7 @@ export class BatchSender {
 
   open(): Segment {
     if (this.segment === undefined) {
-      this.releaseHeld();
+      this.sendBuffered();
       const segment = this.#context.clientSegment({ after: this.begin, skip: this.#skip });
       segment.flushing = this.#flushing;
       this.segment = this.#context.link.add(segment);
@@ -63,10 +63,10 @@ export class BatchSender {
    * Adds a client's message to the open segment. `rewrite` is given for an Execute whose statement was rewritten at
    * Parse time. Such an Execute must be alone in its segment.
    */
-  forward(bytes: Buffer, start: number, end: number, instead?: Instead): void {
+  forward(bytes: Buffer, start: number, end: number, rewrite?: Rewrite): void {
     const segment = this.open();
     if (segment instanceof ClientSegment) {
-      if (instead !== undefined) segment.instead = instead;
+      if (rewrite !== undefined) segment.rewrite = rewrite;
       if (bytes[start] === Frontend.execute) segment.executes++;
     }
     this.#context.link.toServer.range(bytes, start, end);
@@ -82,13 +82,13 @@ export class BatchSender {
     this.segment.release();
   }
 
-  releaseHeld(): void {
-    this.#context.client.push(...this.held);
-    this.held = [];
+  sendBuffered(): void {
+    this.#context.client.push(...this.buffered);
+    this.buffered = [];
   }
 
   /** Ends the open segment with an injected Sync, and waits for its replies. Returns false if the batch has failed. */
-  *cut(): Procedure<boolean> {
+  *awaitReplies(): Procedure<boolean> {
     const segment = this.close();
     if (segment !== undefined) {
       yield* answered(segment);
@@ -107,11 +107,11 @@ export class BatchSender {
   }
 
   finished(segment: Segment): void {
-    this.look();
+    this.checkForErrors();
     if (segment.failed !== undefined) this.failed = true;
     if (!(segment instanceof ClientSegment)) return;
-    this.releaseHeld();
-    this.held = segment.held;
-    segment.held = [];
+    this.sendBuffered();
+    this.buffered = segment.buffered;
+    segment.buffered = [];
   }
 }

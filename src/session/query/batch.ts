@@ -1,10 +1,10 @@
 import { errorResponse, readSqlState } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
-import { answered, settled, uncancelled } from '../context.ts';
+import { answered, settled, awaitOwnCancel } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
-import { settleLocks } from '../features/advisory-locks/taking.ts';
-import { announceLater } from './parse-message.ts';
+import { reconcileLocks } from '../features/advisory-locks/taking.ts';
+import { registerParseOrWait } from './parse-message.ts';
 import type { Segment } from '../backend/segments.ts';
 import { BatchSender } from './batch-sender.ts';
 import type { Repetition } from './batch-sender.ts';
@@ -13,10 +13,10 @@ import { Block } from './block.ts';
 import { commitImplicit } from '../commit/explicit.ts';
 import { sendProbeAhead } from '../commit/probe.ts';
 import { rollBack } from '../commit/rollback.ts';
-import { loseConflict, poison } from './fail.ts';
-import { KeptBatch } from './kept-batch.ts';
-import { repeated } from './repeated.ts';
-import { executesOnce, isPreparatory, runsSomething } from './look-ahead.ts';
+import { loseConflict, replaceWithFailedBlock } from './fail.ts';
+import { RecordedBatch } from './kept-batch.ts';
+import { runWithRetries } from './repeated.ts';
+import { executesOnce, isPreparatory, executesStatement } from './look-ahead.ts';
 import { BatchExecutor } from './batch-executor.ts';
 
 /**
@@ -30,7 +30,7 @@ import { BatchExecutor } from './batch-executor.ts';
 export class Batch {
   readonly #context: Context;
   readonly #repetition: Repetition | undefined;
-  readonly #kept: KeptBatch | undefined;
+  readonly #recorded: RecordedBatch | undefined;
   readonly #block: Block;
   readonly #sender: BatchSender;
   readonly #executor: BatchExecutor;
@@ -42,11 +42,11 @@ export class Batch {
    * `open` is the segment with the messages of this batch that the dispatcher has already forwarded. `recorded`
    * receives every message, so that the batch can be retried.
    */
-  constructor(context: Context, open: Segment | undefined, repetition?: Repetition, kept?: KeptBatch) {
+  constructor(context: Context, open: Segment | undefined, repetition?: Repetition, recorded?: RecordedBatch) {
     this.#context = context;
     this.#sender = new BatchSender(context, open, repetition?.skip);
     this.#repetition = repetition;
-    this.#kept = kept;
+    this.#recorded = recorded;
     this.#hasOnlyPrepared = open === undefined;
     const fail = (error: Buffer): void => {
       context.client.push(error);
@@ -54,10 +54,10 @@ export class Batch {
     };
     this.#block = new Block(context, {
       style: 'extended',
-      cut: () => this.#sender.cut(),
-      release: () => this.#sender.releaseHeld(),
+      awaitReplies: () => this.#sender.awaitReplies(),
+      release: () => this.#sender.sendBuffered(),
       discard: () => {
-        this.#sender.held = [];
+        this.#sender.buffered = [];
       },
       fail,
       ended: () => {
@@ -65,29 +65,29 @@ export class Batch {
       },
     });
     this.#executor = new BatchExecutor(context, this.#sender, this.#block, fail);
-    this.#block.followServer();
+    this.#block.syncWithServer();
   }
 
   /** Runs the batch. With `current`, its first message is the one that the caller has already read from the stream. */
   *run(current: boolean): Procedure {
     const { stream } = this.#context;
     if (this.#sender.segment === undefined) yield* settled(this.#context);
-    let have = current;
+    let hasMessage = current;
     while (!this.#over) {
-      while (!have) {
+      while (!hasMessage) {
         if (this.#context.phase.isAborted() && !this.#sender.failed) yield* this.#loseConflict();
-        have = stream.next();
-        if (!have) yield;
+        hasMessage = stream.next();
+        if (!hasMessage) yield;
       }
-      have = false;
+      hasMessage = false;
       yield* this.#message(stream.type, stream.bytes, stream.start, stream.end);
     }
   }
 
   *#message(type: number, bytes: Buffer, start: number, end: number): Procedure {
-    this.#sender.look();
+    this.#sender.checkForErrors();
     this.#hasOnlyPrepared &&= isPreparatory(type);
-    this.#kept?.take(type, bytes, start, end, this.#sender.failed);
+    this.#recorded?.record(type, bytes, start, end, this.#sender.failed);
     switch (type) {
       case Frontend.sync:
         return yield* this.#sync();
@@ -112,7 +112,7 @@ export class Batch {
 
   *#extended(type: number, bytes: Buffer, start: number, end: number): Procedure {
     const { statements } = this.#context.backend;
-    yield* this.#executor.attendReads();
+    yield* this.#executor.applyReadLevel();
     if (this.#hasFailed) return;
     switch (type) {
       case Frontend.parse:
@@ -121,7 +121,7 @@ export class Batch {
         const names = readBind(bytes, start, end);
         const prepared = statements.find(names?.statement ?? '');
         if (prepared.kind.type === 'begin') yield* this.#executor.beforeBlock();
-        yield* this.#executor.ready(prepared, boundDemand(prepared, bytes.subarray(start, end)));
+        yield* this.#executor.ensureBlockAndLease(prepared, boundDemand(prepared, bytes.subarray(start, end)));
         if (this.#sender.failed) return;
         statements.bind(names?.portal ?? '', prepared, bytes, start, end);
         break;
@@ -153,8 +153,8 @@ export class Batch {
       if (this.#repetition !== undefined) this.#repetition.skip.left--;
       return;
     }
-    const { prepared, replacement } = yield* announceLater(this.#context, bytes, start, end);
-    yield* this.#executor.ready(prepared);
+    const { prepared, replacement } = yield* registerParseOrWait(this.#context, bytes, start, end);
+    yield* this.#executor.ensureBlockAndLease(prepared);
     if (this.#sender.failed) {
       this.#context.backend.statements.withdraw(prepared);
       return;
@@ -167,7 +167,7 @@ export class Batch {
 
   *#sync(): Procedure {
     yield* this.#conclude();
-    if (this.#context.hasLocksToSettle) yield* settleLocks(this.#context, 'extended');
+    if (this.#context.hasLocksToReconcile) yield* reconcileLocks(this.#context, 'extended');
     this.#context.sendReady();
     this.#over = true;
   }
@@ -191,10 +191,10 @@ export class Batch {
     if (commits) {
       const error = yield* commitImplicit(context, 'extended', probe);
       // When a deferred constraint fails at Sync, PostgreSQL sends CommandComplete before the error. Do the same.
-      if (error !== undefined && isViolation(error)) this.#sender.releaseHeld();
-      if (error !== undefined) this.#sender.held = [error];
+      if (error !== undefined && isViolation(error)) this.#sender.sendBuffered();
+      if (error !== undefined) this.#sender.buffered = [error];
     }
-    this.#sender.releaseHeld();
+    this.#sender.sendBuffered();
   }
 
   /** Rolls back a transaction that has lost a conflict in the middle of the batch. */
@@ -205,22 +205,22 @@ export class Batch {
       // End the abort before waiting. Cancel requests otherwise continue until the open segment is answered, which may
       // need a Sync that the client has not sent yet.
       context.phase.abortEnded();
-      yield* uncancelled(context);
+      yield* awaitOwnCancel(context);
       return;
     }
-    const isSound = (yield* this.#sender.cut()) && this.#block.state === 'explicit';
+    const isUsableBlock = (yield* this.#sender.awaitReplies()) && this.#block.state === 'explicit';
     // A batch that only prepares statements must succeed. The client gets the error when it next executes a statement;
     // see `doomed` in phase.ts.
-    if (isSound && this.#hasOnlyPrepared && !runsSomething(context, Frontend.parse))
+    if (isUsableBlock && this.#hasOnlyPrepared && !executesStatement(context, Frontend.parse))
       return yield* loseConflict(context);
     if (!lost.isReported) {
-      this.#sender.held = [];
+      this.#sender.buffered = [];
       context.client.push(errorResponse(lost.error));
       context.phase.reportAbort();
     }
-    if (this.#block.state === 'explicit') yield* poison(context);
+    if (this.#block.state === 'explicit') yield* replaceWithFailedBlock(context);
     else yield* rollBack(context, 'extended');
-    yield* uncancelled(context);
+    yield* awaitOwnCancel(context);
     context.phase.abortEnded();
     this.#fail();
   }
@@ -240,11 +240,11 @@ const isViolation = (error: Buffer): boolean => /^(2[23]|42|P0)/.test(readSqlSta
 
 /** Runs a batch outside a block, and retries it after a lost conflict if its messages allow that. */
 export function repeatableBatch(context: Context): Procedure {
-  const kept = new KeptBatch(context);
-  const attempt = (again: boolean): Procedure => {
-    if (again) kept.again();
-    if (context.retries.runsAhead && !executesOnce(context)) context.retries.requireLease();
-    return new Batch(context, undefined, undefined, kept).run(false);
+  const recorded = new RecordedBatch(context);
+  const attempt = (isRetry: boolean): Procedure => {
+    if (isRetry) recorded.requeue();
+    if (context.retries.isOptimistic && !executesOnce(context)) context.retries.requireLease();
+    return new Batch(context, undefined, undefined, recorded).run(false);
   };
-  return repeated(context, attempt, () => kept.persists);
+  return runWithRetries(context, attempt, () => recorded.alwaysRetries);
 }

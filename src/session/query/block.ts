@@ -3,16 +3,16 @@ import type { JobStatement } from '../../sql/jobs.ts';
 import type { FinishPrepared, LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
 import { takeLocks } from '../features/advisory-locks/taking.ts';
-import { beginUnforeseen, claimUnforeseen, noteDefinition } from '../features/advisory-locks/unforeseen.ts';
+import { beginUnforeseen, confirmUnforeseen, recordDefinition } from '../features/advisory-locks/unforeseen.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
 import type { ClientText } from '../backend/statements.ts';
 import { announceDdl, endDdl } from '../features/ddl.ts';
-import { beginChained, commitExplicit, endDoomed, keepModes } from '../commit/explicit.ts';
+import { beginChained, commitExplicit, endDoomed, restoreChainedModes } from '../commit/explicit.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
-import { failTransaction, undo } from './fail.ts';
+import { failTransaction, abortBlock } from './fail.ts';
 import { runJob } from '../features/job.ts';
 import { awaitTables, isMigration } from '../features/migrations.ts';
 import { finishPrepared, prepareTransaction } from '../features/two-phase.ts';
@@ -36,7 +36,7 @@ export interface Protocol {
   /**
    * Waits for the replies to all forwarded statements. Returns false if one has failed, so that the rest is skipped.
    */
-  cut(): Procedure<boolean>;
+  awaitReplies(): Procedure<boolean>;
   /** Sends the client the buffered CommandComplete of the last statement. */
   release(): void;
   /** Drops the buffered CommandComplete, because the statement has failed after all. */
@@ -53,7 +53,7 @@ export type Forward = () => void;
 /** The protocol-specific steps for running a statement that takes advisory locks. */
 export interface LockSteps {
   readonly forward: Forward;
-  readonly askForKeys: () => InjectedSegment;
+  readonly queryKeys: () => InjectedSegment;
   /** Runs the statement so that the lock calls whose numbers are in `denied` return false. */
   readonly runWithout: (denied: ReadonlySet<number>) => Procedure;
 }
@@ -76,7 +76,7 @@ export class Block {
   /**
    * Sets `state` from the server's transaction status. The backend must not be in a block that the proxy has opened.
    */
-  followServer(): void {
+  syncWithServer(): void {
     this.#protocol.ended?.();
     this.state = this.#context.link.status === 'I' ? 'none' : 'explicit';
   }
@@ -96,7 +96,7 @@ export class Block {
     const protocol = this.#protocol;
     // Do not call `awaitReplies` first: outside a block, its Sync would destroy the statement's portal.
     if (this.state === 'none') return yield* this.#leaveToServer(forward);
-    if (!(yield* protocol.cut())) return;
+    if (!(yield* protocol.awaitReplies())) return;
     protocol.release();
     if (context.phase.doomed?.isReported === false && context.link.status === 'E') {
       protocol.fail(yield* endDoomed(context, protocol.style, context.phase.doomed.error));
@@ -122,7 +122,7 @@ export class Block {
     } else {
       protocol.fail(error);
     }
-    this.followServer();
+    this.syncWithServer();
   }
 
   *#prepare(name: string): Procedure {
@@ -136,7 +136,7 @@ export class Block {
     const error = yield* prepareTransaction(this.#context, style, name);
     if (error === undefined) this.#context.sendComplete('PREPARE TRANSACTION');
     else this.#protocol.fail(error);
-    this.followServer();
+    this.syncWithServer();
   }
 
   /**
@@ -144,7 +144,7 @@ export class Block {
    */
   *finish(statement: FinishPrepared): Procedure {
     const protocol = this.#protocol;
-    if (!(yield* protocol.cut())) return;
+    if (!(yield* protocol.awaitReplies())) return;
     protocol.release();
     const error = yield* finishPrepared(this.#context, protocol.style, statement);
     if (error === undefined) this.#context.sendComplete(statement.tag);
@@ -156,16 +156,16 @@ export class Block {
     const protocol = this.#protocol;
     if (this.state !== 'implicit') {
       // Wait for earlier statements, because the chained transaction's modes depend on whether any has failed.
-      if (chain && this.state === 'explicit' && !(yield* protocol.cut())) return;
+      if (chain && this.state === 'explicit' && !(yield* protocol.awaitReplies())) return;
       return yield* this.#leaveToServer(forward);
     }
     if (chain) return yield* this.#refuseChain('ROLLBACK');
-    if (!(yield* protocol.cut())) return;
+    if (!(yield* protocol.awaitReplies())) return;
     protocol.release();
     context.client.push(noticeResponse(NO_TRANSACTION));
     yield* rollBack(context, protocol.style);
     context.sendComplete('ROLLBACK');
-    this.followServer();
+    this.syncWithServer();
   }
 
   /**
@@ -183,16 +183,16 @@ export class Block {
     const context = this.#context;
     const before = context.link.status;
     forward();
-    if (yield* this.#protocol.cut()) yield* keepModes(context, this.#protocol.style, before);
-    context.forgetTransaction();
-    this.followServer();
+    if (yield* this.#protocol.awaitReplies()) yield* restoreChainedModes(context, this.#protocol.style, before);
+    context.resetTransaction();
+    this.syncWithServer();
   }
 
   /** Waits for the transactions that use the tables that a migration will lock. Returns false if it must not run. */
   *tables(kind: StatementKind): Procedure<boolean> {
     const context = this.#context;
     if (this.state === 'none' || !isMigration(context, kind)) return true;
-    if (!(yield* this.#protocol.cut())) return false;
+    if (!(yield* this.#protocol.awaitReplies())) return false;
     const error = context.link.status === 'E' ? undefined : yield* awaitTables(context, this.#protocol.style, kind);
     if (error === undefined) return true;
     this.#protocol.release();
@@ -204,26 +204,26 @@ export class Block {
   *ddl(text: ClientText, forward: Forward, prelude?: string): Procedure {
     const context = this.#context;
     const protocol = this.#protocol;
-    if (!(yield* this.prelude(prelude)) || !(yield* protocol.cut())) return;
+    if (!(yield* this.prelude(prelude)) || !(yield* protocol.awaitReplies())) return;
     if (context.link.status === 'E') {
       forward();
       return;
     }
-    yield* noteDefinition(context, text.bytes, 'transaction');
+    yield* recordDefinition(context, text.bytes, 'transaction');
     const error = yield* announceDdl(context, protocol.style, text);
     if (error !== undefined) return yield* this.#fail(error);
     forward();
-    yield* protocol.cut();
-    const late = yield* endDdl(context, protocol.style);
-    if (late === undefined) return;
+    yield* protocol.awaitReplies();
+    const endError = yield* endDdl(context, protocol.style);
+    if (endError === undefined) return;
     protocol.discard();
-    protocol.fail(late);
+    protocol.fail(endError);
   }
 
   /** Runs a job statement outside a transaction. `offset` is the number of characters that precede it in its Query. */
   *job(job: JobStatement, text: ClientText, offset: number): Procedure {
     const protocol = this.#protocol;
-    if (!(yield* protocol.cut())) return;
+    if (!(yield* protocol.awaitReplies())) return;
     protocol.release();
     const error = yield* runJob(this.#context, protocol.style, { job, text, offset });
     if (error === undefined) this.#context.sendComplete(job.tag);
@@ -235,20 +235,20 @@ export class Block {
     const context = this.#context;
     const protocol = this.#protocol;
     const { advisory } = context;
-    if (!(yield* protocol.cut())) return;
+    if (!(yield* protocol.awaitReplies())) return;
     if (context.link.status === 'E') {
       steps.forward();
       return;
     }
     const wasDirty = advisory.dirty;
-    const taken = yield* takeLocks(context, statement, steps.askForKeys());
+    const taken = yield* takeLocks(context, statement, steps.queryKeys());
     if ('error' in taken) {
       protocol.release();
       return yield* this.#fail(taken.error);
     }
     advisory.dirty = true;
     yield* steps.runWithout(taken.denied);
-    if (yield* protocol.cut()) advisory.dirty = wasDirty || !statement.onlyTakes;
+    if (yield* protocol.awaitReplies()) advisory.dirty = wasDirty || !statement.onlyTakes;
   }
 
   /**
@@ -258,17 +258,17 @@ export class Block {
   *locking(byOid: boolean, run: Procedure): Procedure {
     const context = this.#context;
     const protocol = this.#protocol;
-    if (!(yield* protocol.cut())) return;
+    if (!(yield* protocol.awaitReplies())) return;
     if (context.link.status !== 'E') yield* beginUnforeseen(context);
     yield* run;
-    if (!(yield* protocol.cut()) || context.link.status === 'E') {
+    if (!(yield* protocol.awaitReplies()) || context.link.status === 'E') {
       context.advisory.dirty = true;
       return;
     }
-    const error = yield* claimUnforeseen(context, protocol.style, byOid);
+    const error = yield* confirmUnforeseen(context, protocol.style, byOid);
     if (error === undefined) return;
     protocol.discard();
-    if (this.state === 'explicit') yield* undo(context, error);
+    if (this.state === 'explicit') yield* abortBlock(context, error);
     protocol.fail(errorResponse(error));
   }
 
@@ -278,11 +278,11 @@ export class Block {
    */
   *withClientsDefault(run: Procedure): Procedure {
     const { link } = this.#context;
-    if (!(yield* this.#protocol.cut())) return;
+    if (!(yield* this.#protocol.awaitReplies())) return;
     if (link.clientReadOnly || link.status === 'E') return yield* run;
     if (!(yield* this.#setDefault('off'))) return;
     yield* run;
-    if (yield* this.#protocol.cut()) yield* this.#setDefault('on');
+    if (yield* this.#protocol.awaitReplies()) yield* this.#setDefault('on');
   }
 
   #setDefault(value: 'on' | 'off'): Procedure<boolean> {
@@ -295,7 +295,7 @@ export class Block {
    */
   *prelude(sql: string | undefined): Procedure<boolean> {
     if (sql === undefined) return true;
-    if (!(yield* this.#protocol.cut())) return false;
+    if (!(yield* this.#protocol.awaitReplies())) return false;
     if (this.#context.link.status === 'E') return true;
     this.#protocol.release();
     return yield* this.#succeeds(this.#context.inject(this.#protocol.style, sql));
@@ -312,7 +312,7 @@ export class Block {
   /** Refuses a statement with an error from the proxy. Like an error from the server, it fails the open transaction. */
   *refuse(error: PgError): Procedure {
     const protocol = this.#protocol;
-    if (!(yield* protocol.cut())) return;
+    if (!(yield* protocol.awaitReplies())) return;
     protocol.release();
     this.#context.hooks.count('refused');
     yield* this.#fail(errorResponse(error));

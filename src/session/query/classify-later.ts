@@ -1,5 +1,5 @@
 import type { Context, Procedure } from '../context.ts';
-import { classifyStatements, notUnderstood } from './classify.ts';
+import { classifyStatements, classifyUnparsed } from './classify.ts';
 import type { Classified, ClassifyState } from './classify.ts';
 import { waitFor, watch } from '../wait.ts';
 
@@ -30,8 +30,8 @@ export function* classifyLater(
     context.hooks.log.warn({ err: found.error, bytes: text.length }, 'could not parse a query');
     return { type: 'syntax-error', mayControl: true };
   }
-  if (found.statements === undefined) return notUnderstood(text);
+  if (found.statements === undefined) return classifyUnparsed(text);
   const query = classifyStatements(state, found.statements, text);
-  context.backend.noteCursors(query.holdsCursor);
+  context.backend.recordCursors(query.holdsCursor);
   return query;
 }

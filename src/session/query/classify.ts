@@ -2,14 +2,14 @@ import type { PgError } from '../../runtime/errors.ts';
 import { RELEASED } from '../../sql/advisory.ts';
 import type { Classifier } from '../../sql/classifier.ts';
 import type { Statement } from '../../sql/classify.ts';
-import { isSafe } from '../../sql/encodings.ts';
+import { isAsciiSafe } from '../../sql/encodings.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import {
-  MAYBE,
+  POSSIBLE_WRITE,
   READ,
   WRITE,
   changesReads,
-  insteadOf,
+  rewriteOf,
   isHarmlessLocal,
   isPlain,
   isPlainWrite,
@@ -19,7 +19,7 @@ import {
   unsupported,
 } from '../../sql/kinds.ts';
 import { charsetOf, readable } from '../../sql/reading.ts';
-import type { Reading } from '../../sql/reading.ts';
+import type { LexicalSettings } from '../../sql/reading.ts';
 import { callsReleasing } from '../../sql/releasing-routines.ts';
 import { split } from '../../sql/split.ts';
 import type { HoldableCursors } from '../backend/backend.ts';
@@ -82,17 +82,17 @@ const FIRST_WORD = /^\s*(insert|update|delete|merge)\b/i;
 /** The state on which a classification depends. `Context` provides it; no function in this file changes it. */
 export interface ClassifyState {
   readonly classifier: Pick<Classifier, 'examine' | 'classify'>;
-  readonly link: Reading;
+  readonly link: LexicalSettings;
   readonly backend: { readonly statements: Pick<Statements, 'find'> };
-  readonly doubtsReads?: boolean;
-  readonly doubtsLocks?: boolean;
+  readonly readsMayWrite?: boolean;
+  readonly queriesMayLock?: boolean;
   readonly transaction?: { readonly advisory: { readonly releasing: ReadonlySet<string> | undefined } };
 }
 
 /** Classifies the text of a Query or Parse. */
 export function classify(state: ClassifyState, bytes: Buffer, start: number, end: number): Classification {
   const reading = state.link;
-  if (reading.standardStrings && isSafe(reading.encoding)) return classifyReadable(state, bytes, start, end);
+  if (reading.standardStrings && isAsciiSafe(reading.encoding)) return classifyReadable(state, bytes, start, end);
   const text = bytes.subarray(start, end);
   const changed = readable(text, reading);
   if (changed === text) return classifyReadable(state, bytes, start, end);
@@ -108,12 +108,12 @@ function classifyReadable(
   bytes: Buffer,
   start: number,
   end: number,
-  own?: Buffer,
+  original?: Buffer,
 ): Classification {
-  const verdict = state.doubtsLocks === true ? 'parse' : state.classifier.examine(bytes, start, end);
+  const verdict = state.queriesMayLock === true ? 'parse' : state.classifier.examine(bytes, start, end);
   if (verdict === 'read') return READING;
   if (verdict !== 'parse') {
-    const certain = isCertain(bytes, start, end);
+    const certain = beginsWithDml(bytes, start, end);
     const classification =
       verdict === 'plain' ? (certain ? PLAIN_WRITE : PLAIN_MAYBE) : certain ? LOCKING_WRITE : LOCKING_MAYBE;
     return namesReadSetting(bytes.subarray(start, end)) ? { ...classification, setsReads: true } : classification;
@@ -121,8 +121,8 @@ function classifyReadable(
   const text = bytes.subarray(start, end);
   const classified = state.classifier.classify(text, state.link);
   if (classified.type === 'later') return classified;
-  if (classified.type === 'syntax-error') return notUnderstood(text);
-  return classifyStatements(state, classified.statements, own ?? text);
+  if (classified.type === 'syntax-error') return classifyUnparsed(text);
+  return classifyStatements(state, classified.statements, original ?? text);
 }
 
 const asBuffer = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
@@ -131,7 +131,7 @@ const asBuffer = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer, bytes.
 const CONTROL = /^(?:begin|start|commit|end|rollback|abort|savepoint|release|prepare)\b/i;
 
 /** Classifies a text that the proxy's parser rejects, but that a later version of PostgreSQL may accept. */
-export function notUnderstood(text: Buffer): Classified {
+export function classifyUnparsed(text: Buffer): Classified {
   const pieces = split(text, 0, text.length);
   const first = pieces.next();
   const start = first.done === true ? 0 : first.value.start;
@@ -143,9 +143,9 @@ export function classifyStatements(state: ClassifyState, statements: readonly St
   if (!statements.every((statement) => isExecutable(state, statement)))
     return { type: 'refused', error: NOT_BY_EXECUTE };
   if (statements.some((statement) => isMisread(state, statement, text))) return { type: 'refused', error: MISREAD };
-  const judged = statements.map((statement) => judgedByNames(state, statement, text));
-  const summary = summarise(judged, text);
-  const cursors = judged.filter((_, i) => holdsCursor(statements[i].kind));
+  const refined = statements.map((statement) => refineByNames(state, statement, text));
+  const summary = summarize(refined, text);
+  const cursors = refined.filter((_, i) => holdsCursor(statements[i].kind));
   if (cursors.length === 0) return summary;
   return { ...summary, holdsCursor: cursors.every(({ kind }) => holdsCursor(kind)) ? 'reading' : 'writing' };
 }
@@ -168,10 +168,10 @@ export function releasesUnseen(
  * Refines a statement's kind by the functions and relations that it may use. A COPY TO, or a cursor WITH HOLD whose
  * query runs at COMMIT, is checked by the lexer as if it were a SELECT.
  */
-function judgedByNames(state: ClassifyState, statement: Statement, text: Buffer): Statement {
+function refineByNames(state: ClassifyState, statement: Statement, text: Buffer): Statement {
   const { kind, start, end } = statement;
   if (releasesUnseen(state, statement, text)) return { ...statement, kind: RELEASED };
-  if (state.doubtsLocks === true && (kind.type === 'read' || (statement.query && isPlainWrite(kind))))
+  if (state.queriesMayLock === true && (kind.type === 'read' || (statement.query && isPlainWrite(kind))))
     return { ...statement, kind: { type: 'locking', byOid: false } };
   const isCursor = holdsCursor(kind);
   if (!isCursor && (kind.type !== 'read' || kind.runsQuery !== true)) return statement;
@@ -179,7 +179,7 @@ function judgedByNames(state: ClassifyState, statement: Statement, text: Buffer)
   // Remove the FOR of DECLARE ... CURSOR FOR, which the lexer would take for a locking clause.
   const query = Buffer.from(`SELECT ${isCursor ? sql.replace(/\bfor\b/i, ' ') : sql}`, 'latin1');
   const isRead = state.classifier.examine(query, 0, query.length) === 'read';
-  return isRead && !(isCursor && state.doubtsReads === true) ? statement : { ...statement, kind: MAYBE };
+  return isRead && !(isCursor && state.readsMayWrite === true) ? statement : { ...statement, kind: POSSIBLE_WRITE };
 }
 
 const MISREAD = refused(
@@ -192,10 +192,10 @@ const MISREAD = refused(
  * from the result of `readable`, in which some of the client's bytes may be masked.
  */
 function isMisread({ link }: ClassifyState, { kind, start, end }: Statement, text: Buffer): boolean {
-  if (insteadOf(kind) === undefined && kind.type !== 'prepare-transaction' && kind.type !== 'finish-prepared')
+  if (rewriteOf(kind) === undefined && kind.type !== 'prepare-transaction' && kind.type !== 'finish-prepared')
     return false;
-  const own = text.subarray(start, end);
-  return !own.equals(readable(own, link));
+  const original = text.subarray(start, end);
+  return !original.equals(readable(original, link));
 }
 
 /**
@@ -209,7 +209,7 @@ function isExecutable(state: ClassifyState, { executes }: Statement): boolean {
   return kind.type === 'show-read-only' || (isHarmlessLocal(kind) && !changesReads(kind));
 }
 
-function summarise(statements: readonly Statement[], text: Buffer): Classified {
+function summarize(statements: readonly Statement[], text: Buffer): Classified {
   if (statements.length === 0) return READING;
   if (statements.length > 1) {
     // If a statement changes the read level, run the statements one by one, so that later ones use the new level.
@@ -250,7 +250,7 @@ const namesReadSetting = (text: Buffer): boolean =>
   text.includes('multimaster.') && (text.includes('multimaster.read_') || text.includes('multimaster.write_lease'));
 
 /** Whether a Query may read data, so that the session's read level applies to it. */
-export function showsData(classification: Classification): boolean {
+export function readsData(classification: Classification): boolean {
   switch (classification.type) {
     case 'read':
     case 'plain':
@@ -273,7 +273,7 @@ export function showsData(classification: Classification): boolean {
  * Whether the text begins with INSERT, UPDATE, DELETE or MERGE. Only white space is skipped, so a write that follows a
  * comment is detected later, by the probe.
  */
-function isCertain(bytes: Buffer, start: number, end: number): boolean {
+function beginsWithDml(bytes: Buffer, start: number, end: number): boolean {
   return FIRST_WORD.test(bytes.toString('latin1', start, Math.min(end, start + 64)));
 }
 
@@ -298,17 +298,17 @@ export function asParsed(classification: Classified): ParsedText {
           ? { type: 'write', certain: true, copyIn: true }
           : classification.certain
             ? WRITE
-            : MAYBE,
+            : POSSIBLE_WRITE,
         text: undefined,
         locks: classification.locks,
         query: classification.query,
         setsReads: classification.setsReads,
       };
     case 'local':
-      return { ...about(classification.statement), text: undefined };
+      return { ...propertiesOf(classification.statement), text: undefined };
     case 'single':
       return {
-        ...about(classification.statement),
+        ...propertiesOf(classification.statement),
         text: classification.text.subarray(classification.statement.start, classification.statement.end),
       };
     case 'refused': {
@@ -318,9 +318,14 @@ export function asParsed(classification: Classified): ParsedText {
     }
     // PostgreSQL itself refuses a Parse that contains several statements.
     case 'several':
-      return { kind: MAYBE, text: undefined, locks: true, query: false };
+      return { kind: POSSIBLE_WRITE, text: undefined, locks: true, query: false };
     case 'syntax-error':
-      return { kind: classification.mayControl ? NOT_UNDERSTOOD : MAYBE, text: undefined, locks: true, query: false };
+      return {
+        kind: classification.mayControl ? UNPARSED : POSSIBLE_WRITE,
+        text: undefined,
+        locks: true,
+        query: false,
+      };
   }
 }
 
@@ -330,6 +335,6 @@ const PARSED_READ: ParsedText = { kind: READ, text: undefined, locks: false, que
  * Refuses an unparsable text at Execute. If PostgreSQL rejects the text too, the client gets that error first, at
  * Parse.
  */
-const NOT_UNDERSTOOD = unsupported('the proxy could not parse the query', 'Send its statements one by one.');
+const UNPARSED = unsupported('the proxy could not parse the query', 'Send its statements one by one.');
 
-const about = ({ kind, locks }: Statement) => ({ kind, locks, query: false });
+const propertiesOf = ({ kind, locks }: Statement) => ({ kind, locks, query: false });

@@ -7,36 +7,36 @@ import { parseOnly, queryMessage } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 import { asParsed, classify } from './classify.ts';
 import type { Classification, Classified, Plain } from './classify.ts';
-import { isExtended, isStatement, lookAhead, runsSomething } from './look-ahead.ts';
-import { announceParse } from './parse-message.ts';
+import { isExtended, isStatement, lookAhead, executesStatement } from './look-ahead.ts';
+import { registerParse } from './parse-message.ts';
 import { eraseProxyMark } from './proxy-mark.ts';
 import { Batch, repeatableBatch } from './batch.ts';
 import { commitQuery } from '../commit/explicit.ts';
-import { repeated } from './repeated.ts';
+import { runWithRetries } from './repeated.ts';
 import { failDoomed, refuseNext, refuseQuery } from './fail.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
-import { attendReads, warnOfOldData } from '../features/reads.ts';
-import { tellBeforeChange, tellBeforeParse } from '../features/session-state.ts';
+import { awaitReadLevel, warnOfOldData } from '../features/reads.ts';
+import { reportBeforeChange, reportBeforeParse } from '../features/session-state.ts';
 import { openTemporarySchema } from '../features/temporary-tables.ts';
 import { becomeSerializable } from '../features/serializable.ts';
 import { Script } from './script.ts';
-import { checkOnly, lockingCall, wrapped } from './wrapped.ts';
+import { checkOnly, lockingCall, runWrapped } from './wrapped.ts';
 import type { WrappedMessage } from './wrapped.ts';
 import { answerQuestions } from '../features/questions.ts';
-import { isSetting, locksTables, MAYBE } from '../../sql/kinds.ts';
+import { isSetting, locksTables, POSSIBLE_WRITE } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import { PassSegment } from '../backend/segments.ts';
 import type { Segment } from '../backend/segments.ts';
 import { boundDemand, type Demand } from '../backend/statements.ts';
 import { classifyLater } from './classify-later.ts';
 import { recordInBlock, recordSettings, recordText } from './effects.ts';
-import { findQuestions, SEARCHED } from './find-questions.ts';
+import { findQuestions, SEARCHED_BYTES } from './find-questions.ts';
 import type { Questions } from './find-questions.ts';
 import { isRepeatable, mayRepeat } from './repeatable.ts';
 import { routeExecute, routeFunctionCall, routeLease, routeQuery } from './route.ts';
 import type { Route, Begin } from './route.ts';
 import { survey } from './survey.ts';
-import { awaitLease, leaseForSerializable, noteModes, takeLease } from '../features/lease.ts';
+import { awaitLease, leaseForSerializable, recordReadOnly, takeLease } from '../features/lease.ts';
 import { awaitSequences, lacksSequences } from '../features/sequence-order.ts';
 import { sequenceDumpQuery } from '../../sql/sequence-dump.ts';
 import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
@@ -47,7 +47,7 @@ type Wait = Procedure<PgError | undefined>;
 
 const DOUBTFUL_READ = { style: 'simple', certain: false, copyIn: false, locks: false, isRead: true } as const;
 
-const ANY_CALL: Demand = { kind: MAYBE, locks: false };
+const ANY_CALL: Demand = { kind: POSSIBLE_WRITE, locks: false };
 
 /** A function OID from pg_proc.dat; the OIDs of built-in functions never change. */
 const SET_CONFIG = 2077;
@@ -65,7 +65,7 @@ export class Dispatcher {
   /** True if the results of the proxy's functions and views have been supplied for the client's next Query or batch. */
   #answered = false;
   /** True if the client's next Query or batch has already waited for the read barrier. */
-  #attended = false;
+  #hasAwaitedReadLevel = false;
   /** The cached classification of a Query that was put back to wait, with the message's number in the stream. */
   #classified: { readonly message: number; readonly query: Classified } | undefined;
 
@@ -80,14 +80,14 @@ export class Dispatcher {
     if (link.controlInFlight > 0) return 'wait';
     const type = stream.peek();
     if (type === undefined) return 'wait';
-    if (this.#context.phase.mustFailBlock && runsSomething(this.#context, type)) return failDoomed(this.#context);
+    if (this.#context.phase.mustFailBlock && executesStatement(this.#context, type)) return failDoomed(this.#context);
     if (link.open === undefined && isStatement(type)) {
       const refusal = link.status === 'E' ? undefined : this.#context.commits.readRefusal();
       if (refusal !== undefined) return this.refuse(refusal);
       warnOfOldData(this.#context);
-      const first = this.#attendReads() ?? this.#attendQuestions();
+      const first = this.#checkReadLevel() ?? this.#checkQuestions();
       if (first !== undefined) return first;
-      this.#attended = false;
+      this.#hasAwaitedReadLevel = false;
     }
     if (link.status === 'I' && link.open === undefined && isExtended(type)) return this.#implicitBatch();
     if (!stream.next()) return 'wait';
@@ -121,19 +121,19 @@ export class Dispatcher {
    * Returns a procedure that waits for the read barrier, if the next Query or batch needs that for the session's read
    * level. Returns 'wait' if more input is needed to decide.
    */
-  #attendReads(): Procedure | 'wait' | undefined {
+  #checkReadLevel(): Procedure | 'wait' | undefined {
     const context = this.#context;
-    if (!context.reads.active || this.#attended || context.link.status === 'E') return undefined;
+    if (!context.reads.active || this.#hasAwaitedReadLevel || context.link.status === 'E') return undefined;
     const ahead = lookAhead(context);
     if (!ahead.whole && !ahead.showsData && context.stream.buffered < this.#retryBytes) return 'wait';
-    return ahead.showsData ? this.#attend(ahead.extended ? 'extended' : 'simple') : undefined;
+    return ahead.showsData ? this.#awaitReadLevel(ahead.extended ? 'extended' : 'simple') : undefined;
   }
 
-  *#attend(style: Style): Procedure {
+  *#awaitReadLevel(style: Style): Procedure {
     const context = this.#context;
-    const error = yield* attendReads(context, style);
+    const error = yield* awaitReadLevel(context, style);
     if (context.phase.isAborted()) return;
-    if (error === undefined) this.#attended = true;
+    if (error === undefined) this.#hasAwaitedReadLevel = true;
     else yield* refuseNext(context, error);
   }
 
@@ -141,12 +141,12 @@ export class Dispatcher {
    * Returns a procedure that supplies the results of the proxy's functions and views, if the next Query or batch uses
    * any. Returns 'wait' if the rest of the batch has yet to arrive.
    */
-  #attendQuestions(): Procedure | 'wait' | undefined {
+  #checkQuestions(): Procedure | 'wait' | undefined {
     const context = this.#context;
     const questions = this.#answered || context.link.status === 'E' ? undefined : findQuestions(context);
     this.#answered = false;
     if (questions === undefined) return undefined;
-    return !questions.whole && context.stream.buffered < SEARCHED ? 'wait' : this.#answer(questions);
+    return !questions.whole && context.stream.buffered < SEARCHED_BYTES ? 'wait' : this.#answer(questions);
   }
 
   *#answer(questions: Questions): Procedure {
@@ -160,7 +160,7 @@ export class Dispatcher {
     context.hooks.count('retried');
     const skip = { left: segment.forwarded, notices: segment.notices };
     if (message[0] === Frontend.query) {
-      return wrapped(context, { message, style: 'simple', certain: false, copyIn: false, locks: true, skip });
+      return runWrapped(context, { message, style: 'simple', certain: false, copyIn: false, locks: true, skip });
     }
     const acknowledged = new Set(segment.parses.slice(0, segment.parsed).map(({ name }) => name));
     context.stream.unshift(message);
@@ -169,12 +169,12 @@ export class Dispatcher {
 
   /** Fails the client's next statement. Its read barrier and its answers must not count for the one after it. */
   refuse(error: PgError): Procedure {
-    this.#attended = this.#answered = false;
+    this.#hasAwaitedReadLevel = this.#answered = false;
     return refuseNext(this.#context, error);
   }
 
   /** Reclassifies the statements of a segment as writes, after it has failed in read-only mode. */
-  learn(segment: PassSegment): void {
+  reclassifyAsWrite(segment: PassSegment): void {
     const { retained } = segment;
     for (const prepared of segment.executes) {
       if (prepared.kind.type !== 'read') continue;
@@ -233,12 +233,12 @@ export class Dispatcher {
     const wait = context.link.status === 'T' ? this.#waitInBlock(query) : undefined;
     if (wait !== undefined) {
       this.#classified = { message: taken, query };
-      return this.#after(wait);
+      return this.#dispatchAfter(wait);
     }
     recordSettings(context, query);
     const route = routeQuery(context, query);
     if (context.link.status !== 'I' && route.type !== 'serializable') {
-      tellBeforeChange(context, this.#sql);
+      reportBeforeChange(context, this.#sql);
       recordInBlock(context, query);
     }
     return this.#follow(route);
@@ -268,7 +268,7 @@ export class Dispatcher {
   }
 
   /** Puts the current message back, so that it is dispatched again after the wait. */
-  #after(wait: Wait): Procedure {
+  #dispatchAfter(wait: Wait): Procedure {
     this.#context.stream.putBack();
     return this.#waitOrRefuse(wait);
   }
@@ -277,7 +277,7 @@ export class Dispatcher {
     yield* settled(this.#context);
     const error = yield* wait;
     if (error !== undefined) yield* refuseNext(this.#context, error);
-    else this.#attended = this.#answered = true;
+    else this.#hasAwaitedReadLevel = this.#answered = true;
   }
 
   /** Carries out the route of the current Query. */
@@ -291,7 +291,7 @@ export class Dispatcher {
       case 'doubtful read':
         context.advisoryIfUsed?.expectRelease();
         if (context.link.status !== 'I') return this.#wholeQuery({ type: 'read' }, { locks: false, query: true });
-        return wrapped(context, { ...DOUBTFUL_READ, message: this.#message });
+        return runWrapped(context, { ...DOUBTFUL_READ, message: this.#message });
       case 'pass': {
         const segment = this.#passQuery(route);
         if (route.forgets !== undefined) segment.forgets.push(route.forgets);
@@ -302,7 +302,7 @@ export class Dispatcher {
       case 'wrap':
         return this.#wrappedQuery(route.write);
       case 'begin':
-        context.forgetTransaction();
+        context.resetTransaction();
         if (route.needsLease) return this.#beginWithLease(route.kind);
         this.#begin(route.kind);
         return 'passed';
@@ -355,7 +355,7 @@ export class Dispatcher {
     const { bytes, start, end } = context.stream;
     const parts: WrappedMessage = { message: this.#message, style: 'simple', certain, copyIn, locks };
     const repeatable = query && setsReads !== true && isRepeatable(context, bytes, start, end);
-    return repeatable ? repeated(context, () => wrapped(context, parts)) : wrapped(context, parts);
+    return repeatable ? runWithRetries(context, () => runWrapped(context, parts)) : runWrapped(context, parts);
   }
 
   #script({ statements, repeat }: Extract<Route, { type: 'script' }>): Procedure {
@@ -364,7 +364,7 @@ export class Dispatcher {
     const text = this.#sql;
     const attempt = (): Procedure => new Script(context, text, statements).run();
     const repeats = repeat === 'always' || (repeat === 'if repeatable' && isRepeatable(context, bytes, start, end));
-    return repeats ? repeated(context, attempt) : attempt();
+    return repeats ? runWithRetries(context, attempt) : attempt();
   }
 
   #begin({ unchanged, readWrite }: Begin): void {
@@ -373,7 +373,7 @@ export class Dispatcher {
     const segment = new PassSegment(false);
     segment.closed = true;
     segment.control = true;
-    noteModes(context, unchanged);
+    recordReadOnly(context, unchanged);
     context.link.add(segment, queryMessage(context.link.clientReadOnly ? unchanged : readWrite));
   }
 
@@ -398,9 +398,9 @@ export class Dispatcher {
     const context = this.#context;
     const { stream, link } = context;
     const oid = stream.end - stream.start >= 9 ? stream.bytes.readUInt32BE(stream.start + 5) : 0;
-    if (oid === SET_CONFIG) context.reads.touch();
+    if (oid === SET_CONFIG) context.reads.expectChange();
     if (link.status === 'T' && this.#lacksLease(ANY_CALL))
-      return this.#after(awaitLease(context, 'extended', ANY_CALL));
+      return this.#dispatchAfter(awaitLease(context, 'extended', ANY_CALL));
     const route = routeFunctionCall(context, oid);
     switch (route.type) {
       case 'pass':
@@ -408,7 +408,7 @@ export class Dispatcher {
         this.#passQuery({ implicit: link.status === 'I' });
         return 'passed';
       case 'wrap':
-        return wrapped(context, {
+        return runWrapped(context, {
           message: this.#message,
           style: 'extended',
           certain: false,
@@ -436,7 +436,7 @@ export class Dispatcher {
     }
     const { stream, link } = context;
     const { segment, bytes, start, end } = result;
-    if (segment.setsReads) context.reads.touch();
+    if (segment.setsReads) context.reads.expectChange();
     context.hooks.count('read');
     link.add(segment);
     link.toServer.range(bytes, start, end);
@@ -457,16 +457,16 @@ export class Dispatcher {
       return new Batch(context, context.link.open).run(true);
     switch (type) {
       case Frontend.parse: {
-        tellBeforeParse(context, bytes.subarray(start + 5, end));
-        const announced = announceParse(context, bytes, start, end);
-        if (announced === undefined) return new Batch(context, context.link.open).run(true);
-        if (this.#lacksLease(announced.prepared)) {
-          statements.withdraw(announced.prepared);
+        reportBeforeParse(context, bytes.subarray(start + 5, end));
+        const registered = registerParse(context, bytes, start, end);
+        if (registered === undefined) return new Batch(context, context.link.open).run(true);
+        if (this.#lacksLease(registered.prepared)) {
+          statements.withdraw(registered.prepared);
           return new Batch(context, context.link.open).run(true);
         }
-        this.#openSegment().parses.push(announced.prepared);
-        if (announced.replacement === undefined) break;
-        context.link.toServer.push(announced.replacement);
+        this.#openSegment().parses.push(registered.prepared);
+        if (registered.replacement === undefined) break;
+        context.link.toServer.push(registered.replacement);
         return 'passed';
       }
       case Frontend.bind: {
@@ -487,9 +487,9 @@ export class Dispatcher {
         recordCalls(context, prepared.kind, prepared.source?.text ?? prepared.readText);
         if (locksTables(prepared.kind)) context.takeConflictPriority();
         if (prepared.kind.type === 'local') this.#openSegment().forgets.push(prepared.kind.forgets);
-        if (prepared.setsReads) context.reads.touch();
+        if (prepared.setsReads) context.reads.expectChange();
         else if (prepared.kind.type === 'savepoint') {
-          context.reads.control();
+          context.reads.expectTransactionControl();
           context.savepoint();
         }
         break;

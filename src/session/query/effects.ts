@@ -3,7 +3,7 @@ import { changesReads, isBeginOrCommit, isSetting, serializesOf } from '../../sq
 import type { StatementKind } from '../../sql/kinds.ts';
 import type { Context } from '../context.ts';
 import type { Classification, Classified } from './classify.ts';
-import { noteModes } from '../features/lease.ts';
+import { recordReadOnly } from '../features/lease.ts';
 import { setsLocalTimeout } from '../features/timeouts.ts';
 
 const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
@@ -16,7 +16,7 @@ export function recordText(context: Context, query: Classification, bytes: Buffe
   if (context.link.status === 'T' && EXPORTS_SNAPSHOT.find(bytes, start, end) >= 0)
     context.transaction.mark('unpreparable');
   context.backend.usesLocalTimeouts ||= setsLocalTimeout(bytes, start, end);
-  context.backend.noteCursors(query.holdsCursor);
+  context.backend.recordCursors(query.holdsCursor);
 }
 
 /**
@@ -25,7 +25,7 @@ export function recordText(context: Context, query: Classification, bytes: Buffe
  */
 export function recordSettings(context: Context, query: Classified): void {
   if (query.type === 'plain' ? query.setsReads === true : query.type === 'local' && changesReads(query.statement.kind))
-    context.reads.touch();
+    context.reads.expectChange();
   if (query.type === 'local' || query.type === 'single') recordDefaultLevel(context, query.statement.kind);
   else if (query.type === 'several') for (const { kind } of query.statements) recordDefaultLevel(context, kind);
 }
@@ -41,7 +41,7 @@ export function recordInBlock(context: Context, query: Classified): void {
   const sets = query.type === 'local' && isSetting(query.statement.kind);
   const isControl = query.type === 'single' && isBeginOrCommit(query.statement.kind);
   const words = isControl ? [] : context.classifier.words(bytes, start + 5, end - 1, context.link);
-  if (sets) noteModes(context, bytes.toString('latin1', start + 5, end - 1));
+  if (sets) recordReadOnly(context, bytes.toString('latin1', start + 5, end - 1));
   context.willRun(mayLock(query), sets, words);
 }
 

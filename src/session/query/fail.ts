@@ -1,8 +1,8 @@
 import type { PgError } from '../../runtime/errors.ts';
 import { Frontend } from '../../wire/codes.ts';
-import { answered, settled, uncancelled } from '../context.ts';
+import { answered, settled, awaitOwnCancel } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
-import { giveBackDisowned } from '../features/advisory-locks/unforeseen.ts';
+import { unlockDisowned } from '../features/advisory-locks/unforeseen.ts';
 import { FAIL } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 
@@ -52,7 +52,7 @@ function* failBlock(context: Context, style: Style): Procedure {
  * releases all locks, which a mere error would not do after a savepoint. The new block keeps the transaction status
  * that the client expects.
  */
-export function* poison(context: Context): Procedure {
+export function* replaceWithFailedBlock(context: Context): Procedure {
   yield* replaceBlock(context);
   yield* failDoomed(context);
 }
@@ -61,9 +61,9 @@ export function* poison(context: Context): Procedure {
  * Aborts the client's block as after a lost conflict, when the session itself finds that a completed statement must be
  * undone. The caller must send `error` to the client.
  */
-export function* undo(context: Context, error: PgError): Procedure {
+export function* abortBlock(context: Context, error: PgError): Procedure {
   context.phase.abort(error, { isReported: true });
-  yield* poison(context);
+  yield* replaceWithFailedBlock(context);
 }
 
 /** Fails the empty block that has replaced a transaction after a lost conflict. */
@@ -74,7 +74,7 @@ export function* failDoomed(context: Context): Procedure {
 }
 
 function* replaceBlock(context: Context): Procedure {
-  yield* uncancelled(context);
+  yield* awaitOwnCancel(context);
   yield* settled(context);
   if (context.link.status === 'I') context.phase.abortEnded();
   if (!context.phase.isAborted()) return;
@@ -82,9 +82,9 @@ function* replaceBlock(context: Context): Procedure {
   context.recordLoss();
   context.hooks.count('victim');
   yield* answered(context.injectFixed('extended', 'ROLLBACK'));
-  yield* giveBackDisowned(context, 'extended');
+  yield* unlockDisowned(context, 'extended');
   yield* answered(context.injectFixed('extended', 'BEGIN'));
-  context.forgetTransaction();
+  context.resetTransaction();
   context.phase.blockReplaced();
 }
 
@@ -100,8 +100,8 @@ export function* loseConflict(context: Context): Procedure {
  * Turns the backend's default_transaction_read_only on again after the client has turned it off. If the SET fails, for
  * example by statement_timeout, the engine calls this again.
  */
-export function* rearm(context: Context): Procedure {
+export function* restoreReadOnlyDefault(context: Context): Procedure {
   const step = context.injectFixed('extended', 'SET default_transaction_read_only = on');
   yield* answered(step);
-  if (step.failed === undefined) context.link.netArmed = true;
+  if (step.failed === undefined) context.link.serverReadOnly = true;
 }

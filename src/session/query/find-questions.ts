@@ -9,9 +9,9 @@ const FUNCTION =
   /\bmultimaster"?\s*\.\s*"?(outcome|current_gid|in_doubt|token|nodes|transactions|lease|table_waits|conflicts|events|settings)\b/;
 /** The views that need the overview of the cluster. */
 const VIEW = /\bmultimaster"?\s*\.\s*"?(nodes|lease|table_waits|conflicts|events|settings)\b/;
-const NAME = /pgmm:[a-z0-9_-]+:\d+:[0-9a-z]+:[0-9a-z]+:[0-9a-z]+/g;
+const GID = /pgmm:[a-z0-9_-]+:\d+:[0-9a-z]+:[0-9a-z]+:[0-9a-z]+/g;
 /** The bytes at the start of each message that are searched. A longer message is assumed to be bulk data. */
-export const SEARCHED = 64 * 1024;
+export const SEARCHED_BYTES = 64 * 1024;
 
 /** The information that the client's next Query or batch needs from the proxy; see features/questions.ts. */
 export interface Questions {
@@ -34,8 +34,8 @@ export function findQuestions({ stream, backend }: Context): Questions | undefin
   let hasParse = false;
   const scan = (bytes: Buffer, start: number, end: number) => {
     names ??= new Set();
-    const text = bytes.toString('latin1', start, Math.min(end, start + SEARCHED));
-    for (const [name] of text.matchAll(NAME)) names.add(name);
+    const text = bytes.toString('latin1', start, Math.min(end, start + SEARCHED_BYTES));
+    for (const [name] of text.matchAll(GID)) names.add(name);
     asksViews ||= VIEW.test(text);
   };
   const whole = stream.lookAhead((type, bytes, start, end) => {
@@ -43,12 +43,12 @@ export function findQuestions({ stream, backend }: Context): Questions | undefin
       case Frontend.query:
         extended = false;
         prepared ||= asksPrepared(bytes, start, end);
-        if (asks(bytes, start, end)) scan(bytes, start, end);
+        if (asksProxy(bytes, start, end)) scan(bytes, start, end);
         return true;
       case Frontend.parse:
         hasParse = true;
         prepared ||= asksPrepared(bytes, start, end);
-        if (asks(bytes, start, end)) scan(bytes, start, end);
+        if (asksProxy(bytes, start, end)) scan(bytes, start, end);
         return false;
       case Frontend.bind:
         // The statement may have been prepared in an earlier batch. Its text is not available then, so if it needs any
@@ -58,7 +58,7 @@ export function findQuestions({ stream, backend }: Context): Questions | undefin
           const statement = backend.statements.find(name);
           // Ignore the old unnamed statement if this batch has a Parse, which usually replaces it.
           if (name !== '' || !hasParse) prepared ||= statement.asksPrepared === true;
-          if (!statement.asks) return false;
+          if (!statement.asksProxy) return false;
           asksViews = true;
         }
         scan(bytes, start, end);
@@ -76,7 +76,7 @@ export function findQuestions({ stream, backend }: Context): Questions | undefin
 }
 
 /** Whether a statement's text names a function or view whose result the proxy supplies. */
-export function asks(bytes: Buffer, start: number, end: number): boolean {
-  const at = MARK.find(bytes, start, Math.min(end, start + SEARCHED));
-  return at >= 0 && FUNCTION.test(bytes.toString('latin1', at, Math.min(end, start + SEARCHED)));
+export function asksProxy(bytes: Buffer, start: number, end: number): boolean {
+  const at = MARK.find(bytes, start, Math.min(end, start + SEARCHED_BYTES));
+  return at >= 0 && FUNCTION.test(bytes.toString('latin1', at, Math.min(end, start + SEARCHED_BYTES)));
 }

@@ -2,7 +2,7 @@ import { Frontend } from '../../wire/codes.ts';
 import { readExecute, readParse } from '../../wire/frontend-fields.ts';
 import type { Context } from '../context.ts';
 import { closeStatement, SYNC } from '../backend/injected.ts';
-import { isPersistent } from './repeatable.ts';
+import { isAlwaysRetried } from './repeatable.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 
 const STATEMENT = 0x53; // 'S': a Close of a statement, not of a portal
@@ -11,15 +11,15 @@ const STATEMENT = 0x53; // 'S': a Close of a statement, not of a portal
  * Records the messages of an extended-protocol batch for a retry. A batch can be retried only if it has a single
  * Execute, of a repeatable statement. It must also have no Flush, after which the client waits for the replies so far.
  */
-export class KeptBatch {
+export class RecordedBatch {
   readonly #context: Context;
   #messages: Buffer[] = [];
   #length = 0;
   #executed = false;
   #bound = false;
-  #over = false;
+  #isAbandoned = false;
   /** True if the batch's statement is retried regardless of the session's retry limit; see `isAlwaysRetried`. */
-  persists = false;
+  alwaysRetries = false;
   /** The named statements that the batch has prepared. They survive the rollback, and must be closed before a retry. */
   readonly #named = new Set<string>();
 
@@ -28,21 +28,21 @@ export class KeptBatch {
   }
 
   /** Records a message before it is processed. `isSkipped`: the batch has failed, so the message has no effect. */
-  take(type: number, bytes: Buffer, start: number, end: number, isSkipped: boolean): void {
-    if (this.#over) return;
+  record(type: number, bytes: Buffer, start: number, end: number, isSkipped: boolean): void {
+    if (this.#isAbandoned) return;
     this.#messages.push(bytes.subarray(start, end));
     this.#length += end - start;
     // A skipped Execute may have no bound portal to check. Allow it here, and let the next attempt check it.
     const isAllowed =
       (isSkipped && type === Frontend.execute && !this.#executed) || this.#allows(type, bytes, start, end);
     if (this.#length <= this.#context.retryBytes && isAllowed) return;
-    this.#over = true;
+    this.#isAbandoned = true;
     this.#messages = [];
     this.#context.client.release();
   }
 
   /** Puts the recorded messages back into the stream for a retry, ahead of anything that the client has sent since. */
-  again(): void {
+  requeue(): void {
     const { link, stream } = this.#context;
     if (this.#named.size > 0) {
       const segment = new InjectedSegment();
@@ -70,7 +70,7 @@ export class KeptBatch {
         const first = !this.#executed;
         this.#executed = true;
         const { kind, repeatable } = this.#context.backend.statements.portal(readExecute(bytes, start, end));
-        this.persists = isPersistent(kind);
+        this.alwaysRetries = isAlwaysRetried(kind);
         return first && repeatable;
       }
       case Frontend.close:

@@ -1,9 +1,9 @@
-import { MAYBE, takesSnapshot } from '../../sql/kinds.ts';
+import { POSSIBLE_WRITE, takesSnapshot } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readParse } from '../../wire/frontend-fields.ts';
 import type { Context, Procedure } from '../context.ts';
-import { asParsed, classify, showsData } from './classify.ts';
+import { asParsed, classify, readsData } from './classify.ts';
 
 /**
  * Scans the client's next Query or batch without consuming it, to find whether it reads data. `whole` is true if it has
@@ -17,7 +17,7 @@ export function lookAhead(context: Context): { whole: boolean; extended: boolean
     switch (type) {
       case Frontend.query:
         found.extended = false;
-        found.showsData ||= showsData(classify(context, bytes, start + 5, end - 1));
+        found.showsData ||= readsData(classify(context, bytes, start + 5, end - 1));
         return true;
       case Frontend.functionCall:
         found.showsData = true;
@@ -26,7 +26,7 @@ export function lookAhead(context: Context): { whole: boolean; extended: boolean
         const fields = readParse(bytes, start, end);
         if (fields === undefined) return false;
         const query = classify(context, bytes, fields.textStart, fields.textEnd);
-        const kind = query.type === 'later' ? MAYBE : asParsed(query).kind;
+        const kind = query.type === 'later' ? POSSIBLE_WRITE : asParsed(query).kind;
         kinds.set(fields.name, kind);
         // Under REPEATABLE READ, even a Parse may take the transaction's snapshot.
         if (inBlock && takesSnapshot(kind)) found.showsData = true;
@@ -49,7 +49,7 @@ export function lookAhead(context: Context): { whole: boolean; extended: boolean
 }
 
 /** Whether the next message, or the batch that it begins, does more than prepare and describe statements. */
-export function runsSomething(context: Context, next: number): boolean {
+export function executesStatement(context: Context, next: number): boolean {
   if (!isExtended(next)) return next !== Frontend.terminate && next !== Frontend.sync;
   let prepares = false;
   context.stream.lookAhead((type) => {
@@ -77,7 +77,7 @@ export function executesOnce({ stream }: Context): boolean {
  * If more bytes than this follow an Execute without a Sync, they are assumed to belong to another statement. The value
  * must be below the amount of input at which the engine pauses the client's socket.
  */
-const MOST_BEFORE_SYNC = 32 * 1024;
+const MAX_BYTES_BEFORE_SYNC = 32 * 1024;
 
 /** Waits for the client's next Execute, Sync or Flush. Returns true if it is an Execute. */
 export function* continuesPipeline(context: Context): Procedure<boolean> {
@@ -87,7 +87,7 @@ export function* continuesPipeline(context: Context): Procedure<boolean> {
     return type !== Frontend.bind && !isPreparatory(type);
   };
   while (!context.stream.lookAhead(isDecisive)) {
-    if (context.stream.buffered > MOST_BEFORE_SYNC) return true;
+    if (context.stream.buffered > MAX_BYTES_BEFORE_SYNC) return true;
     yield;
   }
   return next.type === Frontend.execute;

@@ -3,21 +3,21 @@ import { asParsed, classify } from './classify.ts';
 import type { ParsedText } from './classify.ts';
 import { concernsSession } from './route.ts';
 import { parseMessage } from '../backend/injected.ts';
-import { isPersistent, isPersistentText, isRepeatable } from './repeatable.ts';
+import { isAlwaysRetried, textAllowsRetry, isRepeatable } from './repeatable.ts';
 import { asksPrepared } from './prepared-view.ts';
 import { eraseProxyMark } from './proxy-mark.ts';
 import { UNKNOWN, type Prepared } from '../backend/statements.ts';
 import { readParse } from '../../wire/frontend-fields.ts';
 import type { ParseFields } from '../../wire/frontend-fields.ts';
 import { withDenials } from '../../sql/advisory.ts';
-import { changesReads, insteadOf, isBeginOrCommit, mayCommit } from '../../sql/kinds.ts';
+import { changesReads, rewriteOf, isBeginOrCommit, mayCommit } from '../../sql/kinds.ts';
 import { sequenceTargets } from '../../sql/sequence-targets.ts';
 import { checksOf } from '../backend/check-setting.ts';
 import { classifyLater } from './classify-later.ts';
 import { recordText } from './effects.ts';
-import { asks } from './find-questions.ts';
+import { asksProxy } from './find-questions.ts';
 
-export interface Announced {
+export interface RegisteredParse {
   readonly prepared: Prepared;
   /** The Parse message to send instead of the client's, if the statement was rewritten. */
   readonly replacement: Buffer | undefined;
@@ -28,30 +28,40 @@ export interface Announced {
  * backend's default is read-only. SHOW default_transaction_read_only is rewritten to return the client's value. Returns
  * undefined if the text needs the parser thread; see `registerParseOrWait`.
  */
-export function announceParse(context: Context, bytes: Buffer, start: number, end: number): Announced | undefined {
+export function registerParse(
+  context: Context,
+  bytes: Buffer,
+  start: number,
+  end: number,
+): RegisteredParse | undefined {
   const fields = readParse(bytes, start, end);
   if (fields === undefined) return { prepared: UNKNOWN, replacement: undefined };
   eraseProxyMark(bytes, fields.textStart, fields.textEnd);
   const query = classify(context, bytes, fields.textStart, fields.textEnd);
   recordText(context, query, bytes, fields.textStart, fields.textEnd);
-  return query.type === 'later' ? undefined : announce(context, bytes, { start, end, fields }, asParsed(query));
+  return query.type === 'later' ? undefined : register(context, bytes, { start, end, fields }, asParsed(query));
 }
 
 /** Like `registerParse`, but waits for the parser thread if the text needs it. */
-export function* announceLater(context: Context, bytes: Buffer, start: number, end: number): Procedure<Announced> {
-  const known = announceParse(context, bytes, start, end);
+export function* registerParseOrWait(
+  context: Context,
+  bytes: Buffer,
+  start: number,
+  end: number,
+): Procedure<RegisteredParse> {
+  const known = registerParse(context, bytes, start, end);
   const fields = readParse(bytes, start, end);
   if (known !== undefined || fields === undefined) return known ?? { prepared: UNKNOWN, replacement: undefined };
   const parsed = asParsed(yield* classifyLater(context, bytes, fields.textStart, fields.textEnd));
-  return announce(context, bytes, { start, end, fields }, parsed);
+  return register(context, bytes, { start, end, fields }, parsed);
 }
 
-function announce(
+function register(
   context: Context,
   bytes: Buffer,
   { start, end, fields }: { start: number; end: number; fields: ParseFields },
   { kind, text, locks, query, setsReads }: ParsedText,
-): Announced {
+): RegisteredParse {
   const { name, nameEnd, textStart, textEnd } = fields;
   // Keep the rewritten text of a schema statement, because the other nodes must run the same text as this one.
   const kept = kind.type === 'ddl' ? (kind.instead?.sql ?? text) : text;
@@ -64,24 +74,24 @@ function announce(
     edition: context.classifier.unsafeSince.edition,
     locks,
     source: kind.type === 'write' || kind.type === 'locking' || locks ? sourceOf(bytes, fields, end) : undefined,
-    readText: kind.type === 'read' ? keep(name, bytes.subarray(textStart, textEnd)) : undefined,
+    readText: kind.type === 'read' ? copyIfNamed(name, bytes.subarray(textStart, textEnd)) : undefined,
     words: isBeginOrCommit(kind) ? [] : context.classifier.words(bytes, textStart, textEnd, context.link),
     targets: sequenceTargets(kind, bytes, textStart, textEnd),
-    asks: asks(bytes, textStart, textEnd),
+    asksProxy: asksProxy(bytes, textStart, textEnd),
     asksPrepared: asksPrepared(bytes, textStart, textEnd),
     setsReads: setsReads === true || changesReads(kind),
     checks: checksOf(kind, bytes.subarray(textStart, textEnd)),
     parameterTypes: kind.type === 'lock' || mayCommit(kind) ? Buffer.from(bytes.subarray(textEnd + 1, end)) : undefined,
-    repeatable: isPersistent(kind)
-      ? isPersistentText(context, bytes, textStart, textEnd)
+    repeatable: isAlwaysRetried(kind)
+      ? textAllowsRetry(context, bytes, textStart, textEnd)
       : query && setsReads !== true && isRepeatable(context, bytes, textStart, textEnd),
   };
-  context.backend.statements.announce(prepared);
-  const instead = replacementText(context, prepared, text);
-  if (instead === undefined) return { prepared, replacement: undefined };
+  context.backend.statements.addPending(prepared);
+  const rewritten = replacementText(context, prepared, text);
+  if (rewritten === undefined) return { prepared, replacement: undefined };
   const replacement = parseMessage(
     bytes.subarray(start + 5, nameEnd),
-    context.encode(instead),
+    context.encode(rewritten),
     bytes.subarray(textEnd + 1, end),
   );
   return { prepared, replacement };
@@ -90,10 +100,10 @@ function announce(
 /**
  * Copies part of a named statement's Parse, so that the long-lived statement does not retain the whole input buffer.
  */
-const keep = (name: string, part: Buffer): Buffer => (name === '' ? part : Buffer.from(part));
+const copyIfNamed = (name: string, part: Buffer): Buffer => (name === '' ? part : Buffer.from(part));
 
 function sourceOf(bytes: Buffer, { name, textStart, textEnd }: ParseFields, end: number): Prepared['source'] {
-  const rest = keep(name, bytes.subarray(textStart, end));
+  const rest = copyIfNamed(name, bytes.subarray(textStart, end));
   return { text: rest.subarray(0, textEnd - textStart), parameterTypes: rest.subarray(textEnd - textStart + 1) };
 }
 
@@ -103,6 +113,6 @@ function replacementText(context: Context, { kind }: Prepared, text: Buffer | un
       ? withDenials(text === undefined ? '' : context.decode(text, 0, text.length), kind.locks)
       : undefined;
   if (kind.type === 'begin') return kind.readWrite;
-  if (kind.type !== 'show-read-only' || kind.name !== 'default_transaction_read_only') return insteadOf(kind)?.sql;
+  if (kind.type !== 'show-read-only' || kind.name !== 'default_transaction_read_only') return rewriteOf(kind)?.sql;
   return `SELECT '${context.link.clientReadOnly ? 'on' : 'off'}'::pg_catalog.text AS ${kind.name}`;
 }

@@ -24,10 +24,10 @@ const OTHER_CONNECTION = /dblink/i;
  * otherwise always lose against steady writes. A statement whose advisory locks could not be foreseen can succeed on a
  * retry, because the locks that it lost are then held on this server too, and it waits for them.
  */
-export const isPersistent = (kind: StatementKind): boolean => kind.type === 'locking' || locksTables(kind);
+export const isAlwaysRetried = (kind: StatementKind): boolean => kind.type === 'locking' || locksTables(kind);
 
 /** Whether the text of an `isAlwaysRetried` statement permits a retry: it must fit the buffer and not use dblink. */
-export const isPersistentText = (context: Context, bytes: Buffer, start: number, end: number): boolean =>
+export const textAllowsRetry = (context: Context, bytes: Buffer, start: number, end: number): boolean =>
   end - start <= context.retryBytes && !OTHER_CONNECTION.test(bytes.toString('latin1', start, end));
 
 /**

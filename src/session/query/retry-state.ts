@@ -1,12 +1,12 @@
-import type { Turn, TurnEnd } from '../../commit/turns.ts';
+import type { RetrySlot, RetryResult } from '../../commit/turns.ts';
 import type { Commits } from '../../ports/commits.ts';
 import type { Gid } from '../../runtime/ids.ts';
 
 /** The state that a session keeps between the attempts of a transaction, whether the proxy or the client retries it. */
 export class RetryState {
   #firstLost: Gid | undefined;
-  #place: Turn | undefined;
-  #runsAhead = false;
+  #slot: RetrySlot | undefined;
+  #isOptimistic = false;
 
   /** The first transaction that lost a conflict since the session's last commit. Later ones inherit its priority. */
   get firstLost(): Gid | undefined {
@@ -14,16 +14,16 @@ export class RetryState {
   }
 
   /** True if the statement in progress can be run again after a conflict, and so needs no write lease. */
-  get runsAhead(): boolean {
-    return this.#runsAhead;
+  get isOptimistic(): boolean {
+    return this.#isOptimistic;
   }
 
-  runAhead(): void {
-    this.#runsAhead = true;
+  runOptimistically(): void {
+    this.#isOptimistic = true;
   }
 
   requireLease(): void {
-    this.#runsAhead = false;
+    this.#isOptimistic = false;
   }
 
   lost(gid: Gid): void {
@@ -37,15 +37,15 @@ export class RetryState {
   }
 
   /** Returns a new slot in the node's retry queue, unless the session has one or has lost no conflict recently. */
-  joinQueue(commits: Commits, wake: () => void): Turn | undefined {
-    if (this.#firstLost === undefined || this.#place !== undefined) return undefined;
-    this.#place = commits.turn(this.#firstLost, wake);
-    if (this.#place === undefined) this.#firstLost = undefined;
-    return this.#place;
+  joinQueue(commits: Commits, wake: () => void): RetrySlot | undefined {
+    if (this.#firstLost === undefined || this.#slot !== undefined) return undefined;
+    this.#slot = commits.enterRetryQueue(this.#firstLost, wake);
+    if (this.#slot === undefined) this.#firstLost = undefined;
+    return this.#slot;
   }
 
-  leaveQueue(how: TurnEnd = 'other'): void {
-    this.#place?.end(how);
-    this.#place = undefined;
+  leaveQueue(how: RetryResult = 'other'): void {
+    this.#slot?.end(how);
+    this.#slot = undefined;
   }
 }

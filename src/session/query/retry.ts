@@ -1,5 +1,5 @@
 import { Frontend } from '../../wire/codes.ts';
-import { uncancelled } from '../context.ts';
+import { awaitOwnCancel } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { waitFor } from '../wait.ts';
 
@@ -19,9 +19,9 @@ export interface Retryable {
 export function* retry(context: Context, statement: Retryable): Procedure<'ended' | 'cancelled'> {
   const cancelsSince = context.activity.cancelRequests;
   for (let isRetry = false; yield* statement.attempt(isRetry); isRetry = true) {
-    yield* uncancelled(context);
-    const place = statement.queues ? context.joinRetryQueue() : undefined;
-    const isOver = (): boolean => place?.granted !== false || !mayRetry(context);
+    yield* awaitOwnCancel(context);
+    const slot = statement.queues ? context.joinRetryQueue() : undefined;
+    const isOver = (): boolean => slot?.granted !== false || !mayRetry(context);
     const cancelled = yield* waitFor(context, 'retry queue', { isOver, cancelsSince });
     context.link.idleAt = performance.now();
     // No transaction was open, so an abort during the wait was meant for the failed attempt.

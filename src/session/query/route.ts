@@ -5,7 +5,7 @@ import { isSetting, locksTables, serializesOf, takesSnapshot } from '../../sql/k
 import type { Forgets, StatementKind } from '../../sql/kinds.ts';
 import { LARGE_OBJECT_OIDS } from '../../sql/names.ts';
 import type { Demand, Prepared } from '../backend/statements.ts';
-import { needsHome, refused } from '../context.ts';
+import { beginsSerializable, refused } from '../context.ts';
 import type { Context } from '../context.ts';
 import type { Classified, Plain } from './classify.ts';
 
@@ -18,10 +18,10 @@ export interface RouteState {
   >;
   readonly commits: Pick<Context['commits'], 'refusal' | 'advisoryLocks'>;
   readonly transaction: { readonly hasRun: boolean };
-  readonly advisoryIfUsed: { readonly any: boolean; readonly isFollowed: boolean } | undefined;
+  readonly advisoryIfUsed: { readonly any: boolean; readonly isTracking: boolean } | undefined;
   readonly isSerializable: boolean;
-  readonly doubtsReads?: boolean;
-  readonly doubtsLocks?: boolean;
+  readonly readsMayWrite?: boolean;
+  readonly queriesMayLock?: boolean;
 }
 
 export type Begin = Extract<StatementKind, { type: 'begin' }>;
@@ -79,7 +79,7 @@ export function routeQuery(state: RouteState, query: Classified): Route {
   switch (query.type) {
     case 'read':
       if (inBlock) return mayLockUnseen(state) ? DOUBTFUL_READ : PASS;
-      return state.doubtsReads === true ? DOUBTFUL_READ : READ;
+      return state.readsMayWrite === true ? DOUBTFUL_READ : READ;
     case 'plain':
       return inBlock ? routeWriteInBlock(state, query) : { type: 'wrap', write: query };
     case 'local':
@@ -114,7 +114,7 @@ function routeOutsideBlock(state: RouteState, statement: Statement): Route {
     case 'local':
       return { type: 'pass', control: true, forgets: kind.forgets };
     case 'begin':
-      return { type: 'begin', kind, needsLease: needsHome(state, kind) };
+      return { type: 'begin', kind, needsLease: beginsSerializable(state, kind) };
     case 'commit':
     case 'rollback':
     case 'savepoint':
@@ -167,7 +167,7 @@ export type LeaseNeed = 'nothing' | 'scopes' | 'whole';
 export function routeLease(
   context: Context,
   demand: Demand,
-  runsAhead = false,
+  isOptimistic = false,
   inBlock = context.link.status === 'T',
 ): LeaseNeed {
   const { transaction, link, commits, usesLease, isSerializable } = context;
@@ -185,8 +185,10 @@ export function routeLease(
   // A statement cannot be retried once part of its result has been sent, so it needs its scopes if the result may be
   // large. A locking statement, such as one that fetches work from a queue table, may return many rows.
   const mayReturnMuch = need === 'scopes' && (demand.locks || context.client.hasOverflowed);
-  if (runsAhead && !isSerializable && kind.tables === undefined && !mayReturnMuch) return 'nothing';
-  return writes || (inBlock && (readsBeforeMigration(context, kind) || locksLate(context, kind))) ? need : 'nothing';
+  if (isOptimistic && !isSerializable && kind.tables === undefined && !mayReturnMuch) return 'nothing';
+  return writes || (inBlock && (readsBeforeMigration(context, kind) || takesDeferredLocks(context, kind)))
+    ? need
+    : 'nothing';
 }
 
 function mayWrite({ transaction, link }: Context, { kind, locks }: Demand): boolean {
@@ -206,7 +208,7 @@ function readsBeforeMigration({ commits, database, transaction, link }: Context,
 }
 
 /** Whether a statement, such as FETCH or SET CONSTRAINTS, may take locks that earlier statements have deferred. */
-const locksLate = ({ transaction: { lease } }: Context, kind: StatementKind): boolean =>
+const takesDeferredLocks = ({ transaction: { lease } }: Context, kind: StatementKind): boolean =>
   kind.type === 'local' && takesSnapshot(kind) && lease.claim !== undefined && lease.claim.deferred.length > 0;
 
 /** The way in which the dispatcher runs a FunctionCall. */
@@ -231,10 +233,10 @@ export function routeFunctionCall({ link, commits }: RouteState, oid: number): C
 /** Decides whether an Execute in a block is simply forwarded, or `Batch` must handle the rest of its batch. */
 export function routeExecute(state: RouteState, prepared: Prepared): 'pass' | 'batch' {
   if (prepared.kind.type === 'read' && mayLockUnseen(state, prepared)) return 'batch';
-  return needsAttention(state, prepared.kind) || needsSettingsReport(state, prepared) ? 'batch' : 'pass';
+  return needsBatch(state, prepared.kind) || needsSettingsReport(state, prepared) ? 'batch' : 'pass';
 }
 
-function needsAttention({ classifier, commits }: RouteState, kind: StatementKind): boolean {
+function needsBatch({ classifier, commits }: RouteState, kind: StatementKind): boolean {
   if (serializesOf(kind) !== undefined || kind.tables !== undefined) return true;
   switch (kind.type) {
     case 'read':
@@ -260,13 +262,13 @@ export function needsSettingsReport({ classifier, transaction }: RouteState, { k
 }
 
 /** True if a statement may run a trigger or function that takes advisory locks, whatever its text says. */
-export const mayTakeHiddenLocks = ({ classifier, link, doubtsLocks }: RouteState): boolean =>
-  (classifier.hidesAdvisoryLocks || doubtsLocks === true) && !link.clientReadOnly;
+export const mayTakeHiddenLocks = ({ classifier, link, queriesMayLock }: RouteState): boolean =>
+  (classifier.hidesAdvisoryLocks || queriesMayLock === true) && !link.clientReadOnly;
 
 /** True if a read in a block may take or release advisory locks through an object that has changed lately. */
 export function mayLockUnseen({ classifier, advisoryIfUsed, link }: RouteState, prepared?: Prepared): boolean {
   if (!classifier.hidesAdvisoryLocks || link.status === 'E') return false;
-  if (advisoryIfUsed?.isFollowed === true && !advisoryIfUsed.any) return false;
+  if (advisoryIfUsed?.isTracking === true && !advisoryIfUsed.any) return false;
   if (classifier.changingSince !== undefined) return true;
   return prepared !== undefined && classifier.unsafeSince.affects(prepared.edition ?? 0, prepared.words);
 }

@@ -5,7 +5,7 @@ import { countCharacters } from '../../sql/encodings.ts';
 import type { JobStatement } from '../../sql/jobs.ts';
 import {
   changesReads,
-  insteadOf,
+  rewriteOf,
   isPlain,
   isSetting,
   locksTables,
@@ -16,10 +16,10 @@ import {
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, textRow } from '../../wire/backend-messages.ts';
 import { maySkipChecks } from '../backend/check-setting.ts';
-import { needsHome, refused, settled } from '../context.ts';
+import { beginsSerializable, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
-import { askForKeys, settleLocks } from '../features/advisory-locks/taking.ts';
+import { queryKeys, reconcileLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { queryMessage, queryParts } from '../backend/injected.ts';
 import type { ClientSegment } from '../backend/segments.ts';
@@ -31,12 +31,12 @@ import { rollBack, takeOwnFailure } from '../commit/rollback.ts';
 import { exclusive } from '../features/exclusive.ts';
 import { failTransaction } from './fail.ts';
 import { keepListening } from '../features/listening.ts';
-import { attendReads } from '../features/reads.ts';
+import { awaitReadLevel } from '../features/reads.ts';
 import { withCopyData } from './wrapped.ts';
-import { noteSkippedChecks, tellBeforeChange, tellBeforeReset } from '../features/session-state.ts';
-import { noteOfSession, openIfNeeded } from '../features/temporary-tables.ts';
+import { recordSkippedChecks, reportBeforeChange, reportBeforeReset } from '../features/session-state.ts';
+import { recordSessionEffects, openIfNeeded } from '../features/temporary-tables.ts';
 import { isTemporary, mayTakeHiddenLocks, routeLease } from './route.ts';
-import { leaseFor, leaseForSerializable, noteModes } from '../features/lease.ts';
+import { leaseFor, leaseForSerializable, recordReadOnly } from '../features/lease.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
 import { sequenceTargets } from '../../sql/sequence-targets.ts';
 
@@ -87,7 +87,7 @@ export class Script {
     this.#isSingle = statements.length === 1;
     this.#block = new Block(context, {
       style: 'simple',
-      cut: () => this.#cut(),
+      awaitReplies: () => this.#awaitReplies(),
       release: () => this.#last?.release(),
       discard: () => {
         this.#last = undefined;
@@ -103,13 +103,13 @@ export class Script {
     const context = this.#context;
     yield* settled(context);
     if (mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
-    this.#block.followServer();
-    const mayMakeTemporary = this.#parts.some(({ kind }) => kind.type === 'begin' || isTemporary(kind));
-    if (this.#block.state === 'none') openIfNeeded(context, 'simple', mayMakeTemporary);
+    this.#block.syncWithServer();
+    const mayCreateTemporary = this.#parts.some(({ kind }) => kind.type === 'begin' || isTemporary(kind));
+    if (this.#block.state === 'none') openIfNeeded(context, 'simple', mayCreateTemporary);
     if (this.#isExclusive) {
       const [part] = this.#parts;
       const { kind, locks } = part;
-      yield* exclusive(context, { text: this.#sqlToRun(part), kind, offset: this.#before(part), locks });
+      yield* exclusive(context, { text: this.#sqlToRun(part), kind, offset: this.#offsetOf(part), locks });
     } else if (!(yield* this.#committingCall())) {
       yield* this.#each();
     }
@@ -148,7 +148,7 @@ export class Script {
       this.#last?.release();
       this.#last = undefined;
       yield* this.#part(part);
-      if (!(yield* this.#cut())) break;
+      if (!(yield* this.#awaitReplies())) break;
     }
     yield* this.#end();
   }
@@ -156,17 +156,17 @@ export class Script {
   *#end(): Procedure {
     const context = this.#context;
     if (this.#block.state !== 'implicit') {
-      yield* settleLocks(context, 'simple');
+      yield* reconcileLocks(context, 'simple');
       this.#last?.release();
       return;
     }
     if (this.#failed) {
       yield* rollBack(context, 'simple');
-      yield* settleLocks(context, 'simple');
+      yield* reconcileLocks(context, 'simple');
       return;
     }
     const error = yield* commitImplicit(context, 'simple');
-    yield* settleLocks(context, 'simple');
+    yield* reconcileLocks(context, 'simple');
     if (error === undefined) this.#last?.release();
     else context.client.push(error);
   }
@@ -176,22 +176,23 @@ export class Script {
     const { reads } = this.#context;
     // An earlier statement of this Query has changed the read level, so wait for the read barrier again.
     if (reads.changed && takesSnapshot(kind)) {
-      const error = yield* attendReads(this.#context, 'simple');
+      const error = yield* awaitReadLevel(this.#context, 'simple');
       if (error !== undefined) {
         yield* failTransaction(this.#context, 'simple');
         this.#fail(error);
         return;
       }
     }
-    if (changesReads(kind) || part.setsReads) reads.touch();
-    else if (!isPlain(kind)) reads.control();
+    if (changesReads(kind) || part.setsReads) reads.expectChange();
+    else if (!isPlain(kind)) reads.expectTransactionControl();
     if (!(yield* this.#lease(part)) || !(yield* this.#block.tables(kind))) return;
     const cancelled = yield* sequencesFor(this.#context, sequenceTargets(kind, this.#text, part.start, part.end));
     if (cancelled !== undefined) return yield* this.#block.refuse(cancelled);
     switch (kind.type) {
       case 'begin':
-        if (this.#block.state === 'none' && needsHome(this.#context, kind)) yield* leaseForSerializable(this.#context);
-        noteModes(this.#context, kind.unchanged);
+        if (this.#block.state === 'none' && beginsSerializable(this.#context, kind))
+          yield* leaseForSerializable(this.#context);
+        recordReadOnly(this.#context, kind.unchanged);
         return yield* this.#begin(kind.readWrite, kind.unchanged);
       case 'commit':
         return yield* this.#block.commit(kind.chain, () => this.#forwardControl(part));
@@ -239,7 +240,7 @@ export class Script {
   /** Takes the write lease if the part needs it. Returns false if the wait has failed. */
   *#lease(part: Part): Procedure<boolean> {
     const demand = { kind: part.writer, locks: part.locks, source: { text: this.#sql(part) } };
-    if (routeLease(this.#context, demand, this.#context.retries.runsAhead) === 'nothing') return true;
+    if (routeLease(this.#context, demand, this.#context.retries.isOptimistic) === 'nothing') return true;
     this.#ensureBlock();
     const error = yield* leaseFor(this.#context, 'simple', demand);
     if (error !== undefined) yield* this.#block.refuse(error);
@@ -251,27 +252,27 @@ export class Script {
   }
 
   #sqlToRun(part: Part): Buffer {
-    const instead = insteadOf(part.kind);
-    return instead === undefined ? this.#sql(part) : this.#context.encode(instead.sql);
+    const rewrite = rewriteOf(part.kind);
+    return rewrite === undefined ? this.#sql(part) : this.#context.encode(rewrite.sql);
   }
 
   /** Returns the number of characters before a part. Error positions need it, because the server sees only the part. */
-  #before({ before, start }: Part): number {
+  #offsetOf({ before, start }: Part): number {
     return before ?? countCharacters(this.#text, 0, start, this.#context.link.encoding);
   }
 
   /** Runs a part that needs no special handling, after opening an implicit block if necessary. */
   *#plain(part: Part): Procedure {
     this.#ensureBlock();
-    if (switchesChecks(part.kind)) tellBeforeChange(this.#context, this.#sql(part));
-    else if (maySkipChecks(this.#sql(part))) noteSkippedChecks(this.#context);
+    if (switchesChecks(part.kind)) reportBeforeChange(this.#context, this.#sql(part));
+    else if (maySkipChecks(this.#sql(part))) recordSkippedChecks(this.#context);
     this.#context.willRun(part.locks, part.onlySets);
     recordCalls(this.#context, part.kind, this.#sql(part));
-    if (part.onlySets) noteModes(this.#context, this.#sql(part).toString('latin1'));
+    if (part.onlySets) recordReadOnly(this.#context, this.#sql(part).toString('latin1'));
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.takeConflictPriority();
     if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;
     const segment = this.#segment(part);
-    if (part.kind.type === 'write') yield* noteOfSession(this.#context, part.kind, this.#sql(part));
+    if (part.kind.type === 'write') yield* recordSessionEffects(this.#context, part.kind, this.#sql(part));
     const run = this.#send(segment, this.#sqlToRun(part));
     yield* 'asksReadOnly' in part.kind ? this.#block.withClientsDefault(run) : run;
     if (part.kind.type !== 'local') return;
@@ -285,7 +286,7 @@ export class Script {
     context.willRun(part.locks);
     yield* this.#block.lock(statement, {
       forward: () => this.#forward(this.#segment(part), this.#sql(part)),
-      askForKeys: () => askForKeys(context, 'simple', statement),
+      queryKeys: () => queryKeys(context, 'simple', statement),
       runWithout: (denied) => {
         const sql = withoutCalls(context.decode(this.#text, part.start, part.end), statement, denied);
         return this.#send(this.#segment(part), context.encode(sql));
@@ -300,8 +301,8 @@ export class Script {
   }
 
   #segment(part: Part): ClientSegment {
-    const segment = this.#context.clientSegment({ offset: this.#before(part) });
-    segment.instead = insteadOf(part.kind);
+    const segment = this.#context.clientSegment({ offset: this.#offsetOf(part) });
+    segment.rewrite = rewriteOf(part.kind);
     return segment;
   }
 
@@ -314,7 +315,7 @@ export class Script {
     this.#forward(this.#context.clientSegment(), this.#sql(part));
   }
 
-  *#cut(): Procedure<boolean> {
+  *#awaitReplies(): Procedure<boolean> {
     const segment = this.#running;
     this.#running = undefined;
     if (segment !== undefined) {
@@ -327,7 +328,7 @@ export class Script {
 
   *#send(segment: ClientSegment, sql: Buffer | string): Procedure {
     this.#forward(segment, sql);
-    yield* this.#cut();
+    yield* this.#awaitReplies();
   }
 
   #ensureBlock(): void {
@@ -362,7 +363,7 @@ export class Script {
     const context = this.#context;
     if (this.#block.state !== 'none' || this.#parts.length > 1)
       return yield* job.inBlocks ? this.#ddl(part, job.prelude) : this.#plain(part);
-    yield* this.#block.job(job, context.clientText(this.#sql(part)), this.#before(part));
+    yield* this.#block.job(job, context.clientText(this.#sql(part)), this.#offsetOf(part));
   }
 
   *#setReadOnly(kind: Extract<StatementKind, { type: 'set-read-only' }>): Procedure {
@@ -373,11 +374,11 @@ export class Script {
       return;
     }
     if (this.#parts.length > 1) this.#ensureBlock();
-    tellBeforeReset(this.#context, kind);
+    reportBeforeReset(this.#context, kind);
     if (kind.sql !== undefined) {
       const segment = this.#context.clientSegment();
-      segment.instead = keepListening(this.#context, kind);
-      yield* this.#send(segment, segment.instead?.sql ?? kind.sql);
+      segment.rewrite = keepListening(this.#context, kind);
+      yield* this.#send(segment, segment.rewrite?.sql ?? kind.sql);
       if (this.#failed) return;
       segment.release();
       this.#last = undefined;

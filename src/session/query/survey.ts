@@ -1,13 +1,13 @@
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
 import type { Context } from '../context.ts';
-import { announceParse } from './parse-message.ts';
+import { registerParse } from './parse-message.ts';
 import { PassSegment } from '../backend/segments.ts';
 import type { Prepared } from '../backend/statements.ts';
 import { recordDefaultLevel } from './effects.ts';
 
 /** A batch that can be forwarded in one piece: its range in the client's stream, and its segment. */
-interface Whole {
+interface ForwardableBatch {
   readonly segment: PassSegment;
   readonly bytes: Buffer;
   readonly start: number;
@@ -20,11 +20,11 @@ interface Whole {
  * - 'wait', if the Sync has yet to arrive and fewer than `limit` bytes are buffered;
  * - 'attend', if `Batch` must handle it. That includes a Flush, after which the client waits for replies.
  */
-function batch(context: Context, limit: number): Whole | 'wait' | 'attend' {
+function batch(context: Context, limit: number): ForwardableBatch | 'wait' | 'attend' {
   const { stream, link } = context;
   const segment = new PassSegment(true);
   let from = -1;
-  const found: { whole?: Whole; harm?: true } = {};
+  const found: { whole?: ForwardableBatch; needsBatch?: true } = {};
   stream.lookAhead((type, bytes, start, end) => {
     if (from < 0) from = start;
     if (type === Frontend.sync) {
@@ -34,16 +34,16 @@ function batch(context: Context, limit: number): Whole | 'wait' | 'attend' {
       found.whole = { segment, bytes, start: from, end };
       return true;
     }
-    if (!isHarmless(context, segment, type, bytes, start, end)) found.harm = true;
-    return found.harm === true;
+    if (!isForwardable(context, segment, type, bytes, start, end)) found.needsBatch = true;
+    return found.needsBatch === true;
   });
   if (found.whole !== undefined) return found.whole;
   // Withdraw the statements that the scan has registered. The next scan, or `Batch`, registers them again.
   for (const prepared of segment.parses) context.backend.statements.withdraw(prepared);
-  return found.harm === undefined && stream.buffered < limit ? 'wait' : 'attend';
+  return found.needsBatch === undefined && stream.buffered < limit ? 'wait' : 'attend';
 }
 
-function isHarmless(
+function isForwardable(
   context: Context,
   segment: PassSegment,
   type: number,
@@ -56,10 +56,10 @@ function isHarmless(
   if (segment.setsReads && type !== Frontend.close) return false;
   switch (type) {
     case Frontend.parse: {
-      const announced = announceParse(context, bytes, start, end);
-      if (announced === undefined) return false;
-      segment.parses.push(announced.prepared);
-      return announced.replacement === undefined;
+      const registered = registerParse(context, bytes, start, end);
+      if (registered === undefined) return false;
+      segment.parses.push(registered.prepared);
+      return registered.replacement === undefined;
     }
     case Frontend.bind: {
       const names = readBind(bytes, start, end);
@@ -94,7 +94,7 @@ function isPassable(context: Context, prepared: Prepared): boolean {
   const { kind } = prepared;
   switch (kind.type) {
     case 'read':
-      return !context.doubtsReads && isStillRead(context, prepared);
+      return !context.readsMayWrite && isStillRead(context, prepared);
     case 'local':
       return kind.forgets.what === 'nothing';
     default:

@@ -1,21 +1,21 @@
-import { MAYBE, READ, WRITE } from '../../sql/kinds.ts';
+import { POSSIBLE_WRITE, READ, WRITE } from '../../sql/kinds.ts';
 import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { maySkipChecks } from '../backend/check-setting.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
-import { beginUnforeseen, claimUnforeseen } from '../features/advisory-locks/unforeseen.ts';
+import { beginUnforeseen, confirmUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { answered, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 import type { ClientSegment, Skip } from '../backend/segments.ts';
-import { settleLocks } from '../features/advisory-locks/taking.ts';
+import { reconcileLocks } from '../features/advisory-locks/taking.ts';
 import { commitImplicit } from '../commit/explicit.ts';
 import { sendProbeAhead } from '../commit/probe.ts';
 import type { Probe } from '../commit/probe.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
-import { undo } from './fail.ts';
-import { noteSkippedChecks } from '../features/session-state.ts';
+import { abortBlock } from './fail.ts';
+import { recordSkippedChecks } from '../features/session-state.ts';
 import { openIfNeeded } from '../features/temporary-tables.ts';
 import { mayTakeHiddenLocks } from './route.ts';
 import { leaseFor } from '../features/lease.ts';
@@ -43,7 +43,7 @@ export interface WrappedMessage {
  * unchanged message and the probe are sent in one write. The last CommandComplete is buffered until the commit's
  * outcome is known.
  */
-export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
+export function* runWrapped(context: Context, parts: WrappedMessage): Procedure {
   const { message, style, certain, copyIn, skip } = parts;
   yield* settled(context);
   const refusal = certain ? context.commits.refusal() : undefined;
@@ -58,7 +58,7 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   openIfNeeded(context, style);
   const begin = context.injectBegin(style);
   const isQuery = message[0] === Frontend.query;
-  const kind = certain ? WRITE : parts.isRead === true ? READ : MAYBE;
+  const kind = certain ? WRITE : parts.isRead === true ? READ : POSSIBLE_WRITE;
   const source = isQuery ? { text: message.subarray(5, -1) } : undefined;
   const interrupted =
     (yield* leaseFor(context, style, { kind, locks: parts.locks, source })) ??
@@ -69,7 +69,7 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
     context.sendReady();
     return;
   }
-  if (maySkipChecks(message.subarray(5))) noteSkippedChecks(context);
+  if (maySkipChecks(message.subarray(5))) recordSkippedChecks(context);
   const words = isQuery ? context.classifier.words(message, 5, message.length - 1, context.link) : undefined;
   context.willRun(parts.locks, false, words);
   recordCalls(context, kind, source?.text);
@@ -80,7 +80,7 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   const probe = copyIn ? undefined : sendProbeAhead(context, style);
   yield* withCopyData(context, statement);
   yield* concludeImplicit(context, style, { begin, statement, probe });
-  if (context.hasLocksToSettle && !context.backend.isLost) yield* settleLocks(context, style);
+  if (context.hasLocksToReconcile && !context.backend.isLost) yield* reconcileLocks(context, style);
   context.sendReady();
 }
 
@@ -93,14 +93,14 @@ export function* lockingCall(context: Context, message: Buffer): Procedure {
   segment.closed = true;
   context.link.add(segment, message);
   yield* answered(segment);
-  const error = segment.failed === undefined ? yield* claimUnforeseen(context, 'extended', false) : undefined;
+  const error = segment.failed === undefined ? yield* confirmUnforeseen(context, 'extended', false) : undefined;
   if (error === undefined) segment.release();
   else {
-    yield* undo(context, error);
+    yield* abortBlock(context, error);
     context.sendError(error);
   }
   context.advisory.dirty = true;
-  yield* settleLocks(context, 'extended');
+  yield* reconcileLocks(context, 'extended');
   context.sendReady();
 }
 

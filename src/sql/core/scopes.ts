@@ -39,7 +39,7 @@ export const WHOLE_DATABASE: Scope = { table: '', mode: 'any', equalities: [], i
 export const TABLE_USE: Scope = { table: '', mode: 'use', equalities: [], isExact: false };
 
 /** The number of scopes per transaction beyond which new scopes are widened to whole tables. */
-const MOST_SCOPES = 64;
+const MAX_SCOPES = 64;
 
 /** The degrees of overlap between two scopes, ascending. `weak` means that a scope is weak or is the whole database. */
 export const Overlap = { none: 0, weak: 1, possible: 2, certain: 3 } as const;
@@ -103,9 +103,9 @@ export function covers(held: Scope, wanted: Scope): boolean {
 /** Returns what a transaction with `held` has to ask for, widened as far as the limit on its scopes requires. */
 export function missingScopes(held: readonly Scope[], wanted: readonly Scope[]): readonly Scope[] {
   const missing = wanted.filter((scope) => !held.some((one) => covers(one, scope)));
-  if (missing.length === 0 || held.length + missing.length <= MOST_SCOPES) return missing;
+  if (missing.length === 0 || held.length + missing.length <= MAX_SCOPES) return missing;
   const tables = withScopes([], missing.map(wholeTable));
-  if (withScopes(held, tables).length <= 2 * MOST_SCOPES) return tables;
+  if (withScopes(held, tables).length <= 2 * MAX_SCOPES) return tables;
   return held.some(({ mode }) => mode === 'any') ? [] : [WHOLE_DATABASE];
 }
 

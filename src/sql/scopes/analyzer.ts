@@ -5,8 +5,8 @@ import { GrammarFailure } from '../grammar.ts';
 import type { Charset } from '../grammar.ts';
 import { parseBytes } from '../parser.ts';
 import { charsetOf } from '../reading.ts';
-import type { Reading } from '../reading.ts';
-import { MOST_REPEATED_WORDS, repeatedWords } from '../repeated-words.ts';
+import type { LexicalSettings } from '../reading.ts';
+import { MAX_REPEATED_WORDS, repeatedWords } from '../repeated-words.ts';
 import type { Database } from './effects.ts';
 import { lookupOf, type Lookup } from './lookup.ts';
 import type { Plan, StatementScope } from './plan.ts';
@@ -26,10 +26,10 @@ export interface StatementSource {
   readonly bind?: Buffer | undefined;
 }
 
-const MOST_SHAPES = 1000;
+const MAX_SHAPES = 1000;
 /** The size in characters, including the shape, above which a plan goes into a separate cache with fewer entries. */
 const LARGE_PLAN = 16 * 1024;
-const MOST_LARGE_PLANS = 64;
+const MAX_LARGE_PLANS = 64;
 const LONG_TEXT = 16 * 1024;
 
 /** Computes the scopes that statements may lock, for one version of a database's schema (docs/internals/scopes.md). */
@@ -37,8 +37,8 @@ export class ScopeAnalyzer {
   readonly privileges: Privileges;
   readonly #database: Database;
   readonly #kinds: ReadonlyMap<number, ValueKind>;
-  readonly #plans = lruCache<Plan>(MOST_SHAPES);
-  readonly #largePlans = lruCache<Plan>(MOST_LARGE_PLANS);
+  readonly #plans = lruCache<Plan>(MAX_SHAPES);
+  readonly #largePlans = lruCache<Plan>(MAX_LARGE_PLANS);
   /** The shapes of long texts, keyed weakly by their buffer so that an entry is freed with its message. */
   readonly #longShapes = new WeakMap<ArrayBufferLike, { text: Buffer; reading: string; shape: Shape | undefined }>();
 
@@ -57,7 +57,7 @@ export class ScopeAnalyzer {
   }
 
   /** Returns the scopes of a text, which are empty if it neither writes nor locks. The parser must be loaded. */
-  scopesOf({ text, parameterTypes, bind }: StatementSource, reading: Reading): readonly StatementScope[] {
+  scopesOf({ text, parameterTypes, bind }: StatementSource, reading: LexicalSettings): readonly StatementScope[] {
     try {
       const shape = text.length > LONG_TEXT ? this.#longShape(text, reading) : shapeOf(text, reading);
       const plan = shape && this.#planOf(shape.text, charsetOf(reading));
@@ -76,7 +76,7 @@ export class ScopeAnalyzer {
   }
 
   /** Returns the shape of a long text. It is cached because Parse, Bind, Execute and each retry need the same shape. */
-  #longShape(text: Buffer, reading: Reading): Shape | undefined {
+  #longShape(text: Buffer, reading: LexicalSettings): Shape | undefined {
     if (text.length > MAX_SCANNED) return undefined;
     const known = this.#longShapes.get(text.buffer);
     const settings = `${reading.encoding} ${reading.standardStrings}`;
@@ -91,7 +91,7 @@ export class ScopeAnalyzer {
     const known = this.#plans.get(charset + shape) ?? this.#largePlans.get(charset + shape);
     if (known !== undefined) return known;
     const bytes = Buffer.from(shape, 'latin1');
-    if (repeatedWords(bytes) > MOST_REPEATED_WORDS) return undefined;
+    if (repeatedWords(bytes) > MAX_REPEATED_WORDS) return undefined;
     const statements = parseBytes(bytes, charset);
     const plan = statements && planOf(statements, this.#database);
     if (plan === undefined) return undefined;

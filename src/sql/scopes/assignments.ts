@@ -5,7 +5,7 @@ import { grouped } from './tables.ts';
 import type { Table } from './tables.ts';
 import { cast, DEFAULT, oneOf, PERHAPS_DEFAULT, termOf, UNKNOWN } from './terms.ts';
 import type { Row, Term, TermSource } from './terms.ts';
-import { MOST_VALUES } from './values.ts';
+import { MAX_VALUES } from './values.ts';
 
 export const targetsIn = (list: readonly Node[] | undefined): ResTarget[] => unwrapAll(list, 'ResTarget');
 
@@ -63,7 +63,7 @@ export function newRowsOf(insert: InsertStmt, table: Table, source: TermSource):
     return { rows: [newRowOf(insert, values, table, source)], isCertain: insert.selectStmt === undefined };
   }
   const rows = unwrapAll(select.valuesLists, 'List').map(({ items = [] }) => newRowOf(insert, items, table, source));
-  if (rows.length <= MOST_VALUES) return { rows, isCertain: !isLimited(select) };
+  if (rows.length <= MAX_VALUES) return { rows, isCertain: !isLimited(select) };
   const alike = grouped(rows, (row) => [...row.values()].map((term) => term === DEFAULT).join());
   const union = (some: Row[]): Row =>
     new Map([...some[0].keys()].map((name) => [name, oneOf(some.map((row) => row.get(name)!))]));

@@ -1,14 +1,14 @@
 /** A unit is about the work for one node of a parse tree. */
-const MOST_UNITS = 300_000;
+const MAX_UNITS = 300_000;
 /** The number of characters that cost one unit to copy or scan. */
-const CHARACTERS = 16;
+const CHARACTERS_PER_UNIT = 16;
 
 /**
  * Limits the time spent analyzing one statement. A limit on the statement's length is not enough, because the work
  * grows with the product of its clauses and of the schema objects involved.
  */
 export class Budget {
-  #left = MOST_UNITS;
+  #left = MAX_UNITS;
 
   /** Throws RangeError when the budget is used up, as an exhausted stack does. */
   spend(units: number): void {
@@ -17,6 +17,6 @@ export class Budget {
   }
 
   spendOn(text: string): void {
-    this.spend(1 + text.length / CHARACTERS);
+    this.spend(1 + text.length / CHARACTERS_PER_UNIT);
   }
 }

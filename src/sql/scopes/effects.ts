@@ -66,7 +66,7 @@ export class Effects {
     this.#run = run;
   }
 
-  anything({ isDeferred = false }: Manner): void {
+  lockWholeDatabase({ isDeferred = false }: Manner): void {
     this.plan.isUnbounded = true;
     this.plan.isDeferred ||= isDeferred;
   }
@@ -74,7 +74,7 @@ export class Effects {
   call(oid: number, manner: Manner): void {
     const { routines } = this.#database;
     const body = routines.bodyOf(oid, this.budget);
-    if (body === undefined) return this.anything(manner);
+    if (body === undefined) return this.lockWholeDatabase(manner);
     const inner: Manner = { isUncertain: true, isDeferred: manner.isDeferred };
     this.evaluate(routines.get(oid)?.uses, inner);
     if (this.#isNew(body, inner)) this.#run(body, inner);
@@ -87,7 +87,7 @@ export class Effects {
     for (const oid of uses.relations) {
       const table = this.#database.tables.get(oid);
       if (table === undefined) {
-        if (uses.writes || uses.locksRows) this.anything(manner);
+        if (uses.writes || uses.locksRows) this.lockWholeDatabase(manner);
         continue;
       }
       this.evaluate(table.relation.readUses, manner);
@@ -101,7 +101,7 @@ export class Effects {
 
   lock(table: Table, mode: ScopeMode, { values, fit }: Selection, manner: Manner): void {
     const { relation, root, keys } = table;
-    if (relation.kind === 'opaque') return this.anything(manner);
+    if (relation.kind === 'opaque') return this.lockWholeDatabase(manner);
     const policy = manner.waiting?.table === root.name ? manner.waiting.policy : undefined;
     if (relation.kind === 'view') {
       if (!this.#isNew(table, manner, mode)) return;
@@ -199,7 +199,7 @@ export class Effects {
     this.evaluate(table.relation.readUses, manner);
     this.evaluate(this.#database.typeUses, manner);
     for (const { kind, writeUses } of table.lineage) {
-      if (kind === 'opaque') this.anything(manner);
+      if (kind === 'opaque') this.lockWholeDatabase(manner);
       this.evaluate(writeUses, manner);
     }
     const row = new Map(given);
@@ -228,7 +228,7 @@ export class Effects {
 
   #lockParent(table: Table, key: ForeignKey, row: Row, manner: Manner): void {
     const parent = this.#database.tables.get(key.parent);
-    if (parent === undefined) return this.anything(manner);
+    if (parent === undefined) return this.lockWholeDatabase(manner);
     const values = across(table, row, key.columns, key.parentColumns);
     this.lock(parent, 'key share', { values, fit: 'partial' }, deferredIf(key.isDeferrable, manner));
   }
@@ -293,7 +293,7 @@ export class Effects {
     if (relation.kind !== 'view') return [];
     const oids = relation.readUses?.relations.filter((oid) => oid !== relation.oid) ?? [];
     const bases = oids.flatMap((oid) => this.#database.tables.get(oid) ?? []);
-    if (bases.length < oids.length) this.anything(manner);
+    if (bases.length < oids.length) this.lockWholeDatabase(manner);
     return bases;
   }
 

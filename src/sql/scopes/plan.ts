@@ -2,7 +2,7 @@ import { TABLE_USE, WHOLE_DATABASE } from '../core/scopes.ts';
 import type { Equality, Scope } from '../core/scopes.ts';
 import type { Budget } from './budget.ts';
 import type { Term } from './terms.ts';
-import { MOST_VALUES } from './values.ts';
+import { MAX_VALUES } from './values.ts';
 import type { Values } from './values.ts';
 
 export interface StatementScope extends Scope {
@@ -23,7 +23,7 @@ export interface Template {
 type Tuple = readonly (readonly string[] | undefined)[];
 
 /** The maximum number of rows that get separate scopes for a composite key. More rows share one inexact scope. */
-const MOST_SEPARATE_ROWS = 16;
+const MAX_SEPARATE_ROWS = 16;
 const LARGEST_PLAN = 512 * 1024;
 /** Represents NULL under NULLS NOT DISTINCT. It cannot collide, because no canonical value ends with a space. */
 const NULL_VALUE = 'NULL ';
@@ -83,7 +83,7 @@ function merged(template: Template, tuples: readonly Tuple[]): Scope[] {
   const columns = template.columns.map((_name, at) => tuples.map((tuple) => tuple[at]));
   // If the rows differ in several columns, the union admits combinations that no row has.
   const isFaithful = columns.filter((column) => new Set(column.map((one) => one?.join('\0'))).size > 1).length < 2;
-  if (!isFaithful && tuples.length <= MOST_SEPARATE_ROWS) return tuples.map((tuple) => filled(template, tuple));
+  if (!isFaithful && tuples.length <= MAX_SEPARATE_ROWS) return tuples.map((tuple) => filled(template, tuple));
   const union = columns.map((column) => (column.includes(undefined) ? undefined : column.flatMap((one) => one ?? [])));
   return [filled(isFaithful ? template : { ...template, exactWith: [] }, union)];
 }
@@ -92,7 +92,7 @@ function filled({ scope, columns, exactWith }: Template, tuple: Tuple): Scope {
   const equalities: Equality[] = [...scope.equalities];
   tuple.forEach((values, at) => {
     const distinct = values !== undefined && values.length > 1 ? [...new Set(values)] : values;
-    if (distinct !== undefined && distinct.length <= MOST_VALUES) equalities.push([columns[at], distinct]);
+    if (distinct !== undefined && distinct.length <= MAX_VALUES) equalities.push([columns[at], distinct]);
   });
   const isExact = exactWith.some((names) => names.every((name) => equalities.some(([column]) => column === name)));
   return { ...scope, equalities, isExact };

@@ -2,7 +2,7 @@ import { findWord, splitBody } from '../plpgsql.ts';
 import { Words } from '../words.ts';
 
 /** The SQL that a PL/pgSQL body may run, collected from all of its branches. */
-export interface Extract {
+export interface ExtractedSql {
   /** An expression appears as a SELECT, and a cursor as a DECLARE. Dynamic SQL remains an EXECUTE. */
   readonly statements: readonly string[];
   /** The columns of NEW that a trigger assigns. Undefined if it may return any row. */
@@ -15,7 +15,7 @@ const LONGEST_OPERATOR = 63;
 const LEVELS = ['debug', 'log', 'info', 'notice', 'warning', 'exception'];
 
 /** Extracts the SQL from a PL/pgSQL body. Unrecognized syntax is passed on as SQL, so that the parser rejects it. */
-export function extractSql(body: string): Extract {
+export function extractSql(body: string): ExtractedSql {
   const words = wordsIn(body);
   const extractor = new Extractor();
   for (const { type, from, to } of splitBody(words)) {
@@ -52,7 +52,7 @@ function wordsIn(body: string): string[] {
 const after = (words: readonly string[], ...wanted: string[]): string[] => words.slice(findWord(words, wanted) + 1);
 const unquoted = (word: string): string => (word.startsWith('"') ? word.slice(1, -1).replaceAll('""', '"') : word);
 
-class Extractor implements Extract {
+class Extractor implements ExtractedSql {
   readonly statements: string[] = [];
   assigns: string[] | undefined = [];
 

@@ -3,7 +3,7 @@ import { SCHEMA_COLUMN } from './effects.ts';
 import type { StatementScope } from './plan.ts';
 import type { Relation, Role } from './schema.ts';
 import type { Tables } from './tables.ts';
-import { MOST_VALUES } from './values.ts';
+import { MAX_VALUES } from './values.ts';
 
 /** The OIDs of PUBLIC and pg_write_all_data, which are the same on every server. */
 const [PUBLIC, WRITE_ALL_DATA] = [0, 6182];
@@ -35,7 +35,7 @@ export class Privileges {
       const named = this.#tables.named(schema, scope.table).map(({ relation }) => relation);
       const allowed = named.filter((one) => hasAny(one.lockers) || (scope.mode === 'key' && hasAny(one.inserters)));
       if (allowed.length === named.length) return this.#forAll(scope, allowed);
-      if (!isDirect || allowed.length === 0 || allowed.length > MOST_VALUES)
+      if (!isDirect || allowed.length === 0 || allowed.length > MAX_VALUES)
         return { ...withoutValues(scope), isWeak: true };
       // Restrict the scope to the permitted tables. If the name resolves to any other, PostgreSQL refuses the
       // statement.

@@ -3,7 +3,7 @@ import type { RawStatement } from '../parser.ts';
 import { repeatedWords } from '../repeated-words.ts';
 import type { Budget } from './budget.ts';
 import { extractSql } from './plpgsql.ts';
-import type { Extract } from './plpgsql.ts';
+import type { ExtractedSql } from './plpgsql.ts';
 import type { LockSchema, Routine } from './schema.ts';
 import { grouped } from './tables.ts';
 
@@ -11,7 +11,7 @@ const NODES_PER_WORD = 8;
 
 export interface Body {
   readonly statements: readonly RawStatement[];
-  readonly assigns: Extract['assigns'];
+  readonly assigns: ExtractedSql['assigns'];
 }
 
 /** Parses a routine's body. Returns undefined if it cannot be analyzed. Throws GrammarFailure or RangeError. */

@@ -1,5 +1,5 @@
 import { readable } from '../reading.ts';
-import type { Reading } from '../reading.ts';
+import type { LexicalSettings } from '../reading.ts';
 import { Words } from '../words.ts';
 import { MAX_PARSED } from './schema.ts';
 
@@ -16,12 +16,12 @@ export interface Shape {
 
 /** Reading the words of a longer text would delay the other sessions of the thread. */
 export const MAX_SCANNED = 8 * 1024 * 1024;
-const MOST_WORDS = 200_000;
+const MAX_WORDS = 200_000;
 const MAX_DEPTH = 100;
 const SEMICOLON = 0x3b;
 
 /** Returns the shape of a text, or undefined if the text is too large or cannot be normalized for the parser. */
-export function shapeOf(original: Buffer, reading: Reading): Shape | undefined {
+export function shapeOf(original: Buffer, reading: LexicalSettings): Shape | undefined {
   if (original.length > MAX_SCANNED) return undefined;
   const bytes = readable(original, reading);
   const source = original.toString('latin1');
@@ -30,7 +30,7 @@ export function shapeOf(original: Buffer, reading: Reading): Shape | undefined {
   let [text, copied, end] = ['', 0, 0];
   let [isFirst, isDo] = [true, false];
   for (let count = 0; words.next(); count++) {
-    if (count > MOST_WORDS) return undefined;
+    if (count > MAX_WORDS) return undefined;
     const { kind, start } = words;
     if (isFirst) isDo = words.is('do');
     if (isDo && !reading.standardStrings && source.slice(start, words.end).includes('\\')) return undefined;

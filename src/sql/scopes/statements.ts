@@ -89,7 +89,7 @@ export function planOf(statements: readonly RawStatement[], database: Database):
     walker.run(statements, {}, true);
   } catch (error) {
     if (!(error instanceof RangeError)) throw error;
-    walker.effects.anything({});
+    walker.effects.lockWholeDatabase({});
   }
   return walker.effects.plan;
 }
@@ -175,7 +175,7 @@ class Walker {
       case 'RangeVar':
         return this.#read(node, context);
       case 'IntoClause':
-        return this.effects.anything(manner);
+        return this.effects.lockWholeDatabase(manner);
       default:
         return;
     }
@@ -184,7 +184,7 @@ class Walker {
   #call({ funcname }: FuncCall, manner: Manner): void {
     const [name, schema] = stringsOf(funcname).reverse();
     const called = this.#database.routines.named(name, schema);
-    if (called === undefined) this.effects.anything(manner);
+    if (called === undefined) this.effects.lockWholeDatabase(manner);
     else for (const { oid } of called) this.effects.call(oid, manner);
   }
 
@@ -218,7 +218,7 @@ class Walker {
       case 'DoStmt': {
         const { language, body = '' } = bodyIn(node);
         const statements = parseBody(language, body, this.effects.budget)?.statements;
-        if (statements === undefined) return this.effects.anything(context.manner);
+        if (statements === undefined) return this.effects.lockWholeDatabase(context.manner);
         return this.run(statements, uncertain(context.manner), false);
       }
       case 'CallStmt':
@@ -226,7 +226,7 @@ class Walker {
       case 'DeclareCursorStmt':
         return;
       default:
-        this.effects.anything(context.manner);
+        this.effects.lockWholeDatabase(context.manner);
     }
   }
 
@@ -238,7 +238,7 @@ class Walker {
     const tables = this.#database.tables.named(range.schemaname ?? '', range.relname ?? '');
     source.budget.spend(tables.length);
     if (!tables.some(({ columns }) => targets.every(({ name = '' }) => columns.has(name))))
-      this.effects.anything(manner);
+      this.effects.lockWholeDatabase(manner);
     if (tables.length === 1) return [[tables[0], manner]];
     return tables.map((table) => [
       table,

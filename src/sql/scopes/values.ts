@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import type { Reading } from '../reading.ts';
+import type { LexicalSettings } from '../reading.ts';
 import { Budget } from './budget.ts';
 import type { ValueKind } from './schema.ts';
 import type { Supplied, Term } from './terms.ts';
@@ -13,11 +13,11 @@ interface Parameter {
   readonly type: number;
 }
 
-export const MOST_VALUES = 100;
+export const MAX_VALUES = 100;
 /**
  * The longest list or array that is analyzed. A longer list would use up the budget, and probably exceed MAX_VALUES.
  */
-export const LONGEST_LIST = 2 * MOST_VALUES;
+export const LONGEST_LIST = 2 * MAX_VALUES;
 const LONGEST_VALUE = 64;
 const LONGEST_INPUT = 16 * 1024;
 /** The type OIDs of a parameter whose type the server infers: unspecified, and `unknown`. */
@@ -63,14 +63,14 @@ export function parametersOf(bind: Buffer, types: Buffer | undefined): Parameter
 export class Values {
   readonly #literals: readonly string[];
   readonly #parameters: readonly Parameter[];
-  readonly #reading: Reading;
+  readonly #reading: LexicalSettings;
   readonly #kinds: ReadonlyMap<number, ValueKind>;
   readonly #budget = new Budget();
 
   constructor(
     literals: readonly string[],
     parameters: readonly Parameter[],
-    reading: Reading,
+    reading: LexicalSettings,
     kinds: ReadonlyMap<number, ValueKind>,
   ) {
     this.#literals = literals;

@@ -1,9 +1,15 @@
 import { formatGid } from '../../commit/gid.ts';
 import { priorityOf, seniority } from '../../commit/seniority.ts';
-import type { Turn } from '../../commit/turns.ts';
+import type { RetrySlot } from '../../commit/turns.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
-import type { CommitOutcome, CommitRequest, Commits, HeldTransaction, PendingCommit } from '../../ports/commits.ts';
+import type {
+  CommitOutcome,
+  CommitRequest,
+  Commits,
+  UnpreparedTransaction,
+  PendingCommit,
+} from '../../ports/commits.ts';
 import type { CommitLevel } from '../../ports/commit-level.ts';
 import type { Lease } from '../../ports/lease.ts';
 import type { ClusterLocks } from '../../ports/locks.ts';
@@ -16,11 +22,11 @@ import { RemoteLocks } from './locks.ts';
 import type { Mirror } from './mirror.ts';
 
 /** How many sequence numbers for gids a worker reserves at a time. */
-const NAMES = 65_536;
+const GIDS_PER_RESERVATION = 65_536;
 
 interface Committing {
   readonly decided: (outcome: CommitOutcome) => void;
-  readonly held: HeldTransaction | undefined;
+  readonly unprepared: UnpreparedTransaction | undefined;
   readonly onBlocked: CommitRequest['onBlocked'];
 }
 
@@ -37,7 +43,7 @@ export class RemoteCommits implements Commits {
   readonly #mirror: Mirror;
   readonly #committing = new Map<Gid, Committing>();
   #sequence = 0;
-  #namesLeft = 0;
+  #gidsLeft = 0;
   /** The last number assigned to a waiting read or to a place in the retry queue. */
   #number = 0;
 
@@ -50,76 +56,81 @@ export class RemoteCommits implements Commits {
         return mirror.settings.config.reads.level;
       },
       wait: (needs, wake) => this.#awaitRead(needs, wake),
-      token: (index) => core.ask('token', index),
-      parseToken: (text) => core.ask('parseToken', text),
+      token: (index) => core.callSync('token', index),
+      parseToken: (text) => core.callSync('parseToken', text),
     };
     this.lease = new RemoteLease(core, mirror);
     this.twoPhase = {
-      refusal: () => core.ask('parkingRefusal'),
-      known: () => core.ask('parked'),
-      refresh: () => core.request('refreshParked'),
-      finish: (request) => core.request('finishParked', request),
+      refusal: () => core.callSync('twoPhaseRefusal'),
+      known: () => core.callSync('listClientPrepared'),
+      refresh: () => core.request('refreshClientPrepared'),
+      finish: (request) => core.request('finishClientPrepared', request),
     };
     core.serve({
       decided: (gid, outcome) => {
         this.#committing.get(gid)?.decided(outcome);
-        if (this.#held(gid) === undefined) this.#committing.delete(gid);
+        if (this.#unprepared(gid) === undefined) this.#committing.delete(gid);
       },
       blocked: (gid) => this.#committing.get(gid)?.onBlocked?.(),
-      confirmHeld: (gid, question) => this.#held(gid)?.confirm(() => core.tell('stillHeld', gid, question)),
-      commitHeld: (gid, origin) =>
-        this.#held(gid)?.commit(origin) ??
+      confirmUnprepared: (gid, question) =>
+        this.#unprepared(gid)?.confirm(() => core.notify('stillOpen', gid, question)),
+      commitUnprepared: (gid, origin) =>
+        this.#unprepared(gid)?.commit(origin) ??
         Promise.reject(new PgError('57P01', `no session has transaction ${gid} open`)),
-      rollBackHeld: (gid) => this.#held(gid)?.rollBack() ?? Promise.resolve(),
-      forgetHeld: (gid) => void this.#committing.delete(gid),
+      rollBackUnprepared: (gid) => this.#unprepared(gid)?.rollBack() ?? Promise.resolve(),
+      forgetUnprepared: (gid) => void this.#committing.delete(gid),
     });
   }
 
-  get usualLevel(): CommitLevel {
+  get defaultLevel(): CommitLevel {
     return this.#mirror.settings.config.commit.visible === 'everywhere' ? 'remote_apply' : 'on';
   }
 
   refusal(): PgError | undefined {
-    return this.#mirror.standing.isWritable ? undefined : this.#core.ask('refusal');
+    return this.#mirror.state.isWritable ? undefined : this.#core.callSync('refusal');
   }
 
   readRefusal(): PgError | undefined {
     const mirror = this.#mirror;
-    const isInDoubt = mirror.isCoreSilent && mirror.settings.config.reads.outsideCluster === 'refuse';
-    return mirror.standing.isReadable && !isInDoubt ? undefined : this.#core.ask('readRefusal');
+    const mayBeStale = mirror.isCoreSilent && mirror.settings.config.reads.outsideCluster === 'refuse';
+    return mirror.state.isReadable && !mayBeStale ? undefined : this.#core.callSync('readRefusal');
   }
 
   holdNotifications(database: string, gid: Gid): void {
-    this.#core.tell('holdNotifications', database, gid);
+    this.#core.notify('holdNotifications', database, gid);
   }
 
   releaseNotifications(database: string, gid: Gid): Promise<void> {
     return this.#core.request('releaseNotifications', database, gid);
   }
 
-  canHold(): boolean {
-    return this.#mirror.standing.canHold;
+  canCommitUnprepared(): boolean {
+    return this.#mirror.state.canCommitUnprepared;
   }
 
   allocate(_database: string, senior?: Gid, isLeased = false): Gid {
-    const { clock, standing, settings } = this.#mirror;
-    if (this.#namesLeft === 0) [this.#sequence, this.#namesLeft] = [this.#core.ask('reserveNames', NAMES), NAMES];
-    this.#namesLeft--;
+    const { clock, state, settings } = this.#mirror;
+    if (this.#gidsLeft === 0)
+      [this.#sequence, this.#gidsLeft] = [
+        this.#core.callSync('reserveGids', GIDS_PER_RESERVATION),
+        GIDS_PER_RESERVATION,
+      ];
+    this.#gidsLeft--;
     const now = clock.next();
     return formatGid({
       cluster: settings.config.cluster.name,
       node: settings.config.node,
-      epoch: standing.epoch,
+      epoch: state.epoch,
       sequence: this.#sequence++,
       clock: priorityOf(now, senior, isLeased),
     });
   }
 
-  turn(senior: Gid, wake: () => void): Turn | undefined {
+  enterRetryQueue(senior: Gid, wake: () => void): RetrySlot | undefined {
     if (seniority(senior, this.#mirror.clock.last) === undefined) return undefined;
     const number = ++this.#number;
-    const end: Turn['end'] = (how) => this.#core.tell('endTurn', number, how);
-    return Object.assign(grantedBy(this.#core.request('awaitTurn', number, senior), wake), { end });
+    const end: RetrySlot['end'] = (how) => this.#core.notify('endRetrySlot', number, how);
+    return Object.assign(grantedBy(this.#core.request('awaitRetrySlot', number, senior), wake), { end });
   }
 
   /**
@@ -127,11 +138,11 @@ export class RemoteCommits implements Commits {
    * the outcome.
    */
   reveal(gid: Gid): void {
-    this.#core.ask('reveal', gid);
+    this.#core.callSync('reveal', gid);
   }
 
   withdraw(gid: Gid): void {
-    this.#core.tell('withdraw', gid);
+    this.#core.notify('withdraw', gid);
   }
 
   outcome(name: string): Promise<string> {
@@ -139,27 +150,44 @@ export class RemoteCommits implements Commits {
   }
 
   inDoubt(): readonly object[] {
-    return this.#core.ask('inDoubt');
+    return this.#core.callSync('inDoubt');
   }
 
   overview(): object {
-    return this.#core.ask('overview');
+    return this.#core.callSync('overview');
   }
 
-  begin({ gid, database, level, serializable, held, parkAs, timeout, onBlocked }: CommitRequest): PendingCommit {
+  begin({
+    gid,
+    database,
+    level,
+    serializable,
+    unprepared,
+    clientName,
+    timeout,
+    onBlocked,
+  }: CommitRequest): PendingCommit {
     const core = this.#core;
-    const begun = core.request('begin', { gid, database, level, serializable, xid: held?.xid, parkAs, timeout });
+    const begun = core.request('begin', {
+      gid,
+      database,
+      level,
+      serializable,
+      xid: unprepared?.xid,
+      clientName,
+      timeout,
+    });
     return {
-      known: begun.then((news) => this.#mirror.hear([database], news)),
-      outcome: new Promise((decided) => this.#committing.set(gid, { decided, held, onBlocked })),
-      prepared: (error) => core.tell('prepared', gid, error),
-      interrupt: (error, after) => core.tell('interrupt', gid, error, after),
-      lost: (error) => core.tell('lost', gid, error),
+      known: begun.then((news) => this.#mirror.updateReadings([database], news)),
+      outcome: new Promise((decided) => this.#committing.set(gid, { decided, unprepared, onBlocked })),
+      prepared: (error) => core.notify('prepared', gid, error),
+      interrupt: (error, after) => core.notify('interrupt', gid, error, after),
+      lost: (error) => core.notify('lost', gid, error),
     };
   }
 
-  #held(gid: Gid): HeldTransaction | undefined {
-    return this.#committing.get(gid)?.held;
+  #unprepared(gid: Gid): UnpreparedTransaction | undefined {
+    return this.#committing.get(gid)?.unprepared;
   }
 
   #awaitRead(needs: ReadNeeds, wake: () => void): ReadWait {
@@ -167,7 +195,7 @@ export class RemoteCommits implements Commits {
     const wait = {
       result: undefined as ReadWait['result'],
       cancel: (): void => {
-        this.#core.tell('cancelRead', number);
+        this.#core.notify('cancelRead', number);
         end(CANCELLED);
       },
     };

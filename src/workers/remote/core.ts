@@ -3,11 +3,11 @@ import { Socket } from 'node:net';
 import { DESCRIPTORS } from '../calls.ts';
 import type { ToCore } from '../calls.ts';
 import { Channel } from '../channel.ts';
-import { decodeBody, HEADER } from '../frames.ts';
+import { decodeBody, HEADER_SIZE } from '../frames.ts';
 
 export interface CoreEvents {
   /** Called when data from the core has arrived, before it is processed. */
-  readonly heard: () => void;
+  readonly onData: () => void;
   /**
    * Ends the worker, which cannot continue after its channel has failed. `error` is undefined if the core has exited.
    */
@@ -18,7 +18,7 @@ export interface CoreEvents {
 const CLOSED = ['EPIPE', 'ECONNRESET'];
 
 /** Opens a worker's channel to the core, its parent process. */
-export function connectToCore({ heard, lost }: CoreEvents): ToCore {
+export function connectToCore({ onData, lost }: CoreEvents): ToCore {
   const failed = (error: unknown): never =>
     lost(CLOSED.includes((error as NodeJS.ErrnoException).code ?? '') ? undefined : error);
   const read = (length: number): Buffer => {
@@ -32,7 +32,7 @@ export function connectToCore({ heard, lost }: CoreEvents): ToCore {
     },
     awaitAnswer: () => {
       try {
-        return decodeBody(read(read(HEADER).readUInt32BE()));
+        return decodeBody(read(read(HEADER_SIZE).readUInt32BE()));
       } catch (error) {
         return failed(error);
       }
@@ -41,7 +41,7 @@ export function connectToCore({ heard, lost }: CoreEvents): ToCore {
   });
   new Socket({ fd: DESCRIPTORS.events, readable: true, writable: false })
     .on('data', (chunk: Buffer) => {
-      heard();
+      onData();
       core.receive(chunk);
     })
     .on('error', failed)

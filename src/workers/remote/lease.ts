@@ -14,9 +14,9 @@ function remoteClaims(core: ToCore): Claims {
     open: (transaction, listener) => {
       listeners.set(transaction.gid, listener);
       return {
-        step: (step) => core.tell('stepClaim', transaction, step),
+        step: (step) => core.notify('stepClaim', transaction, step),
         end: () => {
-          if (listeners.delete(transaction.gid)) core.tell('endClaim', transaction.gid);
+          if (listeners.delete(transaction.gid)) core.notify('endClaim', transaction.gid);
         },
       };
     },
@@ -36,11 +36,11 @@ export class RemoteLease implements Lease {
     this.#mirror = mirror;
     this.#migrations = {
       get databases() {
-        return mirror.standing.migrating ?? [];
+        return mirror.state.migrating ?? [];
       },
       wait: (migration) => core.request('awaitTables', migration),
       contested: (gid) => core.request('awaitContest', gid),
-      stop: (gid) => core.tell('stopMigration', gid),
+      stop: (gid) => core.notify('stopMigration', gid),
     };
     this.#claims = remoteClaims(core);
     core.serve({ leaseChanged: (gid, state) => this.#listeners.get(gid)?.(state) });
@@ -51,19 +51,19 @@ export class RemoteLease implements Lease {
   }
 
   get isAvailable(): boolean {
-    return this.#mirror.standing.hasLease;
+    return this.#mirror.state.hasLease;
   }
 
   get migrations(): Migrations | undefined {
-    return this.#mirror.standing.migrating === undefined ? undefined : this.#migrations;
+    return this.#mirror.state.migrating === undefined ? undefined : this.#migrations;
   }
 
   get claims(): Claims | undefined {
-    return this.#mirror.standing.hasScopes ? this.#claims : undefined;
+    return this.#mirror.state.hasScopes ? this.#claims : undefined;
   }
 
   admit(after: number): LogIndex | PgError {
-    return this.#core.ask('admitSerializable', toMachineTime(after));
+    return this.#core.callSync('admitSerializable', toMachineTime(after));
   }
 
   request(request: LeaseRequest, wake: () => void): LeaseTicket {
@@ -72,18 +72,18 @@ export class RemoteLease implements Lease {
       state: 'waiting' as TicketState,
       renew: (): void => {
         ticket.state = 'waiting';
-        this.#core.tell('useTicket', gid, 'renew');
+        this.#core.notify('useTicket', gid, 'renew');
       },
-      hurry: () => this.#core.tell('useTicket', gid, 'hurry'),
+      hurry: () => this.#core.notify('useTicket', gid, 'hurry'),
       end: (): void => {
-        if (this.#listeners.delete(gid)) this.#core.tell('useTicket', gid, 'end');
+        if (this.#listeners.delete(gid)) this.#core.notify('useTicket', gid, 'end');
       },
     };
     this.#listeners.set(gid, (state) => {
       ticket.state = state;
       wake();
     });
-    this.#core.tell('requestLease', request);
+    this.#core.notify('requestLease', request);
     return ticket;
   }
 }

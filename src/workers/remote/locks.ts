@@ -8,7 +8,7 @@ import type {
   UnforeseenLocks,
   UnforeseenOptions,
 } from '../../ports/locks.ts';
-import type { LockAsker, LockResult, ToCore } from '../calls.ts';
+import type { LockWaitId, LockResult, ToCore } from '../calls.ts';
 
 /** Implements `ClusterLocks` in a worker. */
 export class RemoteLocks implements ClusterLocks {
@@ -30,7 +30,7 @@ export class RemoteLocks implements ClusterLocks {
     const number = ++this.#number;
     const session = new RemoteSession(this.#core, number, lost, () => this.#sessions.delete(number));
     this.#sessions.set(number, session);
-    this.#core.tell('openLocks', number, database);
+    this.#core.notify('openLocks', number, database);
     return session;
   }
 }
@@ -43,10 +43,10 @@ class RemoteSession implements LockSession {
   /** The number of the current wait, used to ignore a late reply to an earlier wait. */
   #waits = 0;
   #endWait: ((result: LockResult) => void) | undefined;
-  #heard = 0;
+  #grantsSeen = 0;
   /** The callbacks of the most recent statement that could take unforeseen locks. */
   #unforeseen: UnforeseenOptions | undefined;
-  #isFollowed = false;
+  #isTracked = false;
   #isClosed = false;
 
   constructor(core: ToCore, number: number, lost: (error: PgError) => void, closed: () => void) {
@@ -56,42 +56,42 @@ class RemoteSession implements LockSession {
     this.#closed = closed;
   }
 
-  get isSure(): boolean {
-    return !this.#isClosed && this.#core.ask('isSure', this.#number);
+  get areLocksValid(): boolean {
+    return !this.#isClosed && this.#core.callSync('areLocksValid', this.#number);
   }
 
   acquire(key: string, shared: boolean, options: AcquireOptions, wake: () => void): LockWait {
-    return this.#wait(wake, (asker) => this.#core.tell('acquire', asker, { key, shared }, options));
+    return this.#wait(wake, (waitId) => this.#core.notify('acquire', waitId, { key, shared }, options));
   }
 
   release(locks: readonly (readonly [key: string, shared: boolean])[], wake: () => void): LockWait {
-    return this.#wait(wake, (asker) => this.#core.tell('release', asker, locks));
+    return this.#wait(wake, (waitId) => this.#core.notify('release', waitId, locks));
   }
 
   unforeseen(options: UnforeseenOptions): UnforeseenLocks {
     const [core, number] = [this.#core, this.#number];
     this.#unforeseen = options;
-    this.#isFollowed = true;
-    const followed = {
+    this.#isTracked = true;
+    const tracked = {
       ready: false,
-      claim: (lock: HeldLock, wake: () => void) => this.#wait(wake, (asker) => core.tell('claim', asker, lock)),
-      isContested: () => core.ask('isContested', number),
+      confirm: (lock: HeldLock, wake: () => void) => this.#wait(wake, (waitId) => core.notify('claim', waitId, lock)),
+      isContested: () => core.callSync('isContested', number),
       end: () => {
-        this.#isFollowed = false;
-        core.tell('unfollow', number);
+        this.#isTracked = false;
+        core.notify('unfollow', number);
       },
     };
     void core.request('follow', number, options.backend).then(() => {
-      followed.ready = true;
+      tracked.ready = true;
       options.wake();
     });
-    return followed;
+    return tracked;
   }
 
   close(): void {
     this.#isClosed = true;
     this.#closed();
-    this.#core.tell('closeLocks', this.#number);
+    this.#core.notify('closeLocks', this.#number);
   }
 
   answer(wait: number, result: LockResult): void {
@@ -103,20 +103,20 @@ class RemoteSession implements LockSession {
    * releases it.
    */
   took(lock: HeldLock): void {
-    this.#heard++;
-    this.#unforeseen?.took(lock);
+    this.#grantsSeen++;
+    this.#unforeseen?.granted(lock);
     this.#unforeseen?.wake();
   }
 
   failed(error: PgError): void {
-    if (this.#isFollowed) this.#unforeseen?.failed(error);
+    if (this.#isTracked) this.#unforeseen?.failed(error);
   }
 
-  #wait(wake: () => void, begin: (asker: LockAsker) => void): LockWait {
+  #wait(wake: () => void, begin: (waitId: LockWaitId) => void): LockWait {
     const wait = {
       result: undefined as LockWait['result'],
       cancel: (error: PgError): void => {
-        if (wait.result === undefined && !this.#isClosed) end(this.#core.ask('cancelLock', this.#number, error));
+        if (wait.result === undefined && !this.#isClosed) end(this.#core.callSync('cancelLock', this.#number, error));
       },
     };
     const end = (result: LockResult): void => {
@@ -125,7 +125,7 @@ class RemoteSession implements LockSession {
       wake();
     };
     this.#endWait = end;
-    begin({ session: this.#number, wait: ++this.#waits, heard: this.#heard });
+    begin({ session: this.#number, wait: ++this.#waits, grantsSeen: this.#grantsSeen });
     return wait;
   }
 }

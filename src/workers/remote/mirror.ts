@@ -2,11 +2,11 @@ import { HybridClock } from '../../runtime/hybrid-clock.ts';
 import { ZERO_LSN } from '../../runtime/ids.ts';
 import type { Lsn } from '../../runtime/ids.ts';
 import type { SafetyNames } from '../../sql/names.ts';
-import type { News, Report, Settings, Standing, ToCore } from '../calls.ts';
+import type { Readings, Report, Settings, MirroredState, ToCore } from '../calls.ts';
 import type { Stamp } from '../stamp.ts';
 
 /** A worker's cached SafetyNames for one database. */
-interface Copy {
+interface CachedSafety {
   readonly number: number;
   readonly safety: SafetyNames;
   /** The version stamp at which the core last confirmed this copy. */
@@ -25,11 +25,11 @@ export class Mirror {
   );
   readonly #core: ToCore;
   readonly #stamp: Pick<Stamp, 'read'>;
-  readonly #databases = new Map<string, Copy>();
+  readonly #databases = new Map<string, CachedSafety>();
   readonly #positions = new Map<string, Lsn>();
   #seen: number | undefined;
   #isChecked = false;
-  #standing!: Standing;
+  #state!: MirroredState;
   #settings!: Settings;
   #settingsNumber = 0;
   #unanswered = 0;
@@ -40,13 +40,13 @@ export class Mirror {
   }
 
   /** Makes the next access read the stamp again. Must be called after input arrives, before it is handled. */
-  doubt(): void {
+  invalidate(): void {
     this.#isChecked = false;
   }
 
-  get standing(): Standing {
+  get state(): MirroredState {
     this.#check();
-    return this.#standing;
+    return this.#state;
   }
 
   /** Returns the same object until the settings change. */
@@ -68,7 +68,7 @@ export class Mirror {
     const stamp = this.#check();
     const copy = this.#databases.get(database);
     if (copy?.stamp === stamp) return copy.safety;
-    const edition = this.#core.ask('safety', database, copy?.number ?? 0);
+    const edition = this.#core.callSync('safety', database, copy?.number ?? 0);
     const safety = edition === undefined ? undefined : (edition.value ?? copy?.safety);
     if (edition === undefined || safety === undefined) this.#databases.delete(database);
     else this.#databases.set(database, { number: edition.number, safety, stamp });
@@ -78,11 +78,11 @@ export class Mirror {
   /** Returns a recent WAL position; see LockCarrier. A stale LSN is safe: the lock scan only starts earlier. */
   position(database: string): Lsn {
     this.#check();
-    if (!this.#positions.has(database)) this.hear([database], this.#core.ask('news', [database]));
+    if (!this.#positions.has(database)) this.updateReadings([database], this.#core.callSync('readings', [database]));
     return this.#positions.get(database) ?? ZERO_LSN;
   }
 
-  hear(databases: readonly string[], { clock, positions }: News): void {
+  updateReadings(databases: readonly string[], { clock, positions }: Readings): void {
     this.clock.receive(clock);
     for (const [i, database] of databases.entries())
       if (positions[i] === ZERO_LSN) this.#positions.delete(database);
@@ -93,7 +93,7 @@ export class Mirror {
   async report(report: Report): Promise<void> {
     const databases = [...this.#positions.keys()];
     this.#unanswered++;
-    this.hear(databases, await this.#core.request('report', report, databases));
+    this.updateReadings(databases, await this.#core.request('report', report, databases));
     this.#unanswered--;
   }
 
@@ -101,15 +101,15 @@ export class Mirror {
   #check(): number {
     if (this.#isChecked && this.#seen !== undefined) return this.#seen;
     const stamp = this.#stamp.read();
-    if (stamp !== this.#seen) this.#renew();
+    if (stamp !== this.#seen) this.#refresh();
     this.#seen = stamp;
     this.#isChecked = true;
     return stamp;
   }
 
-  #renew(): void {
-    const { standing, settings, clock } = this.#core.ask('state', this.#settingsNumber);
-    this.#standing = standing;
+  #refresh(): void {
+    const { state, settings, clock } = this.#core.callSync('state', this.#settingsNumber);
+    this.#state = state;
     this.#settings = settings.value ?? this.#settings;
     this.#settingsNumber = settings.number;
     this.clock.receive(clock);

@@ -7,50 +7,50 @@ import type { Mirror } from './mirror.ts';
 export function remoteSchema(
   core: ToCore,
   mirror: Mirror,
-  carry: Sequences['carry'],
-): Required<Pick<DdlAnnouncer, 'fronts' | 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>> {
+  carry: Sequences['allocationMessage'],
+): Required<Pick<DdlAnnouncer, 'sequenceMover' | 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>> {
   return {
     jobs: remoteJobs(core),
     sharedObjects: (database) => core.request('sharedObjects', database),
     mailbox: (database) => {
-      const number = core.ask('openMailbox', database);
+      const number = core.callSync('openMailbox', database);
       return {
         number,
         post: (token, statement) => core.request('post', number, token, statement),
-        close: () => core.tell('closeMailbox', number),
+        close: () => core.notify('closeMailbox', number),
       };
     },
-    fronts: {
+    sequenceMover: {
       get edition() {
-        return mirror.standing.frontsEdition;
+        return mirror.state.frontsEdition;
       },
       fetch: (database, targets) => core.request('fetchFronts', database, targets),
     },
     sequences: {
-      carry,
-      inBlocks: () => mirror.standing.inBlocks,
+      allocationMessage: carry,
+      inBlocks: () => mirror.state.inBlocks,
       get nodes() {
         return mirror.settings.nodes;
       },
-      claim: (database, relation, wasSet) => core.request('claimSequence', database, relation, wasSet),
+      allocateUsed: (database, relation, wasSet) => core.request('claimSequence', database, relation, wasSet),
       extend: (database, relation) => core.request('extendSequence', database, relation),
-      suspect: (database, schema, table) => core.request('suspectSequences', database, schema, table),
+      extendAfterDuplicate: (database, schema, table) => core.request('suspectSequences', database, schema, table),
     },
   };
 }
 
 function remoteJobs(core: ToCore): ClusterJobs {
-  const listeners = new Map<number, WorkerCalls['jobNews']>();
+  const listeners = new Map<number, WorkerCalls['jobUpdate']>();
   let last = 0;
-  core.serve({ jobNews: (number, notices, result) => listeners.get(number)?.(number, notices, result) });
+  core.serve({ jobUpdate: (number, notices, result) => listeners.get(number)?.(number, notices, result) });
   return {
-    order: (database, statement, as, wake) => {
+    submit: (database, statement, as, wake) => {
       const number = ++last;
       const unread: PgError[] = [];
       const job = {
         result: undefined as JobWait['result'],
         takeNotices: () => unread.splice(0),
-        cancel: () => core.tell('cancelJob', number),
+        cancel: () => core.notify('cancelJob', number),
       };
       listeners.set(number, (_number, notices, result) => {
         unread.push(...notices);
@@ -58,7 +58,7 @@ function remoteJobs(core: ToCore): ClusterJobs {
         if (result !== undefined) listeners.delete(number);
         wake();
       });
-      core.tell('orderJob', number, database, statement, as);
+      core.notify('orderJob', number, database, statement, as);
       return job;
     },
   };

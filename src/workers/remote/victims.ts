@@ -2,21 +2,21 @@ import type { Gid } from '../../runtime/ids.ts';
 import type { ConflictVictim, VictimRegistry } from '../../ports/conflicts.ts';
 import type { ToCore } from '../calls.ts';
 
-interface Told {
+interface ReportedState {
   readonly victim: ConflictVictim;
   precedence: Gid | undefined;
-  held: Gid | undefined;
+  unpreparedGid: Gid | undefined;
   usesLease: boolean;
 }
 
 /** Implements `VictimRegistry` in a worker. Sends the core a copy of each session's state for resolving conflicts. */
 export class RemoteVictims implements VictimRegistry {
   readonly #core: ToCore;
-  readonly #victims = new Map<number, Told>();
+  readonly #victims = new Map<number, ReportedState>();
   /**
    * The backends that have conflict priority. They must be polled, because the priority can expire without any event.
    */
-  readonly #standing = new Set<number>();
+  readonly #withPriority = new Set<number>();
 
   constructor(core: ToCore) {
     this.#core = core;
@@ -24,30 +24,35 @@ export class RemoteVictims implements VictimRegistry {
   }
 
   add(pid: number, victim: ConflictVictim): void {
-    this.#victims.set(pid, { victim, precedence: undefined, held: undefined, usesLease: false });
-    this.#core.tell('victim', pid, undefined, undefined, false);
+    this.#victims.set(pid, { victim, precedence: undefined, unpreparedGid: undefined, usesLease: false });
+    this.#core.notify('victim', pid, undefined, undefined, false);
   }
 
   remove(pid: number): void {
     this.#victims.delete(pid);
-    this.#standing.delete(pid);
-    this.#core.tell('victimGone', pid);
+    this.#withPriority.delete(pid);
+    this.#core.notify('removeVictim', pid);
   }
 
   /** Sends a backend's state to the core if it has changed. Called after each step of the backend's session. */
-  lookAt(pid: number): void {
-    const told = this.#victims.get(pid);
-    if (told === undefined) return;
-    const { precedence, held, usesLease = false } = told.victim;
-    if (precedence === told.precedence && held === told.held && usesLease === told.usesLease) return;
-    Object.assign(told, { precedence, held, usesLease });
-    if (precedence === undefined) this.#standing.delete(pid);
-    else this.#standing.add(pid);
-    this.#core.tell('victim', pid, precedence, held, usesLease);
+  sync(pid: number): void {
+    const reported = this.#victims.get(pid);
+    if (reported === undefined) return;
+    const { precedence, unpreparedGid, usesLease = false } = reported.victim;
+    if (
+      precedence === reported.precedence &&
+      unpreparedGid === reported.unpreparedGid &&
+      usesLease === reported.usesLease
+    )
+      return;
+    Object.assign(reported, { precedence, unpreparedGid, usesLease });
+    if (precedence === undefined) this.#withPriority.delete(pid);
+    else this.#withPriority.add(pid);
+    this.#core.notify('victim', pid, precedence, unpreparedGid, usesLease);
   }
 
   /** Reports conflict priorities that have expired. Called periodically. */
-  look(): void {
-    for (const pid of this.#standing) this.lookAt(pid);
+  poll(): void {
+    for (const pid of this.#withPriority) this.sync(pid);
   }
 }

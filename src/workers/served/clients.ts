@@ -1,12 +1,12 @@
 import type { PgError } from '../../runtime/errors.ts';
 import type { Logger } from '../../runtime/log.ts';
-import type { Places } from '../../session/access/limits.ts';
+import type { ConnectionCounters } from '../../session/access/limits.ts';
 import type { ClientCalls, ToWorker } from '../calls.ts';
 import type { CorePorts } from './ports.ts';
 
 export interface ServedClientsOptions {
   /** The connection counts, which all workers share. */
-  readonly places: Places;
+  readonly places: ConnectionCounters;
   readonly routeCancel: ClientCalls['routeCancel'];
   readonly log: Logger;
 }
@@ -15,18 +15,18 @@ export interface ServedClientsOptions {
 export class ServedClients {
   readonly calls: ClientCalls;
   readonly #ports: CorePorts;
-  readonly #places: Places;
+  readonly #places: ConnectionCounters;
   /** This worker's share of each count in `#places`, to be released if the worker exits. */
   readonly #taken = new Map<string, number>();
   readonly #backends = new Set<number>();
-  #isGone = false;
+  #hasExited = false;
 
   constructor(worker: ToWorker, ports: CorePorts, { places, routeCancel, log }: ServedClientsOptions) {
     this.#ports = ports;
     this.#places = places;
     this.calls = {
       findDatabase: (name) => ports.databases.find(name),
-      judge: (caller) => ports.doorkeeper.judge(caller),
+      checkAccess: (caller) => ports.accessCheck.check(caller),
       closed: () => ports.closed?.(),
       isFull: (name, limit) => places.isFull(name, limit),
       takePlace: (name, limit) => {
@@ -43,13 +43,13 @@ export class ServedClients {
         const abort = (error: PgError) =>
           worker.request('abort', pid, error).catch((failure: unknown) => {
             // A failure is harmless if the worker has exited, because its transactions end with its connections.
-            if (!this.#isGone)
+            if (!this.#hasExited)
               log.error({ err: failure, pid }, 'a worker could not roll back a transaction that blocks a replay');
             return false;
           });
-        ports.registry.add(pid, { precedence, held, usesLease, abort, isClient: true });
+        ports.registry.add(pid, { precedence, unpreparedGid: held, usesLease, abort, isClient: true });
       },
-      victimGone: (pid) => {
+      removeVictim: (pid) => {
         if (this.#backends.delete(pid)) ports.registry.remove(pid);
       },
       routeCancel,
@@ -64,8 +64,8 @@ export class ServedClients {
    * Unregisters the worker's clients. A backend that still runs a statement then counts as a direct connection to
    * PostgreSQL.
    */
-  settle(): void {
-    this.#isGone = true;
+  onWorkerExit(): void {
+    this.#hasExited = true;
     for (const pid of this.#backends) this.#ports.registry.remove(pid);
     this.#backends.clear();
     for (const [name, count] of this.#taken) for (let left = count; left > 0; left--) this.#places.leave(name);

@@ -1,4 +1,4 @@
-import type { TurnEnd } from '../../commit/turns.ts';
+import type { RetryResult } from '../../commit/turns.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { ClaimHandle, LeaseRequest, LeaseTicket } from '../../ports/lease.ts';
@@ -19,7 +19,7 @@ export class ServedCommits {
   readonly #revealed = new Set<Gid>();
   readonly #tickets = new Map<Gid, LeaseTicket>();
   readonly #claims = new Map<Gid, ClaimHandle>();
-  readonly #turns = new Map<number, (how: TurnEnd) => void>();
+  readonly #retrySlots = new Map<number, (how: RetryResult) => void>();
   readonly #reads = new Map<number, ReadWait>();
   /** The clients' COMMIT PREPARED and ROLLBACK PREPARED statements in progress. */
   readonly #finishing = new Set<Promise<unknown>>();
@@ -31,7 +31,7 @@ export class ServedCommits {
     this.calls = {
       refusal: () => commits.refusal(),
       readRefusal: () => commits.readRefusal(),
-      reserveNames: (count) => commits.reserveNames(count),
+      reserveGids: (count) => commits.reserveGids(count),
       outcome: (name) => commits.outcome(name),
       inDoubt: () => commits.inDoubt(),
       overview: () => commits.overview(),
@@ -50,8 +50,8 @@ export class ServedCommits {
       awaitTables: (migration) => commits.lease.migrations!.wait(migration),
       awaitContest: (gid) => commits.lease.migrations!.contested(gid),
       stopMigration: (gid) => commits.lease.migrations!.stop(gid),
-      awaitTurn: (turn, senior) => this.#awaitTurn(turn, senior),
-      endTurn: (turn, how) => this.#turns.get(turn)?.(how),
+      awaitRetrySlot: (turn, senior) => this.#awaitRetrySlot(turn, senior),
+      endRetrySlot: (turn, how) => this.#retrySlots.get(turn)?.(how),
       awaitRead: (read, needs) => this.#awaitRead(read, needs),
       cancelRead: (read) => this.#reads.get(read)?.cancel(),
       reveal: (gid) => {
@@ -65,18 +65,18 @@ export class ServedCommits {
       begin: (begin) => {
         this.#revealed.delete(begin.gid);
         this.#begin(begin);
-        return state.news([begin.database]);
+        return state.readings([begin.database]);
       },
       prepared: (gid, error) => this.#transactions.get(gid)?.prepared(error),
       interrupt: (gid, error, after) => this.#transactions.get(gid)?.interrupt(error, after),
       lost: (gid, error) => this.#transactions.get(gid)?.lost(error),
-      stillHeld: (gid, question) => this.#transactions.get(gid)?.stillHeld(question),
+      stillOpen: (gid, question) => this.#transactions.get(gid)?.stillHeld(question),
       holdNotifications: (database, gid) => commits.holdNotifications(database, gid),
       releaseNotifications: (database, gid) => commits.releaseNotifications(database, gid),
-      parkingRefusal: () => twoPhase.refusal(),
-      parked: () => twoPhase.known(),
-      refreshParked: () => twoPhase.refresh(),
-      finishParked: (request) => {
+      twoPhaseRefusal: () => twoPhase.refusal(),
+      listClientPrepared: () => twoPhase.known(),
+      refreshClientPrepared: () => twoPhase.refresh(),
+      finishClientPrepared: (request) => {
         const finished = twoPhase.finish(request).finally(() => this.#finishing.delete(finished));
         this.#finishing.add(finished);
         return finished;
@@ -85,26 +85,26 @@ export class ServedCommits {
   }
 
   /** Cleans up after the worker has exited. Resolves when all commits of its sessions have an outcome. */
-  async settle(): Promise<void> {
+  async onWorkerExit(): Promise<void> {
     for (const gid of this.#revealed) this.#commits.withdraw(gid);
     for (const ticket of this.#tickets.values()) ticket.end();
     for (const claim of this.#claims.values()) claim.end();
-    for (const end of this.#turns.values()) end('other');
+    for (const end of this.#retrySlots.values()) end('other');
     for (const read of this.#reads.values()) read.cancel();
     const transactions = [...this.#transactions.values()];
-    for (const transaction of transactions) transaction.settle();
+    for (const transaction of transactions) transaction.onWorkerExit();
     await Promise.all([...transactions.map(({ outcome }) => outcome), ...this.#finishing]);
   }
 
   #begin(begin: Begin): void {
-    const over = (): void => void this.#transactions.delete(begin.gid);
-    this.#transactions.set(begin.gid, new ServedTransaction(this.#worker, this.#commits, begin, over));
+    const onEnd = (): void => void this.#transactions.delete(begin.gid);
+    this.#transactions.set(begin.gid, new ServedTransaction(this.#worker, this.#commits, begin, onEnd));
   }
 
   #openClaim(transaction: LeaseRequest): ClaimHandle {
     const { gid } = transaction;
     const claim = this.#commits.lease.claims!.open(transaction, (notice) =>
-      this.#worker.tell('claimNotice', gid, notice),
+      this.#worker.notify('claimNotice', gid, notice),
     );
     this.#claims.set(gid, claim);
     return claim;
@@ -127,15 +127,15 @@ export class ServedCommits {
 
   #report(gid: Gid): void {
     const state = this.#tickets.get(gid)?.state;
-    if (state !== undefined && state !== 'waiting') this.#worker.tell('leaseChanged', gid, state);
+    if (state !== undefined && state !== 'waiting') this.#worker.notify('leaseChanged', gid, state);
   }
 
-  #awaitTurn(number: number, senior: Gid): Promise<void> {
+  #awaitRetrySlot(number: number, senior: Gid): Promise<void> {
     return new Promise((granted) => {
-      const turn = this.#commits.turn(senior, granted);
+      const turn = this.#commits.enterRetryQueue(senior, granted);
       if (turn === undefined) return granted();
-      this.#turns.set(number, (how) => {
-        this.#turns.delete(number);
+      this.#retrySlots.set(number, (how) => {
+        this.#retrySlots.delete(number);
         turn.end(how);
         granted();
       });

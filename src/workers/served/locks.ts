@@ -1,6 +1,6 @@
 import type { PgError } from '../../runtime/errors.ts';
 import type { ClusterLocks, HeldLock, LockSession, LockWait, UnforeseenLocks } from '../../ports/locks.ts';
-import type { LockAsker, LockCalls, LockResult, ToWorker } from '../calls.ts';
+import type { LockWaitId, LockCalls, LockResult, ToWorker } from '../calls.ts';
 
 /** The advisory locks of one worker's sessions. */
 export class ServedLocks {
@@ -18,23 +18,23 @@ export class ServedLocks {
         if (locks === undefined) throw new Error('advisory locks are not coordinated in this cluster');
         this.#sessions.set(number, new ServedSession(worker, number, (lost) => locks.open(database, lost)));
       },
-      acquire: (asker, lock, options) => {
-        const session = of(asker.session);
-        session.wait(asker, lock, (wake) => session.locks.acquire(lock.key, lock.shared, options, wake));
+      acquire: (waitId, lock, options) => {
+        const session = of(waitId.session);
+        session.wait(waitId, lock, (wake) => session.locks.acquire(lock.key, lock.shared, options, wake));
       },
-      claim: (asker, lock) => {
-        const session = of(asker.session);
-        session.wait(asker, lock, (wake) => session.unforeseen.claim(lock, wake));
+      claim: (waitId, lock) => {
+        const session = of(waitId.session);
+        session.wait(waitId, lock, (wake) => session.unforeseen.confirm(lock, wake));
       },
-      release: (asker, held) => {
-        const session = of(asker.session);
-        session.wait(asker, undefined, (wake) => session.locks.release(held, wake));
+      release: (waitId, held) => {
+        const session = of(waitId.session);
+        session.wait(waitId, undefined, (wake) => session.locks.release(held, wake));
       },
       cancelLock: (number, error) => of(number).cancel(error),
       follow: (number, backend) => of(number).follow(backend),
       unfollow: (number) => of(number).unforeseen.end(),
       isContested: (number) => of(number).unforeseen.isContested(),
-      isSure: (number) => of(number).isSure,
+      areLocksValid: (number) => of(number).areLocksValid,
       closeLocks: (number) => {
         of(number).locks.close();
         this.#sessions.delete(number);
@@ -43,7 +43,7 @@ export class ServedLocks {
   }
 
   /** Releases the locks of a worker that has exited. All of the worker's commits must already have an outcome. */
-  settle(): void {
+  onWorkerExit(): void {
     for (const { locks } of this.#sessions.values()) locks.close();
     this.#sessions.clear();
   }
@@ -59,8 +59,8 @@ class ServedSession {
    * The locks reported through `tookLock` that the worker has not acknowledged yet. A request for such a lock is
    * granted immediately, because the session already holds it.
    */
-  readonly #took: HeldLock[] = [];
-  #heard = 0;
+  readonly #unacknowledged: HeldLock[] = [];
+  #grantsSeen = 0;
   #isLost = false;
 
   constructor(worker: ToWorker, number: number, open: (lost: (error: PgError) => void) => LockSession) {
@@ -68,7 +68,7 @@ class ServedSession {
     this.#number = number;
     this.locks = open((error) => {
       this.#isLost = true;
-      worker.tell('locksLost', number, error);
+      worker.notify('locksLost', number, error);
     });
   }
 
@@ -76,8 +76,8 @@ class ServedSession {
    * Whether the session certainly still holds its locks. Checks `#isLost`, because this reply may overtake the
    * `locksLost` message.
    */
-  get isSure(): boolean {
-    return !this.#isLost && this.locks.isSure;
+  get areLocksValid(): boolean {
+    return !this.#isLost && this.locks.areLocksValid;
   }
 
   get unforeseen(): UnforeseenLocks {
@@ -85,15 +85,19 @@ class ServedSession {
     return this.#unforeseen;
   }
 
-  wait({ wait: number, heard }: LockAsker, wanted: HeldLock | undefined, begin: (wake: () => void) => LockWait): void {
-    this.#took.splice(0, heard - this.#heard);
-    this.#heard = heard;
-    const has = this.#took.some(({ key, shared }) => key === wanted?.key && shared === wanted.shared);
+  wait(
+    { wait: number, grantsSeen }: LockWaitId,
+    wanted: HeldLock | undefined,
+    begin: (wake: () => void) => LockWait,
+  ): void {
+    this.#unacknowledged.splice(0, grantsSeen - this.#grantsSeen);
+    this.#grantsSeen = grantsSeen;
+    const isGranted = this.#unacknowledged.some(({ key, shared }) => key === wanted?.key && shared === wanted.shared);
     let wait: LockWait | undefined = undefined;
     const answer = (): void => {
-      if (wait?.result !== undefined) this.#worker.tell('lockAnswer', this.#number, number, wait.result);
+      if (wait?.result !== undefined) this.#worker.notify('lockAnswer', this.#number, number, wait.result);
     };
-    wait = has ? { result: 'granted', cancel: () => undefined } : begin(answer);
+    wait = isGranted ? { result: 'granted', cancel: () => undefined } : begin(answer);
     this.#wait = wait;
     answer();
   }
@@ -108,11 +112,11 @@ class ServedSession {
       this.#unforeseen = this.locks.unforeseen({
         backend,
         wake,
-        took: (lock) => {
-          this.#took.push(lock);
-          this.#worker.tell('tookLock', this.#number, lock);
+        granted: (lock) => {
+          this.#unacknowledged.push(lock);
+          this.#worker.notify('tookLock', this.#number, lock);
         },
-        failed: (error) => this.#worker.tell('lockFailed', this.#number, error),
+        failed: (error) => this.#worker.notify('lockFailed', this.#number, error),
       });
       if (this.#unforeseen.ready) wake();
     });

@@ -5,22 +5,25 @@ import type { SafetyNames } from '../../sql/names.ts';
 import type { Epoch } from '../../runtime/ids.ts';
 
 /** The ports through which the core serves its workers: those that in-process sessions use, with a few additions. */
-export interface CorePorts extends Pick<ListenerOptions, 'databases' | 'doorkeeper' | 'closed' | 'locks' | 'registry'> {
+export interface CorePorts extends Pick<
+  ListenerOptions,
+  'databases' | 'accessCheck' | 'closed' | 'locks' | 'registry'
+> {
   readonly commits: Commits &
-    Required<Pick<Commits, 'twoPhase' | 'canHold' | 'holdNotifications' | 'releaseNotifications'>> &
-    Naming;
-  readonly ddl: Required<Pick<DdlAnnouncer, 'fronts' | 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>>;
+    Required<Pick<Commits, 'twoPhase' | 'canCommitUnprepared' | 'holdNotifications' | 'releaseNotifications'>> &
+    GidSource;
+  readonly ddl: Required<Pick<DdlAnnouncer, 'sequenceMover' | 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>>;
   /** Undefined while the database is not connected. */
   readonly knownSafety: (database: string) => SafetyNames | undefined;
 }
 
 /** The state that a worker needs to accept writes and create gids by itself. */
-interface Naming {
+interface GidSource {
   /** Whether `refusal` is undefined. */
   readonly isWritable: boolean;
   readonly epoch: Epoch;
   /** A reading of the node's hybrid clock. */
   readClock(): number;
   /** Reserves `count` sequence numbers for a worker's gids, and returns the first number. */
-  reserveNames(count: number): number;
+  reserveGids(count: number): number;
 }

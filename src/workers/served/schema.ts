@@ -8,18 +8,18 @@ export class ServedSchema {
   readonly #mailboxes = new Map<number, Mailbox>();
   readonly #jobs = new Map<number, JobWait>();
 
-  constructor(worker: ToWorker, { fronts, jobs, mailbox, sequences, sharedObjects }: CorePorts['ddl']) {
-    const tellNews = (number: number): void => {
+  constructor(worker: ToWorker, { sequenceMover, jobs, mailbox, sequences, sharedObjects }: CorePorts['ddl']) {
+    const sendJobUpdate = (number: number): void => {
       const job = this.#jobs.get(number);
       if (job === undefined) return;
-      worker.tell('jobNews', number, job.takeNotices(), job.result);
+      worker.notify('jobUpdate', number, job.takeNotices(), job.result);
       if (job.result !== undefined) this.#jobs.delete(number);
     };
     this.calls = {
-      claimSequence: (database, relation, wasSet) => sequences.claim(database, relation, wasSet),
+      claimSequence: (database, relation, wasSet) => sequences.allocateUsed(database, relation, wasSet),
       extendSequence: (database, relation) => sequences.extend(database, relation),
-      suspectSequences: (database, schema, table) => sequences.suspect(database, schema, table),
-      fetchFronts: (database, targets) => fronts.fetch(database, targets),
+      suspectSequences: (database, schema, table) => sequences.extendAfterDuplicate(database, schema, table),
+      fetchFronts: (database, targets) => sequenceMover.fetch(database, targets),
       sharedObjects,
       openMailbox: (database) => {
         const opened = mailbox(database);
@@ -35,16 +35,16 @@ export class ServedSchema {
       orderJob: (number, database, statement, as) => {
         this.#jobs.set(
           number,
-          jobs.order(database, statement, as, () => tellNews(number)),
+          jobs.submit(database, statement, as, () => sendJobUpdate(number)),
         );
-        tellNews(number);
+        sendJobUpdate(number);
       },
       cancelJob: (number) => this.#jobs.get(number)?.cancel(),
     };
   }
 
   /** Cleans up after the worker has exited. Its jobs keep running, as they do when a client disconnects. */
-  settle(): void {
+  onWorkerExit(): void {
     for (const mailbox of this.#mailboxes.values()) mailbox.close();
     this.#mailboxes.clear();
     this.#jobs.clear();

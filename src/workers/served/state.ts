@@ -1,5 +1,5 @@
 import type { SafetyNames } from '../../sql/names.ts';
-import type { Edition, Settings, Standing, StateCalls } from '../calls.ts';
+import type { Versioned, Settings, MirroredState, StateCalls } from '../calls.ts';
 import type { CorePorts } from './ports.ts';
 
 /** Serves the state that every worker caches (remote/mirror.ts), and detects its changes. */
@@ -9,7 +9,7 @@ export class ServedState {
   readonly #numbers = new WeakMap<Settings | SafetyNames, number>();
   #lastNumber = 0;
   #settings: Settings;
-  #standing: Standing | undefined;
+  #state: MirroredState | undefined;
 
   /** `changed` is called when the workers' caches become stale. */
   constructor(ports: CorePorts, settings: Settings, changed: () => void) {
@@ -20,15 +20,15 @@ export class ServedState {
 
   readonly calls: StateCalls = {
     state: (known) => ({
-      standing: this.look(),
-      settings: this.#edition(this.#settings, known),
+      state: this.refresh(),
+      settings: this.#versioned(this.#settings, known),
       clock: this.#ports.commits.readClock(),
     }),
     safety: (database, known) => {
       const safety = this.#ports.knownSafety(database);
-      return safety === undefined ? undefined : this.#edition(safety, known);
+      return safety === undefined ? undefined : this.#versioned(safety, known);
     },
-    news: (databases) => ({
+    readings: (databases) => ({
       clock: this.#ports.commits.readClock(),
       positions: databases.map((database) => this.#ports.locks.position(database)),
     }),
@@ -38,21 +38,21 @@ export class ServedState {
    * Reads the node's state, and invalidates the workers' caches if it differs. Call it whenever the state may have
    * changed.
    */
-  look(): Standing {
+  refresh(): MirroredState {
     const { commits, ddl } = this.#ports;
-    const before = this.#standing;
-    const now: Standing = {
+    const before = this.#state;
+    const now: MirroredState = {
       isWritable: commits.isWritable,
       isReadable: commits.readRefusal() === undefined,
       epoch: commits.epoch,
-      canHold: commits.canHold(),
+      canCommitUnprepared: commits.canCommitUnprepared(),
       hasLease: commits.lease.isAvailable,
       hasScopes: commits.lease.claims !== undefined,
       migrating: commits.lease.migrations?.databases,
       inBlocks: ddl.sequences.inBlocks(),
-      frontsEdition: ddl.fronts.edition,
+      frontsEdition: ddl.sequenceMover.edition,
     };
-    this.#standing = now;
+    this.#state = now;
     if (before !== undefined && !isSame(before, now)) this.#changed();
     return now;
   }
@@ -62,18 +62,18 @@ export class ServedState {
     this.#changed();
   }
 
-  #edition<Value extends Settings | SafetyNames>(value: Value, known: number): Edition<Value> {
+  #versioned<Value extends Settings | SafetyNames>(value: Value, known: number): Versioned<Value> {
     const number = this.#numbers.get(value) ?? ++this.#lastNumber;
     this.#numbers.set(value, number);
     return number === known ? { number } : { number, value };
   }
 }
 
-const isSame = (a: Standing, b: Standing): boolean =>
+const isSame = (a: MirroredState, b: MirroredState): boolean =>
   a.isWritable === b.isWritable &&
   a.isReadable === b.isReadable &&
   a.epoch === b.epoch &&
-  a.canHold === b.canHold &&
+  a.canCommitUnprepared === b.canCommitUnprepared &&
   a.hasLease === b.hasLease &&
   a.hasScopes === b.hasScopes &&
   a.migrating === b.migrating &&

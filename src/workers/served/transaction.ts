@@ -1,11 +1,11 @@
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
-import type { CommitOutcome, Commits, HeldTransaction, PendingCommit } from '../../ports/commits.ts';
+import type { CommitOutcome, Commits, UnpreparedTransaction, PendingCommit } from '../../ports/commits.ts';
 import type { Begin, ToWorker } from '../calls.ts';
 
 /** SQLSTATE class 08 signals to the coordinator that the transaction may or may not be prepared. */
 const UNANSWERED = new PgError('08006', 'the worker of a session ended during PREPARE TRANSACTION');
-const HOLDER_GONE = new PgError('57P01', 'the worker of a session exited during an unprepared transaction');
+const WORKER_EXITED = new PgError('57P01', 'the worker of a session exited during an unprepared transaction');
 
 /** One transaction that a worker's session commits. */
 export class ServedTransaction {
@@ -15,30 +15,30 @@ export class ServedTransaction {
   /**
    * The callbacks of the requests to confirm that the unprepared transaction is still open, indexed by request number.
    */
-  readonly #questions: (() => void)[] = [];
-  readonly #over: () => void;
+  readonly #confirmations: (() => void)[] = [];
+  readonly #onEnd: () => void;
   /** Whether the session has reported the result of PREPARE TRANSACTION. */
   #isAnswered = false;
   #isDecided = false;
   /** Whether this is an unprepared transaction that, as far as the core knows, is still open in its session. */
-  #isHeld: boolean;
-  #isOrphan = false;
+  #isOpenUnprepared: boolean;
+  #hasWorkerExited = false;
 
   /** `onEnd` is called when neither the core nor the worker will make further calls about the transaction. */
-  constructor(worker: ToWorker, commits: Commits, begin: Begin, over: () => void) {
-    const { gid, database, level, serializable, xid, parkAs, timeout } = begin;
-    this.#over = () => {
-      if (xid !== undefined) worker.tell('forgetHeld', gid);
-      over();
+  constructor(worker: ToWorker, commits: Commits, begin: Begin, onEnd: () => void) {
+    const { gid, database, level, serializable, xid, clientName, timeout } = begin;
+    this.#onEnd = () => {
+      if (xid !== undefined) worker.notify('forgetUnprepared', gid);
+      onEnd();
     };
     this.#worker = worker;
     this.#gid = gid;
-    this.#isHeld = xid !== undefined;
-    const held = xid === undefined ? undefined : this.#held(xid);
-    const onBlocked = (): void => worker.tell('blocked', gid);
-    this.#pending = commits.begin({ gid, database, level, serializable, held, parkAs, timeout, onBlocked });
+    this.#isOpenUnprepared = xid !== undefined;
+    const unprepared = xid === undefined ? undefined : this.#unprepared(xid);
+    const onBlocked = (): void => worker.notify('blocked', gid);
+    this.#pending = commits.begin({ gid, database, level, serializable, unprepared, clientName, timeout, onBlocked });
     void this.#pending.outcome.then((outcome) => {
-      worker.tell('decided', gid, outcome);
+      worker.notify('decided', gid, outcome);
       this.#isDecided = true;
       this.#endIfOver();
     });
@@ -50,7 +50,7 @@ export class ServedTransaction {
 
   prepared(error: PgError | undefined): void {
     this.#isAnswered = true;
-    if (error !== undefined) this.#isHeld = false;
+    if (error !== undefined) this.#isOpenUnprepared = false;
     this.#pending.prepared(error);
     this.#endIfOver();
   }
@@ -61,44 +61,44 @@ export class ServedTransaction {
 
   lost(error: PgError): void {
     this.#pending.lost(error);
-    this.#letGo();
+    this.#markClosed();
   }
 
   stillHeld(question: number): void {
-    this.#questions[question]();
+    this.#confirmations[question]();
   }
 
   /** Reports the worker's exit to the coordinator, as if the session had lost its connection to the server. */
-  settle(): void {
-    this.#isOrphan = true;
+  onWorkerExit(): void {
+    this.#hasWorkerExited = true;
     if (!this.#isAnswered) this.prepared(UNANSWERED);
-    else if (this.#isHeld) this.lost(HOLDER_GONE);
+    else if (this.#isOpenUnprepared) this.lost(WORKER_EXITED);
   }
 
-  #letGo(): void {
-    this.#isHeld = false;
+  #markClosed(): void {
+    this.#isOpenUnprepared = false;
     this.#endIfOver();
   }
 
   #endIfOver(): void {
-    if (this.#isDecided && this.#isAnswered && !this.#isHeld) this.#over();
+    if (this.#isDecided && this.#isAnswered && !this.#isOpenUnprepared) this.#onEnd();
   }
 
-  #held(xid: bigint): HeldTransaction {
+  #unprepared(xid: bigint): UnpreparedTransaction {
     const [worker, gid] = [this.#worker, this.#gid];
     return {
       xid,
-      confirm: (isOpen) => worker.tell('confirmHeld', gid, this.#questions.push(isOpen) - 1),
+      confirm: (isOpen) => worker.notify('confirmUnprepared', gid, this.#confirmations.push(isOpen) - 1),
       commit: async (origin) => {
-        await worker.request('commitHeld', gid, origin);
-        this.#letGo();
+        await worker.request('commitUnprepared', gid, origin);
+        this.#markClosed();
       },
       rollBack: async () => {
         // If the worker has exited, its connection is closed, and PostgreSQL rolls the transaction back by itself.
-        await worker.request('rollBackHeld', gid).catch((error: unknown) => {
-          if (!this.#isOrphan) throw error;
+        await worker.request('rollBackUnprepared', gid).catch((error: unknown) => {
+          if (!this.#hasWorkerExited) throw error;
         });
-        this.#letGo();
+        this.#markClosed();
       },
     };
   }

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { ConflictLog } from '../../../src/admin/conflicts.ts';
-import { overruled, tableOf } from '../../../src/commit/core/reports.ts';
+import { lostConflict, tableOf } from '../../../src/commit/core/reports.ts';
 import { formatGid, parseGid } from '../../../src/commit/gid.ts';
 import { epoch, nodeId } from '../../../src/runtime/ids.ts';
 
@@ -34,6 +34,6 @@ it('counts the tables of each database apart, until it is dropped', () => {
 it('learns the table from what the client is told', () => {
   const gid = formatGid({ cluster: 'test', node: nodeId(2), epoch: epoch(1), sequence: 1, clock: 1 });
   const parts = parseGid(gid)!;
-  expect(tableOf(overruled(gid, parts, 'public.a "b"'))).toBe('public.a "b"');
-  expect(tableOf(overruled(gid, parts))).toBeUndefined();
+  expect(tableOf(lostConflict(gid, parts, 'public.a "b"'))).toBe('public.a "b"');
+  expect(tableOf(lostConflict(gid, parts))).toBeUndefined();
 });

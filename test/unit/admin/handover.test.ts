@@ -1,16 +1,16 @@
 import { expect, test } from 'vitest';
-import { askForHandover, joinToken, provenToken, seal, unseal } from '../../../src/admin/handover.ts';
+import { handoverQuery, joinToken, verifyHandoverQuery, seal, unseal } from '../../../src/admin/handover.ts';
 
 const NOW = Date.UTC(2026, 0, 1);
 const DAY = 24 * 3600 * 1000;
 const token = joinToken('the secret', NOW);
-const query = askForHandover(token);
+const query = handoverQuery(token);
 
 test('a token is proven for a day, to its own cluster only, and does not travel', () => {
   expect(query).not.toContain(token.split('.')[1]);
-  expect(provenToken('the secret', query, NOW + DAY - 1)).toBe(token);
-  expect(provenToken('the secret', query, NOW + DAY)).toBeUndefined();
-  expect(provenToken('another secret', query, NOW)).toBeUndefined();
+  expect(verifyHandoverQuery('the secret', query, NOW + DAY - 1)).toBe(token);
+  expect(verifyHandoverQuery('the secret', query, NOW + DAY)).toBeUndefined();
+  expect(verifyHandoverQuery('another secret', query, NOW)).toBeUndefined();
 });
 
 test.each([
@@ -19,7 +19,7 @@ test.each([
   ['a part of the proof', query.slice(0, -2)],
   ['a later expiry', query.replace('expiry=', 'expiry=9')],
 ])('a request with %s is refused', (_what, wrong) => {
-  expect(provenToken('the secret', wrong, NOW)).toBeUndefined();
+  expect(verifyHandoverQuery('the secret', wrong, NOW)).toBeUndefined();
 });
 
 test('the answer opens with that token only, and only unchanged', () => {

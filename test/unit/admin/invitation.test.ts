@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { acceptInvitation, askToJoin, introduction, Invitations } from '../../../src/admin/invitation.ts';
+import { acceptInvitation, invitationQuery, addNodeQuery, Invitations } from '../../../src/admin/invitation.ts';
 import { parseConfig } from '../../../src/config/load.ts';
 import { exampleConfig } from '../docs/pages.ts';
 
@@ -17,16 +17,16 @@ function member(join: string): {
   const { secret } = config.cluster;
   const added: object[] = [];
   const invitations = new Invitations(config, (entry) => Promise.resolve(void added.push(entry)));
-  const { challenge } = acceptInvitation(secret, NONCE, invitations.invite(askToJoin(secret, NONCE))!);
+  const { challenge } = acceptInvitation(secret, NONCE, invitations.invite(invitationQuery(secret, NONCE))!);
   return { invitations, added, admin: config.admin, secret, challenge };
 }
 
 it('adds the very entry that was signed with the secret, once', async () => {
   const { invitations, added, secret, challenge = '' } = member('join: automatic');
-  const signed = introduction(secret, challenge, ENTRY);
-  const wrong = ['', introduction('another secret', challenge, ENTRY), signed.replace('four', 'five')];
-  for (const query of wrong) expect(await invitations.introduce(query)).toBe(false);
-  expect([await invitations.introduce(signed), await invitations.introduce(signed)]).toEqual([true, false]);
+  const signed = addNodeQuery(secret, challenge, ENTRY);
+  const wrong = ['', addNodeQuery('another secret', challenge, ENTRY), signed.replace('four', 'five')];
+  for (const query of wrong) expect(await invitations.addNode(query)).toBe(false);
+  expect([await invitations.addNode(signed), await invitations.addNode(signed)]).toEqual([true, false]);
   expect(added).toEqual([ENTRY]);
 });
 
@@ -36,9 +36,9 @@ it('offers no challenge unless admin.join says so', () => {
 
 it('refuses a rightly signed entry while a reload has made admin.join manual', async () => {
   const { invitations, added, admin, secret, challenge = '' } = member('join: automatic');
-  const signed = introduction(secret, challenge, ENTRY);
+  const signed = addNodeQuery(secret, challenge, ENTRY);
   admin.join = 'manual';
-  expect([await invitations.introduce(signed), added]).toEqual([false, []]);
+  expect([await invitations.addNode(signed), added]).toEqual([false, []]);
   admin.join = 'automatic';
-  expect(await invitations.introduce(signed)).toBe(true);
+  expect(await invitations.addNode(signed)).toBe(true);
 });

@@ -109,8 +109,8 @@ describe('metrics', () => {
 
   it('measure the event loop', async () => {
     const metrics = new Metrics();
-    metrics.observeLag(0);
-    metrics.observeLag(12);
+    metrics.observeEventLoopLag(0);
+    metrics.observeEventLoopLag(12);
     const observed = (await lines(metrics, 'pgmm_event_loop_lag_seconds')).find((line) => line.includes('_count'));
     expect(observed).toBe('pgmm_event_loop_lag_seconds_count 2');
   });

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { DdlMessages, replayStatements, statedOrdinal } from '../../../src/catalog/ddl-message.ts';
+import { DdlMessages, replayStatements, unverifiedOrdinal } from '../../../src/catalog/ddl-message.ts';
 
 const messages = new DdlMessages('0123456789abcdef');
 const ddl = {
@@ -30,9 +30,9 @@ describe('the message of a schema statement', () => {
   });
 
   it('says its ordinal, and nothing in it can say another', () => {
-    expect(statedOrdinal(Buffer.from(messages.encode(gid, 12, ddl)))).toBe(12);
+    expect(unverifiedOrdinal(Buffer.from(messages.encode(gid, 12, ddl)))).toBe(12);
     for (const text of ['', 'CREATE TABLE t ()', 'x {"ordinal":3}'])
-      expect(statedOrdinal(Buffer.from(text))).toBeUndefined();
+      expect(unverifiedOrdinal(Buffer.from(text))).toBeUndefined();
   });
 });
 

@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { canReach, runUser } from '../../../src/cli/dev/run-user.ts';
+import { canAccess, runUser } from '../../../src/cli/dev/run-user.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
 describe('the user that PostgreSQL runs as', () => {
@@ -29,12 +29,12 @@ describe('the user that PostgreSQL runs as', () => {
   });
 
   it('reaches a directory, or the nearest parent that exists', () => {
-    expect(canReach(undefined, temp)).toBe(true);
-    expect(canReach(undefined, join(temp, 'not', 'there'))).toBe(true);
+    expect(canAccess(undefined, temp)).toBe(true);
+    expect(canAccess(undefined, join(temp, 'not', 'there'))).toBe(true);
   });
 
   it.runIf(process.getuid?.() === 0)('does not reach what is closed to it', () => {
     mkdirSync(join(temp, 'closed'), { mode: 0o700 });
-    expect(canReach(runUser(), join(temp, 'closed', 'below'))).toBe(false);
+    expect(canAccess(runUser(), join(temp, 'closed', 'below'))).toBe(false);
   });
 });

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { curesFor } from '../../../src/cli/verify/cures.ts';
+import { fixesFor } from '../../../src/cli/verify/cures.ts';
 import type { Difference } from '../../../src/cli/verify/report.ts';
 
 const differing = (kind: Difference['kind'], ...values: string[]): Difference => ({
@@ -10,7 +10,7 @@ const differing = (kind: Difference['kind'], ...values: string[]): Difference =>
 
 describe('the cure that verify names', () => {
   it('does not prefer the majority', () => {
-    expect(curesFor([differing('data', '20 rows', '0 rows', '0 rows')])).toEqual([
+    expect(fixesFor([differing('data', '20 rows', '0 rows', '0 rows')])).toEqual([
       expect.stringContaining('a majority can be wrong'),
       expect.stringContaining('save any data'),
       'to keep the data of node 1: on node 2 run "pgmm reclone --from 1 --wait", ' +
@@ -20,19 +20,19 @@ describe('the cure that verify names', () => {
   });
 
   it("names each node's own file in a playground", () => {
-    expect(curesFor([differing('data', 'a', 'b', 'b', 'b', 'c')], 'play')[3]).toMatch(
+    expect(fixesFor([differing('data', 'a', 'b', 'b', 'b', 'c')], 'play')[3]).toMatch(
       /on node 1 run "[^"]* play\/node1\/pgmm.yaml", then on node 5 run "[^"]* play\/node5\/pgmm.yaml"/,
     );
   });
 
   it('offers each node where no two nodes agree on everything', () => {
     const differences = [differing('data', 'a', 'b', 'b'), differing('schema', 'c', 'c', 'd')];
-    const offers = curesFor(differences).slice(2);
+    const offers = fixesFor(differences).slice(2);
     expect(offers.map((cure) => cure.split(':')[0])).toEqual([1, 2, 3].map((id) => `to keep the data of node ${id}`));
   });
 
   it('is no copy for a node that is only behind', () => {
     const differences = [differing('data', 'a', 'b', 'b'), differing('commit index', '1', '2', '2')];
-    expect(curesFor(differences)).toEqual([expect.stringContaining('verify again')]);
+    expect(fixesFor(differences)).toEqual([expect.stringContaining('verify again')]);
   });
 });

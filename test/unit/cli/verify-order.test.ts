@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { commonPart, compareLists, type History, nameFirstGroups } from '../../../src/cli/verify/order.ts';
+import { commonPart, compareLists, type History, completeFirstGroups } from '../../../src/cli/verify/order.ts';
 
 /** A history of commits whose names are their indexes, unless `renamed` says otherwise. */
 const history = (name: string, indexes: readonly number[], renamed: Record<number, string> = {}): History => ({
@@ -37,7 +37,7 @@ describe('the order of commits, compared', () => {
 describe('a history that begins at the last member of a group', () => {
   const whole = { name: 'node 2', commits: [{ index: 7, gid: 'group', members: ['a', 'b'] }] };
   const differences = (gid: string) =>
-    compareLists(nameFirstGroups([{ name: 'node 1', commits: [{ index: 7, gid }] }, whole]));
+    compareLists(completeFirstGroups([{ name: 'node 1', commits: [{ index: 7, gid }] }, whole]));
 
   it('equals the histories that have the whole group', () => expect(differences('b')).toEqual([]));
   it('differs if that transaction is not the last member', () => expect(differences('c')).toHaveLength(1));

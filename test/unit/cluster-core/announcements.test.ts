@@ -14,7 +14,7 @@ function decode(gid: Gid, database = 'app', alone = false): void {
 }
 
 beforeEach(() => {
-  own = new Announcements({ members: 3, bytes: 100, patience: 50, conflicts: 0.15 });
+  own = new Announcements({ members: 3, bytes: 100, maxDelay: 50, conflicts: 0.15 });
   decode(a);
   expect(own.next(anyone, 0)).toEqual([a]);
   own.send(a, 0);
@@ -106,9 +106,9 @@ test('nothing waits where a node knows no groups', () => {
 
 test('nothing waits while conflicts are frequent, and groups come back when they are over', () => {
   for (const gid of [b, c, d]) decode(gid);
-  own.lost();
+  own.lostConflict();
   expect(own.next(anyone, 0)).toBeUndefined();
-  for (let i = 0; i < 8; i++) own.lost();
+  for (let i = 0; i < 8; i++) own.lostConflict();
   expect(own.next(anyone, 0)).toEqual([b]);
   own.release(a);
   for (let index = 1; index <= 64; index++) own.decided(b, logIndex(index), 0);
@@ -117,7 +117,7 @@ test('nothing waits while conflicts are frequent, and groups come back when they
 });
 
 test('the fewer clients write, the fewer conflicts end the waiting', () => {
-  for (let i = 0; i < 3; i++) own.lost();
+  for (let i = 0; i < 3; i++) own.lostConflict();
   const others = Array.from({ length: 6 }, (_, i) => `other ${i}` as Gid);
   for (const gid of others) own.begin(gid, logIndex(3));
   decode(b);

@@ -15,12 +15,12 @@ class Bench {
   committed = logIndex(1000);
   index = 10;
   readonly agent = new LockAgent(
-    { self: nodeId(1), lease: LEASE, resendAfter: 100, patience: 500 },
+    { self: nodeId(1), validity: LEASE, resendAfter: 100, requestTimeout: 500 },
     {
       epoch: () => this.epoch,
       committed: () => this.committed,
       propose: (command) => this.proposed.push(command),
-      knows: (waits) => this.locks.knows(waits),
+      hasWaits: (waits) => this.locks.hasWaits(waits),
       waitsForOthers: (waiting) => this.locks.waitsForOthers(waiting),
       emit: (effect) => this.effects.push(effect),
     },
@@ -34,7 +34,7 @@ class Bench {
   /** For a statement that began when all up to `since` was committed here. */
   claim(session: number, lock: string, since = this.index): void {
     const claim = { since: logIndex(since) };
-    this.agent.onRequest({ type: 'acquire', session, lock, shared: false, wait: true, claim });
+    this.agent.onRequest({ type: 'acquire', session, lock, shared: false, wait: true, localGrant: claim });
   }
 
   /** The last proposal, or another command, becomes the next entry. */
@@ -98,9 +98,9 @@ describe('a node’s agent for advisory locks', () => {
     bench.agent.tick(600);
     expect(bench.told()).toEqual(['confirm 600']);
     bench.agent.onConfirmed(600, logIndex(bench.index + 1), logIndex(bench.index));
-    expect(bench.agent.leaseEnd).toBe(LEASE);
+    expect(bench.agent.validUntil).toBe(LEASE);
     bench.other('lock', 'y');
-    expect(bench.agent.leaseEnd).toBe(600 + LEASE);
+    expect(bench.agent.validUntil).toBe(600 + LEASE);
   });
 
   it('ends sessions whose lease is over, and lets go of what they had', () => {
@@ -245,6 +245,6 @@ describe('a node’s agent for advisory locks', () => {
     expect(bench.told()).toEqual(['2 lost', '3 failed 57P03']);
     bench.acquire(4, 'z');
     expect(bench.told()).toEqual(['4 failed 57P03']);
-    expect(bench.agent.leaseEnd).toBe(-Infinity);
+    expect(bench.agent.validUntil).toBe(-Infinity);
   });
 });

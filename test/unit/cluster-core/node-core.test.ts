@@ -232,7 +232,7 @@ test('what the log commits is not abandoned, although nothing but the queue know
   story.commit(gid);
   story.read({ type: 'exclude', node: one, epoch: epoch(1), reason: 'silent', time: 0 });
   story.step({ type: 'postgres-down' });
-  expect(story.core.knows(gid)).toBe(false);
+  expect(story.core.isInProgress(gid)).toBe(false);
   expect(story.core.isAbandoned(gid)).toBe(false);
 });
 
@@ -293,11 +293,11 @@ test('a node whose missing entries nobody has any more does not ask to be let in
   story.step({ type: 'leadership', leader: two, term: 1, ready: false });
   story.step({ type: 'caught-up', gid: gid(2, 1), index: logIndex(2), database: 'app' });
   story.step({ type: 'committed', index: logIndex(2) });
-  story.step({ type: 'history-gone', isSo: true });
+  story.step({ type: 'history-gone', isLost: true });
   expect(types(story.tick())).not.toContain('send');
   expect(story.core.state).toBe('catching-up');
   expect(story.core.refusal).toMatch('it needs a copy');
-  story.step({ type: 'history-gone', isSo: false });
+  story.step({ type: 'history-gone', isLost: false });
   expect(story.tick()).toMatchObject([
     { type: 'send', to: two, message: { t: 'propose', command: { type: 'admit', node: 1 } } },
   ]);
@@ -312,7 +312,7 @@ test('a node that learns only after its admission that it cannot catch up asks t
   story.commit(gid(2, 1));
   story.admit(1);
   expect(story.core.state).toBe('member');
-  story.step({ type: 'history-gone', isSo: true });
+  story.step({ type: 'history-gone', isLost: true });
   const messages = story.tick().flatMap((effect) => (effect.type === 'send' ? effect.message : []));
   expect(messages.filter(({ t }) => t === 'suspect')).toMatchObject([{ node: 1 }]);
 });

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { BeatPace, type BeatState } from '../../../src/cluster/beat-pace.ts';
+import { HeartbeatPace, type HeartbeatState } from '../../../src/cluster/beat-pace.ts';
 import type { Epoch, LogIndex } from '../../../src/runtime/ids.ts';
 
-const state = (change: Partial<BeatState> = {}): BeatState => ({
+const state = (change: Partial<HeartbeatState> = {}): HeartbeatState => ({
   committed: 5 as LogIndex,
   epoch: 2 as Epoch,
   postgres: true,
@@ -12,7 +12,7 @@ const state = (change: Partial<BeatState> = {}): BeatState => ({
 });
 
 it('what is new is told at the next interval, and nothing new eight times in each timeout', () => {
-  const pace = new BeatPace(100, 2000);
+  const pace = new HeartbeatPace(100, 2000);
   expect(pace.isDue(state(), 0)).toBe(true);
   const quiet = Array.from({ length: 20 }, (_, i) => (i + 1) * 100).filter((now) => pace.isDue(state(), now));
   expect(quiet).toEqual([300, 600, 900, 1200, 1500, 1800]);
@@ -22,14 +22,14 @@ it('what is new is told at the next interval, and nothing new eight times in eac
 });
 
 it('a peer that can be reached again is told at once', () => {
-  const pace = new BeatPace(100, 2000);
+  const pace = new HeartbeatPace(100, 2000);
   pace.isDue(state(), 0);
-  pace.forget();
+  pace.forceNext();
   expect(pace.isDue(state(), 1)).toBe(true);
 });
 
 it('looks less often when nothing has happened for a while, until something does', () => {
-  const pace = new BeatPace(100, 2000);
+  const pace = new HeartbeatPace(100, 2000);
   const looks = Array.from({ length: 22 }, () => pace.next());
   expect(looks.slice(0, 20)).toEqual(Array.from({ length: 20 }, () => 100));
   expect(looks.slice(20)).toEqual([250, 250]);
@@ -38,10 +38,10 @@ it('looks less often when nothing has happened for a while, until something does
 });
 
 it('a node that sleeps tells it a little early when it is awake anyway', () => {
-  const pace = new BeatPace(100, 2000);
+  const pace = new HeartbeatPace(100, 2000);
   pace.isDue(state(), 0);
   expect(pace.isNearlyDue(200)).toBe(false);
-  while (!pace.isAsleep) pace.next();
+  while (!pace.isIdle) pace.next();
   expect([100, 200].map((now) => pace.isNearlyDue(now))).toEqual([false, true]);
   expect([100, 200, 201].map((now) => pace.isDue(state(), now))).toEqual([false, true, false]);
 });

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { CatchUpTroubles } from '../../../src/cluster/catch-up/catch-up-troubles.ts';
+import { CatchUpProblems } from '../../../src/cluster/catch-up/catch-up-troubles.ts';
 import { nodeId } from '../../../src/runtime/ids.ts';
 
 const NOBODY = new Set<never>();
@@ -10,7 +10,7 @@ describe('why a node gets on no further with catching up', () => {
   function setUp() {
     const clock = { now: 10 };
     const changes: boolean[] = [];
-    const troubles = new CatchUpTroubles(
+    const troubles = new CatchUpProblems(
       () => clock.now,
       (isHopeless) => changes.push(isHopeless),
     );
@@ -23,7 +23,7 @@ describe('why a node gets on no further with catching up', () => {
     expect(troubles.failed('a', 'nobody is there', NOBODY)).toBe(false);
     expect(troubles.problem).toBe('nobody is there');
     expect(troubles.failed('a', 'it is gone', TWO)).toBe(true);
-    troubles.over('a');
+    troubles.resolved('a');
     expect(troubles.problem).toBeUndefined();
     expect(changes).toEqual([true, false]);
   });
@@ -32,18 +32,18 @@ describe('why a node gets on no further with catching up', () => {
     const { clock, troubles, changes } = setUp();
     troubles.failed('a', 'it is gone', TWO);
     for (clock.now = 20; clock.now < 50; clock.now += 10) {
-      troubles.over('b');
+      troubles.resolved('b');
       troubles.failed('a', 'it is gone', BOTH);
     }
     // That donors can't be asked now says nothing new.
     troubles.failed('a', 'nobody is there', NOBODY);
-    expect(troubles.hopeless).toEqual({ gone: BOTH, since: 10 });
+    expect(troubles.lostHistory).toEqual({ gone: BOTH, since: 10 });
     troubles.failed('b', 'it is gone', TWO);
-    troubles.over('a');
-    expect(troubles.hopeless).toEqual({ gone: TWO, since: 50 });
+    troubles.resolved('a');
+    expect(troubles.lostHistory).toEqual({ gone: TWO, since: 50 });
     expect(changes).toEqual([true]);
     troubles.clear();
-    expect(troubles.hopeless).toBeUndefined();
+    expect(troubles.lostHistory).toBeUndefined();
     expect(changes).toEqual([true, false]);
   });
 });

@@ -112,8 +112,8 @@ describe('a node that comes back', () => {
     };
     const catchUp: CatchUp = new CatchUp({
       databases: () => ['a', 'b'],
-      leaveOut: () => Promise.resolve(false),
-      isDropped: () => Promise.resolve(),
+      skipIfUnlisted: () => Promise.resolve(false),
+      markIncomplete: () => Promise.resolve(),
       history,
       spool,
       log: pino({ level: 'silent' }),
@@ -128,7 +128,7 @@ describe('a node that comes back', () => {
         next();
       },
       gapFilled: () => undefined,
-      hopeless: () => undefined,
+      onHistoryLost: () => undefined,
     });
     stops.push(() => catchUp.stop());
     const replay = async (gid: Gid, source: RecordSource) => {

@@ -59,7 +59,7 @@ describe('the table of claims', () => {
     const { table, run, told } = queueOf(100);
     run(0, 1);
     for (const gid of table.gidsOf(1 as NodeId)) table.end(gid, 1);
-    expect([run(1, 2), table.isPressing]).toEqual([1, true]);
+    expect([run(1, 2), table.needsTimer]).toEqual([1, true]);
     run(2, 50);
     expect(told('grant')).toHaveLength(100);
   });
@@ -82,7 +82,7 @@ describe('a graph of waits', () => {
         const reached = new Set([start]);
         for (const one of reached) for (const [waiter, holder] of waits) if (waiter === one) reached.add(holder);
         const graph = new WaitGraph(waits);
-        expect(new Set(names.filter((other) => graph.leads(start, other)))).toEqual(reached);
+        expect(new Set(names.filter((other) => graph.hasPath(start, other)))).toEqual(reached);
       }),
     );
   });

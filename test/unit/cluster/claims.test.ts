@@ -37,7 +37,7 @@ function grantsWhenLosing(
   const epoch = 1 as Epoch;
   const ids = [1, 2, 3] as NodeId[];
   const logState = {
-    home: { node: ids[0], epoch, term: 1 as LogIndex },
+    leaseHolder: { node: ids[0], epoch, term: 1 as LogIndex },
     members: new Map(ids.map((id) => [id, epoch])),
   };
   const sent: [NodeId, NodeId, ClaimsMessage | RulingsMessage][] = [];

@@ -14,7 +14,7 @@ describe('a node that is stopped on purpose', () => {
     const node = {
       core: { hasLeft: false, logState: { members: new Map() } },
       step: () => undefined,
-      heardOf: () => undefined,
+      lastHeartbeatOf: () => undefined,
       conditions: new Conditions(),
     };
     const raft = { status: { id: self, role: 'leader', leader: self }, transferLeadership: () => undefined };

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { createServer, connect, type AddressInfo, type Socket } from 'node:net';
 import { afterEach, expect, test } from 'vitest';
-import { greet, objection, receive, type Greeting } from '../../../src/cluster/links/handshake.ts';
+import { greet, readObjection, receive, type Greeting } from '../../../src/cluster/links/handshake.ts';
 import { logIndex } from '../../../src/runtime/ids.ts';
 
 const SECRET = 'secret';
@@ -35,14 +35,14 @@ test.each([
   ['what never ends', 'x'.repeat(5000), 'too long'],
 ])('a link ends when the acceptor says %s after the handshake', async (_what, bytes, reason) => {
   const { dialler, acceptor, greeting } = await greeted();
-  const answer = objection(dialler, SECRET, greeting);
+  const answer = readObjection(dialler, SECRET, greeting);
   acceptor.write(bytes);
   await expect(answer).rejects.toThrow(reason);
 });
 
 test('the end of a link after the handshake is noticed', async () => {
   const { dialler, acceptor, greeting } = await greeted();
-  const answer = objection(dialler, SECRET, greeting);
+  const answer = readObjection(dialler, SECRET, greeting);
   acceptor.end();
   await expect(answer).rejects.toThrow('closed');
 });

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import {
-  judgeLog,
-  judgePostgres,
-  memoryOf,
+  validateLog,
+  validatePostgres,
+  voterStateOf,
   newIdentity,
   type Identity,
 } from '../../../src/cluster/identity/identity.ts';
@@ -20,31 +20,31 @@ const found = (change: Partial<FoundPostgres> = {}): FoundPostgres => ({
   ...change,
 });
 const judge = (identity: Identity, isNew: boolean, change: Partial<FoundPostgres> = {}) =>
-  judgePostgres(identity, isNew, found(change), logIndex(130))?.code;
+  validatePostgres(identity, isNew, found(change), logIndex(130))?.code;
 
 describe('the log that belongs to a node', () => {
   it('has everything that was ever decided here', () => {
-    expect(judgeLog(own, logIndex(120), false)).toBeUndefined();
-    expect(judgeLog(own, logIndex(119), false)?.code).toBe('log-lost');
-    expect(judgeLog(own, logIndex(0), true)?.code).toBe('log-lost');
-    expect(judgeLog(undefined, logIndex(0), true)).toBeUndefined();
+    expect(validateLog(own, logIndex(120), false)).toBeUndefined();
+    expect(validateLog(own, logIndex(119), false)?.code).toBe('log-lost');
+    expect(validateLog(own, logIndex(0), true)?.code).toBe('log-lost');
+    expect(validateLog(undefined, logIndex(0), true)).toBeUndefined();
   });
 
   it('is missed even before anything was decided, once its voice counts', () => {
     const fresh = newIdentity('dev', nodeId(2));
-    expect(judgeLog(fresh, logIndex(0), true)).toBeUndefined();
+    expect(validateLog(fresh, logIndex(0), true)).toBeUndefined();
     const counting = { ...fresh, voice: { counts: true, founders: null } };
-    expect(judgeLog(counting, logIndex(0), false)).toBeUndefined();
-    expect(judgeLog(counting, logIndex(0), true)?.code).toBe('log-lost');
+    expect(validateLog(counting, logIndex(0), false)).toBeUndefined();
+    expect(validateLog(counting, logIndex(0), true)?.code).toBe('log-lost');
   });
 
   it('counts from the first start of this version on, if an earlier one has used it', () => {
     const { voice, ...legacy } = newIdentity('dev', nodeId(2));
     expect(voice?.counts).toBe(false);
-    expect(memoryOf(legacy, EMPTY)).toEqual({ name: legacy.log, counts: false, founders: null });
+    expect(voterStateOf(legacy, EMPTY)).toEqual({ name: legacy.log, counts: false, founders: null });
     const used = { ...EMPTY, hardState: { term: 1, votedFor: nodeId(1) } };
-    expect(memoryOf(legacy, used).counts).toBe(true);
-    expect(memoryOf(newIdentity('dev', nodeId(2)), used).counts).toBe(false);
+    expect(voterStateOf(legacy, used).counts).toBe(true);
+    expect(voterStateOf(newIdentity('dev', nodeId(2)), used).counts).toBe(false);
   });
 });
 

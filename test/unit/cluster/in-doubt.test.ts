@@ -16,7 +16,7 @@ it('the oldest transaction in doubt is one without a decision', () => {
     participant: { list: () => foreign, gids: () => foreign.map(({ gid }) => gid), state: () => 'prepared' },
   };
   const list = new InDoubtList(() => core as never, nodeId(1));
-  list.look(500);
+  list.track(500);
   expect(list.summary(1000)).toEqual({ count: 4, oldest: 500 });
   foreign.pop();
   expect(list.summary(1000)).toEqual({ count: 3, oldest: 300 });

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { Tenure } from '../../../src/cluster/core/lease/tenure.ts';
 import { LogState } from '../../../src/commit/core/log-state.ts';
-import { HOME_MOVES } from '../../../src/commit/core/protocol-version.ts';
+import { LEASE_MOVES_SINCE } from '../../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../src/commit/core/types.ts';
 import { formatGid } from '../../../src/commit/gid.ts';
 import { epoch, logIndex, nodeId, type LogIndex } from '../../../src/runtime/ids.ts';
@@ -14,7 +14,7 @@ class Log {
 
   constructor() {
     for (const node of [one, two, three]) this.add({ type: 'admit', node, previous: epoch(0), time: 0 });
-    this.add({ type: 'upgrade', version: HOME_MOVES });
+    this.add({ type: 'upgrade', version: LEASE_MOVES_SINCE });
   }
 
   add(command: LogCommand): void {
@@ -30,7 +30,7 @@ class Log {
 describe('the node that takes SERIALIZABLE transactions', () => {
   it('is the member of the lowest epoch until another one takes them, and again when that has gone', () => {
     const log = new Log();
-    const leaseHolder = () => log.logState.home?.node;
+    const leaseHolder = () => log.logState.leaseHolder?.node;
     expect(leaseHolder()).toBe(one);
     log.take(three);
     expect(leaseHolder()).toBe(three);
@@ -50,16 +50,16 @@ describe('the node that takes SERIALIZABLE transactions', () => {
       const commit = { type: 'commit', gid, database: 'app', time: 0, dependsOn: logIndex(0), notify: false } as const;
       return logState.check({ ...commit, serializable }, logState.members, logState.index, 1);
     };
-    const first = logState.home?.term;
+    const first = logState.leaseHolder?.term;
     expect(refusal(one, first)).toBeUndefined();
     log.take(two);
     expect(refusal(one, first)).toEqual({ type: 'not-home' });
     expect(refusal(one)).toBeUndefined();
-    expect(refusal(two, logState.home?.term)).toBeUndefined();
+    expect(refusal(two, logState.leaseHolder?.term)).toBeUndefined();
     log.take(one);
     // From before the other node had them.
     expect(refusal(one, first)).toEqual({ type: 'not-home' });
-    expect(refusal(one, logState.home?.term)).toBeUndefined();
+    expect(refusal(one, logState.leaseHolder?.term)).toBeUndefined();
   });
 
   it('takes those that began when all before its entry was committed there', () => {
@@ -67,7 +67,7 @@ describe('the node that takes SERIALIZABLE transactions', () => {
     log.take(two);
     const own = new Tenure(two);
     const follow = (committed: number, now: number) =>
-      own.follow(log.logState.home, log.logState.index, logIndex(committed), now);
+      own.follow(log.logState.leaseHolder, log.logState.index, logIndex(committed), now);
     follow(4, 10);
     expect(own.isHeld).toBe(false);
     expect(own.admit(20, true)).toMatchObject({ sqlstate: '40001' });
@@ -84,7 +84,7 @@ describe('the node that takes SERIALIZABLE transactions', () => {
 
   it('is named to clients of others where it cannot change', () => {
     const own = new Tenure(two);
-    own.follow(new Log().logState.home, logIndex(4), logIndex(4), 10);
+    own.follow(new Log().logState.leaseHolder, logIndex(4), logIndex(4), 10);
     const hint = expect.stringContaining('node 1') as string;
     expect(own.admit(20, false)).toMatchObject({ sqlstate: '0A000', hint });
     expect(own.admit(20, true)).toMatchObject({ sqlstate: '40001' });

@@ -2,7 +2,7 @@ import { copyFileSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import pino from 'pino';
-import { LINK_TLS, ownProblem } from '../../../src/cluster/links/link-tls.ts';
+import { LINK_TLS, ownCertificateProblem } from '../../../src/cluster/links/link-tls.ts';
 import { PeerLinks } from '../../../src/cluster/links/peer-links.ts';
 import { PeerLogs } from '../../../src/cluster/identity/peer-logs.ts';
 import { peerTlsFiles } from '../../../src/config/tls.ts';
@@ -199,7 +199,8 @@ describe('the files of a certificate', () => {
   });
 
   it("are judged as the other nodes' would judge them", async () => {
-    const judge = (files: CertificateFiles, name: string) => ownProblem(readCredentials(filesOf(files)), 1, name);
+    const judge = (files: CertificateFiles, name: string) =>
+      ownCertificateProblem(readCredentials(filesOf(files)), 1, name);
     expect(await judge(good, 'one.test')).toBeUndefined();
     expect(await judge(good, '10.0.0.1')).toBe('the certificate of node 1 is for DNS:one.test, not for "10.0.0.1"');
     expect(await judge(await authority.issue('10.0.0.1'), '10.0.0.1')).toBeUndefined();

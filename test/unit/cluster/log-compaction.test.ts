@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { dispensable } from '../../../src/cluster/log-compaction.ts';
+import { compactableIndex } from '../../../src/cluster/log-compaction.ts';
 import type { LogIndex } from '../../../src/runtime/ids.ts';
 
 const index = (n: number) => n as LogIndex;
@@ -10,5 +10,5 @@ test.each([
   ['nothing while a node was never heard of, and the log is short', [0, 130], 100, 1000, 0],
   ['what is far behind, however long a node is away', [7, 5000], 5000, 1000, 4000],
 ])('a witness dispenses with %s', (_what, committed, delivered, retain, expected) => {
-  expect(dispensable(committed.map(index), index(delivered), retain)).toBe(expected);
+  expect(compactableIndex(committed.map(index), index(delivered), retain)).toBe(expected);
 });

@@ -12,10 +12,10 @@ afterEach(() => removeTempDir(directory));
 test('that the log went back is news until it is noted down, and is found by the next run', async () => {
   const identity = new NodeIdentity(directory, 'test', nodeId(1));
   rmSync(directory, { recursive: true });
-  await expect(identity.wentBack(logIndex(9))).rejects.toThrow('ENOENT');
+  await expect(identity.persistRegression(logIndex(9))).rejects.toThrow('ENOENT');
   mkdirSync(directory);
-  expect(await identity.wentBack(logIndex(9))).toBe(true);
-  expect(await identity.wentBack(logIndex(9))).toBe(false);
+  expect(await identity.persistRegression(logIndex(9))).toBe(true);
+  expect(await identity.persistRegression(logIndex(9))).toBe(false);
   expect(readFileSync(join(directory, 'identity.json'), 'utf8')).toContain('"decided":9');
   const next = new NodeIdentity(directory, 'test', nodeId(1));
   expect(next.logRefusal(logIndex(8), false)?.code).toBe('log-lost');
@@ -27,7 +27,7 @@ test('what could not be noted down is noted down the next time, though it has no
   const none = { committed: logIndex(0), flushed: lsn(0x10n), mark: undefined };
   await identity.adopt({ systemIdentifier: '1', timeline: 1, inRecovery: false, ...none });
   const peers = {};
-  const note = () => identity.note(logIndex(7), logIndex(5), lsn(0x20n), peers);
+  const note = () => identity.persistPositions(logIndex(7), logIndex(5), lsn(0x20n), peers);
   rmSync(directory, { recursive: true });
   await expect(note()).rejects.toThrow('ENOENT');
   mkdirSync(directory);

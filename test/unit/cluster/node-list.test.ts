@@ -1,6 +1,6 @@
 import { pino } from 'pino';
 import { beforeEach, describe, expect, it } from 'vitest';
-import type { Beat } from '../../../src/cluster/messages.ts';
+import type { Heartbeat } from '../../../src/cluster/messages.ts';
 import { NodeList } from '../../../src/cluster/node-list.ts';
 import { logIndex, nodeId, type NodeId } from '../../../src/runtime/ids.ts';
 
@@ -9,7 +9,7 @@ const [one, two, three, four, five] = [1, 2, 3, 4, 5].map(nodeId);
 describe('the list of nodes', () => {
   let configured: NodeId[];
   /** What others say in their heartbeats. */
-  let said: Map<NodeId, Pick<Beat, 'nodes' | 'votes' | 'voters' | 'decided'>>;
+  let said: Map<NodeId, Pick<Heartbeat, 'nodes' | 'votes' | 'voters' | 'decided'>>;
   let voters: readonly NodeId[];
   let observers: readonly NodeId[];
   let list: NodeList;
@@ -28,9 +28,9 @@ describe('the list of nodes', () => {
       log: pino({ level: 'silent' }),
       connect: () => undefined,
       configured: () => configured,
-      heardOf: (node) => said.get(node) as Beat | undefined,
+      lastHeartbeatOf: (node) => said.get(node) as Heartbeat | undefined,
       isUp: (node) => said.has(node),
-      hasArrived: () => hasData,
+      hasJoined: () => hasData,
       isExcluded: (node) => excluded.includes(node),
       decided: () => 10,
       raft: { changeVoters: (now, next) => ([voters, observers] = [now, next]) },
@@ -84,24 +84,24 @@ describe('the list of nodes', () => {
     expect([voters, observers]).toEqual([[one, two, three], [four]]);
     said.set(four, { nodes: '1 2 3 4', votes: false });
     said.set(two, { nodes: '1 2 3 4', votes: true });
-    expect(list.mayLetIn(four)).toBe(false);
+    expect(list.mayGrantVotingRight(four)).toBe(false);
     said.set(three, { nodes: '1 2 3 4', votes: true });
-    expect(list.mayLetIn(four)).toBe(true);
-    list.look();
+    expect(list.mayGrantVotingRight(four)).toBe(true);
+    list.poll();
     expect(voters).toEqual([one, two, three]);
     said.set(four, { nodes: '1 2 3 4', votes: true });
     hasData = false;
-    list.look();
+    list.poll();
     expect(voters).toEqual([one, two, three]);
     hasData = true;
-    list.look();
+    list.poll();
     expect([voters, observers]).toEqual([[one, two, three, four], []]);
   });
 
   it('waits for a voter that is away, and has no second new node meanwhile', () => {
     add(four);
     said = new Map([two, four].map((node) => [node, { nodes: '1 2 3 4', votes: true }]));
-    list.look();
+    list.poll();
     expect(voters).toEqual([one, two, three]);
     expect(list.objection(five)).toContain('node 4 is not a voter yet');
   });
@@ -115,6 +115,6 @@ describe('the list of nodes', () => {
 
   it('lets a former voter in again though a node is away', () => {
     said.delete(three);
-    expect(list.mayLetIn(two)).toBe(true);
+    expect(list.mayGrantVotingRight(two)).toBe(true);
   });
 });

@@ -13,7 +13,7 @@ function setUp(more: Partial<NodeLocksOptions> = {}) {
   const waits = new Map<number, number[]>();
   const locks = new NodeLocks({
     step: (event) => events.push(event),
-    leaseEnd: () => lease.end,
+    validUntil: () => lease.end,
     readIndex: () => Promise.resolve(logIndex(7)),
     lockWaits: () => Promise.resolve(waits),
     connect: () => Promise.reject(new Error('there is no PostgreSQL')),
@@ -54,7 +54,7 @@ describe('advisory locks of the sessions of a node', () => {
     });
     const session = locks.open(database, () => undefined);
     await new Promise<void>((wake) => {
-      session.unforeseen({ backend: 100, wake, took: () => undefined, failed: () => undefined });
+      session.unforeseen({ backend: 100, wake, granted: () => undefined, failed: () => undefined });
     });
     session.close();
     expect(asked).toEqual([`SELECT pg_catalog.pg_try_advisory_lock('${key}'::pg_catalog.int8) AS c0`]);
@@ -108,9 +108,9 @@ describe('advisory locks of the sessions of a node', () => {
     const { lease, locks } = setUp();
     const lost: PgError[] = [];
     const session = locks.open('a', (error) => lost.push(error));
-    expect(session.isSure).toBe(true);
+    expect(session.areLocksValid).toBe(true);
     lease.end = 0;
-    expect(session.isSure).toBe(false);
+    expect(session.areLocksValid).toBe(false);
     locks.perform({ type: 'locks-lost', session: 1, reason: 'it is gone' });
     expect(lost).toMatchObject([{ sqlstate: '57P01', severity: 'FATAL', detail: 'This node: it is gone.' }]);
   });
@@ -137,7 +137,7 @@ describe('advisory locks of the sessions of a node', () => {
       elsewhere: () => new Map([['a:1', { exclusive: true }]]),
     });
     const follow = (backend: number) => {
-      const options = { backend, wake: () => undefined, took: () => undefined, failed: () => undefined };
+      const options = { backend, wake: () => undefined, granted: () => undefined, failed: () => undefined };
       return locks.open('a', () => undefined).unforeseen(options);
     };
     const first = follow(101);

@@ -26,7 +26,7 @@ function setUp(firstIndex = logIndex(1)) {
     logger: { warn },
     members: () => [self, peer],
     hasEnded: () => true,
-    isUnderWay: () => false,
+    isInProgress: () => false,
     send: () => false,
     timeout: 1000,
   });

@@ -4,7 +4,7 @@ import pino from 'pino';
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { greet, receive, type LinkKind } from '../../../src/cluster/links/handshake.ts';
 import { PeerLinks, type Address } from '../../../src/cluster/links/peer-links.ts';
-import { PeerLogs, type ShownLog } from '../../../src/cluster/identity/peer-logs.ts';
+import { PeerLogs, type PresentedLog } from '../../../src/cluster/identity/peer-logs.ts';
 import { nodeId, logIndex, type Gid, type LogIndex, type NodeId } from '../../../src/runtime/ids.ts';
 import { freePort } from '../../support/free-ports.ts';
 import { waitFor } from '../../support/wait-for.ts';
@@ -31,7 +31,7 @@ describe('the links between two nodes', () => {
     return socket;
   }
 
-  async function pair(): Promise<(self: 1 | 2, log: ShownLog, logs: PeerLogs, setting?: Setting) => Promise<End>> {
+  async function pair(): Promise<(self: 1 | 2, log: PresentedLog, logs: PeerLogs, setting?: Setting) => Promise<End>> {
     const [a, b] = [await freePort(), await freePort()];
     const address = (port: number) => ({ host: '127.0.0.1', port });
     const peers = new Map([
@@ -112,7 +112,7 @@ describe('the links between two nodes', () => {
     expect(new Set(first.stopped)).toEqual(new Set([two]));
     // Only the direction from node 1 is refused.
     const socket = await connectTo(first, 'control');
-    first.links.follow([{ id: two, peer: closed }]);
+    first.links.updatePeers([{ id: two, peer: closed }]);
     await waitFor('node 1 is refused', () => attempts() > 2);
     const reported = first.stopped.length;
     await waitFor('node 1 is refused further', () => attempts() > 8);
@@ -128,20 +128,20 @@ describe('the links between two nodes', () => {
     const second = await start(2, { name: 'b', last: logIndex(49) }, new PeerLogs());
     await waitFor('node 2 reaches node 1', () => second.links.send(one, { t: 'committed', index: logIndex(1) }));
     await waitFor('node 1 hears node 2', () => first.heard.includes('committed'));
-    logs.heard(two, logIndex(49), true);
-    expect(logs.notes).toEqual({ 2: { log: 'b', decided: 49, former: [] } });
+    logs.onHeartbeat(two, logIndex(49), true);
+    expect(logs.records).toEqual({ 2: { log: 'b', decided: 49, former: [] } });
   });
 
   it('take the word of nobody who does not know the secret', async () => {
     const start = await pair();
     const logs = new PeerLogs({ 2: { log: 'b', decided: logIndex(50), former: [] } });
     await start(1, { name: 'a', last: logIndex(60) }, logs, { secret: 'another secret' });
-    const { notes } = logs;
+    const { records } = logs;
     const second = await start(2, { name: 'b', last: logIndex(49) }, new PeerLogs());
     const isDoubted = () => second.warnings.some((line) => line.includes('does not know this cluster'));
     await waitFor('node 2 has reached somebody', isDoubted);
     expect(second.wentBack).toEqual([]);
-    expect(logs.notes).toBe(notes);
+    expect(logs.records).toBe(records);
   });
 
   it.each([

@@ -35,7 +35,7 @@ function holder() {
 
 it('admits no transaction after it has proposed the next holder, until that node is excluded', () => {
   const { lease, log, append, effects } = holder();
-  lease.onWant(two, { t: 'want-lease', term: log.home!.term, isUrgent: false }, 0);
+  lease.onWant(two, { t: 'want-lease', term: log.leaseHolder!.term, isUrgent: false }, 0);
   lease.advance(0);
   lease.enter(gid, 1);
   // The request has expired: node 2 no longer asks when it has read the proposal in the log.
@@ -70,7 +70,7 @@ it('gives a stand-in every list of locks that has waited for a commit', () => {
       peers: () => [two],
       isCommitting: () => false,
       committed: () => committed,
-      handedOut: () => committed,
+      dispatched: () => committed,
       shared: () => undefined,
       emit: (effect) => effects.push(effect),
     },

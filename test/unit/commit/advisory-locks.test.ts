@@ -201,13 +201,13 @@ describe('advisory locks in the log', () => {
     story.lock('a1', 'x');
     story.lock('b1', 'y');
     story.lock('a2', 'y', { request: 50 });
-    expect(story.locks.knows({ ...waits, request: 50, blocks: [] })).toBe(true);
-    expect(story.locks.knows({ ...waits, request: 50, blocks: [1] })).toBe(false);
+    expect(story.locks.hasWaits({ ...waits, request: 50, blocks: [] })).toBe(true);
+    expect(story.locks.hasWaits({ ...waits, request: 50, blocks: [1] })).toBe(false);
     story.blocks('a2', ['a1'], 50);
-    expect(story.locks.knows({ ...waits, request: 50, blocks: [1] })).toBe(true);
-    expect(story.locks.knows({ ...waits, request: 50, blocks: [] })).toBe(false);
+    expect(story.locks.hasWaits({ ...waits, request: 50, blocks: [1] })).toBe(true);
+    expect(story.locks.hasWaits({ ...waits, request: 50, blocks: [] })).toBe(false);
     // Of a request that is over nothing need be said.
-    expect(story.locks.knows({ ...waits, request: 49, blocks: [1] })).toBe(true);
+    expect(story.locks.hasWaits({ ...waits, request: 49, blocks: [1] })).toBe(true);
   });
 
   it('take no notice of what comes twice or too late', () => {
@@ -255,14 +255,14 @@ describe('advisory locks in the log', () => {
     } as const;
     logState.apply(logIndex(1), { type: 'admit', node: one, previous: epoch(0), time: 0 });
     logState.apply(logIndex(2), { ...lock, wait: true });
-    expect(logState.orphans()).toEqual([]);
+    expect(logState.endedEpochsWithLocks()).toEqual([]);
     logState.apply(logIndex(3), { type: 'exclude', node: one, epoch: epoch(1), reason: '', time: 0 });
-    expect(logState.orphans()).toEqual([{ node: one, epoch: 1 }]);
+    expect(logState.endedEpochsWithLocks()).toEqual([{ node: one, epoch: 1 }]);
     expect(logState.check({ ...lock, wait: true, request: 2 }, new Map(), logIndex(3), 1)).toEqual({
       type: 'epoch-ended',
     });
     const restored = LogState.restore(decodeSnapshot(encodeSnapshot(logState.snapshot())));
-    expect(restored.orphans()).toEqual(logState.orphans());
+    expect(restored.endedEpochsWithLocks()).toEqual(logState.endedEpochsWithLocks());
     restored.apply(logIndex(4), { type: 'free-locks', node: one, epoch: epoch(1) });
     expect(restored.locks.isEmpty).toBe(true);
     logState.apply(logIndex(4), { type: 'admit', node: one, previous: epoch(1), time: 0 });

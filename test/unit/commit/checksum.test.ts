@@ -20,7 +20,7 @@ function decode(gid: string, steps: readonly Step[] = [10, 20]): Buffer {
   for (const [i, step] of steps.entries()) {
     if (step === 'savepoint') savepoints.push(records.mark);
     else if (step !== 'rollback') add(m.insert(1, [Buffer.alloc(step, i)]));
-    else if (savepoints.length > 0) spooled = spooled.subarray(0, records.backTo(savepoints.pop()!));
+    else if (savepoints.length > 0) spooled = spooled.subarray(0, records.rewindTo(savepoints.pop()!));
   }
   records.end();
   return Buffer.concat([spooled, checksumRecord(gid, records.checksum)]);

@@ -31,7 +31,7 @@ test('hands out again what PostgreSQL had not committed when it came back', () =
   queue.next(() => true);
   queue.next(() => true);
   queue.recovered(at(1), new CommitProgress([[at(1)]]));
-  expect(queue.handedOut).toBe(1);
+  expect(queue.dispatched).toBe(1);
   expect(queue.next(() => true)?.index).toBe(2);
 });
 
@@ -75,7 +75,7 @@ test('passes over what several lanes have committed beyond the first that is mis
   queue.recovered(found.contiguous, found);
   expect([...queue.pending()].map(({ index }) => index)).toEqual([7]);
   expect(queue.has('g8' as Gid)).toBe(false);
-  expect(queue.handedOut).toBe(8);
+  expect(queue.dispatched).toBe(8);
   expect([8, 9].map((index) => queue.add(entry(index)))).toEqual([false, true]);
   expect(queue.next(() => true)?.index).toBe(7);
   queue.done(at(7));

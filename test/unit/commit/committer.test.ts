@@ -103,9 +103,9 @@ describe('the committer', () => {
     const { committer, connections, reported, batches } = setUp(2);
     for (const index of [1, 2]) committer.commit(entry(index));
     await turns();
-    const hold = committer.hold();
+    const hold = committer.pause();
     let isQuiet = false;
-    void hold.quiet.then(() => (isQuiet = true));
+    void hold.idle.then(() => (isQuiet = true));
     committer.commit(entry(3));
     const end = (key: string, batch: number, index: number) => {
       const one = connections.get(key)!.batches[batch];
@@ -127,7 +127,7 @@ describe('the committer', () => {
 
   it('tells that a hold was in vain when it was stopped meanwhile, and is held no more', async () => {
     const { committer, batches } = setUp(1);
-    const hold = committer.hold();
+    const hold = committer.pause();
     await committer.stop();
     expect(hold.release()).toBe(false);
     committer.reset(1);

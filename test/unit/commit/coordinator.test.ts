@@ -235,7 +235,7 @@ test('every client of a decided group is answered, and after a crash only what i
   coordinator.step({ type: 'vote', gid: group, node: two, epoch: epoch(2) });
   coordinator.step({ type: 'decided', gid: group, index: logIndex(9) });
   coordinator.step({ type: 'recovered', prepared: new Set([names[1]]) });
-  expect(coordinator.namesOf(group)).toEqual([names[1]]);
+  expect(coordinator.gidsToCommit(group)).toEqual([names[1]]);
   const outcome = { type: 'committed', index: 9 };
   expect(coordinator.step({ type: 'committed', node: one, index: logIndex(9) })).toEqual(
     names.map((gid) => ({ type: 'answer', gid, outcome })),
@@ -253,7 +253,7 @@ test('a vote for a held transaction waits for its session, which is not taken fo
     database: 'app',
     everywhere: false,
     dependsOn: logIndex(0),
-    held: true,
+    isUnprepared: true,
     now: 0,
   });
   coordinator.step({ type: 'prepared', gid: held, now: 0 });

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { LogState } from '../../../src/commit/core/log-state.ts';
-import { PARKED_SINCE } from '../../../src/commit/core/protocol-version.ts';
+import { CLIENT_PREPARED_SINCE } from '../../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../src/commit/core/types.ts';
 import { decodeCommand, decodeSnapshot, encodeCommand, encodeSnapshot } from '../../../src/commit/log-codec.ts';
 import { logIndex, nodeId, type Epoch, type Gid, type NodeId } from '../../../src/runtime/ids.ts';
@@ -25,7 +25,7 @@ const admit = (node: NodeId, lost?: Gid[]): LogCommand => ({
 /** Node 1 has parked a transaction with entry 3, as the only member. */
 function parkedAnd(...later: LogCommand[]): LogState {
   const state = new LogState();
-  for (const command of [admit(one), { type: 'upgrade', version: PARKED_SINCE } as const, PARK, ...later])
+  for (const command of [admit(one), { type: 'upgrade', version: CLIENT_PREPARED_SINCE } as const, PARK, ...later])
     state.apply(logIndex(state.index + 1), decodeCommand(encodeCommand(command)));
   return state;
 }

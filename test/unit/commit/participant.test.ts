@@ -25,7 +25,7 @@ function participant(self: typeof one, prepared: readonly Gid[]): Participant {
     isOwn: () => false,
     isCommitted: () => false,
     isInLog: () => false,
-    isParked: () => false,
+    isClientPrepared: () => false,
     isSettled: () => true,
     unitOf: (gid) => gid,
   });
@@ -37,12 +37,12 @@ test('after a restart the origin of a group commits what is left of it', () => {
   const origin = participant(one, members.slice(1));
   expect(origin.step(decided).map(({ type }) => type)).not.toContain('missing');
   expect(origin.state(group)).toBe('decided');
-  expect(origin.namesOf(group)).toEqual(members.slice(1));
+  expect(origin.gidsToCommit(group)).toEqual(members.slice(1));
 
   // Once more in the middle of it.
   origin.step({ type: 'recovered', prepared: new Map([[members[2], 'app']]) });
   origin.step(decided);
-  expect(origin.namesOf(group)).toEqual([members[2]]);
+  expect(origin.gidsToCommit(group)).toEqual([members[2]]);
   origin.step({ type: 'committed', index: logIndex(9) });
   expect(origin.list()).toEqual([]);
 });
@@ -54,7 +54,7 @@ test('what was never here comes as a whole', () => {
 test('elsewhere a group is prepared under its own name', () => {
   const other = participant(two, [group]);
   other.step(decided);
-  expect(other.namesOf(group)).toEqual([group]);
+  expect(other.gidsToCommit(group)).toEqual([group]);
 });
 
 test('a copy of what the origin had prepared gives way to the group that it is announced in', () => {

@@ -1,19 +1,19 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { formatGid } from '../../../src/commit/gid.ts';
-import { Turns, type Turn } from '../../../src/commit/turns.ts';
+import { RetryQueue, type RetrySlot } from '../../../src/commit/turns.ts';
 import { epoch, nodeId } from '../../../src/runtime/ids.ts';
 
 const lostAt = (clock: number) => formatGid({ cluster: 'c', node: nodeId(1), epoch: epoch(1), sequence: 1, clock });
 const PATIENCE = 2000;
 
 describe('turns of clients that lost a conflict', () => {
-  let turns: Turns;
+  let turns: RetryQueue;
   let woken: number[];
-  const enter = (seniority: number): Turn => turns.enter(lostAt(seniority), () => woken.push(seniority));
+  const enter = (seniority: number): RetrySlot => turns.enter(lostAt(seniority), () => woken.push(seniority));
 
   beforeEach(() => {
     vi.useFakeTimers();
-    turns = new Turns(PATIENCE);
+    turns = new RetryQueue(PATIENCE);
     woken = [];
   });
 
@@ -29,7 +29,7 @@ describe('turns of clients that lost a conflict', () => {
 
   it('let several try at once at first, and fewer when they lose', () => {
     expect([1, 2, 3, 4, 5].map((n) => enter(n).granted)).toEqual([true, true, true, true, false]);
-    turns = new Turns(PATIENCE);
+    turns = new RetryQueue(PATIENCE);
     narrow();
     expect([1, 2].map((n) => enter(n).granted)).toEqual([true, false]);
   });
@@ -75,7 +75,7 @@ describe('turns of clients that lost a conflict', () => {
   });
 
   it('are for everyone where there is no patience', () => {
-    turns = new Turns(0);
+    turns = new RetryQueue(0);
     expect(Array.from({ length: 20 }, (_, n) => enter(n).granted)).not.toContain(false);
   });
 });

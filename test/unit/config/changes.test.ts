@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { changesBetween, DUE } from '../../../src/config/changes.ts';
+import { changesBetween, TAKES_EFFECT } from '../../../src/config/changes.ts';
 import { parseConfig } from '../../../src/config/load.ts';
 import type { Config } from '../../../src/config/schema.ts';
 import { allSettings } from '../../../src/config/shape.ts';
@@ -21,7 +21,7 @@ const told = (running: Config, next: Config): Record<string, string> =>
 
 describe('changes of the configuration', () => {
   it('are decided upon for exactly the settings there are', () => {
-    expect(Object.keys(DUE).sort()).toEqual(allSettings().sort());
+    expect(Object.keys(TAKES_EFFECT).sort()).toEqual(allSettings().sort());
   });
 
   it('are none between two readings of one file', () => {

@@ -3,7 +3,7 @@
  * wasn't synced. Everything follows from one seed.
  */
 import {
-  lead,
+  leadRequest,
   REFEREE,
   requestOf,
   type DurableEntry,
@@ -434,7 +434,7 @@ export class Cluster {
     // Group commit: one confirmation may cover several requests.
     for (let i = this.#prng.below(node.disk.waiting.length); i >= 0; i--) last = node.disk.sync() ?? last;
     if (last !== null) this.#step(node, { type: 'persisted', seq: last });
-    if (node.core?.role === 'leader') this.#ask(node, lead(node.core.term, node.disk.last, 0));
+    if (node.core?.role === 'leader') this.#ask(node, leadRequest(node.core.term, node.disk.last, 0));
   }
 
   /** As the adapter does; what it may not ask gets lost. */

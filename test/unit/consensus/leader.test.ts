@@ -20,7 +20,7 @@ test('what a voter acknowledged before its vote counted is asked for again once 
   const leader = new Leader(config, 1, new RaftLog(null, []), (to, message) => sent.push({ to, message }));
   leader.replicate(logIndex(0));
   const accepted = { type: 'appendAccepted', term: 1, match: leader.noop } as const;
-  leader.learned(two, { type: 'learner', term: 1, memory: 'new', reply: accepted });
+  leader.learnerReplied(two, { type: 'learner', term: 1, memory: 'new', reply: accepted });
   expect(leader.committable(leader.noop)).toBe(0);
 
   sent.length = 0;
@@ -74,7 +74,12 @@ test('a follower that has lost its memory is told every commit again, though it 
   leader.accepted(two, { type: 'appendAccepted', term: 1, match: noop, infers: true });
   leader.replicate(noop);
   const learned = (match: typeof noop): void =>
-    leader.learned(two, { type: 'learner', term: 1, memory: 'new', reply: { type: 'appendAccepted', term: 1, match } });
+    leader.learnerReplied(two, {
+      type: 'learner',
+      term: 1,
+      memory: 'new',
+      reply: { type: 'appendAccepted', term: 1, match },
+    });
   learned(logIndex(0));
   leader.replicate(noop);
   learned(noop);

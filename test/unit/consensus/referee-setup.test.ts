@@ -3,7 +3,7 @@
  * changed.
  */
 import { expect, test } from 'vitest';
-import { nextStep, wentBack, type RefereeMemory } from '../../../src/consensus/core/referee-setup.ts';
+import { nextStep, hasRegressed, type RefereeRecord } from '../../../src/consensus/core/referee-setup.ts';
 import { Prng } from '../../../src/consensus/core/random.ts';
 import type { RefereeCommand, ScriptAnswer } from '../../../src/consensus/referee/script.ts';
 import { logIndex } from '../../../src/runtime/ids.ts';
@@ -12,12 +12,12 @@ import { RefereeModel } from './referee-model.ts';
 interface WalkingNode {
   readonly node: number;
   store: RefereeModel;
-  memory: RefereeMemory;
+  memory: RefereeRecord;
   /** What was there when it last looked; it acts on that later, when it may be true no more. */
   seen: ScriptAnswer['found'] | null;
 }
 
-const FORGOTTEN: RefereeMemory = { id: null, term: 0, lastTerm: 0, lastIndex: logIndex(0) };
+const FORGOTTEN: RefereeRecord = { id: null, term: 0, lastTerm: 0, lastIndex: logIndex(0) };
 const RUNS = 2000;
 const STEPS = 400;
 
@@ -120,12 +120,12 @@ test('a memory that went back is not relied upon', () => {
     joined: true,
     sealed: true,
   });
-  expect([at(4, 3, 9), at(5, 2, 9), at(5, 3, 7)].map((found) => wentBack(at(5, 3, 8), found))).toEqual([
+  expect([at(4, 3, 9), at(5, 2, 9), at(5, 3, 7)].map((found) => hasRegressed(at(5, 3, 8), found))).toEqual([
     true,
     true,
     true,
   ]);
-  expect([at(5, 3, 8), at(6, 3, 8), at(5, 4, 1)].map((found) => wentBack(at(5, 3, 8), found))).toEqual([
+  expect([at(5, 3, 8), at(6, 3, 8), at(5, 4, 1)].map((found) => hasRegressed(at(5, 3, 8), found))).toEqual([
     false,
     false,
     false,

@@ -1,7 +1,7 @@
 /**
  * The referee among the voters of the random runs: its store in memory, and what each node's adapter remembers of it.
  */
-import { nextStep, type RefereeMemory } from '../../../src/consensus/core/referee-setup.ts';
+import { nextStep, type RefereeRecord } from '../../../src/consensus/core/referee-setup.ts';
 import { repliesTo, type LogPosition, type RefereeRequest } from '../../../src/consensus/core/referee.ts';
 import type { Message } from '../../../src/consensus/core/messages.ts';
 import type { LogIndex, NodeId } from '../../../src/runtime/ids.ts';
@@ -9,7 +9,7 @@ import { SafetyViolation } from './checker.ts';
 import { RefereeModel } from './referee-model.ts';
 
 const OWNER = 'test';
-const FORGOTTEN: RefereeMemory = { id: null, term: 0, lastTerm: 0, lastIndex: 0 as LogIndex };
+const FORGOTTEN: RefereeRecord = { id: null, term: 0, lastTerm: 0, lastIndex: 0 as LogIndex };
 
 /** A request on its way, with the terms of the log that its position stands for. */
 export interface Asked {
@@ -23,7 +23,7 @@ export class RefereeVoter {
   readonly #keeper: NodeId;
   readonly #lease: number;
   /** Durable on each node. */
-  readonly #memories = new Map<NodeId, RefereeMemory>();
+  readonly #memories = new Map<NodeId, RefereeRecord>();
   /** The memory that each node's adapter relies on; lost in a crash. */
   readonly #active = new Map<NodeId, string>();
   /**

@@ -5,16 +5,16 @@
  */
 import { expect, test } from 'vitest';
 import { Prng } from '../../../src/consensus/core/random.ts';
-import { VoterStanding, type Memory, type StandingMessage } from '../../../src/consensus/core/standing.ts';
+import { VotingRight, type VoterState, type VotingRightMessage } from '../../../src/consensus/core/standing.ts';
 import { nodeId, type NodeId } from '../../../src/runtime/ids.ts';
 
-const fresh = (name: string): Memory => ({ name, counts: false, founders: null });
+const fresh = (name: string): VoterState => ({ name, counts: false, founders: null });
 
 class Voter {
   readonly id: NodeId;
   /** On disk. */
-  memory: Memory;
-  standing: VoterStanding;
+  memory: VoterState;
+  standing: VotingRight;
   readonly #voters: readonly NodeId[];
   #memories = 1;
 
@@ -22,11 +22,11 @@ class Voter {
     this.id = nodeId(id);
     this.#voters = voters;
     this.memory = fresh(`${id}.1`);
-    this.standing = new VoterStanding(this.id, voters, this.memory);
+    this.standing = new VotingRight(this.id, voters, this.memory);
   }
 
   restart(): void {
-    this.standing = new VoterStanding(this.id, this.#voters, this.memory);
+    this.standing = new VotingRight(this.id, this.#voters, this.memory);
   }
 
   forget(): void {
@@ -38,7 +38,7 @@ class Voter {
 interface Packet {
   readonly from: NodeId;
   readonly to: NodeId;
-  readonly message: StandingMessage;
+  readonly message: VotingRightMessage;
 }
 
 class Run {
@@ -84,7 +84,7 @@ class Run {
     if (this.#network.length > 60) this.#network.splice(0, 30);
   }
 
-  #arrive(from: NodeId, voter: Voter, message: StandingMessage): void {
+  #arrive(from: NodeId, voter: Voter, message: VotingRightMessage): void {
     if (message.t === 'memories') {
       const answer = voter.standing.answer(from, message.known);
       if (answer !== undefined) this.#network.push({ from: voter.id, to: from, message: answer });
@@ -150,10 +150,10 @@ test('without losses of memory, all voters begin with the same list', () => {
 
 test('one that forgot is told apart from one that begins, also by a voter that had not begun to count', () => {
   const ids = [1, 2, 3].map(nodeId);
-  const [a, b, c] = ids.map((id) => new VoterStanding(id, ids, fresh(`${id}.1`)));
-  const ask = (who: VoterStanding, from: NodeId, whom: VoterStanding, to: NodeId) => {
-    const known = (who.question as Extract<StandingMessage, { t: 'memories' }>).known;
-    return who.onAnswer(to, whom.answer(from, known) as Extract<StandingMessage, { t: 'memory' }>);
+  const [a, b, c] = ids.map((id) => new VotingRight(id, ids, fresh(`${id}.1`)));
+  const ask = (who: VotingRight, from: NodeId, whom: VotingRight, to: NodeId) => {
+    const known = (who.question as Extract<VotingRightMessage, { t: 'memories' }>).known;
+    return who.onAnswer(to, whom.answer(from, known) as Extract<VotingRightMessage, { t: 'memory' }>);
   };
   // Node 1 begins with all three; node 2 has not heard of it.
   for (let round = 0; round < 2; round++) {
@@ -161,7 +161,7 @@ test('one that forgot is told apart from one that begins, also by a voter that h
     ask(a, ids[0], c, ids[2]);
   }
   expect(a.counts).toBe(true);
-  const forgetful = new VoterStanding(ids[2], ids, fresh('3.2'));
+  const forgetful = new VotingRight(ids[2], ids, fresh('3.2'));
   for (let round = 0; round < 3; round++) {
     ask(forgetful, ids[2], a, ids[0]);
     ask(forgetful, ids[2], b, ids[1]);
@@ -171,13 +171,13 @@ test('one that forgot is told apart from one that begins, also by a voter that h
   expect(b.counts).toBe(false);
   expect(forgetful.problem).toContain('has started without it');
   expect(ask(b, ids[1], a, ids[0])).toBe('counts');
-  expect(forgetful.onLetIn('3.1')).toBe(false);
-  expect(forgetful.onLetIn('3.2')).toBe(true);
+  expect(forgetful.onVoterEntry('3.1')).toBe(false);
+  expect(forgetful.onVoterEntry('3.2')).toBe(true);
   expect(forgetful.counts).toBe(true);
 });
 
 test('the only voter asks nobody', () => {
-  const one = new VoterStanding(nodeId(1), [nodeId(1)], fresh('1.1'));
+  const one = new VotingRight(nodeId(1), [nodeId(1)], fresh('1.1'));
   expect(one.begin()).toBe(true);
   expect(one.counts).toBe(true);
 });

@@ -5,9 +5,9 @@ import { SyncPace } from '../../../src/consensus/sync-pace.ts';
 function inPlace(pace: SyncPace, syncs: number, milliseconds: number): number {
   let count = 0;
   for (let i = 0; i < syncs; i++) {
-    if (!pace.inPlace()) continue;
+    if (!pace.useEventLoop()) continue;
     count += 1;
-    pace.took(milliseconds);
+    pace.recordDuration(milliseconds);
   }
   return count;
 }

@@ -1,5 +1,5 @@
 import type { z } from 'zod';
-import { DUE } from '../../../src/config/changes.ts';
+import { TAKES_EFFECT } from '../../../src/config/changes.ts';
 import { DEFAULTS } from '../../../src/config/defaults.ts';
 import { DESCRIPTIONS } from '../../../src/config/descriptions.ts';
 import { settingSchemas } from '../../../src/config/shape.ts';
@@ -44,7 +44,7 @@ function item([name, schema]: [string, z.ZodType]): string {
     values,
     ...(preset === undefined ? [] : [`default \`${JSON.stringify(preset).replaceAll('"', '')}\``]),
     ...(schema.safeParse(undefined).success ? [] : ['required']),
-    ...(DUE[name] === 'reload' ? ['_reload_'] : []),
+    ...(TAKES_EFFECT[name] === 'reload' ? ['_reload_'] : []),
   ];
   const purpose = describe(name.replace(/(?<=\..*)\.host$/, ''));
   return `- \`${name}\` (${facts.join('; ')})${purpose === '' ? '' : `: ${purpose}`}`;

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { leads, nextStep, type JobGoal, type JobProgress } from '../../../src/jobs/core/next-step.ts';
+import { drivesJob, nextStep, type JobGoal, type JobProgress } from '../../../src/jobs/core/next-step.ts';
 import { nodeId, type NodeId } from '../../../src/runtime/ids.ts';
 
 const nodes = (...ids: number[]): Set<NodeId> => new Set(ids.map(nodeId));
@@ -39,7 +39,7 @@ describe('what follows from the reports on a job', () => {
   });
 
   it('has one node write it down: the one that the client waits at, while that is a member', () => {
-    expect([1, 2, 3].filter((id) => leads(nodeId(id), nodeId(2), nodes(1, 2, 3)))).toEqual([2]);
-    expect([1, 3].filter((id) => leads(nodeId(id), nodeId(2), nodes(1, 3)))).toEqual([1]);
+    expect([1, 2, 3].filter((id) => drivesJob(nodeId(id), nodeId(2), nodes(1, 2, 3)))).toEqual([2]);
+    expect([1, 3].filter((id) => drivesJob(nodeId(id), nodeId(2), nodes(1, 3)))).toEqual([1]);
   });
 });

@@ -17,7 +17,7 @@ beforeEach(() => {
   const config = { node: nodeId(1), nodes: [], dataDir };
   maintenance = new Maintenance({ config, listener: () => ({ drain }), log: pino({ level: 'silent' }) });
   writeFileSync(join(dataDir, MAINTENANCE_FILE), '');
-  maintenance.look();
+  maintenance.poll();
 });
 afterEach(() => {
   vi.useRealTimers();
@@ -27,7 +27,7 @@ afterEach(() => {
 it('refuses new clients at once, and ends sessions a second later', () => {
   expect(maintenance.refusal?.sqlstate).toBe('57P03');
   vi.advanceTimersByTime(999);
-  maintenance.look();
+  maintenance.poll();
   expect(drain).not.toHaveBeenCalled();
   vi.advanceTimersByTime(1);
   expect(drain.mock.calls).toMatchObject([[{ sqlstate: '57P01' }]]);
@@ -36,7 +36,7 @@ it('refuses new clients at once, and ends sessions a second later', () => {
 it('ends no session where the maintenance is over within that second', () => {
   vi.advanceTimersByTime(999);
   rmSync(join(dataDir, MAINTENANCE_FILE));
-  maintenance.look();
+  maintenance.poll();
   vi.runAllTimers();
   expect([maintenance.refusal, drain.mock.calls]).toEqual([undefined, []]);
 });

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { encodeCommand } from '../../../src/commit/log-codec.ts';
 import { parseConfig } from '../../../src/config/load.ts';
-import type { Memory } from '../../../src/consensus/core/standing.ts';
+import type { VoterState } from '../../../src/consensus/core/standing.ts';
 import { EMPTY, type Restored } from '../../../src/consensus/core/types.ts';
 import { minimumMembers, startingVoters } from '../../../src/proxy/parts.ts';
 import { logIndex, nodeId } from '../../../src/runtime/ids.ts';
@@ -10,7 +10,7 @@ const [one, two, three, four] = [1, 2, 3, 4].map(nodeId);
 
 const nodes = [one, two].map((id) => ({ id, peer: { host: `node${id}`, port: 1 } }));
 const config = parseConfig(JSON.stringify({ node: 1, cluster: { name: 'c', secret: 'x'.repeat(16) }, nodes }), 'f');
-const founded = (...by: number[]): Memory => ({
+const founded = (...by: number[]): VoterState => ({
   name: 'a',
   counts: true,
   founders: by.map((id) => [nodeId(id), String(id)] as const),

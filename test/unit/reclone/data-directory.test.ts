@@ -55,15 +55,15 @@ describe('putting a copy in the place of the data', () => {
     expect(read('postgresql.conf')).toBe('port = 1');
     expect(read('conf.d/x.conf')).toBe('own');
     expect(read('backup_label')).toBe('from here');
-    expect(await data.isDue()).toBe(true);
-    await data.settle();
-    expect(await data.isDue()).toBe(false);
+    expect(await data.isInstallPending()).toBe(true);
+    await data.finishInstall();
+    expect(await data.isInstallPending()).toBe(false);
   });
 
   it('leaves nothing of the former data where that is asked for', async () => {
     await complete();
     expect(await data.install(COMMANDS, false, NOW)).toBeUndefined();
-    await data.settle();
+    await data.finishInstall();
     expect(readdirSync(root)).toEqual(['pg']);
   });
 
@@ -77,7 +77,7 @@ describe('putting a copy in the place of the data', () => {
     const files = Object.entries({ ...SENT, ...change }).filter(([, content]) => content !== undefined);
     fill(data.copy, Object.fromEntries(files) as Record<string, string>);
     await expect(data.completeCopy(manifestOf(SENT))).rejects.toThrow();
-    expect(await data.isDue()).toBe(false);
+    expect(await data.isInstallPending()).toBe(false);
     await data.discardCopy();
     expect(readdirSync(root)).toEqual(['pg']);
     expect(read('base/1/2')).toBe('old');
@@ -88,11 +88,11 @@ describe('putting a copy in the place of the data', () => {
     // Between: the old directory has gone to its place, the new one has not come yet.
     renameSync(data.path, `${data.path}.pgmm-old-crashed`);
     const again = new DataDirectory(data.path);
-    expect(await again.isDue()).toBe(true);
+    expect(await again.isInstallPending()).toBe(true);
     await again.install(COMMANDS, true, NOW);
     expect(read('base/1/2')).toBe('new');
     // After: only starting is left.
-    expect(await new DataDirectory(data.path).isDue()).toBe(true);
+    expect(await new DataDirectory(data.path).isInstallPending()).toBe(true);
     await new DataDirectory(data.path).install(COMMANDS, true, NOW);
     expect(read('base/1/2')).toBe('new');
     expect(existsSync(data.copy)).toBe(false);
@@ -103,9 +103,9 @@ describe('putting a copy in the place of the data', () => {
     async () => {
       const file = join(data.path, 'postmaster.pid');
       writeFileSync(file, `${process.pid}\n`);
-      expect(await data.isServed()).toBe(true);
+      expect(await data.isServerRunning()).toBe(true);
       utimesSync(file, 0, 0);
-      expect(await data.isServed()).toBe(false);
+      expect(await data.isServerRunning()).toBe(false);
     },
   );
 
@@ -114,6 +114,6 @@ describe('putting a copy in the place of the data', () => {
     writeFileSync(join(data.path, 'postmaster.pid'), `${process.pid}\n`);
     await expect(data.install({ ...COMMANDS, stop: 'echo no >&2; exit 1' }, true, NOW)).rejects.toThrow('no');
     expect(read('base/1/2')).toBe('old');
-    expect(await data.isDue()).toBe(true);
+    expect(await data.isInstallPending()).toBe(true);
   });
 });

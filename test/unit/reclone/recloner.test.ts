@@ -65,7 +65,7 @@ describe('when a copy is made', () => {
       client,
       hopeless: () => ({ gone: new Set([TWO, THREE]), since: 0 }),
       donors: () => [{ node: TWO, committed: STANDS_AT, bypassed: false }],
-      worthKeeping: () => undefined,
+      dataLossRisk: () => undefined,
       isMember: () => false,
       complete: () => undefined,
       log: LOG,
@@ -91,7 +91,7 @@ describe('when a copy is made', () => {
   });
 
   it('is on request only, where the data have something that would be lost, and says so', async () => {
-    start({ worthKeeping: () => 'it has pearls' });
+    start({ dataLossRisk: () => 'it has pearls' });
     await held('it has pearls');
     request();
     await isAsked(TWO);
@@ -143,10 +143,10 @@ describe('when a copy is made', () => {
     });
     const one = start({ client });
     await waitFor('a donor is asked', () => answer !== undefined);
-    expect(one.standsAt).toBe(STANDS_AT);
+    expect(one.copyIndex).toBe(STANDS_AT);
     answer?.();
     await waitFor('it fails', () => one.status?.state === 'failed');
-    expect(one.standsAt).toBeUndefined();
+    expect(one.copyIndex).toBeUndefined();
   });
 
   it('ends when the proxy stops, whatever it is at', async () => {
@@ -157,8 +157,8 @@ describe('when a copy is made', () => {
     const held: CopyTarget = {
       method: 'physical',
       place: 'nowhere',
-      isDue: () => Promise.resolve(false),
-      isReady: () => Promise.resolve(true),
+      isInstallPending: () => Promise.resolve(false),
+      canInstall: () => Promise.resolve(true),
       request: async () => {
         await new Promise<void>((resolve) => (request = resolve));
         return target.request();
@@ -192,8 +192,8 @@ describe('when a copy is made', () => {
     const other: CopyTarget = {
       method: 'logical',
       place: 'nowhere',
-      isDue: () => Promise.resolve(false),
-      isReady: () => Promise.resolve(true),
+      isInstallPending: () => Promise.resolve(false),
+      canInstall: () => Promise.resolve(true),
       request: async () => ({ ...(await target.request()), method: 'logical' }),
       begin: () => Promise.reject(new Error('no room')),
       discard: () => Promise.resolve(),

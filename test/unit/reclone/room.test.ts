@@ -1,6 +1,6 @@
 import { statfs } from 'node:fs/promises';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { checkRoom } from '../../../src/reclone/room.ts';
+import { checkFreeSpace } from '../../../src/reclone/room.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
 const MIB = 1024 * 1024;
@@ -15,11 +15,11 @@ describe('room for a copy', () => {
     removeTempDir(directory);
   });
 
-  it('is there for what is small', () => expect(checkRoom(MIB, [directory])).resolves.toBeUndefined());
+  it('is there for what is small', () => expect(checkFreeSpace(MIB, [directory])).resolves.toBeUndefined());
 
   it('is counted once for two directories of one file system', async () => {
     const { bavail, bsize } = await statfs(directory);
-    await expect(checkRoom(bavail * bsize * 1.5, [directory, directory])).rejects.toThrow(
+    await expect(checkFreeSpace(bavail * bsize * 1.5, [directory, directory])).rejects.toThrow(
       new RegExp(
         `^not enough disk space: the copy needs \\d+ MiB and a reserve of 64, but ${directory} and ${directory} have \\d+$`,
       ),

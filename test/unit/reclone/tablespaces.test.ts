@@ -126,7 +126,7 @@ describe('putting tablespaces in place', () => {
     await copy();
     await data.completeCopy(manifest());
     expect(await data.install(COMMANDS, false, FIRST)).toBeUndefined();
-    await data.settle();
+    await data.finishInstall();
     expectInstalled();
     expect(readdirSync(root).sort()).toEqual(['gone', 'new', 'own', 'pg']);
     expect(readdirSync(join(root, 'own'))).toEqual([VERSION]);
@@ -154,9 +154,9 @@ describe('putting tablespaces in place', () => {
     await data.completeCopy(manifest());
     for (const [, step] of steps.slice(0, count)) step();
     const again = new DataDirectory(data.path);
-    expect(await again.isDue()).toBe(true);
+    expect(await again.isInstallPending()).toBe(true);
     await again.install(COMMANDS, false, LATER);
-    await again.settle();
+    await again.finishInstall();
     expectInstalled();
     expect(readdirSync(root).sort()).toEqual(['gone', 'new', 'own', 'pg']);
     expect(readdirSync(join(root, 'own'))[0]).toBe(VERSION);

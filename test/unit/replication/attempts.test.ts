@@ -29,7 +29,7 @@ describe('the attempts at a replay', () => {
   });
 
   it('combine fewer and fewer changes, and try both roles row by row', () => {
-    expect(ATTEMPTS.map(({ together }) => together)).toEqual(['all', 'keyless', 'none', 'none']);
+    expect(ATTEMPTS.map(({ batching }) => batching)).toEqual(['all', 'keyless', 'none', 'none']);
   });
 });
 

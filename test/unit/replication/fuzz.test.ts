@@ -3,17 +3,17 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { RecordReader } from '../../../src/replication/apply/record-reader.ts';
 import { sessionsOf } from '../../../src/replication/apply/session-messages.ts';
 import { SentRows } from '../../../src/replication/apply/sent-rows.ts';
-import { goesAlone } from '../../../src/replication/decode/alone.ts';
+import { isUngroupable } from '../../../src/replication/decode/alone.ts';
 import { FrameSplitter, encodeData, encodeFrame } from '../../../src/reclone/logical-copy/frames.ts';
 import { readLogicalMessage, readRelation, readTruncate } from '../../../src/replication/pgoutput/messages.ts';
-import { TuplePlaces } from '../../../src/replication/pgoutput/tuple-places.ts';
+import { TupleOffsets } from '../../../src/replication/pgoutput/tuple-places.ts';
 import { readRowChange } from '../../../src/replication/pgoutput/tuples.ts';
 import { decodeLocks, encodeLocks } from '../../../src/replication/row-locks/lock-record.ts';
 import { WalReader } from '../../../src/replication/row-locks/wal-reader.ts';
 import { readWalRecord } from '../../../src/replication/row-locks/wal-record.ts';
 import { TransactionSpool } from '../../../src/replication/decode/spool.ts';
 import { TransactionRecords } from '../../../src/replication/decode/transaction-records.ts';
-import { DdlMessages, statedOrdinal } from '../../../src/catalog/ddl-message.ts';
+import { DdlMessages, unverifiedOrdinal } from '../../../src/catalog/ddl-message.ts';
 import { SequenceMessages } from '../../../src/catalog/sequence-message.ts';
 import type { Gid } from '../../../src/runtime/ids.ts';
 import { cut, cuts, damaged, holds, refusedProperly } from '../../support/fuzz.ts';
@@ -51,7 +51,7 @@ describe('what PostgreSQL sends of a transaction', () => {
       const bytes = update(relationId, now, { kind: how, row: before });
       const change = { type: 'update', relation: relationId, oldIsKey: how === 'K' };
       expect(readRowChange(bytes)).toEqual({ ...change, old: values(before), row: values(now) });
-      const places = new TuplePlaces();
+      const places = new TupleOffsets();
       expect(places.read(bytes, places.read(bytes, 6) + 1)).toBe(bytes.length);
     });
     await holds(fc.tuple(name, name), ([prefix, content]) => {
@@ -64,7 +64,7 @@ describe('what PostgreSQL sends of a transaction', () => {
     await holds(damaged(messages), (bytes) => {
       for (const read of [readRowChange, readRelation, readTruncate, readLogicalMessage])
         refusedProperly(() => read(bytes));
-      refusedProperly(() => new TuplePlaces().read(bytes, 6));
+      refusedProperly(() => new TupleOffsets().read(bytes, 6));
       refusedProperly(() => {
         const own = new TransactionRecords(() => undefined);
         own.begin(true);
@@ -102,7 +102,7 @@ describe('the changes of a transaction', () => {
 
   it('are judged though somebody damaged them', async () => {
     await holds(damaged(records), (bytes) => {
-      refusedProperly(() => goesAlone(bytes));
+      refusedProperly(() => isUngroupable(bytes));
       refusedProperly(() => sessionsOf(bytes));
     });
   });
@@ -179,7 +179,7 @@ describe('messages that any role may write', () => {
     await holds(texts, (content) => {
       const genuine = new DdlMessages(secret).encode('g', 1, statement('x'));
       fc.pre(content.toString() !== genuine);
-      const ordinal = statedOrdinal(content);
+      const ordinal = unverifiedOrdinal(content);
       if (ordinal !== undefined) expect(Number.isSafeInteger(ordinal)).toBe(true);
       const decoded = new DdlMessages(secret).decode(content, 'g', 1);
       if (decoded !== undefined) expect(new DdlMessages(secret).encode('g', 1, decoded)).toBe(content.toString());

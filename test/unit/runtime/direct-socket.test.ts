@@ -22,7 +22,7 @@ test('lent bytes arrive whole and in order at a reader that takes its time', asy
   const sent = randomBytes(24 << 20);
   const writer = new DirectSocket(to.accepted);
   let [passed, pauses] = [0, 0];
-  new DirectSocket(from.accepted).lend((chunk) => {
+  new DirectSocket(from.accepted).readBorrowed((chunk) => {
     passed += chunk.length;
     if (!writer.write(chunk, 0, chunk.length)) pauses++;
   });
@@ -41,7 +41,7 @@ test('given bytes stay as they are, and what the stream has read comes first', a
     accepted.read(0);
     await waitFor('the stream has read', () => accepted.readableLength === early.length);
     const kept: Buffer[] = [];
-    new DirectSocket(accepted).give((chunk) => kept.push(chunk));
+    new DirectSocket(accepted).readOwned((chunk) => kept.push(chunk));
     accepted.resume();
     for (const word of ['one ', 'two']) {
       far.write(word);

@@ -5,7 +5,7 @@ import { connect as connectSecurely, createSecureContext, TLSSocket } from 'node
 import { getUserTimeout } from 'net-keepalive';
 import { generate } from 'selfsigned';
 import { describe, expect, it } from 'vitest';
-import { drained, tuneSocket, waitForSlowReader } from '../../../src/runtime/sockets.ts';
+import { drained, tuneSocket, tolerateSlowReader } from '../../../src/runtime/sockets.ts';
 import { waitFor } from '../../support/wait-for.ts';
 
 describe('waiting for room in a stream', () => {
@@ -39,7 +39,7 @@ describe.skipIf(process.platform !== 'linux')('a reader that takes its time', ()
 
   /** TCP_USER_TIMEOUT of `writer` while nobody reads what it has written, and when all was read. */
   async function whileAndAfter(writer: Socket, reader: Socket): Promise<[number, number]> {
-    waitForSlowReader(writer, SETTINGS);
+    tolerateSlowReader(writer, SETTINGS);
     reader.pause();
     writer.write(MUCH);
     await waitFor('the timeout is off', () => getUserTimeout(writer) === 0);

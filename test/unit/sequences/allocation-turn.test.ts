@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import type { Commits } from '../../../src/ports/commits.ts';
 import type { Claims } from '../../../src/ports/lease.ts';
 import { createLogger } from '../../../src/runtime/log.ts';
-import { inTurn } from '../../../src/sequences/allocation-turn.ts';
+import { withAllocationScope } from '../../../src/sequences/allocation-turn.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
@@ -12,7 +12,7 @@ function start(allocate: () => Promise<string>) {
   const open = vi.fn<Claims['open']>(() => ({ step: ({ type }) => events.push(type), end: () => events.push('end') }));
   const commits = { lease: { claims: { open } }, allocate: () => 'gid' } as unknown as Commits;
   const log = createLogger('info', 1, 'json', { write: () => events.push('log') });
-  const result = inTurn({ commits, log }, 'shop', () => {
+  const result = withAllocationScope({ commits, log }, 'shop', () => {
     events.push('allocate');
     return allocate();
   });

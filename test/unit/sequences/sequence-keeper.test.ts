@@ -21,7 +21,7 @@ function keeperOf(objects: Databases): [SequenceKeeper, string[]] {
     log,
     databases: () => [],
     nodes: () => [],
-    isDue: () => true,
+    supportsBlocks: () => true,
     carry: unused,
     commits: { lease: {} as never, refusal: () => undefined, allocate: unused, begin: unused },
     connect: (database) => {
@@ -38,18 +38,18 @@ describe('new values of a sequence', () => {
       config,
       log,
       replica: unused,
-      parked: () => [],
-      tenants: () => [],
+      clientPrepared: () => [],
+      connectedParts: () => [],
       dropped: unused,
       isDroppedElsewhere: unused,
     });
     const [keeper, tried] = keeperOf(objects);
-    objects.hold(['shop']);
+    objects.blockClients(['shop']);
     const waiting = keeper.extend('shop', 20_000);
     await keeper.extend('other', 20_000);
     await nextTurn();
     expect(new Set(tried)).toEqual(new Set(['other']));
-    objects.hold([]);
+    objects.blockClients([]);
     await waiting;
     expect(new Set(tried)).toEqual(new Set(['other', 'shop']));
   });

@@ -3,7 +3,7 @@ import pino from 'pino';
 import { formatLsn, logIndex, lsn } from '../../../src/runtime/ids.ts';
 import type { Gid } from '../../../src/runtime/ids.ts';
 import type { PgError } from '../../../src/runtime/errors.ts';
-import type { Turn } from '../../../src/commit/turns.ts';
+import type { RetrySlot } from '../../../src/commit/turns.ts';
 import { Authentication } from '../../../src/session/access/authentication.ts';
 import { Engine } from '../../../src/session/engine.ts';
 import type { EngineOptions } from '../../../src/session/engine.ts';
@@ -46,7 +46,7 @@ export class Bench {
   readonly carried: string[] = [];
   readonly events: SessionEvent[] = [];
   /** Of those who lost, it is this session's turn. */
-  turn: Turn | undefined;
+  turn: RetrySlot | undefined;
   readonly seniors: (Gid | undefined)[] = [];
   /** The state of a ticket that is requested or renewed now. */
   lease: TicketState = 'granted';
@@ -94,7 +94,7 @@ export class Bench {
         },
         refusal: () => this.refusal(),
         readRefusal: () => this.readRefusal(),
-        usualLevel: 'on',
+        defaultLevel: 'on',
         lease: {
           isDefault: true,
           isAvailable: hasLease,
@@ -117,7 +117,7 @@ export class Bench {
         inDoubt: () => [],
         overview: () => ({}),
         outcome: () => Promise.resolve('committed'),
-        turn: (_senior, wake) => {
+        enterRetryQueue: (_senior, wake) => {
           this.wake = wake;
           return this.turn;
         },

@@ -142,7 +142,7 @@ describe('a session, with its bytes cut at every place', () => {
       decide(outcome === 'committed' ? bench.outcome : { type: 'aborted', error: new PgError('40001', 'lost') });
       expect(await bench.say()).toEqual([outcome === 'committed' ? 'C INSERT 0 1' : 'E ERROR 40001 lost', 'Z I']);
       // The session says in its own words that the server is gone.
-      expect(bench.engine.serverSaidGoodbye).toBe(false);
+      expect(bench.engine.hasForwardedFatal).toBe(false);
     }
   });
 

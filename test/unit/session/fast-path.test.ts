@@ -11,7 +11,7 @@ const known = (): SafetyNames => ({
   volatileNames: new Set(),
   taintedRelations: new Set(),
   hidesLocks: false,
-  reach: {
+  sideEffects: {
     unbounded: ['fired', 'Quoted'],
     sequences: [
       ['t', [1, 2]],

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { InputRounds } from '../../../src/session/frontend/input-rounds.ts';
+import { InputThrottle } from '../../../src/session/frontend/input-rounds.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
@@ -8,7 +8,7 @@ function setUp(count: number) {
   const clock = { now: 0 };
   const held = new Set<number>();
   const released: number[] = [];
-  const rounds = new InputRounds(() => clock.now);
+  const rounds = new InputThrottle(() => clock.now);
   const readers = Array.from({ length: count }, (_, i) => ({
     hold: () => void held.add(i),
     release: () => {

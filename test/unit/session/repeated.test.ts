@@ -332,7 +332,7 @@ describe('what is not run again', () => {
     bench.engine.fromServer(errorResponse(goodbye));
     bench.engine.serverClosed();
     expect(await bench.say()).toEqual(['N NOTICE 00000 heed', 'E FATAL 57P01 terminating connection']);
-    expect(bench.engine.serverSaidGoodbye).toBe(true);
+    expect(bench.engine.hasForwardedFatal).toBe(true);
   });
 });
 

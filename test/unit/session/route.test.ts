@@ -74,7 +74,7 @@ describe('what a Query needs before it runs', () => {
     ['T', 'SELECT 1', { type: 'pass', control: false }],
     ['T', 'SELECT 1', { type: 'pass', control: false }, TRIGGERS],
     ['T', 'SELECT 1', { type: 'doubtful read' }, NEW_SCHEMA],
-    ['T', 'SELECT 1', { type: 'doubtful read' }, { ...NEW_SCHEMA, advisoryIfUsed: { any: true, isFollowed: true } }],
+    ['T', 'SELECT 1', { type: 'doubtful read' }, { ...NEW_SCHEMA, advisoryIfUsed: { any: true, isTracking: true } }],
     ['T', UPDATE, { type: 'pass', control: false }],
     ['T', UPDATE, { type: 'refuse', error: NO_QUORUM }, REFUSING],
     ['T', UPDATE, { type: 'locking' }, TRIGGERS],
@@ -84,7 +84,7 @@ describe('what a Query needs before it runs', () => {
     ['T', 'COMMIT', { type: 'commit' }],
     ['T', 'COMMIT AND CHAIN', { type: 'script' }],
     ['T', 'ROLLBACK', { type: 'pass', control: true }],
-    ['T', 'ROLLBACK', { type: 'script' }, { advisoryIfUsed: { any: true, isFollowed: false } }],
+    ['T', 'ROLLBACK', { type: 'script' }, { advisoryIfUsed: { any: true, isTracking: false } }],
     ['E', UPDATE, { type: 'pass' }, REFUSING],
     ['E', 'CREATE TABLE u (n int)', { type: 'pass' }],
   ])('in status %s, %s: %j', (status, sql, route, more = {}) => {

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import type { SequenceClaims } from '../../../src/catalog/sequence-message.ts';
+import type { SequenceAllocations } from '../../../src/catalog/sequence-message.ts';
 import type { Context } from '../../../src/session/context.ts';
 import { renewBlocks } from '../../../src/session/features/sequences.ts';
 import { Activity } from '../../../src/session/activity.ts';
@@ -15,7 +15,7 @@ it.each([
   const extend = () => new Promise((resolve) => setTimeout(resolve, renewal));
   const [activity, ddl] = [new Activity(), { sequences: { extend } }];
   const context = { activity, ddl, hooks: { log: { warn } }, wake: vi.fn() } as unknown as Context;
-  const commit = renewBlocks(context, { due: [1], apart: [] } as unknown as SequenceClaims);
+  const commit = renewBlocks(context, { due: [1], apart: [] } as unknown as SequenceAllocations);
   commit.next();
   await vi.advanceTimersByTimeAsync(wait - 1);
   expect(commit.next().done).toBe(false);

@@ -27,7 +27,7 @@ function listenerFor(
     listen: { host: HOST, port: 0 },
     server: { host: HOST, port: serverPort },
     databases: { find: async (name) => name },
-    doorkeeper: { judge: async () => ({ verdict: { type: 'admitted', proof: 'nothing' }, readOnly: false }) },
+    accessCheck: { check: async () => ({ verdict: { type: 'admitted', proof: 'nothing' }, readOnly: false }) },
     commits,
     ddl,
     locks,

@@ -46,11 +46,11 @@ function ungranted(wake: () => void, lockTimeout = 0, statementTimeout = 0) {
 
 function withLocks({ options, server }: Bench, timeouts: Timeouts, session: Partial<LockSession>): void {
   server.rows.set('deadlock_timeout', ['1', '0', ...timeouts, '1000', '1']);
-  Object.assign(options.commits, { advisoryLocks: { open: () => ({ isSure: true, ...session }) } });
+  Object.assign(options.commits, { advisoryLocks: { open: () => ({ areLocksValid: true, ...session }) } });
 }
 
 const unforeseen = (ready: boolean): Partial<LockSession> => ({
-  unforeseen: () => ({ ready, claim: () => lockWait(), isContested: () => false, end: nothing }),
+  unforeseen: () => ({ ready, confirm: () => lockWait(), isContested: () => false, end: nothing }),
 });
 
 interface Case {
@@ -136,7 +136,7 @@ const CASES: Record<WaitReason, Case> = {
       server.rows.set('session_user', ['61', '61']);
       server.rows.set('pg_stat_force_next_flush', [...timeouts, 'notice', ...timeouts]);
       server.held.push('CALL');
-      const order: ClusterJobs['order'] = (_database, _job, { settings }, wake) => {
+      const order: ClusterJobs['submit'] = (_database, _job, { settings }, wake) => {
         const request = ungranted(wake, Number(settings['lock_timeout']), Number(settings['statement_timeout']));
         return {
           get result() {
@@ -283,7 +283,7 @@ describe('after a cancel request in the retry queue, the next statement', () => 
   async function cancelAndRepeat(bench: Bench, sql: string): Promise<void> {
     bench.outcomes.push(LOST);
     await bench.say(send.query(INSERT));
-    vi.spyOn(bench.options.commits, 'turn')
+    vi.spyOn(bench.options.commits, 'enterRetryQueue')
       .mockReturnValueOnce({ granted: true, end: nothing })
       .mockReturnValueOnce({ granted: false, end: nothing });
     expect(await bench.say(send.query(sql))).toEqual([]);

@@ -1,6 +1,6 @@
 import { beforeAll, expect, it } from 'vitest';
 import { classify } from '../../../src/sql/classify.ts';
-import { channelIn, isListening } from '../../../src/sql/listening.ts';
+import { channelIn, isListenChange } from '../../../src/sql/listening.ts';
 import { loadParser } from '../../../src/sql/parser.ts';
 
 beforeAll(loadParser);
@@ -14,13 +14,13 @@ it.each([
   const [{ kind }] = classify(sql) ?? [];
   expect(kind).toMatchObject({ type: 'write', certain: false, listens: true, instead: { tag } });
   expect(JSON.stringify(kind)).toContain(`'${change}'`);
-  expect(isListening(change)).toBe(true);
+  expect(isListenChange(change)).toBe(true);
   expect(channelIn(change)).toBe(channel);
 });
 
 it.each(['', '+', '+zz', '+6a6', 'DROP TABLE t', '+6a;6b'])(
   'what else is in the setting says nothing: "%s"',
   (change) => {
-    expect(isListening(change)).toBe(false);
+    expect(isListenChange(change)).toBe(false);
   },
 );

@@ -1,7 +1,7 @@
 import { expect, test, vi } from 'vitest';
 import { PgError } from '../../../src/runtime/errors.ts';
 import { Channel } from '../../../src/workers/channel.ts';
-import { decodeBody, HEADER } from '../../../src/workers/frames.ts';
+import { decodeBody, HEADER_SIZE } from '../../../src/workers/frames.ts';
 
 interface Served {
   note(value: unknown): void;
@@ -23,7 +23,7 @@ function pair(): { near: Channel<object, Served>; notes: unknown[]; frames: Buff
       frames.push(frame);
       for (const byte of frame) far.receive(Buffer.of(byte));
     },
-    awaitAnswer: () => decodeBody(answers.shift()!.subarray(HEADER)),
+    awaitAnswer: () => decodeBody(answers.shift()!.subarray(HEADER_SIZE)),
     failed,
   });
   far.serve({
@@ -36,12 +36,12 @@ function pair(): { near: Channel<object, Served>; notes: unknown[]; frames: Buff
 
 test('what is told in one turn travels in one frame, and before what is asked', async () => {
   const { near, notes, frames } = pair();
-  near.tell('note', 1);
-  near.tell('note', 2);
+  near.notify('note', 1);
+  near.notify('note', 2);
   await vi.waitFor(() => expect(notes).toEqual([1, 2]));
   expect(frames).toHaveLength(1);
-  near.tell('note', 3);
-  expect(near.ask('echo', 'x')).toBe('x');
+  near.notify('note', 3);
+  expect(near.callSync('echo', 'x')).toBe('x');
   expect(notes).toEqual([1, 2, 3]);
 });
 

@@ -27,10 +27,10 @@ export const SHARED_ROWS = changedRows(...SHARED);
 const UNSEEN_CATALOGS = [...LARGE_OBJECT_CATALOGS, ...SHARED, 1214];
 
 /** Returns an SQL array with the OIDs of CATALOGS and `others`. Works with any search_path. */
-function listOf(others: readonly number[]): string {
+function catalogOidsWith(others: readonly number[]): string {
   const all = [...CATALOGS.map((name) => `pg_catalog.${name}`), ...others];
   return `'{${all.join(',')}}'::pg_catalog.regclass[]::pg_catalog.oid[]`;
 }
 
-export const SCHEMA_CATALOGS = listOf([]);
-export const PROBED_CATALOGS = listOf(UNSEEN_CATALOGS);
+export const SCHEMA_CATALOGS = catalogOidsWith([]);
+export const PROBED_CATALOGS = catalogOidsWith(UNSEEN_CATALOGS);

@@ -3,7 +3,7 @@ import type { Members } from '../../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../../runtime/ids.ts';
 import type { Wait } from './long-transactions.ts';
 import { ClaimTable } from './claim-table.ts';
-import { before, type ClaimsMessage, type Ruling, type RulingsMessage } from './claim.ts';
+import { subtractTimes, type ClaimsMessage, type Ruling, type RulingsMessage } from './claim.ts';
 import type { LeaseNodeSettings } from './settings.ts';
 
 export interface ArbiterView {
@@ -53,18 +53,18 @@ export class Arbiter {
     this.#table = new ClaimTable(settings, (node, ruling) => this.#messageFor(node).rulings.push(ruling));
   }
 
-  get isPressing(): boolean {
-    return this.#table.isPressing;
+  get needsTimer(): boolean {
+    return this.#table.needsTimer;
   }
 
   /**
    * Returns the peer, if any, that has been the only node to request scopes for a while. Moving the lease to that peer
    * would save it a round trip for each request.
    */
-  loneWriter(now: number): NodeId | undefined {
+  soleWriter(now: number): NodeId | undefined {
     const { self, lease } = this.#settings;
     const { node = self, since = now } = this.#lastWriter ?? {};
-    if (node === self || now - since < LEASE_TIMES.loneWriterAfter(lease) || this.#table.hasRequests) return undefined;
+    if (node === self || now - since < LEASE_TIMES.soleWriterAfter(lease) || this.#table.hasRequests) return undefined;
     return this.#table.gidsOf(node).length > 0 ? node : undefined;
   }
 
@@ -85,7 +85,7 @@ export class Arbiter {
     reporter.silentSince = undefined;
     for (const gid of ended) this.#table.end(gid, now);
     for (const [claim, ages] of claims) {
-      this.#table.update(from, claim, before(now, ages), now);
+      this.#table.update(from, claim, subtractTimes(now, ages), now);
       if (claim.wanted !== undefined && this.#lastWriter?.node !== from) this.#lastWriter = { node: from, since: now };
     }
     this.#decidedAt = -Infinity;
@@ -93,12 +93,12 @@ export class Arbiter {
 
   /** Decides requests and sends the rulings. Must be called after every event while this node is the lease holder. */
   advance(now: number): void {
-    const { hasRequests, isPressing } = this.#table;
-    const interval = isPressing ? LEASE_TIMES.pressingRoundInterval : LEASE_TIMES.roundInterval;
+    const { hasRequests, needsTimer } = this.#table;
+    const interval = needsTimer ? LEASE_TIMES.fastRoundInterval : LEASE_TIMES.roundInterval;
     if (hasRequests && now - this.#decidedAt >= interval) {
       this.#decidedAt = now;
       const members = this.#view.members();
-      for (const node of this.#reporters.keys()) if (!members.has(node)) this.#forget(node, now);
+      for (const node of this.#reporters.keys()) if (!members.has(node)) this.#dropClaimsOf(node, now);
       const reporters = [...members.keys()].map((node) => this.#reporter(node, now));
       if (reporters.every(({ knowledge }) => knowledge.name !== 'none')) this.#table.decide(this.#view.waits, now);
       if (this.#table.hasRequests) for (const node of members.keys()) this.#refresh(node, now);
@@ -127,7 +127,7 @@ export class Arbiter {
     this.#messageFor(node).wantsAll = true;
     if (now - reporter.silentSince < LEASE_TIMES.claimExpiry(this.#settings)) return;
     for (const gid of this.#table.gidsOf(node)) this.#view.expired(gid);
-    this.#forget(node, now);
+    this.#dropClaimsOf(node, now);
     this.#reporter(node, now).knowledge = { name: 'partial' };
   }
 
@@ -135,7 +135,7 @@ export class Arbiter {
     const epoch = this.#view.members().get(node);
     const known = this.#reporters.get(node);
     if (known !== undefined && known.epoch === epoch) return known;
-    this.#forget(node, now);
+    this.#dropClaimsOf(node, now);
     const reporter: Reporter = {
       epoch,
       serial: 0,
@@ -147,7 +147,7 @@ export class Arbiter {
     return reporter;
   }
 
-  #forget(node: NodeId, now: number): void {
+  #dropClaimsOf(node: NodeId, now: number): void {
     this.#reporters.delete(node);
     for (const gid of this.#table.gidsOf(node)) this.#table.end(gid, now);
   }

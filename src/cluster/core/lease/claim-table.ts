@@ -4,13 +4,21 @@ import { Overlap, overlapOfAll, type Scope } from '../../../sql/core/scopes.ts';
 import { invariant } from './invariant.ts';
 import type { Wait } from './long-transactions.ts';
 import { grant, type Blocker, type Claim, type ClaimTimes, type Ruling } from './claim.ts';
-import { conflictOf, isOfQueue, verdictOn, neverWaits, type Conflict, type Holder, type Verdict } from './passing.ts';
+import {
+  conflictOf,
+  isNonBlocking,
+  verdictOn,
+  neverWaits,
+  type Conflict,
+  type ScopeHolder,
+  type Verdict,
+} from './passing.ts';
 import type { LeaseNodeSettings } from './settings.ts';
 import { WaitGraph } from './wait-graph.ts';
 
-const MOST_BLOCKERS = 8;
+const MAX_BLOCKERS = 8;
 
-interface Entry extends Holder {
+interface Entry extends ScopeHolder {
   readonly node: NodeId;
   claim: Claim;
   changedAt: number;
@@ -36,7 +44,7 @@ interface Request {
    * behind this request only if it certainly overlaps these scopes.
    */
   stuckAt: readonly Scope[];
-  explainedAt: number;
+  blockersReportedAt: number;
 }
 
 /** One pass over the requests. */
@@ -47,7 +55,7 @@ interface Round {
    * The requests that were granted as the first in their queue. Overlapping requests of the same node follow them
    * without queueing.
    */
-  readonly turns: Request[];
+  readonly queueHeads: Request[];
   readonly blocked: ReadonlySet<string>;
   readonly waits: WaitGraph;
   /** The same graph as `waits`, extended by the waits behind earlier requests. */
@@ -57,17 +65,17 @@ interface Round {
 /** Stores the claims of all nodes, and decides their requests. Scopes conflict only between different nodes. */
 export class ClaimTable {
   readonly #settings: LeaseNodeSettings;
-  readonly #rule: (node: NodeId, ruling: Ruling) => void;
+  readonly #onRuling: (node: NodeId, ruling: Ruling) => void;
   readonly #entries = new Map<Gid, Entry>();
   readonly #requests = new Map<Entry, Request>();
   /** The requests that have arrived since the last call of `decide`. */
   readonly #arrivals: Request[] = [];
   #nextRoundAt = -Infinity;
-  #isPressing = false;
+  #needsTimer = false;
 
-  constructor(settings: LeaseNodeSettings, rule: (node: NodeId, ruling: Ruling) => void) {
+  constructor(settings: LeaseNodeSettings, onRuling: (node: NodeId, ruling: Ruling) => void) {
     this.#settings = settings;
-    this.#rule = rule;
+    this.#onRuling = onRuling;
   }
 
   get hasRequests(): boolean {
@@ -75,8 +83,8 @@ export class ClaimTable {
   }
 
   /** Whether the passing of a few milliseconds, without any message, may allow a request to be granted. */
-  get isPressing(): boolean {
-    return this.#isPressing && this.hasRequests;
+  get needsTimer(): boolean {
+    return this.#needsTimer && this.hasRequests;
   }
 
   gidsOf(node: NodeId): Gid[] {
@@ -100,16 +108,23 @@ export class ClaimTable {
       entry.times.asked = times.asked;
       this.#enqueue(entry, claim.wanted, now);
     }
-    if (!holdsSame) for (const request of this.#requests.values()) compare(request, entry, now);
+    if (!holdsSame) for (const request of this.#requests.values()) updateConflict(request, entry, now);
   }
 
   #enqueue(entry: Entry, wanted: readonly Scope[], now: number): void {
     this.#assertOpen(entry);
-    const explainedAt = entry.times.asked;
-    const request: Request = { entry, wanted, conflicts: new Map(), queuedBehind: undefined, stuckAt: [], explainedAt };
+    const blockersReportedAt = entry.times.asked;
+    const request: Request = {
+      entry,
+      wanted,
+      conflicts: new Map(),
+      queuedBehind: undefined,
+      stuckAt: [],
+      blockersReportedAt,
+    };
     this.#requests.set(entry, request);
     this.#arrivals.push(request);
-    for (const holder of this.#entries.values()) compare(request, holder, now);
+    for (const holder of this.#entries.values()) updateConflict(request, holder, now);
   }
 
   end(gid: Gid, now: number): void {
@@ -132,8 +147,8 @@ export class ClaimTable {
   decide(onServers: () => readonly Wait[], now: number): void {
     invariant(this.#requests.size <= this.#entries.size, 'a claim has at most one open request');
     const arrivals = this.#arrivals.splice(0);
-    if (now >= this.#nextRoundAt) return this.#considerAll(onServers(), now);
-    this.#isPressing = true;
+    if (now >= this.#nextRoundAt) return this.#runRound(onServers(), now);
+    this.#needsTimer = true;
     for (const request of arrivals) if (this.#isUnrelated(request)) this.#grant(request.entry, now);
   }
 
@@ -145,22 +160,22 @@ export class ClaimTable {
     );
   }
 
-  #considerAll(onServers: readonly Wait[], now: number): void {
+  #runRound(onServers: readonly Wait[], now: number): void {
     this.#nextRoundAt = Math.max(this.#nextRoundAt, now - LEASE_TIMES.roundCredit);
     const requests = [...this.#requests.values()].sort((a, b) => a.entry.times.asked - b.entry.times.asked);
     const round: Round = {
       now,
       requests,
-      turns: [],
+      queueHeads: [],
       blocked: new Set(onServers.map(([waiter]) => waiter)),
       waits: new WaitGraph(this.#waits(onServers, false)),
       queues: new WaitGraph(this.#waits(onServers, true)),
     };
-    this.#isPressing = false;
+    this.#needsTimer = false;
     for (const request of requests) this.#consider(request, round);
   }
 
-  #charge(pairs: number): void {
+  #delayNextRound(pairs: number): void {
     this.#nextRoundAt += pairs * (this.#settings.lease.pairCost ?? LEASE_TIMES.pairCost);
   }
 
@@ -181,14 +196,14 @@ export class ClaimTable {
     const { gid, isUrgent } = entry.claim;
     const open = new Map<Entry, Verdict>();
     const holders = conflicts.size;
-    this.#charge(holders + 1);
+    this.#delayNextRound(holders + 1);
     for (const [holder, conflict] of conflicts) {
       const isBlocked = round.blocked.has(holder.claim.gid);
-      const isCycle = (isBlocked || this.#requests.has(holder)) && round.waits.leads(holder.claim.gid, gid);
+      const isCycle = (isBlocked || this.#requests.has(holder)) && round.waits.hasPath(holder.claim.gid, gid);
       const verdict = verdictOn(conflict, holder, { now, slice, patience, holders, isUrgent, isCycle, isBlocked });
       if (verdict !== 'pass') open.set(holder, verdict);
-      if (verdict === 'early') this.#isPressing ||= conflict.locks === Overlap.possible || isOfQueue(conflict);
-      else if (verdict === 'wait') this.#isPressing ||= now - holder.changedAt < slice;
+      if (verdict === 'early') this.#needsTimer ||= conflict.locks === Overlap.possible || isNonBlocking(conflict);
+      else if (verdict === 'wait') this.#needsTimer ||= now - holder.changedAt < slice;
     }
     request.queuedBehind = open.size === 0 ? this.#requestAhead(request, round) : undefined;
     if (open.size === 0 && request.queuedBehind === undefined) return this.#grant(entry, now);
@@ -197,15 +212,15 @@ export class ClaimTable {
         ? conflicts.get(holder)!.wanted
         : [],
     );
-    this.#order(open, now);
-    this.#explain(request, open, round);
+    this.#recallOrShare(open, now);
+    this.#reportBlockers(request, open, round);
   }
 
   /**
    * Sends `recall` or `share` to the holders that block a request. Stand-ins are expensive, so `share` is not sent
    * while the request has to wait for another holder anyway.
    */
-  #order(open: ReadonlyMap<Entry, Verdict>, now: number): void {
+  #recallOrShare(open: ReadonlyMap<Entry, Verdict>, now: number): void {
     const verdicts = new Set(open.values());
     if (verdicts.has('early')) return;
     const type = verdicts.has('recall') || verdicts.has('wait') ? 'recall' : 'share';
@@ -216,17 +231,18 @@ export class ClaimTable {
     }
   }
 
-  #explain(request: Request, open: ReadonlyMap<Entry, Verdict>, { now, waits }: Round): void {
+  #reportBlockers(request: Request, open: ReadonlyMap<Entry, Verdict>, { now, waits }: Round): void {
     const { entry, wanted, conflicts, queuedBehind } = request;
     const locked = [...open.keys()].filter((holder) => open.get(holder) === 'locked');
     const refuser = locked.find((holder) => conflicts.get(holder)!.wanted.some(({ policy }) => policy === 'nowait'));
-    if (refuser === undefined && now - request.explainedAt < LEASE_TIMES.blockersInterval(this.#settings)) return;
-    request.explainedAt = now;
+    if (refuser === undefined && now - request.blockersReportedAt < LEASE_TIMES.blockersInterval(this.#settings))
+      return;
+    request.blockersReportedAt = now;
     const holders = new Set([refuser ?? [], locked, [...open.keys()], queuedBehind?.entry ?? []].flat());
-    const blockers = [...holders].slice(0, MOST_BLOCKERS).map((holder): Blocker => {
+    const blockers = [...holders].slice(0, MAX_BLOCKERS).map((holder): Blocker => {
       const { gid, backend } = holder.claim;
       const table = (conflicts.get(holder)?.wanted ?? wanted).at(0)?.table ?? '';
-      return { gid, backend, table, mayDeadlock: locked.includes(holder) && waits.leads(gid, entry.claim.gid) };
+      return { gid, backend, table, mayDeadlock: locked.includes(holder) && waits.hasPath(gid, entry.claim.gid) };
     });
     if (refuser !== undefined) this.#requests.delete(entry);
     this.#sendRuling(entry, refuser === undefined ? 'wait' : 'refuse', blockers);
@@ -236,18 +252,19 @@ export class ClaimTable {
    * Returns an earlier request of another node that must be granted first, if any. Nodes get a contended scope in
    * rotation: once a node's request is first in the queue, its other waiting requests for that scope skip the queue.
    */
-  #requestAhead(request: Request, { now, requests, turns, queues }: Round): Request | undefined {
+  #requestAhead(request: Request, { now, requests, queueHeads, queues }: Round): Request | undefined {
     const { node, claim } = request.entry;
-    if (turns.some((turn) => turn.entry.node === node && overlapOf(turn, request) !== Overlap.none)) return undefined;
+    if (queueHeads.some((head) => head.entry.node === node && overlapOf(head, request) !== Overlap.none))
+      return undefined;
     let isFirst = true;
     for (const earlier of requests) {
       if (earlier === request) break;
-      if (earlier.entry.node !== node) this.#charge(1);
+      if (earlier.entry.node !== node) this.#delayNextRound(1);
       if (!this.#requests.has(earlier.entry) || !this.#precedes(earlier, request, now)) continue;
-      if (!queues.leads(earlier.entry.claim.gid, claim.gid)) return earlier;
+      if (!queues.hasPath(earlier.entry.claim.gid, claim.gid)) return earlier;
       isFirst = false;
     }
-    if (isFirst) turns.push(request);
+    if (isFirst) queueHeads.push(request);
     return undefined;
   }
 
@@ -272,14 +289,14 @@ export class ClaimTable {
     entry.times.active = now;
     entry.orderedAt = -Infinity;
     this.#requests.delete(entry);
-    for (const request of this.#requests.values()) compare(request, entry, now);
+    for (const request of this.#requests.values()) updateConflict(request, entry, now);
     this.#sendRuling(entry, 'grant');
   }
 
   #sendRuling(entry: Entry, type: Ruling['type'], blockers?: readonly Blocker[]): void {
     const { gid, request } = entry.claim;
     invariant(this.#entries.get(gid) === entry, 'an ended claim gets no ruling');
-    this.#rule(entry.node, { type, gid, request, blockers });
+    this.#onRuling(entry.node, { type, gid, request, blockers });
   }
 
   #assertOpen(entry: Entry): void {
@@ -293,7 +310,7 @@ export class ClaimTable {
     for (const request of this.#requests.values()) {
       this.#assertOpen(request.entry);
       const conflicts = new Map<Entry, Conflict>();
-      for (const holder of this.#entries.values()) compare({ ...request, conflicts }, holder, 0);
+      for (const holder of this.#entries.values()) updateConflict({ ...request, conflicts }, holder, 0);
       const hasAll = [...conflicts.keys()].every((holder) => request.conflicts.has(holder));
       invariant(hasAll && conflicts.size === request.conflicts.size, 'a request knows exactly its conflicts');
     }
@@ -301,7 +318,7 @@ export class ClaimTable {
 }
 
 /** Updates the request's conflict with one holder, according to the holder's current scopes. */
-function compare({ entry, wanted, conflicts }: Request, holder: Entry, now: number): void {
+function updateConflict({ entry, wanted, conflicts }: Request, holder: Entry, now: number): void {
   if (holder.node === entry.node || holder.claim.database !== entry.claim.database) return;
   const conflict = conflictOf(wanted, holder.claim, conflicts.get(holder)?.since ?? now);
   if (conflict === undefined) conflicts.delete(holder);

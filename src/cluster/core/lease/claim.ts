@@ -61,7 +61,7 @@ export interface ClaimTimes {
 }
 
 /** Converts clock readings into ages, or ages into clock readings. */
-export const before = (now: number, { began, asked, active }: ClaimTimes): ClaimTimes => ({
+export const subtractTimes = (now: number, { began, asked, active }: ClaimTimes): ClaimTimes => ({
   began: now - began,
   asked: now - asked,
   active: now - active,

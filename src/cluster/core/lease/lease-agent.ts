@@ -72,8 +72,8 @@ export class LeaseAgent {
       peers,
       shared: (gid, unlisted) => this.#claims.get(gid)?.onShared(unlisted, this.#now),
     });
-    const isAway = (gid: Gid): boolean => this.#claims.get(gid)?.isAway ?? this.#whole.tickets.isAway(gid);
-    this.#migrations = new PendingMigrations(settings, { ...view, peers, isAway });
+    const isInactive = (gid: Gid): boolean => this.#claims.get(gid)?.isInactive ?? this.#whole.tickets.isInactive(gid);
+    this.#migrations = new PendingMigrations(settings, { ...view, peers, isInactive });
     this.#whole = new WholeLease(settings, {
       ...view,
       shareLocks: (gid) => this.#long.share(gid, this.#now),
@@ -135,7 +135,7 @@ export class LeaseAgent {
     this.#long.tick(this.#now);
     this.#migrations.tick(this.#now);
     this.#claims.tick(this.#now);
-    const writer = this.#claims.arbiter?.loneWriter(this.#now);
+    const writer = this.#claims.arbiter?.soleWriter(this.#now);
     if (writer !== undefined) this.#whole.offer(writer, this.#now);
   }
 

@@ -56,7 +56,7 @@ export interface LongView {
   /** True if the transaction has begun to commit. */
   readonly isCommitting: (gid: Gid) => boolean;
   readonly committed: () => LogIndex;
-  readonly handedOut: () => LogIndex;
+  readonly dispatched: () => LogIndex;
   /** The answer to `share`. `unlisted` is undefined unless all peers have taken the locks. */
   readonly shared: (gid: Gid, unlisted: UnlistedLocks | undefined) => void;
   readonly emit: (effect: LongEffect | { type: 'send'; to: NodeId; message: PeerMessage }) => void;
@@ -66,7 +66,7 @@ type Of<Kind> = Extract<PeerMessage, { t: Kind }>;
 
 /** This node's record of another node's long transactions. */
 interface Origin {
-  heardAt: number;
+  receivedAt: number;
   waits: readonly Wait[];
   /**
    * The transactions that have a stand-in on this node. Each maps to its pending lock requests, which wait until this
@@ -178,7 +178,7 @@ export class LongTransactions {
     if (list?.records === undefined) return this.#finish(gid, list);
     this.#shared.add(gid);
     this.#sharing.set(gid, { ...sharing, name: 'sent', at: now, list, missing: new Set(peers), isHeld: true });
-    const [{ isComplete }, dependsOn] = [sharing, this.#view.handedOut()];
+    const [{ isComplete }, dependsOn] = [sharing, this.#view.dispatched()];
     this.#broadcast({ t: 'stand-in', gid, database, backend, dependsOn, locks: list.records, isComplete });
   }
 
@@ -271,8 +271,8 @@ export class LongTransactions {
   }
 
   #origin(node: NodeId, now: number): Origin {
-    const origin = this.#origins.get(node) ?? { heardAt: now, waits: [], standIns: new Map() };
-    origin.heardAt = now;
+    const origin = this.#origins.get(node) ?? { receivedAt: now, waits: [], standIns: new Map() };
+    origin.receivedAt = now;
     this.#origins.set(node, origin);
     return origin;
   }
@@ -295,7 +295,7 @@ export class LongTransactions {
         this.#finish(gid, undefined);
     if (this.#shared.size > 0 && now - this.#reportedAt >= resendAfter) this.#report(now);
     for (const [node, origin] of this.#origins) {
-      if (now - origin.heardAt < expiry && this.#view.peers().includes(node)) continue;
+      if (now - origin.receivedAt < expiry && this.#view.peers().includes(node)) continue;
       for (const gid of origin.standIns.keys()) this.#drop(origin, gid);
       this.#origins.delete(node);
     }

@@ -5,7 +5,7 @@ import type { LeaseNodeSettings } from './settings.ts';
 
 interface MigrationsView extends Pick<LongView, 'peers' | 'emit'> {
   /** True if the transaction neither holds the lease nor waits for it. */
-  readonly isAway: (gid: Gid) => boolean;
+  readonly isInactive: (gid: Gid) => boolean;
 }
 
 /**
@@ -18,7 +18,7 @@ export class PendingMigrations {
   readonly #view: MigrationsView;
   /** This node's pending migrations. `activeAt` is the last time at which a migration held or awaited the lease. */
   readonly #own = new Map<Gid, { readonly database: string; activeAt: number }>();
-  readonly #others = new Map<NodeId, { readonly databases: readonly string[]; readonly heardAt: number }>();
+  readonly #others = new Map<NodeId, { readonly databases: readonly string[]; readonly receivedAt: number }>();
   #reportedAt = -Infinity;
   #databases: readonly string[] = [];
 
@@ -46,7 +46,7 @@ export class PendingMigrations {
 
   onReport(from: NodeId, databases: readonly string[], now: number): void {
     if (databases.length === 0) this.#others.delete(from);
-    else this.#others.set(from, { databases, heardAt: now });
+    else this.#others.set(from, { databases, receivedAt: now });
     this.#collect();
   }
 
@@ -57,12 +57,12 @@ export class PendingMigrations {
   tick(now: number): void {
     const { lease, resendAfter } = this.#settings;
     for (const [gid, migration] of this.#own) {
-      if (!this.#view.isAway(gid)) migration.activeAt = now;
+      if (!this.#view.isInactive(gid)) migration.activeAt = now;
       else if (now - migration.activeAt > LEASE_TIMES.migrationStaysPending(lease)) this.end(gid, now);
     }
     if (this.#own.size > 0 && now - this.#reportedAt >= resendAfter) this.#report(now);
-    for (const [node, { heardAt }] of this.#others)
-      if (now - heardAt > LEASE_TIMES.migrationExpiry(this.#settings)) this.onReport(node, [], now);
+    for (const [node, { receivedAt }] of this.#others)
+      if (now - receivedAt > LEASE_TIMES.migrationExpiry(this.#settings)) this.onReport(node, [], now);
   }
 
   get #ownDatabases(): string[] {

@@ -1,4 +1,4 @@
-import type { Home } from '../../../commit/core/lease-holder.ts';
+import type { LeaseHolder } from '../../../commit/core/lease-holder.ts';
 import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { LogState } from '../../../commit/core/log-state.ts';
 import type { ClaimStep, LeaseRequest } from '../../../ports/lease.ts';
@@ -6,7 +6,7 @@ import type { Epoch, Gid, NodeId } from '../../../runtime/ids.ts';
 import { invariant } from './invariant.ts';
 import type { Wait } from './long-transactions.ts';
 import { Arbiter } from './arbiter.ts';
-import { before, type ClaimsMessage, type RulingsMessage } from './claim.ts';
+import { subtractTimes, type ClaimsMessage, type RulingsMessage } from './claim.ts';
 import { OwnClaim, type ClaimEffect, type OwnClaimView } from './own-claim.ts';
 import type { LeaseNodeSettings } from './settings.ts';
 
@@ -16,7 +16,7 @@ export interface NodeClaimsView extends Pick<OwnClaimView, 'shareLocks'> {
   /** This node's epoch, or 0 while it is not a member. */
   readonly epoch: () => Epoch;
   readonly acceptsWrites: () => boolean;
-  readonly logState: () => Pick<LogState, 'home' | 'members'>;
+  readonly logState: () => Pick<LogState, 'leaseHolder' | 'members'>;
   /** The lock waits on the servers of all members. */
   readonly waits: () => readonly Wait[];
   readonly emit: (effect: ClaimEffect | { type: 'send'; to: NodeId; message: Message }) => void;
@@ -32,7 +32,7 @@ export class NodeClaims {
   readonly #own = new Map<Gid, OwnClaim>();
   readonly #changed = new Set<Gid>();
   #arbiter: Arbiter | undefined;
-  #leaseHolder: Home | undefined;
+  #leaseHolder: LeaseHolder | undefined;
   #epoch = 0 as Epoch;
   #serial = 0;
   /** The time of the last full report to the current arbiter. Undefined before the first. */
@@ -47,7 +47,7 @@ export class NodeClaims {
     this.#claimView = { shareLocks: view.shareLocks, emit: view.emit, changed: (gid) => this.#changed.add(gid) };
   }
 
-  get arbiter(): Pick<Arbiter, 'isPressing' | 'loneWriter'> | undefined {
+  get arbiter(): Pick<Arbiter, 'needsTimer' | 'soleWriter'> | undefined {
     return this.#active;
   }
 
@@ -157,7 +157,7 @@ export class NodeClaims {
   }
 
   #followLog(now: number): void {
-    const leaseHolder = this.#view.logState().home;
+    const leaseHolder = this.#view.logState().leaseHolder;
     const epoch = this.#view.epoch();
     // The transactions of an earlier epoch cannot commit.
     if (epoch !== this.#epoch || epoch === 0) for (const gid of this.gids) this.end(gid, now);
@@ -187,7 +187,7 @@ export class NodeClaims {
       term: this.#leaseHolder.term,
       serial: ++this.#serial,
       isComplete,
-      claims: open.map(({ claim, times }) => [{ ...claim }, before(now, times)]),
+      claims: open.map(({ claim, times }) => [{ ...claim }, subtractTimes(now, times)]),
       ended: gids.filter((gid) => !this.#own.has(gid)),
     });
   }

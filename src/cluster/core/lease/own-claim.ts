@@ -93,7 +93,7 @@ export class OwnClaim {
   }
 
   /** Whether the transaction neither waits for scopes nor is a migration that holds its scope. */
-  get isAway(): boolean {
+  get isInactive(): boolean {
     return this.#migration === 'none' && this.claim.wanted === undefined;
   }
 
@@ -140,7 +140,7 @@ export class OwnClaim {
   }
 
   onRuling({ type, request, blockers = [] }: Ruling, now: number): void {
-    if (type === 'recall' || type === 'share') return this.#onOrder(type, now);
+    if (type === 'recall' || type === 'share') return this.#onRecallOrShare(type, now);
     if (request !== this.claim.request || this.claim.wanted === undefined) return;
     this.blockers = blockers;
     if (type === 'grant') this.admit(true, now);
@@ -164,7 +164,7 @@ export class OwnClaim {
     this.#notify({ type: 'granted', request, isHeld });
   }
 
-  #onOrder(order: 'recall' | 'share', now: number): void {
+  #onRecallOrShare(order: 'recall' | 'share', now: number): void {
     const { gid, held, running, standIns } = this.claim;
     // A committing transaction needs no stand-ins, because its replays take the locks on the peers.
     if (this.#phase.name === 'committing') return this.#change({ running: held, standIns: 'current' });
@@ -191,7 +191,7 @@ export class OwnClaim {
     const sharing = this.#sharing;
     this.#sharing = { name: 'idle', since: now };
     if (sharing.name === 'idle') return;
-    if (this.#phase.name === 'committing') return this.#onOrder('share', now);
+    if (this.#phase.name === 'committing') return this.#onRecallOrShare('share', now);
     if (unlisted === undefined) return this.#change({ standIns: sharing.name === 'current' ? 'failed' : 'none' });
     const lasts = ({ table, mode }: Scope): boolean =>
       (mode === 'key' ? unlisted.written : unlisted.whole).includes(table);
@@ -222,7 +222,7 @@ export class OwnClaim {
   committing(now: number): void {
     this.#phase = { name: 'committing', isRecalled: this.#isRecalled };
     this.times.active = now;
-    if (this.#isRecalled) this.#onOrder('recall', now);
+    if (this.#isRecalled) this.#onRecallOrShare('recall', now);
   }
 
   /**

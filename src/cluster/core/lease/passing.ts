@@ -25,7 +25,7 @@ export function conflictOf(all: readonly Scope[], holder: Claim, since: number):
 }
 
 /** A transaction that holds scopes. Not to be confused with the lease holder, which is a node. */
-export interface Holder {
+export interface ScopeHolder {
   readonly claim: Claim;
   readonly times: ClaimTimes;
   /** The time at which the holder's node last reported the claim. */
@@ -62,7 +62,7 @@ export type Verdict =
 export const neverWaits = ({ policy }: Scope): boolean => policy !== undefined;
 
 /** Decides whether a request may be granted despite a holder, or which step comes first. */
-export function verdictOn(conflict: Conflict, holder: Holder, circumstances: Circumstances): Verdict {
+export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances: Circumstances): Verdict {
   const { locks, keys, wanted, held } = conflict;
   const { running } = holder.claim;
   const stage = stageOf(holder.claim);
@@ -74,7 +74,7 @@ export function verdictOn(conflict: Conflict, holder: Holder, circumstances: Cir
   if (locks === Overlap.none && !awaitsKey) return 'pass';
 
   const idle = now - holder.times.active;
-  if ((stage === 'exclusive' || stage === 'reported') && !isCycle && !isDue(conflict, holder, circumstances))
+  if ((stage === 'exclusive' || stage === 'reported') && !isCycle && !isRecallDue(conflict, holder, circumstances))
     return 'early';
   if (running === undefined) return 'recall';
   // Overlapping statements must not run on two nodes at once. If both waited for the stand-ins of a third transaction,
@@ -93,15 +93,15 @@ export function verdictOn(conflict: Conflict, holder: Holder, circumstances: Cir
  * Whether either side uses NOWAIT or SKIP LOCKED, as the workers of a job queue do. In such a conflict, the holder gets
  * stand-ins much sooner.
  */
-export const isOfQueue = ({ locks, wanted, held }: Conflict): boolean =>
+export const isNonBlocking = ({ locks, wanted, held }: Conflict): boolean =>
   locks !== Overlap.weak && (wanted.some(neverWaits) || held.some(neverWaits));
 
 /** Whether the request has waited long enough for the holder to end, so that a recall and stand-ins are justified. */
-function isDue(conflict: Conflict, { claim, times }: Holder, circumstances: Circumstances): boolean {
+function isRecallDue(conflict: Conflict, { claim, times }: ScopeHolder, circumstances: Circumstances): boolean {
   const { now, patience, isUrgent } = circumstances;
   const { locks, keys, since } = conflict;
   const idle = now - times.active;
-  if (isOfQueue(conflict)) {
+  if (isNonBlocking(conflict)) {
     // The wait grows with the number of holders: more of them take longer to finish, and longer to get stand-ins.
     const workers = isUrgent ? 1 : circumstances.holders;
     return (
@@ -112,8 +112,8 @@ function isDue(conflict: Conflict, { claim, times }: Holder, circumstances: Circ
   // Both transactions want the same rows, so stand-ins would rarely end the wait, and would slow a busy cluster.
   if (locks === Overlap.certain && !isUrgent)
     return (claim.wanted === undefined && idle >= patience) || now - since >= LEASE_TIMES.longPatience(circumstances);
-  const isHasty = (locks === Overlap.possible && keys === Overlap.none) || claim.isLong || isUrgent;
-  return idle >= (isHasty ? LEASE_TIMES.shortPatience(circumstances) : patience) || now - since >= patience;
+  const usesShortPatience = (locks === Overlap.possible && keys === Overlap.none) || claim.isLong || isUrgent;
+  return idle >= (usesShortPatience ? LEASE_TIMES.shortPatience(circumstances) : patience) || now - since >= patience;
 }
 
 /** Returns how long a request waits for the holder's running statement, which may take locks that stand-ins lack. */

@@ -1,4 +1,4 @@
-import type { Home } from '../../../commit/core/lease-holder.ts';
+import type { LeaseHolder } from '../../../commit/core/lease-holder.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import type { LogIndex, NodeId } from '../../../runtime/ids.ts';
 import { immovableLease } from './old-proxies/direct-requests.ts';
@@ -21,7 +21,7 @@ export type TenureState =
  */
 export class Tenure {
   readonly #self: NodeId;
-  #leaseHolder: Home | undefined;
+  #leaseHolder: LeaseHolder | undefined;
   #state: TenureState = { name: 'elsewhere' };
 
   constructor(self: NodeId) {
@@ -32,7 +32,7 @@ export class Tenure {
     return this.#state;
   }
 
-  get leaseHolder(): Home | undefined {
+  get leaseHolder(): LeaseHolder | undefined {
     return this.#leaseHolder;
   }
 
@@ -44,7 +44,7 @@ export class Tenure {
    * Updates the state from the log, which is read up to `index` and committed locally up to `committed`. Returns true
    * if a new lease term has begun.
    */
-  follow(leaseHolder: Home | undefined, index: LogIndex, committed: LogIndex, now: number): boolean {
+  follow(leaseHolder: LeaseHolder | undefined, index: LogIndex, committed: LogIndex, now: number): boolean {
     const isNewTerm = leaseHolder?.term !== this.#leaseHolder?.term || leaseHolder?.node !== this.#leaseHolder?.node;
     this.#leaseHolder = leaseHolder;
     if (isNewTerm)

@@ -47,7 +47,7 @@ export class Tickets {
   }
 
   /** True if the transaction neither has the lease nor waits for it. */
-  isAway(gid: Gid): boolean {
+  isInactive(gid: Gid): boolean {
     return (this.stateOf(gid) ?? 'revoked') === 'revoked';
   }
 
@@ -77,7 +77,7 @@ export class Tickets {
   }
 
   enter(gid: Gid, now: number): void {
-    if (this.isAway(gid)) this.#set(gid, { state: 'waiting', isLong: this.#tickets.has(gid), since: now });
+    if (this.isInactive(gid)) this.#set(gid, { state: 'waiting', isLong: this.#tickets.has(gid), since: now });
   }
 
   /**

@@ -21,7 +21,7 @@ export class WaitGraph {
     this.#waits = waits;
   }
 
-  leads(waiter: string, holder: string): boolean {
+  hasPath(waiter: string, holder: string): boolean {
     this.#holders ??= this.#read();
     const from = this.#indexes.get(waiter);
     const to = this.#indexes.get(holder);

@@ -1,7 +1,7 @@
 import { leaseMove } from '../../../commit/core/lease-holder.ts';
 import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { LogState } from '../../../commit/core/log-state.ts';
-import { HOME_MOVES, LEASE_SINCE } from '../../../commit/core/protocol-version.ts';
+import { LEASE_MOVES_SINCE, LEASE_SINCE } from '../../../commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../../runtime/ids.ts';
 import type { PeerMessage } from '../../messages.ts';
@@ -102,7 +102,7 @@ export class WholeLease {
     return this.#tenure;
   }
 
-  get tickets(): Pick<Tickets, 'isAway' | 'migrate'> {
+  get tickets(): Pick<Tickets, 'isInactive' | 'migrate'> {
     return this.#tickets;
   }
 
@@ -204,7 +204,7 @@ export class WholeLease {
   }
 
   #followLog(now: number): void {
-    const { home: leaseHolder, index } = this.#view.logState();
+    const { leaseHolder, index } = this.#view.logState();
     const previous = this.#tenure.state;
     if (this.#tenure.follow(leaseHolder, index, this.#view.committed(), now)) this.#onNewTerm(previous, now);
     // After a restart the log may still name this node under its previous epoch.
@@ -240,8 +240,8 @@ export class WholeLease {
   }
 
   #chooseSuccessor(now: number): NodeId | undefined {
-    const { members, parked } = this.#view.logState();
-    const mayHold = (node: NodeId): boolean => members.has(node) && parked.areJudgedBy(node);
+    const { members, clientPrepared } = this.#view.logState();
+    const mayHold = (node: NodeId): boolean => members.has(node) && clientPrepared.areReadsKnownTo(node);
     if (this.#phase.name === 'proposed') {
       const { successor, epoch } = this.#phase;
       if (members.get(successor) === epoch && mayHold(successor)) return successor;
@@ -254,8 +254,8 @@ export class WholeLease {
   #drain(now: number): boolean {
     if (!this.#tickets.any('running')) return true;
     const { lease } = this.#settings;
-    const isHasty = this.#peerRequests.isUrgent || this.#tickets.areAllLong('running');
-    const patience = isHasty ? LEASE_TIMES.shortPatience(lease) : lease.patience;
+    const usesShortPatience = this.#peerRequests.isUrgent || this.#tickets.areAllLong('running');
+    const patience = usesShortPatience ? LEASE_TIMES.shortPatience(lease) : lease.patience;
     this.#unscoped.clearLockQueues(patience, now);
     if (this.#tickets.idleFor(now) < patience) return false;
     this.#revokeAll();
@@ -291,8 +291,9 @@ export class WholeLease {
   /** Ends the waits that are overdue or cannot succeed. Their transactions run without the lease, and risk 40001. */
   #timeOutTickets(now: number): void {
     if (!this.#tickets.any('waiting')) return;
-    const { version, parked } = this.#view.logState();
-    const canAcquire = this.#view.acceptsWrites() && version >= HOME_MOVES && parked.areJudgedBy(this.#settings.self);
+    const { version, clientPrepared } = this.#view.logState();
+    const canAcquire =
+      this.#view.acceptsWrites() && version >= LEASE_MOVES_SINCE && clientPrepared.areReadsKnownTo(this.#settings.self);
     this.#tickets.timeOut(canAcquire ? LEASE_TIMES.ticketTimeout(this.#settings) : 0, now);
   }
 }

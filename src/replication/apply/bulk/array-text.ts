@@ -43,7 +43,7 @@ export class ArrayText {
 
   take(): Buffer {
     if (this.#length === 0) return Buffer.from('{}');
-    this.#room(1);
+    this.#reserve(1);
     this.#buffer[this.#length++] = CLOSE;
     const all = this.#buffer.subarray(0, this.#length);
     this.#buffer = Buffer.allocUnsafe(FIRST_SIZE);
@@ -53,12 +53,12 @@ export class ArrayText {
 
   /** Reserves space for a value of `bytes` bytes, and writes the brace or comma that precedes it. */
   #separate(bytes: number): void {
-    this.#room(bytes + 1);
+    this.#reserve(bytes + 1);
     this.#buffer[this.#length] = this.#length === 0 ? OPEN : COMMA;
     this.#length += 1;
   }
 
-  #room(bytes: number): void {
+  #reserve(bytes: number): void {
     if (this.#length + bytes <= this.#buffer.length) return;
     const larger = Buffer.allocUnsafe(Math.max(this.#buffer.length * 2, this.#length + bytes));
     this.#buffer.copy(larger, 0, 0, this.#length);

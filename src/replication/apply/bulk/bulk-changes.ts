@@ -14,7 +14,7 @@ const MAX_SIZE = 16 * 1024 * 1024;
  * PostgreSQL's limit of columns in a query, minus the helper columns of `changeByImage`. That statement also needs two
  * columns for each column of the table, for the old and the new value.
  */
-const MOST_COLUMNS = 1660;
+const MAX_COLUMNS = 1660;
 
 /**
  * Whether KeylessChanges may take this change. It merges successive changes of one row, which would break the checksums
@@ -24,7 +24,7 @@ const mayMerge = ({ info }: TableStatements, type: number): boolean =>
   info.hasChecksums !== true || type === Message.delete;
 
 /** Which updates and deletes may be combined into one statement. The others are applied one by one, in order. */
-export type Together = 'all' | 'keyless' | 'none';
+export type Batching = 'all' | 'keyless' | 'none';
 
 /**
  * Batches the row changes of a large transaction by table. Changes of different tables may be reordered, because only a
@@ -32,15 +32,15 @@ export type Together = 'all' | 'keyless' | 'none';
  */
 export class BulkChanges {
   readonly #sink: BulkSink;
-  readonly #together: Together;
+  readonly #batching: Batching;
   /** The open batches. The key is the table's name, because one table can have two TableStatements objects. */
-  readonly #gathered = new Map<string, Inserts | KeyedChanges | KeylessChanges>();
+  readonly #batches = new Map<string, Inserts | KeyedChanges | KeylessChanges>();
   /** The approximate size of all open batches, in bytes. */
   #size = 0;
 
-  constructor(sink: BulkSink, together: Together) {
+  constructor(sink: BulkSink, batching: Batching) {
     this.#sink = sink;
-    this.#together = together;
+    this.#batching = batching;
   }
 
   /**
@@ -52,39 +52,39 @@ export class BulkChanges {
       this.flush();
       return false;
     }
-    const gathering = this.#gathering(table, record);
-    const before = gathering?.size ?? 0;
-    if (gathering === undefined || gathering.add(record) === false) {
+    const batch = this.#batchFor(table, record);
+    const before = batch?.size ?? 0;
+    if (batch === undefined || batch.add(record) === false) {
       this.#end(table);
       return false;
     }
-    this.#size += gathering.size - before;
+    this.#size += batch.size - before;
     if (this.#size >= MAX_SIZE) this.flush();
     return true;
   }
 
   /** Adds consecutive INSERT records to the table's open batch of inserts, if there is one; see `Inserts.addRun`. */
   addRun(table: TableStatements, bytes: Buffer, at: number): Run {
-    const gathering = this.#gathered.get(table.name);
-    if (!(gathering instanceof Inserts) || gathering.table !== table) return { rows: 0, end: at };
-    const before = gathering.size;
-    const run = gathering.addRun(bytes, at);
-    this.#size += gathering.size - before;
+    const batch = this.#batches.get(table.name);
+    if (!(batch instanceof Inserts) || batch.table !== table) return { rows: 0, end: at };
+    const before = batch.size;
+    const run = batch.addRun(bytes, at);
+    this.#size += batch.size - before;
     return run;
   }
 
-  #gathering(table: TableStatements, record: Buffer): Inserts | KeyedChanges | KeylessChanges | undefined {
+  #batchFor(table: TableStatements, record: Buffer): Inserts | KeyedChanges | KeylessChanges | undefined {
     const type = record[0];
-    const found = this.#gathered.get(table.name);
+    const found = this.#batches.get(table.name);
     const open = found?.table === table ? found : undefined;
     const isKeyless = table.relation.identity === 'f';
     if (open instanceof KeylessChanges && mayMerge(table, type)) return open;
     if (type === Message.insert && open instanceof Inserts) return open;
     if (open instanceof KeyedChanges && open.type === type) return open;
     this.#end(table);
-    const gathering = this.#begin(table, type, isKeyless);
-    if (gathering !== undefined) this.#gathered.set(table.name, gathering);
-    return gathering;
+    const batch = this.#begin(table, type, isKeyless);
+    if (batch !== undefined) this.#batches.set(table.name, batch);
+    return batch;
   }
 
   #begin(
@@ -93,28 +93,28 @@ export class BulkChanges {
     isKeyless: boolean,
   ): Inserts | KeyedChanges | KeylessChanges | undefined {
     if (type === Message.insert) return table.writtenColumns.length > 0 ? new Inserts(table, this.#sink) : undefined;
-    if (this.#together === 'none' || table.writtenColumns.length === 0) return undefined;
+    if (this.#batching === 'none' || table.writtenColumns.length === 0) return undefined;
     if (isKeyless)
-      return 2 * table.writtenColumns.length < MOST_COLUMNS && mayMerge(table, type)
+      return 2 * table.writtenColumns.length < MAX_COLUMNS && mayMerge(table, type)
         ? new KeylessChanges(table, this.#sink)
         : undefined;
-    return this.#together === 'all' && KeyedChanges.suits(table)
+    return this.#batching === 'all' && KeyedChanges.supports(table)
       ? new KeyedChanges(table, type, this.#sink)
       : undefined;
   }
 
   #end(table: TableStatements): void {
-    const gathering = this.#gathered.get(table.name);
-    if (gathering === undefined) return;
-    this.#size -= gathering.size;
-    this.#gathered.delete(table.name);
-    gathering.flush();
+    const batch = this.#batches.get(table.name);
+    if (batch === undefined) return;
+    this.#size -= batch.size;
+    this.#batches.delete(table.name);
+    batch.flush();
   }
 
   flush(): void {
-    const all = [...this.#gathered.values()];
-    this.#gathered.clear();
+    const all = [...this.#batches.values()];
+    this.#batches.clear();
     this.#size = 0;
-    for (const gathering of all) gathering.flush();
+    for (const batch of all) batch.flush();
   }
 }

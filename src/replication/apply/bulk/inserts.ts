@@ -1,11 +1,11 @@
 import { viewOf } from '../../../runtime/bytes.ts';
 import { LARGE } from '../../../wire/large-message.ts';
 import { damagedMessage, Message } from '../../pgoutput/messages.ts';
-import { TuplePlaces } from '../../pgoutput/tuple-places.ts';
+import { TupleOffsets } from '../../pgoutput/tuple-places.ts';
 import { readRowChange } from '../../pgoutput/tuples.ts';
 import { CopyText } from '../copy-text.ts';
 import type { TableStatements } from '../statements.ts';
-import { MANY, type BulkSink, type Gathering } from './sink.ts';
+import { MIN_BATCH_ROWS, type BulkSink, type ChangeBatch } from './sink.ts';
 
 /** The bytes of data in one COPY command. Data of this size is sent without being copied to another buffer. */
 const COPY_SIZE = LARGE;
@@ -20,15 +20,15 @@ export interface Run {
 }
 
 /** A batch of inserts into one table. It uses COPY once it has MIN_BATCH_ROWS rows, and single INSERTs otherwise. */
-export class Inserts implements Gathering {
+export class Inserts implements ChangeBatch {
   readonly table: TableStatements;
   readonly #sink: BulkSink;
   readonly #text = new CopyText();
-  readonly #places = new TuplePlaces();
+  readonly #places = new TupleOffsets();
   /** The records that are buffered until there are enough for COPY. */
   #first: Buffer[] = [];
   #firstSize = 0;
-  #isMany = false;
+  #usesCopy = false;
 
   constructor(table: TableStatements, sink: BulkSink) {
     this.table = table;
@@ -40,12 +40,12 @@ export class Inserts implements Gathering {
   }
 
   add(record: Buffer): void {
-    if (this.#isMany) return this.#copy(record);
+    if (this.#usesCopy) return this.#copy(record);
     this.#first.push(record);
     this.#firstSize += record.length;
-    if (this.#first.length < MANY) return;
-    this.#isMany = true;
-    for (const held of this.#first) this.#copy(held);
+    if (this.#first.length < MIN_BATCH_ROWS) return;
+    this.#usesCopy = true;
+    for (const buffered of this.#first) this.#copy(buffered);
     this.#first = [];
     this.#firstSize = 0;
   }
@@ -55,7 +55,7 @@ export class Inserts implements Gathering {
    * when the COPY buffer is full, and sends nothing. Sending is left to `add`, whose caller handles backpressure.
    */
   addRun(bytes: Buffer, at: number): Run {
-    if (!this.#isMany) return { rows: 0, end: at };
+    if (!this.#usesCopy) return { rows: 0, end: at };
     const view = viewOf(bytes);
     const relation = view.getUint32(at + 5);
     let rows = 0;

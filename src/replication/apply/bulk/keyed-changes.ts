@@ -1,10 +1,10 @@
 import { Message } from '../../pgoutput/messages.ts';
-import { NOT_SENT, TuplePlaces } from '../../pgoutput/tuple-places.ts';
+import { NOT_SENT, TupleOffsets } from '../../pgoutput/tuple-places.ts';
 import { readRowChange } from '../../pgoutput/tuples.ts';
 import type { TableStatements } from '../statements.ts';
 import { ArrayText } from './array-text.ts';
 import { changeByKey } from './many-rows.ts';
-import { MANY, type BulkSink, type Gathering } from './sink.ts';
+import { MIN_BATCH_ROWS, type BulkSink, type ChangeBatch } from './sink.ts';
 
 /** A statement is sent when its parameters reach this many bytes. */
 const STATEMENT_SIZE = 512 * 1024;
@@ -16,14 +16,14 @@ const ROW = 6;
  * A batch of either deletes or updates on a table with a key. The updates must not change the key. Rows are updated in
  * the same order as on the origin, because a unique value may move from one row to another.
  */
-export class KeyedChanges implements Gathering {
+export class KeyedChanges implements ChangeBatch {
   readonly type: number;
   readonly table: TableStatements;
   readonly #sink: BulkSink;
   readonly #key: readonly number[];
   /** The columns that an UPDATE may set. Empty for a batch of deletes. */
   readonly #settable: readonly number[];
-  readonly #places = new TuplePlaces();
+  readonly #places = new TupleOffsets();
   #first: Buffer[] = [];
   /** The settable columns for which the pending statement's rows have values. Undefined before its first row. */
   #sent: readonly number[] | undefined;
@@ -49,7 +49,7 @@ export class KeyedChanges implements Gathering {
    * Whether the table's changes can be batched. An identity column outside the key prevents that, because only a
    * comparison with the stored row shows whether an UPDATE changed the column.
    */
-  static suits(table: TableStatements): boolean {
+  static supports(table: TableStatements): boolean {
     return table.keyColumns.length > 0 && !table.hasHiddenIdentity;
   }
 
@@ -63,16 +63,16 @@ export class KeyedChanges implements Gathering {
     // and O introduces a complete old row.
     if (record[5] !== (this.type === Message.update ? 0x4e : 0x4b)) return false;
     if (this.#settable.length === 0 && this.type === Message.update) return false;
-    if (this.#rows > 0 && this.#gather(record)) return true;
+    if (this.#rows > 0 && this.#append(record)) return true;
     this.#first.push(record);
     this.#size += record.length;
-    if (this.#first.length < MANY) return true;
-    const held = this.#first;
+    if (this.#first.length < MIN_BATCH_ROWS) return true;
+    const buffered = this.#first;
     this.#first = [];
     this.#size = 0;
     // Batching does not pay if the same few rows are changed repeatedly.
-    if (new Set(held.map((one) => this.#readKey(one))).size < MANY) this.#oneByOne(held);
-    else for (const one of held) this.#gather(one);
+    if (new Set(buffered.map((one) => this.#readKey(one))).size < MIN_BATCH_ROWS) this.#oneByOne(buffered);
+    else for (const one of buffered) this.#append(one);
     return true;
   }
 
@@ -92,13 +92,13 @@ export class KeyedChanges implements Gathering {
    * Adds a row to the pending statement. If that already updates the row, sends the statement instead and returns
    * false.
    */
-  #gather(record: Buffer): boolean {
+  #append(record: Buffer): boolean {
     const key = this.#readKey(record);
     if (this.#keys.has(key)) {
       this.#send();
       return false;
     }
-    if (!this.#sendsTheSame()) this.#send();
+    if (!this.#hasSameColumns()) this.#send();
     if (this.type === Message.update) this.#keys.add(key);
     this.#rows += 1;
     this.#sent ??= this.#settable.filter((i) => this.#places.starts[i] !== NOT_SENT);
@@ -126,7 +126,7 @@ export class KeyedChanges implements Gathering {
   /**
    * Whether the current row has values for the same columns as the pending rows. Unchanged TOASTed values are omitted.
    */
-  #sendsTheSame(): boolean {
+  #hasSameColumns(): boolean {
     if (this.#sent === undefined) return true;
     let at = 0;
     for (const i of this.#settable) {

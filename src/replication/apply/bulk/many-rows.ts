@@ -12,7 +12,7 @@ export const columnInfo = ({ relation, info }: TableStatements, i: number): Colu
   info.columns.get(relation.columns[i].name);
 
 /** Returns a FROM item `s` that unnests the array parameters. Column `s.v1` has the elements of $1, and so on. */
-function sent(table: TableStatements, columns: readonly number[], more: readonly string[] = []): string {
+function unnestParameters(table: TableStatements, columns: readonly number[], more: readonly string[] = []): string {
   const types = [...columns.map((i) => columnInfo(table, i)?.array ?? 'pg_catalog.text[]'), ...more];
   const arrays = types.map((type, at) => `pg_catalog.unnest($${at + 1}::${type})`);
   return `ROWS FROM (${arrays.join(', ')}) s (${types.map((_, at) => `v${at + 1}`).join(', ')})`;
@@ -43,7 +43,7 @@ function update(table: TableStatements, written: readonly number[], from: string
 export function insertMany(table: TableStatements): string {
   const columns = table.writtenColumns;
   return `INSERT INTO ${table.name} (${columns.map((i) => quoted(table, i)).join(', ')}) OVERRIDING SYSTEM VALUE
-    SELECT ${columns.map((i, at) => value(table, i, at)).join(', ')} FROM ${sent(table, columns)}`;
+    SELECT ${columns.map((i, at) => value(table, i, at)).join(', ')} FROM ${unnestParameters(table, columns)}`;
 }
 
 /**
@@ -61,7 +61,7 @@ export function changeByKey(table: TableStatements, written: readonly number[], 
   const conditions = key.map(
     (i, at) => `k.${quoted(table, i)} ${columnInfo(table, i)?.equals ?? '='} ${value(table, i, written.length + at)}`,
   );
-  const found = `${sent(table, [...written, ...key])},
+  const found = `${unnestParameters(table, [...written, ...key])},
     LATERAL (SELECT k.ctid AS at FROM ONLY ${table.name} k WHERE ${conditions.join(' AND ')} OFFSET 0) f
     WHERE t.ctid = f.at`;
   if (written.length === 0) return `DELETE FROM ONLY ${table.name} t USING ${found}`;
@@ -75,7 +75,7 @@ export function changeByKey(table: TableStatements, written: readonly number[], 
 export function rowsWithout(table: TableStatements, placed: PlacedForeignKey): string {
   const columns = [...table.keyColumns, ...placed.positions];
   const values = columns.map((i, at) => value(table, i, at));
-  return `SELECT ARRAY(SELECT s.v${columns.length + 1} FROM ${sent(table, columns, ['pg_catalog.int4[]'])}
+  return `SELECT ARRAY(SELECT s.v${columns.length + 1} FROM ${unnestParameters(table, columns, ['pg_catalog.int4[]'])}
     WHERE NOT EXISTS (${table.rowWithSql(placed, values)} OFFSET 0))`;
 }
 
@@ -112,7 +112,7 @@ function lookup(table: TableStatements, indexed: number | undefined, before: num
  */
 export function changeByImage(table: TableStatements, written: readonly number[], indexed: number | undefined): string {
   const columns = table.writtenColumns;
-  const arrays = sent(table, written, [...columns.map(() => 'pg_catalog.text[]'), 'pg_catalog.int4[]']);
+  const arrays = unnestParameters(table, written, [...columns.map(() => 'pg_catalog.text[]'), 'pg_catalog.int4[]']);
   const old = image(columns.map((_, at) => `s.v${written.length + at + 1}`));
   const here = image(columns.map((i) => `t.${quoted(table, i)}`));
   const last = written.length + columns.length + 1;
@@ -135,7 +135,7 @@ export function changeByImage(table: TableStatements, written: readonly number[]
  */
 export function lockByImage(table: TableStatements, indexed: number | undefined, mode: string): string {
   const columns = table.writtenColumns;
-  const arrays = sent(
+  const arrays = unnestParameters(
     table,
     [],
     columns.map(() => 'pg_catalog.text[]'),

@@ -1,5 +1,5 @@
 import { Message } from '../../pgoutput/messages.ts';
-import { NOT_SENT, TuplePlaces } from '../../pgoutput/tuple-places.ts';
+import { NOT_SENT, TupleOffsets } from '../../pgoutput/tuple-places.ts';
 
 /**
  * Selected columns of a row in pgoutput's TupleData format, as a latin1 string. Equal rows have equal images, and one
@@ -16,8 +16,8 @@ const VALUE_HEADER = 5;
 /** Reads the rows of changes to a table with REPLICA IDENTITY FULL, one change at a time. */
 export class RowImages {
   readonly #columns: readonly number[];
-  readonly #old = new TuplePlaces();
-  readonly #new = new TuplePlaces();
+  readonly #old = new TupleOffsets();
+  readonly #new = new TupleOffsets();
   #record: Buffer = Buffer.alloc(0);
   /** The start and end offsets of the new row in the record. */
   #middle = 0;
@@ -54,7 +54,7 @@ export class RowImages {
   }
 
   /** Returns the row's bytes as its image, if the row has exactly the selected columns and omits no value. */
-  #whole({ starts }: TuplePlaces, start: number, end: number): RowImage | undefined {
+  #whole({ starts }: TupleOffsets, start: number, end: number): RowImage | undefined {
     if (this.#record.readUInt16BE(start) !== this.#columns.length) return undefined;
     for (const column of this.#columns) if (starts[column] === NOT_SENT) return undefined;
     return this.#record.toString('latin1', start, end);
@@ -70,13 +70,13 @@ export class RowImages {
     return this.#value(this.#new.starts[column] === NOT_SENT ? this.#old : this.#new, column);
   }
 
-  #value({ starts, ends }: TuplePlaces, column: number): string {
+  #value({ starts, ends }: TupleOffsets, column: number): string {
     return starts[column] < 0 ? 'n' : this.#record.toString('latin1', starts[column] - VALUE_HEADER, ends[column]);
   }
 }
 
 /** Returns the bytes of an image, and stores the offsets of its values in `places`. */
-export function openImage(image: RowImage, places: TuplePlaces): Buffer {
+export function openImage(image: RowImage, places: TupleOffsets): Buffer {
   const bytes = Buffer.from(image, 'latin1');
   places.read(bytes, 0);
   return bytes;

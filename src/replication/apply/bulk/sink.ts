@@ -13,7 +13,7 @@ export interface BulkSink {
 }
 
 /** Buffered changes of one table that can be applied together. */
-export interface Gathering {
+export interface ChangeBatch {
   readonly table: TableStatements;
   /** The approximate size of the buffered changes, in bytes. */
   readonly size: number;
@@ -22,4 +22,4 @@ export interface Gathering {
 }
 
 /** The minimum number of similar changes for which one combined statement is faster than a statement for each. */
-export const MANY = 16;
+export const MIN_BATCH_ROWS = 16;

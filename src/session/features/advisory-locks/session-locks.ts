@@ -32,7 +32,7 @@ export class SessionLocks {
   #postponed = false;
   readonly #held = new Map<string, HeldLock>();
   /** For each held key, whether it was first locked at transaction level (true) or at session level (false). */
-  readonly #kinds = new Map<string, boolean>();
+  readonly #levels = new Map<string, boolean>();
   readonly #open: () => LockSession | undefined;
   #session: LockSession | undefined;
   /** Tracks the current statement or transaction, if it may take locks that its text does not show (unforeseen.ts). */
@@ -41,9 +41,9 @@ export class SessionLocks {
   #disowned: readonly HeldLock[] = [];
   /** Whether a statement was rolled back because of an advisory lock, and may be retried. */
   #undone = false;
-  #excused: string | undefined;
+  #lastRetriedFailure: string | undefined;
   /** Whether the cluster has granted all locks that the tracked statements have taken. */
-  #isClaimed = false;
+  #isConfirmed = false;
 
   constructor(cluster: ClusterLocks | undefined, database: string, lost: (error: PgError) => void) {
     this.#open = () => cluster?.open(database, lost);
@@ -62,8 +62,8 @@ export class SessionLocks {
   }
 
   /** False if the cluster may have granted this session's locks to other sessions. */
-  get isSure(): boolean {
-    return this.#held.size === 0 || this.#session?.isSure === true;
+  get areLocksValid(): boolean {
+    return this.#held.size === 0 || this.#session?.areLocksValid === true;
   }
 
   has({ key, shared }: HeldLock): boolean {
@@ -74,12 +74,12 @@ export class SessionLocks {
    * Records the level at which a key is about to be locked. Returns true if the session will then hold the key at both
    * session level and transaction level.
    */
-  mixesKinds(key: string, transaction: boolean): boolean {
+  mixesLevels(key: string, transaction: boolean): boolean {
     const isHeld = (one: string): boolean => this.#held.has(nameOf(one, true)) || this.#held.has(nameOf(one, false));
-    if (isHeld(key)) return this.#kinds.get(key) === !transaction;
-    if (this.#kinds.size > 2 * this.#held.size)
-      for (const one of this.#kinds.keys()) if (!isHeld(one)) this.#kinds.delete(one);
-    this.#kinds.set(key, transaction);
+    if (isHeld(key)) return this.#levels.get(key) === !transaction;
+    if (this.#levels.size > 2 * this.#held.size)
+      for (const one of this.#levels.keys()) if (!isHeld(one)) this.#levels.delete(one);
+    this.#levels.set(key, transaction);
     return false;
   }
 
@@ -90,12 +90,12 @@ export class SessionLocks {
   }
 
   /** Starts to track a statement that may take locks which its text does not show; see unforeseen.ts. */
-  follow(options: Omit<UnforeseenOptions, 'took'>): void {
+  track(options: Omit<UnforeseenOptions, 'granted'>): void {
     this.#session ??= this.#open();
-    this.#undone = this.#isClaimed = false;
+    this.#undone = this.#isConfirmed = false;
     this.#unforeseen = this.#session?.unforeseen({
       ...options,
-      took: (lock) => {
+      granted: (lock) => {
         this.granted(lock);
         this.endWithTransaction();
         // The statement may end without holding the granted lock, which must then be released in the cluster.
@@ -104,7 +104,7 @@ export class SessionLocks {
     });
   }
 
-  get isFollowed(): boolean {
+  get isTracking(): boolean {
     return this.#unforeseen !== undefined;
   }
 
@@ -113,26 +113,27 @@ export class SessionLocks {
   }
 
   /** Asks the cluster to confirm a lock that PostgreSQL has granted. Returns undefined if no statement is tracked. */
-  claim(lock: HeldLock, wake: () => void): LockWait | undefined {
-    return this.#unforeseen?.claim(lock, wake);
+  confirm(lock: HeldLock, wake: () => void): LockWait | undefined {
+    return this.#unforeseen?.confirm(lock, wake);
   }
 
-  noteClaimed(): void {
-    this.#isClaimed = true;
+  markConfirmed(): void {
+    this.#isConfirmed = true;
   }
 
   /**
    * Whether a statement may have failed because another node held one of its locks at the same time. If so, it is
    * marked for a retry. Returns false for the same failure twice in a row, so that a real error reaches the client.
    */
-  excuses(failure: string): boolean {
-    if (this.#isClaimed || failure === this.#excused || this.#unforeseen?.isContested() !== true) return false;
-    this.#excused = failure;
+  mayHaveCaused(failure: string): boolean {
+    if (this.#isConfirmed || failure === this.#lastRetriedFailure || this.#unforeseen?.isContested() !== true)
+      return false;
+    this.#lastRetriedFailure = failure;
     this.#undone = true;
     return true;
   }
 
-  unfollow(): void {
+  stopTracking(): void {
     this.#unforeseen?.end();
     this.#unforeseen = undefined;
   }
@@ -202,7 +203,7 @@ export class SessionLocks {
   }
 
   close(): void {
-    this.unfollow();
+    this.stopTracking();
     this.#session?.close();
     this.#session = undefined;
     this.#held.clear();

@@ -13,7 +13,7 @@ import { InjectedSegment } from '../../backend/segments.ts';
 import type { HeldLock } from '../../../ports/locks.ts';
 import { failureOf } from '../../commit/rollback.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
-import { beginUnforeseen, giveBackDisowned } from './unforeseen.ts';
+import { beginUnforeseen, unlockDisowned } from './unforeseen.ts';
 import { waitFor } from '../../wait.ts';
 
 /** The indexes of the statement's pg_try_advisory_* calls that the cluster has denied, or an ErrorResponse. */
@@ -23,7 +23,7 @@ export type Taken = { readonly denied: ReadonlySet<number> } | { readonly error:
  * Sends a query that evaluates the keys of a statement's lock calls; see `keysSql`. If the keys use parameters,
  * `client` supplies the Bind message and the parameter types from the Parse message.
  */
-export function askForKeys(
+export function queryKeys(
   context: Context,
   style: Style,
   locks: LockStatement,
@@ -47,13 +47,13 @@ export function askForKeys(
  * Acquires a statement's advisory locks from the cluster, in the order of its calls, before the statement takes them in
  * PostgreSQL. If the result is an error, the statement must not run.
  */
-export function* takeLocks(context: Context, locks: LockStatement, asked: InjectedSegment): Procedure<Taken> {
-  yield* answered(asked);
-  const row = asked.rows.at(0);
+export function* takeLocks(context: Context, locks: LockStatement, query: InjectedSegment): Procedure<Taken> {
+  yield* answered(query);
+  const row = query.rows.at(0);
   // The query for the keys has failed, usually because a key is out of range. The statement would fail likewise.
   if (row === undefined)
     return {
-      error: failureOf(context, asked.failed ?? errorResponse(new PgError('XX000', 'could not read lock keys'))),
+      error: failureOf(context, query.failed ?? errorResponse(new PgError('XX000', 'could not read lock keys'))),
     };
   const refusal = locks.calls.some(isTaking) ? context.commits.refusal() : undefined;
   if (refusal !== undefined) return { error: errorResponse(notMember(refusal)) };
@@ -67,7 +67,7 @@ export function* takeLocks(context: Context, locks: LockStatement, asked: Inject
     // The lock functions are strict, so a call with a NULL key locks nothing.
     if (!isTaking(call) || values.includes(null)) continue;
     if (call.transaction) context.advisory.endWithTransaction();
-    if (context.advisory.mixesKinds(values.join(), call.transaction)) {
+    if (context.advisory.mixesLevels(values.join(), call.transaction)) {
       context.transaction.advisory.lockedAtBothLevels();
       context.transaction.mark('unpreparable');
     }
@@ -89,14 +89,14 @@ function* take(
   const { advisory } = context;
   if (advisory.has(lock)) return undefined;
   const wait = advisory.acquire(lock, { wait: effect === 'lock', ...limits }, context.wake);
-  const counts = wait.result === undefined && idleTimeout !== '0' && context.link.status === 'T';
+  const suspendsIdleTimeout = wait.result === undefined && idleTimeout !== '0' && context.link.status === 'T';
   // PostgreSQL sees an idle transaction during this wait, so suspend idle_in_transaction_session_timeout.
-  if (counts) setIdleTimeout(context, '0');
+  if (suspendsIdleTimeout) setIdleTimeout(context, '0');
   const conflict = yield* waitFor(context, 'advisory lock', {
     isOver: () => wait.result !== undefined,
     cancel: () => wait.cancel(CANCELLED),
   });
-  if (counts) setIdleTimeout(context, idleTimeout);
+  if (suspendsIdleTimeout) setIdleTimeout(context, idleTimeout);
   if (conflict !== undefined) {
     wait.cancel(conflict);
     if (wait.result === 'granted') advisory.granted(lock);
@@ -140,25 +140,25 @@ export function* setDenied(context: Context, denied: ReadonlySet<number>): Proce
  * so that the lock is available on every node once the client has its reply. Does nothing yet in a failed transaction,
  * where no query can run.
  */
-export function* settleLocks(context: Context, style: Style): Procedure {
+export function* reconcileLocks(context: Context, style: Style): Procedure {
   const { advisory } = context;
   if (!advisory.dirty) return;
   yield* settled(context);
   if (context.link.status === 'E') return;
-  yield* giveBackDisowned(context, style);
-  const asked = context.injectFixed(style, HELD_SQL);
-  yield* answered(asked);
+  yield* unlockDisowned(context, style);
+  const query = context.injectFixed(style, HELD_SQL);
+  yield* answered(query);
   advisory.dirty = false;
   // The query can fail, for example because of statement_timeout.
-  if (asked.failed !== undefined) {
+  if (query.failed !== undefined) {
     advisory.postpone();
     return;
   }
-  const held = heldLocks(asked.rows.at(0)?.[0] ?? null);
+  const held = heldLocks(query.rows.at(0)?.[0] ?? null);
   const isHeld = (lock: { key: string; shared: boolean }): boolean =>
     held.some(({ key, shared }) => key === lock.key && shared === lock.shared);
   // A failed statement can leave session-level locks behind that the cluster has not granted yet.
-  for (const lock of held.filter((one) => !advisory.has(one))) yield* keep(context, style, lock);
+  for (const lock of held.filter((one) => !advisory.has(one))) yield* confirmOrUnlock(context, style, lock);
   const release = advisory.release(
     advisory.held.filter((lock) => !isHeld(lock)),
     context.wake,
@@ -167,16 +167,16 @@ export function* settleLocks(context: Context, style: Style): Procedure {
     yield* waitFor(context, 'advisory settlement', { isOver: () => release.result !== undefined });
 }
 
-function* keep(context: Context, style: Style, lock: HeldLock): Procedure {
-  if (!context.advisory.isFollowed) yield* beginUnforeseen(context);
-  const wait = context.advisory.claim(lock, context.wake);
+function* confirmOrUnlock(context: Context, style: Style, lock: HeldLock): Procedure {
+  if (!context.advisory.isTracking) yield* beginUnforeseen(context);
+  const wait = context.advisory.confirm(lock, context.wake);
   if (wait !== undefined) yield* waitFor(context, 'advisory settlement', { isOver: () => wait.result !== undefined });
   if (wait?.result === 'granted' || wait?.result === 'doubtful') {
     context.advisory.granted(lock);
     return;
   }
   context.advisory.disown([lock]);
-  yield* giveBackDisowned(context, style);
+  yield* unlockDisowned(context, style);
   context.client.push(noticeResponse(notKept(lock.key)));
 }
 

@@ -10,10 +10,10 @@ import type { Context } from '../../context.ts';
 
 /** Records the functions that a statement is about to call, except those known to release no advisory locks. */
 export function recordCalls(context: Context, kind: StatementKind, sql: Buffer | undefined): void {
-  const { classifier, doubtsLocks, link, transaction } = context;
-  if (sql === undefined || !(doubtsLocks || classifier.hidesAdvisoryLocks) || link.status === 'E') return;
+  const { classifier, queriesMayLock, link, transaction } = context;
+  if (sql === undefined || !(queriesMayLock || classifier.hidesAdvisoryLocks) || link.status === 'E') return;
   const { changingSince, releasingFunctions } = classifier;
-  const isAnalyzed = !doubtsLocks && changingSince === undefined;
+  const isAnalyzed = !queriesMayLock && changingSince === undefined;
   if (isAnalyzed && releasingFunctions.size === 0) return;
   if (kind.type === 'write' ? kind.temporary !== undefined : kind.type !== 'locking' && !mayCall(kind)) return;
   for (const name of calledNames(sql, link.encoding === 'UTF8'))

@@ -1,5 +1,5 @@
 import { PgError } from '../../../runtime/errors.ts';
-import { reachesLocks } from '../../../sql/advisory.ts';
+import { mayCallLockFunction } from '../../../sql/advisory.ts';
 import { releasingRoutine } from '../../../sql/releasing-routines.ts';
 import { answered, refused } from '../../context.ts';
 import type { Context, Procedure } from '../../context.ts';
@@ -19,7 +19,7 @@ import { waitFor } from '../../wait.ts';
  */
 export function* beginUnforeseen(context: Context): Procedure {
   const { advisory, backend, wake } = context;
-  advisory.follow({
+  advisory.track({
     backend: backend.pid,
     wake,
     // The cluster reports a deadlock here. PostgreSQL, where the statement waits, sees only part of the cycle.
@@ -34,7 +34,7 @@ const DEFINES_ROUTINE = /\b(?:create|replace)\s+(?:function|procedure)\b/i;
  * Called before a statement that defines an object. Side-effect analysis sees neither uncommitted nor temporary
  * objects, so the session itself records, until the end of `scope`, that the object may take advisory locks.
  */
-export function* noteDefinition(context: Context, sql: Buffer, scope: 'transaction' | 'session'): Procedure {
+export function* recordDefinition(context: Context, sql: Buffer, scope: 'transaction' | 'session'): Procedure {
   const { advisoryIfUsed, classifier, commits, transaction } = context;
   if (commits.advisoryLocks === undefined) return;
   const source = context.decode(sql, 0, sql.length);
@@ -48,25 +48,25 @@ export function* noteDefinition(context: Context, sql: Buffer, scope: 'transacti
   // No later analysis covers a temporary routine.
   const isAnalysisBehind = classifier.changingSince !== undefined || transaction.advisory.definesLocks;
   const mayTake = isAnalysisBehind && scope === 'session' && DEFINES_ROUTINE.test(source);
-  if (!mayRelease && !mayTake && !reachesLocks(source, classifier.lockingFunctions)) return;
+  if (!mayRelease && !mayTake && !mayCallLockFunction(source, classifier.lockingFunctions)) return;
   if (scope === 'session') context.backend.temporary.definesLocks = true;
   else transaction.advisory.definedLockingObject();
-  if (!context.advisory.isFollowed) yield* beginUnforeseen(context);
+  if (!context.advisory.isTracking) yield* beginUnforeseen(context);
 }
 
 /**
  * Queries the backend's locks after a statement, and has the cluster confirm the new ones. Returns an error if the
  * statement must be rolled back.
  */
-export function* claimUnforeseen(context: Context, style: Style, byOid: boolean): Procedure<PgError | undefined> {
+export function* confirmUnforeseen(context: Context, style: Style, byOid: boolean): Procedure<PgError | undefined> {
   const check = takeCallCheck(context);
-  const asked =
+  const query =
     check === undefined ? context.injectFixed(style, HELD_SQL) : context.inject(style, `${HELD_SQL}, ${check}`);
-  yield* answered(asked);
-  if (asked.error?.sqlstate === '0A000') return asked.error;
+  yield* answered(query);
+  if (query.error?.sqlstate === '0A000') return query.error;
   // The query fails if the transaction has lost a conflict, which is handled elsewhere.
-  return asked.failed === undefined
-    ? yield* claimLocks(context, style, heldLocks(asked.rows.at(0)?.[0] ?? null), byOid)
+  return query.failed === undefined
+    ? yield* confirmLocks(context, style, heldLocks(query.rows.at(0)?.[0] ?? null), byOid)
     : undefined;
 }
 
@@ -74,27 +74,27 @@ export function* claimUnforeseen(context: Context, style: Style, byOid: boolean)
  * Has the cluster confirm the new locks among `held`, the locks of the backend. Returns an error if the statement must
  * be rolled back. If `byOid` is set, keys that are OIDs are refused, because OIDs differ between nodes.
  */
-export function* claimLocks(
+export function* confirmLocks(
   context: Context,
   style: Style,
   held: readonly HeldLock[],
   byOid = context.classifier.hidesLocksByOid,
 ): Procedure<PgError | undefined> {
   const { advisory } = context;
-  const news = held.filter((lock) => !advisory.has(lock));
-  const hasReleased = held.length - news.length < advisory.held.length;
+  const newLocks = held.filter((lock) => !advisory.has(lock));
+  const hasReleased = held.length - newLocks.length < advisory.held.length;
   if (hasReleased) advisory.dirty = true;
-  let error = byOid && news.length > 0 ? yield* namedByOid(context, style, news) : undefined;
-  for (const lock of news) {
+  let error = byOid && newLocks.length > 0 ? yield* namedByOid(context, style, newLocks) : undefined;
+  for (const lock of newLocks) {
     if (error !== undefined) break;
-    error = yield* claim(context, lock);
+    error = yield* confirmLock(context, lock);
   }
-  if (news.length > 0) {
+  if (newLocks.length > 0) {
     advisory.endWithTransaction();
     advisory.dirty = true;
   }
-  if (error === undefined) advisory.noteClaimed();
-  else advisory.disown(news);
+  if (error === undefined) advisory.markConfirmed();
+  else advisory.disown(newLocks);
   return error;
 }
 
@@ -109,21 +109,21 @@ function* namedByOid(context: Context, style: Style, locks: readonly HeldLock[])
     .filter((id) => id >= FIRST_OID && id < 2 ** 32);
   if (ids.length === 0) return undefined;
   const found = CATALOGS.map((catalog) => `SELECT FROM pg_catalog.${catalog} WHERE oid IN (${ids.join(', ')})`);
-  const asked = context.inject(style, `SELECT EXISTS (${found.join(' UNION ALL ')})`);
-  yield* answered(asked);
-  return asked.rows.at(0)?.[0] === 't' ? BY_OID : undefined;
+  const query = context.inject(style, `SELECT EXISTS (${found.join(' UNION ALL ')})`);
+  yield* answered(query);
+  return query.rows.at(0)?.[0] === 't' ? BY_OID : undefined;
 }
 
 /** The lowest OID of a user-defined object (FirstNormalObjectId in PostgreSQL). */
 const FIRST_OID = 16_384;
 const CATALOGS = ['pg_class', 'pg_proc', 'pg_type', 'pg_namespace'];
 
-function* claim(context: Context, lock: HeldLock): Procedure<PgError | undefined> {
+function* confirmLock(context: Context, lock: HeldLock): Procedure<PgError | undefined> {
   const { advisory } = context;
   const refusal = context.commits.refusal();
   if (refusal !== undefined) return refusal;
-  const wait = advisory.claim(lock, context.wake);
-  if (wait === undefined) return context.classifier.changingSince === undefined ? UNSEEN : conflict(lock);
+  const wait = advisory.confirm(lock, context.wake);
+  if (wait === undefined) return context.classifier.changingSince === undefined ? UNTRACKED_LOCK : conflict(lock);
   yield* waitFor(context, 'advisory confirmation', { isOver: () => wait.result !== undefined });
   if (wait.result === undefined) wait.cancel(conflict(lock));
   const { result } = wait;
@@ -142,10 +142,10 @@ function* claim(context: Context, lock: HeldLock): Procedure<PgError | undefined
  */
 export function duplicateUnderLock(context: Context, sqlstate: string, message: Buffer): PgError | undefined {
   if (sqlstate !== '23505' || context.classifier.changingSince !== undefined) return undefined;
-  return context.advisory.excuses(message.toString('latin1')) ? conflict() : undefined;
+  return context.advisory.mayHaveCaused(message.toString('latin1')) ? conflict() : undefined;
 }
 
-const UNSEEN = refused(
+const UNTRACKED_LOCK = refused(
   'the transaction took an advisory lock that the proxy could not coordinate, and that is valid only on this node',
   'Take it by SELECT pg_advisory_xact_lock(…), or set advisory_locks to local in the configuration of the nodes.',
 );
@@ -161,7 +161,7 @@ const conflict = (lock?: HeldLock): PgError =>
  * often a lock was taken, so each is unlocked until pg_locks no longer shows it. Must not be called in a failed
  * transaction.
  */
-export function* giveBackDisowned(context: Context, style: Style): Procedure {
+export function* unlockDisowned(context: Context, style: Style): Procedure {
   const { advisory } = context;
   for (const lock of advisory.takeDisowned()) {
     const call = `pg_catalog.pg_advisory_unlock${lock.shared ? '_shared' : ''}(${argumentsOf(lock)})`;
@@ -171,9 +171,9 @@ export function* giveBackDisowned(context: Context, style: Style): Procedure {
 }
 
 function* holds(context: Context, style: Style, lock: HeldLock): Procedure<boolean> {
-  const asked = context.injectFixed(style, HELD_SQL);
-  yield* answered(asked);
-  return heldLocks(asked.rows.at(0)?.[0] ?? null).some((one) => one.key === lock.key && one.shared === lock.shared);
+  const query = context.injectFixed(style, HELD_SQL);
+  yield* answered(query);
+  return heldLocks(query.rows.at(0)?.[0] ?? null).some((one) => one.key === lock.key && one.shared === lock.shared);
 }
 
 /** Formats a key as typed SQL arguments. Quoted literals also work for the most negative value of each type. */

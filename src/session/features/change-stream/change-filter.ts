@@ -21,7 +21,7 @@ export class ChangeFilter {
   }
 
   /** Decides whether to forward a CopyData message. `head` is its first bytes, enough for a whole begin message. */
-  judge(head: Buffer): Verdict {
+  decide(head: Buffer): Verdict {
     if (head[5] !== XLOG_DATA) return true;
     const change = this.#read(head.subarray(PAYLOAD));
     switch (change.type) {

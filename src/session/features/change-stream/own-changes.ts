@@ -7,7 +7,7 @@ import { planSql, readStartCommand, withOptions, type StartCommand, type StreamP
 import { readerFor } from './plugins.ts';
 
 /** A request to the server. Its type determines how the reply is filtered, up to the next ReadyForQuery. */
-type Asked =
+type PendingRequest =
   | { readonly type: 'tables' | 'other' }
   /** The proxy's call of plan_stream(), which is sent before the client's START_REPLICATION. */
   | { readonly type: 'plan'; readonly command: StartCommand; plan: StreamPlan | undefined }
@@ -17,7 +17,7 @@ const ASKS_FOR_TABLES = /\bpg_(get_)?publication_tables\b/;
 
 /** The number of bytes that the filters inspect of a command or plan (COMMAND_BYTES) and of other replies. */
 const COMMAND_BYTES = 1024 * 1024;
-const ANSWER_BYTES = 110;
+const REPLY_BYTES = 110;
 
 const FIRST_COLUMN = 7;
 const OWN_SCHEMA_COLUMN = Buffer.from('\0\0\0\x0bmultimaster');
@@ -34,37 +34,37 @@ export class OwnChanges {
     (head) => this.#onRequest(head),
   );
   readonly fromServer = new MessageFilter(
-    () => (this.#asked.at(0)?.type === 'plan' ? 2 * COMMAND_BYTES : ANSWER_BYTES),
-    (head) => this.#onAnswer(head),
+    () => (this.#pending.at(0)?.type === 'plan' ? 2 * COMMAND_BYTES : REPLY_BYTES),
+    (head) => this.#onReply(head),
   );
   /** The pending requests, one for each expected ReadyForQuery. The initial entry is the connection's startup. */
-  readonly #asked: Asked[] = [{ type: 'other' }];
+  readonly #pending: PendingRequest[] = [{ type: 'other' }];
 
   #onRequest(head: Buffer): Verdict {
-    if (head[0] === Frontend.sync || head[0] === Frontend.functionCall) this.#asked.push({ type: 'other' });
+    if (head[0] === Frontend.sync || head[0] === Frontend.functionCall) this.#pending.push({ type: 'other' });
     if (head[0] !== Frontend.query) return true;
     const sql = head.toString('latin1', 5, head.length - 1);
     if (head.length <= lengthAt(head, 1) && /^\s*START_REPLICATION/.test(sql))
       throw new Error('START_REPLICATION is too long');
     const command = readStartCommand(sql);
     if (command === undefined) {
-      this.#asked.push({ type: ASKS_FOR_TABLES.test(sql) ? 'tables' : 'other' });
+      this.#pending.push({ type: ASKS_FOR_TABLES.test(sql) ? 'tables' : 'other' });
       return true;
     }
-    this.#asked.push({ type: 'plan', command, plan: undefined });
+    this.#pending.push({ type: 'plan', command, plan: undefined });
     return { before: query(planSql(command)), passes: false };
   }
 
-  #onAnswer(head: Buffer): Verdict {
+  #onReply(head: Buffer): Verdict {
     const [type] = head;
-    const asked = type === Backend.ready ? this.#asked.shift() : this.#asked.at(0);
-    switch (asked?.type) {
+    const request = type === Backend.ready ? this.#pending.shift() : this.#pending.at(0);
+    switch (request?.type) {
       case 'plan':
-        return this.#onPlan(asked, head);
+        return this.#onPlan(request, head);
       case 'tables':
         return type !== Backend.dataRow || !OWN_SCHEMA_COLUMN.equals(head.subarray(FIRST_COLUMN, FIRST_COLUMN + 15));
       case 'changes':
-        return type !== Backend.copyData || (asked.filter?.judge(head) ?? true);
+        return type !== Backend.copyData || (request.filter?.decide(head) ?? true);
       default:
         return true;
     }
@@ -74,20 +74,20 @@ export class OwnChanges {
    * Handles the reply to plan_stream(). An error is forwarded with its ReadyForQuery, as the reply to the client's
    * START_REPLICATION. On success, that command is sent with the planned options.
    */
-  #onPlan(asked: Extract<Asked, { type: 'plan' }>, message: Buffer): Verdict {
-    const { command, plan } = asked;
+  #onPlan(request: Extract<PendingRequest, { type: 'plan' }>, message: Buffer): Verdict {
+    const { command, plan } = request;
     switch (message[0]) {
       case Backend.dataRow:
-        asked.plan = JSON.parse(readDataRowBytes(message)[0]?.toString('latin1') ?? '') as StreamPlan;
+        request.plan = JSON.parse(readDataRowBytes(message)[0]?.toString('latin1') ?? '') as StreamPlan;
         return false;
       case Backend.error:
         if (readSqlState(message) !== UNDEFINED_SCHEMA) return true;
-        asked.plan = { plugin: null, options: command.options, wants: null };
+        request.plan = { plugin: null, options: command.options, wants: null };
         return false;
       case Backend.ready: {
         if (plan === undefined) return true;
         const read = readerFor(plan.plugin);
-        this.#asked.unshift({ type: 'changes', filter: read && new ChangeFilter(read, plan) });
+        this.#pending.unshift({ type: 'changes', filter: read && new ChangeFilter(read, plan) });
         this.fromClient.push(query(withOptions(command, plan.options)));
         return false;
       }

@@ -7,10 +7,10 @@ import {
   FrameSplitter,
   type CopyHeader,
 } from '../../../../src/reclone/logical-copy/frames.ts';
-import { judgeHeader } from '../../../../src/reclone/logical-copy/judge-header.ts';
+import { validateHeader } from '../../../../src/reclone/logical-copy/judge-header.ts';
 import { copyName, maintenanceDatabase, oldName, timeOf } from '../../../../src/reclone/logical-copy/names.ts';
 import { wantedEntries, withoutRestriction } from '../../../../src/reclone/logical-copy/schema-dump.ts';
-import { chooseTools, toolPlaces } from '../../../../src/reclone/logical-copy/tools.ts';
+import { chooseTools, toolPaths } from '../../../../src/reclone/logical-copy/tools.ts';
 import { logIndex } from '../../../../src/runtime/ids.ts';
 
 describe('the tools for a dump', () => {
@@ -24,9 +24,9 @@ describe('the tools for a dump', () => {
   });
 
   it('are looked for where the setting says, or beside the server’s own', () => {
-    expect(toolPlaces('/tools', '/bin').map(({ dump }) => dump)).toEqual(['/tools/pg_dump']);
-    expect(toolPlaces(undefined, '/bin').map(({ dump }) => dump)).toEqual(['/bin/pg_dump', 'pg_dump']);
-    expect(toolPlaces(undefined, null).map(({ restore }) => restore)).toEqual(['pg_restore']);
+    expect(toolPaths('/tools', '/bin').map(({ dump }) => dump)).toEqual(['/tools/pg_dump']);
+    expect(toolPaths(undefined, '/bin').map(({ dump }) => dump)).toEqual(['/bin/pg_dump', 'pg_dump']);
+    expect(toolPaths(undefined, null).map(({ restore }) => restore)).toEqual(['pg_restore']);
   });
 });
 
@@ -97,12 +97,12 @@ describe('whether a copy can be loaded', () => {
   const here = { major: 15, databases: ['app'], extensions: new Set(['hstore']) };
 
   it('is told beforehand', () => {
-    expect(judgeHeader(header, here)).toBeUndefined();
-    expect(judgeHeader(header, { ...here, major: 18 })).toBeUndefined();
-    expect(judgeHeader({ ...header, major: 16 }, here)).toContain('PostgreSQL 16');
-    expect(judgeHeader(header, { ...here, databases: ['app', 'other'] })).toContain('database other');
-    expect(judgeHeader(header, { ...here, extensions: new Set() })).toContain('extension hstore');
-    expect(judgeHeader({ ...header, format: 2 as 1 }, here)).toContain('format 2');
+    expect(validateHeader(header, here)).toBeUndefined();
+    expect(validateHeader(header, { ...here, major: 18 })).toBeUndefined();
+    expect(validateHeader({ ...header, major: 16 }, here)).toContain('PostgreSQL 16');
+    expect(validateHeader(header, { ...here, databases: ['app', 'other'] })).toContain('database other');
+    expect(validateHeader(header, { ...here, extensions: new Set() })).toContain('extension hstore');
+    expect(validateHeader({ ...header, format: 2 as 1 }, here)).toContain('format 2');
   });
 });
 

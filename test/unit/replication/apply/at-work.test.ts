@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { BackendsAtWork } from '../../../../src/replication/apply/at-work.ts';
+import { BackendProgress } from '../../../../src/replication/apply/at-work.ts';
 import type { ControlClient } from '../../../../src/postgres/control-client.ts';
 
 it('tells backends that use processor time from those that hang, and from those that nobody can tell of', async () => {
@@ -18,8 +18,8 @@ it('tells backends that use processor time from those that hang, and from those 
         }),
       }),
   } as unknown as ControlClient;
-  const atWork = new BackendsAtWork();
-  expect([...(await atWork.look(client, [1, 2, 3]))]).toEqual([]);
+  const atWork = new BackendProgress();
+  expect([...(await atWork.poll(client, [1, 2, 3]))]).toEqual([]);
   times.set(1, [10, 6]).set(4, [7, 7]);
-  expect([...(await atWork.look(client, [1, 2, 3, 4]))]).toEqual([1]);
+  expect([...(await atWork.poll(client, [1, 2, 3, 4]))]).toEqual([1]);
 });

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { CopyText } from '../../../../src/replication/apply/copy-text.ts';
-import { TuplePlaces } from '../../../../src/replication/pgoutput/tuple-places.ts';
+import { TupleOffsets } from '../../../../src/replication/pgoutput/tuple-places.ts';
 import { viewOf } from '../../../../src/runtime/bytes.ts';
 import { insert } from '../messages.ts';
 
@@ -37,7 +37,7 @@ const ROWS = fc.integer({ min: 1, max: 5 }).chain((columns) =>
 
 /** `behind`: what follows the row's record. */
 function add(copy: CopyText, row: readonly (string | null)[], behind = ''): void {
-  const [bytes, places] = [Buffer.concat([insert(1, row), Buffer.from(behind)]), new TuplePlaces()];
+  const [bytes, places] = [Buffer.concat([insert(1, row), Buffer.from(behind)]), new TupleOffsets()];
   places.read(bytes, 6);
   copy.rowAt(bytes, viewOf(bytes), places, [...row.keys()]);
 }

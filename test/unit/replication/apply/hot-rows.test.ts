@@ -20,7 +20,7 @@ const FIRST = changes(table(1), m.update(1, ['1', '23', 'x']));
 
 function withFirst(): HotRows {
   const hot = new HotRows();
-  hot.heat('app', WANTED, 0);
+  hot.markHot('app', WANTED, 0);
   expect(hot.add(gid(1), 'app', FIRST, 0)).toEqual([]);
   return hot;
 }
@@ -42,8 +42,8 @@ describe('two transactions of different nodes', () => {
     ['changes that are cut short', 'app', FIRST.subarray(0, -3)],
   ])('do not with %s', (_what, database, data) => {
     const hot = withFirst();
-    hot.heat('other', WANTED, 0);
-    hot.heat('app', { quoted: '"public"."u"', shown: 'u' }, 0);
+    hot.markHot('other', WANTED, 0);
+    hot.markHot('app', { quoted: '"public"."u"', shown: 'u' }, 0);
     expect(hot.add(gid(2), database, data, 1)).toEqual([]);
   });
 
@@ -76,7 +76,7 @@ it('a replay that is known to lose is not begun, once PostgreSQL has shown a con
     lockQueries: {
       blocked: () => Promise.resolve([{ gid: begun[0], blocked }]),
       processKinds: () => Promise.resolve(new Map()),
-      atWork: () => Promise.resolve([]),
+      progressing: () => Promise.resolve([]),
     },
   };
   const replays = new Replays({

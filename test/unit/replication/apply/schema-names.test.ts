@@ -23,19 +23,19 @@ describe('SchemaNames', () => {
   }
 
   it('leaves the others their names', () => {
-    expect(namesAfter(['a', 'b']).now('c')).toBe('c');
+    expect(namesAfter(['a', 'b']).currentName('c')).toBe('c');
   });
 
   it('follows one that is renamed again', () => {
-    expect(namesAfter(['a', 'b'], ['b', 'c']).now('a')).toBe('c');
+    expect(namesAfter(['a', 'b'], ['b', 'c']).currentName('a')).toBe('c');
   });
 
   it('follows two that change places', () => {
     const names = namesAfter(['a', 'x'], ['b', 'a'], ['x', 'b']);
-    expect([names.now('a'), names.now('b')]).toEqual(['b', 'a']);
+    expect([names.currentName('a'), names.currentName('b')]).toEqual(['b', 'a']);
   });
 
   it('does not take one that the transaction made for the one that had its name', () => {
-    expect(namesAfter(['a', 'b'], ['a', 'c']).now('a')).toBe('b');
+    expect(namesAfter(['a', 'b'], ['a', 'c']).currentName('a')).toBe('b');
   });
 });

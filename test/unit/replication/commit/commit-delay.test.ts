@@ -10,6 +10,6 @@ it.each([
   ['little on the slowest', eight(300), 2000],
 ])('commit_delay is %s', (_what, commits, microseconds) => {
   const delay = new CommitDelay();
-  for (const milliseconds of commits) delay.took(milliseconds);
+  for (const milliseconds of commits) delay.record(milliseconds);
   expect(delay.microseconds).toBe(microseconds);
 });

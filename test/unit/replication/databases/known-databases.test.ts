@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { homeFirst } from '../../../../src/config/databases.ts';
+import { orderDatabases } from '../../../../src/config/databases.ts';
 import {
   chooseDatabases,
   isCreated,
@@ -21,7 +21,7 @@ const one = (name: string, more: Partial<FoundDatabase> = {}): FoundDatabase => 
 
 /** Keys and names of the databases that belong to the cluster. */
 function choose(present: FoundDatabase[], databases: string[], more: Partial<FoundDatabases> = {}): string[] {
-  const found = { present, former: new Set<string>(), missing: [], leftOut: [], hollow: [], ...more };
+  const found = { present, former: new Set<string>(), missing: [], leftOut: [], pendingDrop: [], ...more };
   return chooseDatabases(found, databases).map(({ key, name }) => (key === name ? name : `${key} ${name}`));
 }
 
@@ -64,7 +64,7 @@ describe('the databases of the cluster', () => {
 });
 
 it('has one database with what concerns all, which has to have a name', () => {
-  expect(homeFirst(['*'], 'postgres')).toEqual(['postgres', '*']);
-  expect(homeFirst(['test_*', 'app'], 'postgres')).toEqual(['app', 'test_*']);
-  expect(homeFirst(['test_*'], 'postgres')).toBeUndefined();
+  expect(orderDatabases(['*'], 'postgres')).toEqual(['postgres', '*']);
+  expect(orderDatabases(['test_*', 'app'], 'postgres')).toEqual(['app', 'test_*']);
+  expect(orderDatabases(['test_*'], 'postgres')).toBeUndefined();
 });

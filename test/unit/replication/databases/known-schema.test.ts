@@ -46,8 +46,8 @@ it('does not go by a reach that was read while the schema changed, and reads it 
     its.committing(gid);
   });
   await vi.runAllTimersAsync();
-  expect([looks, schema.safety.reach, schema.safety.changingSince]).toEqual([1, undefined, 0n]);
+  expect([looks, schema.safety.sideEffects, schema.safety.changingSince]).toEqual([1, undefined, 0n]);
   await schema.committed(gid);
   await vi.runAllTimersAsync();
-  expect([looks, schema.safety.reach?.sequences]).toEqual([2, []]);
+  expect([looks, schema.safety.sideEffects?.sequences]).toEqual([2, []]);
 });

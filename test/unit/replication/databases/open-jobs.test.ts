@@ -15,6 +15,6 @@ it('a rolled-back transaction neither orders nor ends a job', () => {
     const gid = `${verb} ${outcome}` as Gid;
     jobs.onStatement(gid, `SELECT multimaster.${verb}_job('job')`);
     jobs[outcome](gid);
-    expect(jobs.areLeft, gid).toBe(areLeft);
+    expect(jobs.hasAny, gid).toBe(areLeft);
   }
 });

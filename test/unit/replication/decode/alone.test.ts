@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { goesAlone } from '../../../../src/replication/decode/alone.ts';
+import { isUngroupable } from '../../../../src/replication/decode/alone.ts';
 import { TransactionRecords } from '../../../../src/replication/decode/transaction-records.ts';
 import * as m from '../messages.ts';
 
@@ -20,5 +20,5 @@ it.each([
   ['changes the schema', [m.logical('pgmm:ddl', 'x'), ...rows], true],
   ['says something of sequences', [...rows, m.logical('pgmm:sequences', 'x')], true],
 ])('a transaction that %s goes alone: %s', (_what, messages, expected) => {
-  expect(goesAlone(records(...messages))).toBe(expected);
+  expect(isUngroupable(records(...messages))).toBe(expected);
 });

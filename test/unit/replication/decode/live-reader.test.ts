@@ -17,7 +17,7 @@ afterEach(() => {
 });
 
 /** A reader whose decoders have read everything at once. */
-function setUp({ mayRest = true } = {}) {
+function setUp({ maySuspend = true } = {}) {
   const state = {
     wal: 100n,
     /** Of a walsender that is behind. */
@@ -28,13 +28,13 @@ function setUp({ mayRest = true } = {}) {
     started: 0,
     stopped: 0,
     isIdle: true,
-    isWritten: false,
+    hasWriters: false,
     refusals: 0,
     closed: [] as Error[],
   };
   const reader = new LiveReader({
     database: 'app',
-    mayRest,
+    maySuspend: maySuspend,
     receivedBefore: ZERO_LSN,
     log: createLogger('silent'),
     control: {
@@ -48,7 +48,7 @@ function setUp({ mayRest = true } = {}) {
     decoding: () => void (state.progress += 1),
     flushed: () => Promise.resolve(lsn(state.wal)),
     changedRows: () => Promise.resolve(state.changedRows),
-    isWritten: () => Promise.resolve(state.isWritten),
+    hasWriters: () => Promise.resolve(state.hasWriters),
     decoder: (_slot, closed) => {
       const read = lsn(state.wal);
       const decoder = {
@@ -80,16 +80,16 @@ it('is not at work while nobody writes, but for a look now and then, and at once
   await reader.begin('slot');
   expect(reader.hasReadWal).toBe(true);
   await seconds(9);
-  expect(reader.rests).toBe(false);
+  expect(reader.isSuspended).toBe(false);
   await seconds(2);
-  expect([reader.rests, state.started, state.stopped]).toEqual([true, 1, 1]);
+  expect([reader.isSuspended, state.started, state.stopped]).toEqual([true, 1, 1]);
   state.wal = 200n;
   expect(reader.received).toBe(100n);
   await seconds(32);
-  expect([reader.rests, state.started, reader.received]).toEqual([true, 2, 200n]);
+  expect([reader.isSuspended, state.started, reader.received]).toEqual([true, 2, 200n]);
   reader.expect();
   await seconds(0);
-  expect([reader.rests, state.started]).toEqual([false, 3]);
+  expect([reader.isSuspended, state.started]).toEqual([false, 3]);
   expect(state.closed).toEqual([]);
   reader.stop();
 });
@@ -97,20 +97,20 @@ it('is not at work while nobody writes, but for a look now and then, and at once
 it('stays at work for what is under way', async () => {
   const { state, reader } = setUp();
   await reader.begin('slot');
-  state.isWritten = true;
+  state.hasWriters = true;
   await seconds(30);
-  expect(reader.rests).toBe(false);
-  state.isWritten = state.isIdle = false;
+  expect(reader.isSuspended).toBe(false);
+  state.hasWriters = state.isIdle = false;
   await seconds(30);
-  expect(reader.rests).toBe(false);
+  expect(reader.isSuspended).toBe(false);
   state.isIdle = true;
   await seconds(2);
-  expect(reader.rests).toBe(true);
+  expect(reader.isSuspended).toBe(true);
   reader.stop();
-  const home = setUp({ mayRest: false });
+  const home = setUp({ maySuspend: false });
   await home.reader.begin('slot');
   await seconds(60);
-  expect(home.reader.rests).toBe(false);
+  expect(home.reader.isSuspended).toBe(false);
   home.reader.stop();
 });
 
@@ -121,14 +121,14 @@ it('waits for a walsender where all are at work', async () => {
   state.refusals = 3;
   reader.expect();
   await seconds(0.5);
-  expect([reader.rests, state.started]).toEqual([true, 1]);
+  expect([reader.isSuspended, state.started]).toEqual([true, 1]);
   await seconds(0.5);
-  expect([reader.rests, state.started, state.closed]).toEqual([false, 2, []]);
+  expect([reader.isSuspended, state.started, state.closed]).toEqual([false, 2, []]);
   reader.stop();
 });
 
 it('reports a walsender that is behind and gets on in silence, but none that hangs or keeps up', async () => {
-  const { state, reader } = setUp({ mayRest: false });
+  const { state, reader } = setUp({ maySuspend: false });
   await reader.begin('slot');
   for (state.sent = 10n; state.sent < 60n; state.sent += 10n) await seconds(1);
   await seconds(1);

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { handedOver, pauseAfter } from '../../../../src/replication/row-locks/hand-over.ts';
+import { waitForLockTransfer, pauseAfter } from '../../../../src/replication/row-locks/hand-over.ts';
 
 describe('asking until the locks of a PREPARE are handed over', () => {
   beforeEach(() => void vi.useFakeTimers());
@@ -24,7 +24,7 @@ describe('asking until the locks of a PREPARE are handed over', () => {
 
   it('needs no timer where it is a matter of microseconds', async () => {
     const quick = backend(5);
-    await handedOver(quick.isPreparing);
+    await waitForLockTransfer(quick.isPreparing);
     expect(quick.asked).toBe(6);
     expect(vi.getTimerCount()).toBe(0);
   });
@@ -32,7 +32,7 @@ describe('asking until the locks of a PREPARE are handed over', () => {
   it('asks ten times a second where PREPARE waits for a standby, for as long as that takes', async () => {
     const waiting = backend(1000);
     const done = vi.fn();
-    const end = handedOver(waiting.isPreparing).then(done);
+    const end = waitForLockTransfer(waiting.isPreparing).then(done);
     await vi.advanceTimersByTimeAsync(1000);
     const before = waiting.asked;
     await vi.advanceTimersByTimeAsync(10_000);

@@ -1,9 +1,9 @@
 import { describe, expect, it, vi } from 'vitest';
-import { LockedFile, place, type RowLock } from '../../../../src/replication/row-locks/locked-file.ts';
+import { LockedFile, ctid, type RowLock } from '../../../../src/replication/row-locks/locked-file.ts';
 
 const FILE = { tablespace: 1663, database: 5, node: 16_384 };
 const XID = 700;
-const nth = (n: number): number => place(Math.floor(n / 200), 1 + (n % 200));
+const nth = (n: number): number => ctid(Math.floor(n / 200), 1 + (n % 200));
 
 async function listed(file: LockedFile): Promise<RowLock[]> {
   const rows: RowLock[] = [];
@@ -22,7 +22,7 @@ describe('the locked rows of a relation', () => {
       file.move(XID + i, nth(i), nth(i + 1));
     }
     file.lock(XID, nth(updates), 3);
-    expect(await listed(file)).toEqual([{ place: nth(0), strength: 3 }]);
+    expect(await listed(file)).toEqual([{ ctid: nth(0), strength: 3 }]);
     expect(steps.mock.calls.length).toBeLessThan(5 * updates);
   });
 
@@ -38,11 +38,11 @@ describe('the locked rows of a relation', () => {
   it('restores the weaker lock after a rollback, also in the last block of a table', async () => {
     const aborted = new Set<number>();
     const file = new LockedFile(FILE, { xid: XID, aborted, round: 0 });
-    const last = place(2 ** 32 - 2, 291);
+    const last = ctid(2 ** 32 - 2, 291);
     file.lock(XID, last, 1);
     file.lock(XID + 1, last, 3);
-    expect(await listed(file)).toEqual([{ place: last, strength: 3 }]);
+    expect(await listed(file)).toEqual([{ ctid: last, strength: 3 }]);
     aborted.add(XID + 1);
-    expect(await listed(file)).toEqual([{ place: last, strength: 1 }]);
+    expect(await listed(file)).toEqual([{ ctid: last, strength: 1 }]);
   });
 });

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import type { AccessRule } from '../../../../src/config/schema.ts';
 import type { Caller } from '../../../../src/session/access/caller.ts';
-import { judgeByOwnRules } from '../../../../src/session/access/own-rules.ts';
+import { checkAccessRules } from '../../../../src/session/access/own-rules.ts';
 
 const ANN: Caller = { user: 'ann', database: 'shop', physical: false, address: '10.1.2.3', encrypted: false };
 
@@ -17,5 +17,5 @@ it.each<[Omit<AccessRule, 'action'>, Partial<Caller>, string]>([
   [{ databases: ['shop'] }, { physical: true }, 'refused'],
   [{ users: ['ann'] }, { physical: true }, 'allowed'],
 ])('by a rule that allows %j, a client with %j is %s', (rule, caller, verdict) => {
-  expect(judgeByOwnRules([{ ...rule, action: 'allow' }], { ...ANN, ...caller }).type).toBe(verdict);
+  expect(checkAccessRules([{ ...rule, action: 'allow' }], { ...ANN, ...caller }).type).toBe(verdict);
 });

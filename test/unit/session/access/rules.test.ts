@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
 import { covers, isWithin, plainAddress } from '../../../../src/session/access/addresses.ts';
 import { examineRules } from '../../../../src/session/access/examine.ts';
-import type { Reach } from '../../../../src/session/access/examine.ts';
+import type { ClientOrigins } from '../../../../src/session/access/examine.ts';
 import { firstRule } from '../../../../src/session/access/rules.ts';
 import type { Applicant, HbaRule, Origin } from '../../../../src/session/access/rules.ts';
-import { judgeClient } from '../../../../src/session/access/verdict.ts';
+import { checkClient } from '../../../../src/session/access/verdict.ts';
 
 /** Lines as in pg_hba.conf, with the mask as a word of its own. */
 function rules(...lines: string[]): HbaRule[] {
@@ -104,7 +104,7 @@ describe('the rule that applies', () => {
 describe('a client whose address has no line', () => {
   const judge = (proxyMethod: string, unlisted: 'refuse' | 'password', more: string[] = []): string => {
     const parties = { applicant: applicant('ann'), client: from('192.0.2.1'), proxy: SOCKET };
-    const verdict = judgeClient(rules(`local all all ${proxyMethod}`, ...more), parties, unlisted);
+    const verdict = checkClient(rules(`local all all ${proxyMethod}`, ...more), parties, unlisted);
     return verdict.type === 'admitted' ? verdict.proof : verdict.error.message;
   };
 
@@ -135,17 +135,17 @@ describe('each method of pg_hba.conf for the client, beside each for its proxy',
   it.each(METHODS)('%s', (method) => {
     const parties = { applicant: applicant('ann'), client: from('192.0.2.1'), proxy: SOCKET };
     const admits = (applied: string): boolean =>
-      judgeClient(rules(`local all all ${applied}`, `host all all all ${method}`), parties, 'refuse').type ===
+      checkClient(rules(`local all all ${applied}`, `host all all all ${method}`), parties, 'refuse').type ===
       'admitted';
     expect(METHODS.filter(admits)).toEqual(ADMITTED[method] ?? []);
   });
 });
 
 describe('rules that are looked at before a client comes', () => {
-  const look = (lines: HbaRule[], reach: Reach = 'anywhere', proxy = SOCKET): string[] =>
+  const look = (lines: HbaRule[], reach: ClientOrigins = 'anywhere', proxy = SOCKET): string[] =>
     examineRules({
       rules: lines,
-      reach,
+      clientOrigins: reach,
       proxy,
       offersTls: false,
       ownRole: 'postgres',
