@@ -1,4 +1,4 @@
-import type { CommitTimeline } from '../cluster/clients/commit-course.ts';
+import type { CommitTimeline } from '../cluster/clients/commit-timeline.ts';
 import type { CoordinatorOutcome } from '../commit/core/coordinator.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { Config } from '../config/schema.ts';

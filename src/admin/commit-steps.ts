@@ -1,4 +1,4 @@
-import type { CommitTimeline } from '../cluster/clients/commit-course.ts';
+import type { CommitTimeline } from '../cluster/clients/commit-timeline.ts';
 import type { CoordinatorOutcome } from '../commit/core/coordinator.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Phase } from './metrics.ts';

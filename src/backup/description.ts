@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { z } from 'zod';
 import { replaceDurably } from '../runtime/durable-file.ts';
-import { count, readStateFile } from '../runtime/noted.ts';
+import { count, readStateFile } from '../runtime/state-file.ts';
 
 /** This file is written last, so its presence proves that the backup is complete. */
 const FILE = 'backup.json';

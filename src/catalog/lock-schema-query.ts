@@ -1,6 +1,6 @@
 import type { Role } from '../sql/scopes/schema.ts';
 import { IS_VOLATILE } from './compiled-functions.ts';
-import { HARMLESS_LIBRARIES } from './reach.ts';
+import { HARMLESS_LIBRARIES } from './side-effects.ts';
 
 /** Returns a query's rows as a JSON array. The queries cast OIDs to int8, because an oid becomes a string in JSON. */
 const rows = (query: string): string => `(SELECT coalesce(pg_catalog.json_agg(r), '[]') FROM (${query}) r)`;

@@ -3,7 +3,7 @@ import { mayDeriveKeyFromOid, mentionsLocks, releasesWhatItTakes, wordsOf, type 
 import { migrates, type Routine } from '../sql/lock-modes.ts';
 import type { DefersTriggers, SessionDependence } from '../sql/names.ts';
 import { MAY_WRITE } from './compiled-functions.ts';
-import { CatalogQueryCache } from './remembered-answers.ts';
+import { CatalogQueryCache } from './query-cache.ts';
 import { CALLED_NAMES, DEFERRED_TEMPORARY_TRIGGERS, DEFERS_TRIGGERS, NOT_BUILT_IN } from './sql/fragments.ts';
 import { isUnsafeBuiltin } from './unsafe-functions.ts';
 

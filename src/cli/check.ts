@@ -14,7 +14,7 @@ import { checkReferee } from './check/referee.ts';
 import { failed, ok, warning } from './check/result.ts';
 import type { CheckResult } from './check/result.ts';
 import { checkServer } from './check/server.ts';
-import { adviseOnAccess } from '../proxy/doorkeeper.ts';
+import { adviseOnAccess } from '../proxy/access-check.ts';
 import { PgError } from '../runtime/errors.ts';
 import { configOption } from './config-option.ts';
 

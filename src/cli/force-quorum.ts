@@ -11,14 +11,14 @@ import { endPrepared, findPrepared } from '../proxy/operations/prepared.ts';
 import { FENCED } from '../runtime/command-text.ts';
 import { lockDirectory, lockHolder } from '../runtime/directory-lock.ts';
 import { configOption } from './config-option.ts';
-import { archiveDecision, readDecision, recordDecision, type Decision } from './force-quorum/note.ts';
+import { archiveDecision, readDecision, recordDecision, type Decision } from './force-quorum/decision.ts';
 import { examineSurvivor, type Salvage } from './force-quorum/survivor.ts';
 import { joinLine } from './join/token.ts';
 import { startProxy } from './join/watch.ts';
 import { ask, type Print } from './progress.ts';
 import { majorityOf, runningOthers } from './quorum.ts';
 import { forgetLog } from './restore/new-cluster.ts';
-import { baseClusterName, putLogAside } from './restore/note.ts';
+import { baseClusterName, putLogAside } from './restore/state.ts';
 import { controlService, requireRoot } from './service.ts';
 import { adminOf, askStatus, tryAskOwnStatus } from './status/ask.ts';
 

@@ -13,7 +13,7 @@ import { editedConfig, rewriteConfig } from '../proxy/operations/config-file.ts'
 import type { Print } from './progress.ts';
 import { listEvents } from './restore/list.ts';
 import { prepareNewCluster } from './restore/new-cluster.ts';
-import { baseClusterName, putLogAside, RestoreState } from './restore/note.ts';
+import { baseClusterName, putLogAside, RestoreState } from './restore/state.ts';
 import { examineServer, recover, stageBackup, type Restoration, type ServerControl } from './restore/recovery.ts';
 import { restoreWitness, type WitnessOptions } from './restore/witness.ts';
 import { configOption } from './config-option.ts';

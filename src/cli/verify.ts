@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Command, InvalidArgumentError, Option } from 'commander';
 import { parseDuration, parseSize } from '../config/values.ts';
-import { fixesFor } from './verify/cures.ts';
+import { fixesFor } from './verify/fixes.ts';
 import { compareDatabases } from './verify/databases.ts';
 import { compareOrder } from './verify/order.ts';
 import { formatReport } from './verify/report.ts';

@@ -2,7 +2,7 @@ import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeFileSync } fro
 import { join } from 'node:path';
 import { z } from 'zod';
 import type { Logger } from '../runtime/log.ts';
-import { count, readStateFile } from '../runtime/noted.ts';
+import { count, readStateFile } from '../runtime/state-file.ts';
 
 /** A transaction that wrote to PostgreSQL without going through the proxy. */
 export interface Bypass {

@@ -2,7 +2,7 @@ import type { RelationLock, TableUser } from '../ports/migrations.ts';
 import type { HistoryPiece } from '../replication/history/history-server.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { ErrorReport, LogCommand, Rejection } from '../commit/core/types.ts';
-import type { VotingRightMessage } from '../consensus/core/standing.ts';
+import type { VotingRightMessage } from '../consensus/core/voting-right.ts';
 import type { ClaimsMessage, RulingsMessage } from './core/lease/claim.ts';
 
 /**
@@ -11,7 +11,7 @@ import type { ClaimsMessage, RulingsMessage } from './core/lease/claim.ts';
  */
 export type PeerMessage =
   | { readonly t: 'raft'; readonly m: unknown }
-  /** A heartbeat. Sent to every peer when its contents change, and often enough to prove liveness; see beat-pace.ts. */
+  /** A heartbeat. Sent to every peer when its contents change, and often enough to prove liveness; see heartbeat-pace.ts. */
   | ({ readonly t: 'beat' } & Heartbeat)
   /** Announces a prepared transaction. Its changes are in `data`, or must be fetched piece by piece. */
   | {

@@ -4,14 +4,14 @@ import { decodeCommand, decodeSnapshot, encodeCommand } from '../commit/log-code
 import { PROTOCOL_VERSION } from '../commit/core/protocol-version.ts';
 import type { ErrorReport, LogCommand } from '../commit/core/types.ts';
 import type { Message } from '../consensus/core/messages.ts';
-import type { Founders, VoterState } from '../consensus/core/standing.ts';
+import type { Founders, VoterState } from '../consensus/core/voting-right.ts';
 import type { Entry, Snapshot } from '../consensus/core/entries.ts';
 import type { Leadership } from '../consensus/core/types.ts';
 import { HybridClock } from '../runtime/hybrid-clock.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import { HeartbeatPace } from './beat-pace.ts';
+import { HeartbeatPace } from './heartbeat-pace.ts';
 import type { ClientCommits } from './clients/client-commits.ts';
 import { Conditions } from './conditions.ts';
 import { NodeCore } from './core/node-core.ts';

@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { z } from 'zod';
 import { replaceDurably } from '../runtime/durable-file.ts';
 import type { Logger } from '../runtime/log.ts';
-import { readStateFile } from '../runtime/noted.ts';
+import { readStateFile } from '../runtime/state-file.ts';
 import type { Range } from './chunk.ts';
 
 /** The start of a chunk. */

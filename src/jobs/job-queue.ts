@@ -9,7 +9,7 @@ import type { CoordinatedWriter } from './coordinated-writer.ts';
 import type { Job } from './job.ts';
 import { jobStatements, JobTable } from './job-table.ts';
 import type { ServerObjects } from './server-objects.ts';
-import { JobTableLock } from './table-hold.ts';
+import { JobTableLock } from './job-table-lock.ts';
 import { Work } from './work.ts';
 
 export interface JobQueueOptions {

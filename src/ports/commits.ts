@@ -1,5 +1,5 @@
 import type { ClientName } from '../commit/core/types.ts';
-import type { RetrySlot } from '../commit/turns.ts';
+import type { RetrySlot } from '../commit/retry-queue.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
 import type { CommitLevel } from './commit-level.ts';
@@ -63,7 +63,7 @@ export interface Commits {
    */
   allocate(database: string, senior?: Gid, isLeased?: boolean): Gid;
   /**
-   * Puts a client that lost a conflict into the retry queue (commit/turns.ts). Its transaction may begin when the
+   * Puts a client that lost a conflict into the retry queue (commit/retry-queue.ts). Its transaction may begin when the
    * result is `granted`, and `wake` is called if that happens later. Returns undefined if the conflict is too old to
    * count.
    */

@@ -9,7 +9,7 @@ export const RESERVED_PREFIX = 'pgmm:';
 export const GID_PREFIX = 'pgmm:gid';
 /** The message names a group and its members: transactions that are committed one by one but share one log entry. */
 export const GROUP_PREFIX = 'pgmm:group';
-/** The message follows all changes of an unprepared ("held") transaction; see catalog/held-message.ts. */
+/** The message follows all changes of an unprepared ("held") transaction; see catalog/unprepared-message.ts. */
 export const UNPREPARED_PREFIX = 'pgmm:held';
 /** The message is empty. It makes PostgreSQL flush the WAL when the transaction commits. */
 export const FLUSH_PREFIX = 'pgmm:flush';

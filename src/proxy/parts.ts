@@ -10,7 +10,7 @@ import { isWitness, type Config, type NodeConfig } from '../config/schema.ts';
 import { certificateName, peerTlsFiles } from '../config/tls.ts';
 import type { Snapshot } from '../consensus/core/entries.ts';
 import { DEFAULT_LIMITS, type Restored } from '../consensus/core/types.ts';
-import type { VoterState } from '../consensus/core/standing.ts';
+import type { VoterState } from '../consensus/core/voting-right.ts';
 import { REFEREE } from '../consensus/core/referee.ts';
 import type { LogStore } from '../consensus/log-store.ts';
 import { RaftNode } from '../consensus/raft-node.ts';

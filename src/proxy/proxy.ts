@@ -25,7 +25,7 @@ import type { Config } from '../config/schema.ts';
 import { decodeSnapshot } from '../commit/log-codec.ts';
 import { HANDOVERS_SINCE, SEQUENCE_BLOCKS_SINCE } from '../commit/core/protocol-version.ts';
 import { parseGid } from '../commit/gid.ts';
-import type { VoterState } from '../consensus/core/standing.ts';
+import type { VoterState } from '../consensus/core/voting-right.ts';
 import { LogStore } from '../consensus/log-store.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { ReplicaEvents } from '../replication/events.ts';
@@ -35,7 +35,7 @@ import { TransactionSpool } from '../replication/decode/spool.ts';
 import { armFaultPoints } from '../runtime/fault-points.ts';
 import { ZERO_LSN, type LogIndex, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { HbaAccessCheck } from '../session/access/doorkeeper.ts';
+import type { HbaAccessCheck } from '../session/access/access-check.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import type { JobCenter } from '../jobs/job-center.ts';
 import type { Listener } from '../session/frontend/listener.ts';
@@ -45,7 +45,7 @@ import { WorkerPool } from '../workers/pool.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
 import { createClientListener } from './client-listener.ts';
 import { createComparison, type ComparisonParts } from './comparison-parts.ts';
-import { createAccessCheck } from './doorkeeper.ts';
+import { createAccessCheck } from './access-check.ts';
 import { readTls } from './listener-settings.ts';
 import {
   createDeparture,

@@ -1,5 +1,5 @@
 import { DdlMessages } from '../catalog/ddl-message.ts';
-import { encodeUnprepared } from '../catalog/held-message.ts';
+import { encodeUnprepared } from '../catalog/unprepared-message.ts';
 import type { DdlAnnouncer } from '../ports/schema.ts';
 import { withoutRows } from '../sql/without-rows.ts';
 

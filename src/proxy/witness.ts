@@ -15,7 +15,7 @@ import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { decodeSnapshot } from '../commit/log-codec.ts';
 import type { Config } from '../config/schema.ts';
-import type { VoterState } from '../consensus/core/standing.ts';
+import type { VoterState } from '../consensus/core/voting-right.ts';
 import { LogStore } from '../consensus/log-store.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';

@@ -6,7 +6,7 @@ import type { CopyHeader } from './logical-copy/frames.ts';
 import { timeOf } from './logical-copy/names.ts';
 import { dropCopies } from './logical-copy/swap.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
-import { count, readStateFile } from '../runtime/noted.ts';
+import { count, readStateFile } from '../runtime/state-file.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import type { CopyRequest } from '../cluster/messages.ts';
 import type { CopyReceiver, CopyTarget } from './copy-target.ts';

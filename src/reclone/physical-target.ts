@@ -6,7 +6,7 @@ import type { Tablespace } from './base-backup/tablespaces.ts';
 import type { CopyRequest } from '../cluster/messages.ts';
 import type { CopyReceiver, CopyTarget } from './copy-target.ts';
 import type { DataDirectory } from './data-directory.ts';
-import { checkFreeSpace } from './room.ts';
+import { checkFreeSpace } from './free-space.ts';
 
 type PlaceTablespaces = (donors: readonly Tablespace[]) => Promise<readonly Tablespace[]>;
 

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { periodically } from '../runtime/periodic.ts';
-import type { LostHistory } from '../cluster/catch-up/catch-up-troubles.ts';
+import type { LostHistory } from '../cluster/catch-up/catch-up-problems.ts';
 import { IncompatibleDonor, type CloneClient } from './clone-client.ts';
 import { chooseCopy, type Choice, type CopyMethod, type CopyReceiver, type CopyTarget } from './copy-target.ts';
 import { describeSlots } from './foreign-slots.ts';

@@ -30,7 +30,7 @@ import type { ReplicaEvents } from './events.ts';
 import { DatabaseHistory } from './history/database-history.ts';
 import { DatabaseSlots, type SlotUser } from './slots/database-slots.ts';
 import type { Retention } from './history/history-slot.ts';
-import type { UnpreparedTransactions } from './commit/held-transactions.ts';
+import type { UnpreparedTransactions } from './commit/unprepared-transactions.ts';
 import { APPLICATION_NAME, applyOrigins, terminateWriters, holdOrigin } from './commit/origins.ts';
 import type { LockSchema } from '../sql/scopes/schema.ts';
 import { KnownSchema } from './databases/known-schema.ts';

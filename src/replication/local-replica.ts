@@ -6,12 +6,12 @@ import { ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } from '../run
 import type { UnpreparedTransaction } from '../ports/commits.ts';
 import { deadline } from '../runtime/deadline.ts';
 import type { RecordSource } from './apply/pieces.ts';
-import { BlockingBackends } from './apply/backends-in-the-way.ts';
-import { CommitPauses, type PausedRead } from './commit/commit-holds.ts';
+import { BlockingBackends } from './apply/blocking-backends.ts';
+import { CommitPauses, type PausedRead } from './commit/commit-pauses.ts';
 import { Connector, type NewDatabaseOptions } from './databases/connector.ts';
 import type { DatabaseReplica, DatabaseReplicaOptions } from './database-replica.ts';
 import { DatabasesInUse } from './databases/databases-in-use.ts';
-import { UnpreparedTransactions } from './commit/held-transactions.ts';
+import { UnpreparedTransactions } from './commit/unprepared-transactions.ts';
 import { DatabaseDropped, HistoryServer, type HistoryAnswer, type HistoryRequest } from './history/history-server.ts';
 import { Housekeeping } from './housekeeping.ts';
 import type { KnownDatabase } from './databases/known-databases.ts';

@@ -6,7 +6,7 @@ import { highestPositions } from './commit/commit-origins.ts';
 import { OPENED_AT_ONCE, type Connector } from './databases/connector.ts';
 import type { DatabaseReplica } from './database-replica.ts';
 import type { DatabasesInUse } from './databases/databases-in-use.ts';
-import type { UnpreparedTransactions } from './commit/held-transactions.ts';
+import type { UnpreparedTransactions } from './commit/unprepared-transactions.ts';
 import { remainder, type ServerCommitState, type OpenRequests } from './commit/open-requests.ts';
 import type { ProvenCommits } from './commit/proven-commits.ts';
 import type { Rollbacks } from './commit/rollbacks.ts';

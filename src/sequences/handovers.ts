@@ -3,7 +3,7 @@ import type { HandoverMessage } from '../cluster/messages.ts';
 import { withTimeout } from '../runtime/deadline.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import { TokenBucket } from '../runtime/token-bucket.ts';
-import type { AllocationWriter } from './claim-writer.ts';
+import type { AllocationWriter } from './allocation-writer.ts';
 
 /** Milliseconds that a statement waits for a handover. It then takes values from the node's reserve block instead. */
 export const HANDOVER_TIMEOUT = 2000;

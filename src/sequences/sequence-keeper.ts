@@ -3,7 +3,7 @@ import { isCreated } from '../replication/databases/known-databases.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import { periodically } from '../runtime/periodic.ts';
 import { literal } from '../runtime/sql-text.ts';
-import { AllocationWriter, type AllocationWriterOptions } from './claim-writer.ts';
+import { AllocationWriter, type AllocationWriterOptions } from './allocation-writer.ts';
 
 /**
  * Milliseconds between scans for sequences that must be converted from steps to blocks, and after a scan that found

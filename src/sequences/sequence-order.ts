@@ -2,7 +2,7 @@ import type { SequenceMover } from '../ports/schema.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { withTimeout } from '../runtime/deadline.ts';
 import type { NodeId } from '../runtime/ids.ts';
-import type { AllocationWriter } from './claim-writer.ts';
+import type { AllocationWriter } from './allocation-writer.ts';
 import { Handovers, HANDOVER_TIMEOUT, type HandoversOptions } from './handovers.ts';
 
 /** Milliseconds from another node's change of blocks until this node checks whether to move to a higher block. */

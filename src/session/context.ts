@@ -1,9 +1,9 @@
-import type { RetrySlot } from '../commit/turns.ts';
+import type { RetrySlot } from '../commit/retry-queue.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Classifier } from '../sql/classifier.ts';
-import type { WordHashes } from '../sql/reach.ts';
+import type { WordHashes } from '../sql/side-effects.ts';
 import { commandComplete, errorResponse, readyForQuery } from '../wire/backend-messages.ts';
 import type { ClientStream } from '../wire/client-stream.ts';
 import { SessionLocks } from './features/advisory-locks/session-locks.ts';

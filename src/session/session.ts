@@ -7,7 +7,7 @@ import type { BackendSocket } from './backend/backend-socket.ts';
 import type { Backend } from './backend/backend.ts';
 import { Engine, SERVER_LOST } from './engine.ts';
 import type { EngineOptions } from './engine.ts';
-import type { Reader } from './frontend/input-rounds.ts';
+import type { Reader } from './frontend/input-throttle.ts';
 
 export interface SessionOptions extends Omit<EngineOptions, 'run'> {
   readonly backend: Backend<BackendSocket>;

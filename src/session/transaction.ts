@@ -1,6 +1,6 @@
 import type { ClientName } from '../commit/core/types.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
-import type { HashedSideEffects, WordHashes } from '../sql/reach.ts';
+import type { HashedSideEffects, WordHashes } from '../sql/side-effects.ts';
 import type { InjectedSegment } from './backend/segments.ts';
 import { FastPath } from './commit/fast-path.ts';
 import { TransactionLocks } from './features/advisory-locks/transaction-locks.ts';

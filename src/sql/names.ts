@@ -3,7 +3,7 @@ import type { HiddenLocks } from './advisory.ts';
 import { LOCK_FUNCTIONS } from './advisory.ts';
 import { hashName } from './hash-name.ts';
 import type { Routine } from './lock-modes.ts';
-import type { SideEffects } from './reach.ts';
+import type { SideEffects } from './side-effects.ts';
 
 /** The session state that constraints, generated columns, indexes and domains read when a row is written. */
 export interface SessionDependence {

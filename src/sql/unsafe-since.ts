@@ -1,5 +1,5 @@
 import type { NameHashes } from './names.ts';
-import type { WordHashes } from './reach.ts';
+import type { WordHashes } from './side-effects.ts';
 
 /**
  * Records when each name became unsafe for reads, as when a function is made volatile. A prepared read can then be

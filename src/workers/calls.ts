@@ -1,9 +1,9 @@
 import type { ClientName } from '../commit/core/types.ts';
-import type { RetryResult } from '../commit/turns.ts';
+import type { RetryResult } from '../commit/retry-queue.ts';
 import type { Config } from '../config/schema.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Epoch, Gid, LogIndex, Lsn, NodeId } from '../runtime/ids.ts';
-import type { AccessCheck } from '../session/access/doorkeeper.ts';
+import type { AccessCheck } from '../session/access/access-check.ts';
 import type { ConnectionCounters } from '../session/access/limits.ts';
 import type { ListenerTls } from '../session/frontend/client-tls.ts';
 import type { SessionEvent, Traffic } from '../session/context.ts';

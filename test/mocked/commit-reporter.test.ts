@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from 'vitest';
 import { CommitReporter } from '../../src/admin/commit-reporter.ts';
-import type { CommitTimeline } from '../../src/cluster/clients/commit-course.ts';
+import type { CommitTimeline } from '../../src/cluster/clients/commit-timeline.ts';
 import type { CoordinatorOutcome } from '../../src/commit/core/coordinator.ts';
 import * as reports from '../../src/commit/core/reports.ts';
 import type { GidParts } from '../../src/commit/gid.ts';

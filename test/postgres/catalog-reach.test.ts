@@ -1,6 +1,6 @@
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { loadSideEffects } from '../../src/catalog/reach.ts';
+import { loadSideEffects } from '../../src/catalog/side-effects.ts';
 import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
 

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type pg from 'pg';
-import { CatalogQueryCache } from '../../src/catalog/remembered-answers.ts';
+import { CatalogQueryCache } from '../../src/catalog/query-cache.ts';
 import { loadSafety } from '../../src/catalog/safety.ts';
 import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import type { DueCommit } from '../../src/commit/core/commit-queue.ts';
 import { ApplyPool } from '../../src/replication/apply/apply-pool.ts';
-import { UnpreparedTransactions } from '../../src/replication/commit/held-transactions.ts';
+import { UnpreparedTransactions } from '../../src/replication/commit/unprepared-transactions.ts';
 import { OriginCommitConnection, type CommitHelpers } from '../../src/replication/commit/commit-connection.ts';
 import { CommitStatements } from '../../src/replication/commit/commit-statements.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';

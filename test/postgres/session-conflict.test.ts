@@ -2,7 +2,7 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import type { Socket } from 'node:net';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import type pg from 'pg';
-import { RetryQueue, type RetrySlot, type RetryResult } from '../../src/commit/turns.ts';
+import { RetryQueue, type RetrySlot, type RetryResult } from '../../src/commit/retry-queue.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
 import { PgError } from '../../src/runtime/errors.ts';
 import { waitFor } from '../support/wait-for.ts';

@@ -1,7 +1,7 @@
 import { connect } from 'node:net';
 import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { RetryQueue } from '../../src/commit/turns.ts';
+import { RetryQueue } from '../../src/commit/retry-queue.ts';
 import { PgError } from '../../src/runtime/errors.ts';
 import type { CommitOutcome } from '../../src/ports/commits.ts';
 import { waitFor } from '../support/wait-for.ts';

@@ -7,7 +7,7 @@ import type { LogCommand } from '../../src/commit/core/types.ts';
 import { formatGid, parseGid } from '../../src/commit/gid.ts';
 import { priorityOf } from '../../src/commit/seniority.ts';
 import type { Message } from '../../src/consensus/core/messages.ts';
-import type { Founders, VoterState } from '../../src/consensus/core/standing.ts';
+import type { Founders, VoterState } from '../../src/consensus/core/voting-right.ts';
 import { RaftCore } from '../../src/consensus/core/raft-core.ts';
 import { DEFAULT_LIMITS, type Effects, type RaftEvent } from '../../src/consensus/core/types.ts';
 import { HybridClock } from '../../src/runtime/hybrid-clock.ts';

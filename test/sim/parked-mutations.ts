@@ -1,4 +1,4 @@
-const PARKED = 'src/commit/core/parked.ts';
+const PARKED = 'src/commit/core/client-prepared.ts';
 const PARTICIPANT = 'src/commit/core/participant.ts';
 const LOG_STATE = 'src/commit/core/log-state.ts';
 const PEERS = 'src/cluster/core/peer-transactions.ts';

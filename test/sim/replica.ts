@@ -1,5 +1,5 @@
 import { CommitLanes, type Assigned } from '../../src/commit/core/commit-lanes.ts';
-import { CatchUpProblems } from '../../src/cluster/catch-up/catch-up-troubles.ts';
+import { CatchUpProblems } from '../../src/cluster/catch-up/catch-up-problems.ts';
 import { CommitProgress } from '../../src/commit/core/commit-progress.ts';
 import type { DecidedCommit, DueCommit } from '../../src/commit/core/commit-queue.ts';
 import type { Gid, LogIndex, NodeId } from '../../src/runtime/ids.ts';

@@ -20,7 +20,7 @@ import { RELEASED, SESSION_LOCK, UNLOCK } from '../../sql/advisory.ts';
 import { keptAsNotice } from '../../sql/event-triggers.ts';
 import { TAG_NOTICE } from '../../sql/kinds.ts';
 import { IS_UNKNOWN_CODE } from '../compiled-functions.ts';
-import { STREAMING_THRESHOLD } from '../held-message.ts';
+import { STREAMING_THRESHOLD } from '../unprepared-message.ts';
 import type { Values } from '../module.ts';
 import { SEQUENCES, STATEMENT_SETTINGS } from '../statement-settings.ts';
 import { changedRows, LARGE_OBJECT_ROWS, PROBED_CATALOGS, SCHEMA_CATALOGS, SHARED_ROWS } from './commit/row-counts.ts';

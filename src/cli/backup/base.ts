@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 import { dataOf, fileOf, readDescription, tablespaceOf, writeDescription } from '../../backup/description.ts';
 import type { BackupDescription } from '../../backup/description.ts';
 import { checkFile, filesBelow, forEachFile, sync } from '../../reclone/files.ts';
-import { checkFreeSpace } from '../../reclone/room.ts';
+import { checkFreeSpace } from '../../reclone/free-space.ts';
 import type { Config } from '../../config/schema.ts';
 import { ownServer } from '../../proxy/reclone-parts.ts';
 import { BackupReceiver } from '../../reclone/base-backup/backup-receiver.ts';

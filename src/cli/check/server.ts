@@ -5,7 +5,7 @@ import { isInUse } from '../../replication/commit/commit-origins.ts';
 import { matchesOwnWalsenders, NAME_STANDBYS, waitsForItself } from '../../replication/slots/standby-names.ts';
 import { quoteIdentifier } from './connection.ts';
 import { checkDumpTools } from './dump-tools.ts';
-import { requiredResources, type RequiredResources } from './needs.ts';
+import { requiredResources, type RequiredResources } from './required-resources.ts';
 import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
 

@@ -3,7 +3,7 @@ import { resolve } from 'node:path';
 import { parseConfig } from '../../config/load.ts';
 import type { PostgresConfig } from '../../config/schema.ts';
 import { connect } from '../../postgres/connect.ts';
-import { adviseOnAccess } from '../../proxy/doorkeeper.ts';
+import { adviseOnAccess } from '../../proxy/access-check.ts';
 import { configText, type WrittenConfig } from './config-text.ts';
 
 /**

@@ -4,7 +4,7 @@ import type { Config } from '../../config/schema.ts';
 import { leave } from '../../proxy/operations/leave.ts';
 import { lockHolder } from '../../runtime/directory-lock.ts';
 import type { Print } from '../progress.ts';
-import { putLogAside } from '../restore/note.ts';
+import { putLogAside } from '../restore/state.ts';
 import { controlService } from '../service.ts';
 import type { JoinOptions } from './config.ts';
 

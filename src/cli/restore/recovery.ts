@@ -7,7 +7,7 @@ import type { RecoveryPlan } from '../../backup/recovery-plan.ts';
 import type { ServerLimits } from '../../backup/server-limits.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { DataDirectory, type Commands } from '../../reclone/data-directory.ts';
-import { checkFreeSpace } from '../../reclone/room.ts';
+import { checkFreeSpace } from '../../reclone/free-space.ts';
 import type { Config } from '../../config/schema.ts';
 import { NOT_READY } from '../../proxy/operations/install-copy.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';

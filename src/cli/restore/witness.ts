@@ -3,7 +3,7 @@ import type { Config } from '../../config/schema.ts';
 import { editedConfig, rewriteConfig } from '../../proxy/operations/config-file.ts';
 import { lockDirectory } from '../../runtime/directory-lock.ts';
 import type { Print } from '../progress.ts';
-import { isRestoredFrom, putLogAside } from './note.ts';
+import { isRestoredFrom, putLogAside } from './state.ts';
 
 export interface WitnessOptions {
   readonly config: string;

@@ -7,7 +7,7 @@ import type { HistoryPiece } from '../../replication/history/history-server.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { DroppedDatabase, NoDonor, type HistoryClient } from './history-client.ts';
-import { CatchUpProblems, type LostHistory } from './catch-up-troubles.ts';
+import { CatchUpProblems, type LostHistory } from './catch-up-problems.ts';
 
 /** Stores fetched transactions until they are replayed; see replication/decode/spool.ts. */
 interface CatchUpSpool {

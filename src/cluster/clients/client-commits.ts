@@ -1,7 +1,7 @@
 import { performance } from 'node:perf_hooks';
 import { formatGid, parseGid } from '../../commit/gid.ts';
 import { priorityOf, seniority } from '../../commit/seniority.ts';
-import { RetryQueue, type RetrySlot } from '../../commit/turns.ts';
+import { RetryQueue, type RetrySlot } from '../../commit/retry-queue.ts';
 import * as reports from '../../commit/core/reports.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
@@ -12,7 +12,7 @@ import type { CommitLevel } from '../../ports/commit-level.ts';
 import type { ReadLevel } from '../../ports/reads.ts';
 import type { CatchUp } from '../catch-up/catch-up.ts';
 import { ClientTwoPhase } from './client-two-phase.ts';
-import type { CommitTimeline, CommitEnded } from './commit-course.ts';
+import type { CommitTimeline, CommitEnded } from './commit-timeline.ts';
 import type { NodeEffect } from '../core/types.ts';
 import { toPgError, toReport } from '../error-reports.ts';
 import { InDoubtList, type InDoubt } from '../in-doubt.ts';

@@ -1,5 +1,5 @@
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
-import { ConflictRate } from './conflict-share.ts';
+import { ConflictRate } from './conflict-rate.ts';
 import { ReturningClients } from './returning-clients.ts';
 
 export interface Announcement {

@@ -15,7 +15,7 @@ import { PeerTransactions } from './peer-transactions.ts';
 import { Proposals } from './proposals.ts';
 import { Recovery } from './recovery.ts';
 import type { NodeEffect } from './types.ts';
-import { VotingAgent } from './voice.ts';
+import { VotingAgent } from './voting-agent.ts';
 
 export interface CoreParts {
   /** The node's state and epoch, and whether it accepts writes. */

@@ -1,6 +1,6 @@
 import type { CoordinatorOutcome, CoordinatorSettings } from '../../commit/core/coordinator.ts';
 import type { LogState } from '../../commit/core/log-state.ts';
-import { hasHolderAmong } from '../../commit/core/parked.ts';
+import { hasHolderAmong } from '../../commit/core/client-prepared.ts';
 import * as reports from '../../commit/core/reports.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';

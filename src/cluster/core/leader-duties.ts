@@ -1,5 +1,5 @@
 import type { LogState, Votes } from '../../commit/core/log-state.ts';
-import { hasHolderAmong, holdersAway } from '../../commit/core/parked.ts';
+import { hasHolderAmong, holdersAway } from '../../commit/core/client-prepared.ts';
 import { FIRST_VERSION, PROTOCOL_VERSION } from '../../commit/core/protocol-version.ts';
 import type { LogCommand, Rejection } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';

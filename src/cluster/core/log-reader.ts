@@ -10,7 +10,7 @@ import type { Origin } from './origin.ts';
 import type { PeerTransactions } from './peer-transactions.ts';
 import type { Proposals } from './proposals.ts';
 import type { Recovery } from './recovery.ts';
-import type { VotingAgent } from './voice.ts';
+import type { VotingAgent } from './voting-agent.ts';
 
 interface Parts {
   readonly membership: Pick<Membership, 'epoch' | 'onOwnEntry'>;

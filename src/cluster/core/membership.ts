@@ -6,7 +6,7 @@ import type { LockAgent } from './lock-agent.ts';
 import type { NodeContext } from './node-context.ts';
 import type { Proposals } from './proposals.ts';
 import type { NodeState } from './types.ts';
-import type { VotingAgent } from './voice.ts';
+import type { VotingAgent } from './voting-agent.ts';
 
 interface Parts {
   readonly proposals: Pick<Proposals, 'leader' | 'duties' | 'suspect' | 'proposeToLeader'>;

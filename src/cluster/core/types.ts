@@ -5,7 +5,7 @@ import type { LogSnapshot } from '../../commit/core/log-state.ts';
 import type { ParticipantEffect, ParticipantEvent } from '../../commit/core/participant.ts';
 import type { LogCommand, LogEntry } from '../../commit/core/types.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
-import type { Founders, VoterState } from '../../consensus/core/standing.ts';
+import type { Founders, VoterState } from '../../consensus/core/voting-right.ts';
 import type { PeerMessage } from '../messages.ts';
 import type { GroupLimits } from './announcements.ts';
 import type { Finished, FinishRequest } from './finisher.ts';

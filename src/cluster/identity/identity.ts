@@ -1,14 +1,14 @@
 import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
 import { z } from 'zod';
-import type { Founders, VoterState } from '../../consensus/core/standing.ts';
+import type { Founders, VoterState } from '../../consensus/core/voting-right.ts';
 import type { Restored } from '../../consensus/core/types.ts';
 import type { FoundPostgres, PostgresIdentity } from '../../replication/postgres-identity.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import { FENCED } from '../../runtime/command-text.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, parseLsn } from '../../runtime/ids.ts';
-import { count, readStateFile } from '../../runtime/noted.ts';
+import { count, readStateFile } from '../../runtime/state-file.ts';
 import { SUPERSEDED, type PeerLogRecords } from './peer-logs.ts';
 
 /**

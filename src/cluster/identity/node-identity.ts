@@ -1,4 +1,4 @@
-import type { Founders, VoterState } from '../../consensus/core/standing.ts';
+import type { Founders, VoterState } from '../../consensus/core/voting-right.ts';
 import type { Restored } from '../../consensus/core/types.ts';
 import type { FoundPostgres } from '../../replication/postgres-identity.ts';
 import type { LogIndex, Lsn, NodeId } from '../../runtime/ids.ts';

@@ -1,11 +1,11 @@
 import { z } from 'zod';
 import type { ErrorReport, LogCommand, Rejection } from '../../commit/core/types.ts';
 import type { Message } from '../../consensus/core/messages.ts';
-import type { VoterState } from '../../consensus/core/standing.ts';
+import type { VoterState } from '../../consensus/core/voting-right.ts';
 import type { Entry, Snapshot } from '../../consensus/core/entries.ts';
 import type { TableUser } from '../../ports/migrations.ts';
 import type { HistoryPiece } from '../../replication/history/history-server.ts';
-import { count } from '../../runtime/noted.ts';
+import { count } from '../../runtime/state-file.ts';
 import { SCOPE_MODES, type Scope } from '../../sql/core/scopes.ts';
 import { RULING_TYPES, STAND_IN_STATES } from '../core/lease/claim.ts';
 import type { Blocker, Claim, ClaimTimes, Ruling } from '../core/lease/claim.ts';

@@ -3,7 +3,12 @@ import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import { AdvisoryLocks, type AdvisoryLocksSnapshot, type LockOutcome } from './advisory-locks.ts';
 import { gidsIn } from './commit-queue.ts';
 import { longestServingMember, isDefaultLeaseHolder, type LeaseHolder } from './lease-holder.ts';
-import { hasHolderAmong, holdersAway, ClientPreparedTransactions, type ClientPreparedSnapshot } from './parked.ts';
+import {
+  hasHolderAmong,
+  holdersAway,
+  ClientPreparedTransactions,
+  type ClientPreparedSnapshot,
+} from './client-prepared.ts';
 import { FIRST_VERSION, neededVersion } from './protocol-version.ts';
 import type { LogCommand, Members, Rejection } from './types.ts';
 

@@ -1,6 +1,6 @@
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import { gidsIn } from './commit-queue.ts';
-import type { ClientPrepared } from './parked.ts';
+import type { ClientPrepared } from './client-prepared.ts';
 import type { LogEntry } from './types.ts';
 
 /** The state on a surviving node's disk after its cluster has lost the majority. */

@@ -89,7 +89,7 @@ export type LogCommand =
     }
   /**
    * Grants `node` its voting right in Raft. `memory` is the log name: the random name of the voter state to which the
-   * right applies (consensus/core/standing.ts).
+   * right applies (consensus/core/voting-right.ts).
    */
   | { readonly type: 'voter'; readonly node: NodeId; readonly memory: string; readonly time: number }
   /** A session of `node` requests an advisory lock. Every node derives the result from the log (advisory-locks.ts). */

@@ -15,11 +15,11 @@ import {
   type LogPosition,
   type RefereeRequest,
 } from '../core/referee.ts';
-import { RefereePosition } from '../core/told-position.ts';
+import { RefereePosition } from '../core/referee-position.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { nameOf, RefereeConnection, RefereeRefused, type RefereeServer } from './connection.ts';
-import { RefereeRecordFile, EMPTY_RECORD } from './memory-file.ts';
+import { RefereeRecordFile, EMPTY_RECORD } from './record-file.ts';
 
 /**
  * The referee's availability, as seen from this node.

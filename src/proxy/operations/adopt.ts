@@ -10,7 +10,7 @@ import { markPostgres, readPostgresIdentity } from '../../replication/postgres-i
 import { lockDirectory } from '../../runtime/directory-lock.ts';
 import { logIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
-import { SavedSequencePositions } from '../../sequences/own-sequences.ts';
+import { SavedSequencePositions } from '../../sequences/saved-positions.ts';
 
 const APPLICATION_NAME = 'pgmm adopt';
 

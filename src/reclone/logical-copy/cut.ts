@@ -2,7 +2,7 @@ import type { LogIndex } from '../../runtime/ids.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { COPY_READER } from '../../replication/apply/process-kinds.ts';
 import { quote } from '../../runtime/sql-text.ts';
-import type { PausedRead } from '../../replication/commit/commit-holds.ts';
+import type { PausedRead } from '../../replication/commit/commit-pauses.ts';
 import { readEmptyTables, readTables, type SourceTable } from './contents.ts';
 
 export interface CutOptions {

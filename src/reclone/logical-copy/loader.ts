@@ -7,7 +7,7 @@ import { markPostgres } from '../../replication/postgres-identity.ts';
 import { LARGE_OBJECT_PAGES } from './contents.ts';
 import { copyIn, type CopyIn } from './copy-stream.ts';
 import { FrameSplitter, type CopiedTable, type CopyFrame, type CopyHeader, type DatabaseDefinition } from './frames.ts';
-import { validateHeader } from './judge-header.ts';
+import { validateHeader } from './validate-header.ts';
 import { copyName } from './names.ts';
 import { findRoles } from './found-roles.ts';
 import { refuseForeignPrepared } from './swap.ts';

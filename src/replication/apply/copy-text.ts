@@ -1,6 +1,6 @@
 import { viewOf } from '../../runtime/bytes.ts';
 import { LARGE } from '../../wire/large-message.ts';
-import type { TupleOffsets } from '../pgoutput/tuple-places.ts';
+import type { TupleOffsets } from '../pgoutput/tuple-offsets.ts';
 
 const BACKSLASH = 0x5c;
 const TAB = 0x09;

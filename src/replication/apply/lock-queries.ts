@@ -4,7 +4,7 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { readDecoderBlockers, type DecoderBlocker } from '../decode/decoder-blockers.ts';
 import type { ApplyPool } from './apply-pool.ts';
-import { BackendProgress } from './at-work.ts';
+import { BackendProgress } from './backend-progress.ts';
 import { findBlockers, readAllWaits, type Blocked } from './blockers.ts';
 import { PROCESS_KIND, readProcessKinds, type ProcessKind } from './process-kinds.ts';
 import { findUsers, resolveLocks, type ResolvedLocks } from './table-users.ts';

@@ -6,7 +6,7 @@ import type { UnpreparedTransaction } from '../../ports/commits.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { CommitDelay } from './commit-delay.ts';
 import { CommitStatements, type GroupMembers } from './commit-statements.ts';
-import type { UnpreparedTransactions } from './held-transactions.ts';
+import type { UnpreparedTransactions } from './unprepared-transactions.ts';
 import { lendOrigin, reclaimOrigin } from './lent-origins.ts';
 
 /** Commits some of a group's transactions on another session, whose replication origin stays at position 0. */

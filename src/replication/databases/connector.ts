@@ -6,7 +6,7 @@ import { DatabaseReplica, type DatabaseReplicaOptions } from '../database-replic
 import type { DatabasesInUse } from './databases-in-use.ts';
 import type { KnownDatabase } from './known-databases.ts';
 import type { LostDatabase } from './lost-databases.ts';
-import { ReconnectWindow } from './mending.ts';
+import { ReconnectWindow } from './reconnect-window.ts';
 import type { ServerCommitState } from '../commit/open-requests.ts';
 import type { LocalReplicaOptions } from '../replica-options.ts';
 

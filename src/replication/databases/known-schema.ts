@@ -1,6 +1,6 @@
 import { loadLockSchema } from '../../catalog/lock-schema.ts';
-import { loadSideEffects } from '../../catalog/reach.ts';
-import { CatalogQueryCache } from '../../catalog/remembered-answers.ts';
+import { loadSideEffects } from '../../catalog/side-effects.ts';
+import { CatalogQueryCache } from '../../catalog/query-cache.ts';
 import { loadSafety } from '../../catalog/safety.ts';
 import type { Gid, Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';

@@ -1,4 +1,4 @@
-import { decodeUnprepared } from '../../catalog/held-message.ts';
+import { decodeUnprepared } from '../../catalog/unprepared-message.ts';
 import type { Checksum } from '../../commit/checksum.ts';
 import { DDL_PREFIX, UNPREPARED_PREFIX } from '../../postgres/message-prefixes.ts';
 import { lsn, ZERO_LSN, type Gid, type Lsn } from '../../runtime/ids.ts';

@@ -1,6 +1,6 @@
 import type { Gid, Lsn } from '../../runtime/ids.ts';
 import type { ReplicaEvents } from '../events.ts';
-import { isUngroupable } from './alone.ts';
+import { isUngroupable } from './ungroupable.ts';
 
 export interface OwnTransactionsOptions {
   /** True if this run of the proxy began the transaction. */

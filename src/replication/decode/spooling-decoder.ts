@@ -11,7 +11,7 @@ import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ConnectionOptions } from '../../postgres/connection.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
-import type { UnpreparedTransactions } from '../commit/held-transactions.ts';
+import type { UnpreparedTransactions } from '../commit/unprepared-transactions.ts';
 import type { ReplicaEvents } from '../events.ts';
 import { Decoder, type DecoderOptions } from './decoder.ts';
 import type { KnownSchema } from '../databases/known-schema.ts';

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { STREAMING_THRESHOLD } from '../../catalog/held-message.ts';
+import { STREAMING_THRESHOLD } from '../../catalog/unprepared-message.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { asPgError, errorCode } from '../../postgres/errors.ts';
 import type { PgError } from '../../runtime/errors.ts';

@@ -3,7 +3,7 @@ import { removeDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, parseLsn, ZERO_LSN, type LogIndex, type Lsn } from '../../runtime/ids.ts';
 import { findSlot, isUsable } from '../slots/slots.ts';
 import type { Logger } from '../../runtime/log.ts';
-import { readHistoryState, writeHistoryState } from './history-note.ts';
+import { readHistoryState, writeHistoryState } from './history-state.ts';
 import { addSample, type Sample } from './wal-samples.ts';
 
 /** The limits on the history that is retained for absent nodes. */

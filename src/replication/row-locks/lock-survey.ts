@@ -6,7 +6,7 @@ import { FLUSH_WAL } from '../../postgres/flush-wal.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 import { tableName } from '../apply/statements.ts';
 import { byteRows } from './byte-rows.ts';
-import { waitForLockTransfer } from './hand-over.ts';
+import { waitForLockTransfer } from './lock-transfer.ts';
 import { encodeLocks, type TableLock } from './lock-record.ts';
 import type { LockedFile, RowChoice } from './locked-file.ts';
 import { RowKeys, type LockedTable } from './row-keys.ts';

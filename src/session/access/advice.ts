@@ -1,6 +1,6 @@
 import { namedDatabases } from '../../config/databases.ts';
 import { encryptsSessions, type Config } from '../../config/schema.ts';
-import { describeMethod, locationOf } from './demands.ts';
+import { describeMethod, locationOf } from './auth-methods.ts';
 import { examineRules } from './examine.ts';
 import type { Finding, ClientOrigins } from './examine.ts';
 import { networksOf } from './networks.ts';

@@ -1,8 +1,8 @@
 import { PgError } from '../../runtime/errors.ts';
 import { withoutChannelBinding } from '../frontend/startup.ts';
 import { BINDING_FAILS, wantedBinding } from './channel-binding.ts';
-import { isWeaker } from './demands.ts';
-import type { Proof } from './demands.ts';
+import { isWeaker } from './auth-methods.ts';
+import type { Proof } from './auth-methods.ts';
 
 /** The code of AuthenticationOk. `REQUESTS` has those of the password requests ("Message Formats" in the manual). */
 const OK = 0;

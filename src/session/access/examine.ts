@@ -1,5 +1,5 @@
 import { covers } from './addresses.ts';
-import { isStrictEnough, proofFor } from './demands.ts';
+import { isStrictEnough, proofFor } from './auth-methods.ts';
 import { firstRule, matchesApplicant } from './rules.ts';
 import type { Applicant, HbaRule, Origin } from './rules.ts';
 

@@ -1,6 +1,6 @@
 import { PgError } from '../../runtime/errors.ts';
-import { isStrictEnough, describeMethod, locationOf, proofFor } from './demands.ts';
-import type { Proof } from './demands.ts';
+import { isStrictEnough, describeMethod, locationOf, proofFor } from './auth-methods.ts';
+import type { Proof } from './auth-methods.ts';
 import { firstRule } from './rules.ts';
 import type { Applicant, HbaRule, Origin } from './rules.ts';
 

@@ -1,8 +1,8 @@
-import { namesReplicationRole } from './check-setting.ts';
-import type { ChecksEffect } from './check-setting.ts';
+import { namesReplicationRole } from './replication-role.ts';
+import type { ChecksEffect } from './replication-role.ts';
 import type { Forgets, StatementKind } from '../../sql/kinds.ts';
 import { POSSIBLE_WRITE } from '../../sql/kinds.ts';
-import type { WordHashes } from '../../sql/reach.ts';
+import type { WordHashes } from '../../sql/side-effects.ts';
 import type { StatementSource } from '../../sql/scopes/analyzer.ts';
 
 /** A text as the client sent it, and the client_encoding at that time. */

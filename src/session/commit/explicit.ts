@@ -8,7 +8,7 @@ import type { Style } from '../backend/injected.ts';
 import { PassSegment } from '../backend/segments.ts';
 import { reconcileLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
-import { mayDeferLocks } from '../features/last-look.ts';
+import { mayDeferLocks } from '../features/final-check.ts';
 import { leaseForDeferred } from '../features/lease.ts';
 import { commitTransaction } from './commit.ts';
 import { keepCursors, restoreCursors } from '../features/kept-cursors.ts';

@@ -1,8 +1,8 @@
-import type { HashedSideEffects, WordHashes } from '../../sql/reach.ts';
+import type { HashedSideEffects, WordHashes } from '../../sql/side-effects.ts';
 
 /**
  * Tracks whether a transaction qualifies for the fast path. All its statements must pass side-effect analysis
- * (sql/reach.ts) under the same version of the schema.
+ * (sql/side-effects.ts) under the same version of the schema.
  */
 export class FastPath {
   /** The OIDs of the sequences from which the transaction may have taken values. */

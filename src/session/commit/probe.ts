@@ -12,7 +12,7 @@ import { InjectedSegment } from '../backend/segments.ts';
 import type { Context } from '../context.ts';
 import { takeCallCheck } from '../features/advisory-locks/unchecked-calls.ts';
 import { heldExpression, heldLocks } from '../features/advisory-locks/held.ts';
-import { fireLockingTriggers, finalCheckExpression } from '../features/last-look.ts';
+import { fireLockingTriggers, finalCheckExpression } from '../features/final-check.ts';
 import { allocationExpression } from '../features/sequences.ts';
 import { sessionExpression } from '../features/session-state.ts';
 import { sendOnCommit } from '../features/temporary-tables.ts';
@@ -34,7 +34,7 @@ export type Probe = Pick<InjectedSegment, 'done' | 'failed' | 'rows'>;
 export interface Written {
   readonly type: 'written';
   readonly level: CommitLevel;
-  /** True if the probe skipped its scan of the catalogs, because side-effect analysis (sql/reach.ts) allowed that. */
+  /** True if the probe skipped its scan of the catalogs, because side-effect analysis (sql/side-effects.ts) allowed that. */
   readonly isFastPath: boolean;
   readonly isSerializable: boolean;
   /** True if there are signs that PREPARE TRANSACTION would fail (catalog/sql/transactions/unprepared.sql). */

@@ -6,7 +6,7 @@ import { channelIn, isListenChange } from '../../sql/listening.ts';
 import { perform } from '../../sql/perform.ts';
 import { answered, answeredOrLost } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
-import { resetsAll } from '../backend/check-setting.ts';
+import { resetsAll } from '../backend/replication-role.ts';
 import { SYNC, type Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 import { waitForResult } from '../wait.ts';

@@ -1,6 +1,6 @@
 import { literal } from '../../runtime/sql-text.ts';
 import { type StatementKind } from '../../sql/kinds.ts';
-import { maySkipChecks, namesReplicationRole, resetsAll } from '../backend/check-setting.ts';
+import { maySkipChecks, namesReplicationRole, resetsAll } from '../backend/replication-role.ts';
 import type { Context } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { Prepared } from '../backend/statements.ts';

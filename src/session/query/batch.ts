@@ -14,7 +14,7 @@ import { commitImplicit } from '../commit/explicit.ts';
 import { sendProbeAhead } from '../commit/probe.ts';
 import { rollBack } from '../commit/rollback.ts';
 import { loseConflict, replaceWithFailedBlock } from './fail.ts';
-import { RecordedBatch } from './kept-batch.ts';
+import { RecordedBatch } from './recorded-batch.ts';
 import { runWithRetries } from './repeated.ts';
 import { executesOnce, isPreparatory, executesStatement } from './look-ahead.ts';
 import { BatchExecutor } from './batch-executor.ts';

@@ -12,7 +12,7 @@ import type { ParseFields } from '../../wire/frontend-fields.ts';
 import { withDenials } from '../../sql/advisory.ts';
 import { changesReads, rewriteOf, isBeginOrCommit, mayCommit } from '../../sql/kinds.ts';
 import { sequenceTargets } from '../../sql/sequence-targets.ts';
-import { checksOf } from '../backend/check-setting.ts';
+import { checksOf } from '../backend/replication-role.ts';
 import { classifyLater } from './classify-later.ts';
 import { recordText } from './effects.ts';
 import { asksProxy } from './find-questions.ts';

@@ -1,4 +1,4 @@
-import type { RetrySlot, RetryResult } from '../../commit/turns.ts';
+import type { RetrySlot, RetryResult } from '../../commit/retry-queue.ts';
 import type { Commits } from '../../ports/commits.ts';
 import type { Gid } from '../../runtime/ids.ts';
 

@@ -15,7 +15,7 @@ import {
 } from '../../sql/kinds.ts';
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, textRow } from '../../wire/backend-messages.ts';
-import { maySkipChecks } from '../backend/check-setting.ts';
+import { maySkipChecks } from '../backend/replication-role.ts';
 import { beginsSerializable, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';

@@ -1,7 +1,7 @@
 import { POSSIBLE_WRITE, READ, WRITE } from '../../sql/kinds.ts';
 import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
 import { Frontend } from '../../wire/codes.ts';
-import { maySkipChecks } from '../backend/check-setting.ts';
+import { maySkipChecks } from '../backend/replication-role.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { beginUnforeseen, confirmUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { answered, refused, settled } from '../context.ts';

@@ -2,8 +2,8 @@ import { parse } from '../parser.ts';
 import type { RawStatement } from '../parser.ts';
 import { repeatedWords } from '../repeated-words.ts';
 import type { Budget } from './budget.ts';
-import { extractSql } from './plpgsql.ts';
-import type { ExtractedSql } from './plpgsql.ts';
+import { extractSql } from './extract-sql.ts';
+import type { ExtractedSql } from './extract-sql.ts';
 import type { LockSchema, Routine } from './schema.ts';
 import { grouped } from './tables.ts';
 

@@ -1,6 +1,6 @@
 import { formatGid } from '../../commit/gid.ts';
 import { priorityOf, seniority } from '../../commit/seniority.ts';
-import type { RetrySlot } from '../../commit/turns.ts';
+import type { RetrySlot } from '../../commit/retry-queue.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type {

@@ -1,4 +1,4 @@
-import type { RetryResult } from '../../commit/turns.ts';
+import type { RetryResult } from '../../commit/retry-queue.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { ClaimHandle, LeaseRequest, LeaseTicket } from '../../ports/lease.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { fixesFor } from '../../../src/cli/verify/cures.ts';
+import { fixesFor } from '../../../src/cli/verify/fixes.ts';
 import type { Difference } from '../../../src/cli/verify/report.ts';
 
 const differing = (kind: Difference['kind'], ...values: string[]): Difference => ({

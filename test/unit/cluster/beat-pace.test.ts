@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { HeartbeatPace, type HeartbeatState } from '../../../src/cluster/beat-pace.ts';
+import { HeartbeatPace, type HeartbeatState } from '../../../src/cluster/heartbeat-pace.ts';
 import type { Epoch, LogIndex } from '../../../src/runtime/ids.ts';
 
 const state = (change: Partial<HeartbeatState> = {}): HeartbeatState => ({

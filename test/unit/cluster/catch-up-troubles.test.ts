@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { CatchUpProblems } from '../../../src/cluster/catch-up/catch-up-troubles.ts';
+import { CatchUpProblems } from '../../../src/cluster/catch-up/catch-up-problems.ts';
 import { nodeId } from '../../../src/runtime/ids.ts';
 
 const NOBODY = new Set<never>();

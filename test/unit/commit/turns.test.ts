@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { formatGid } from '../../../src/commit/gid.ts';
-import { RetryQueue, type RetrySlot } from '../../../src/commit/turns.ts';
+import { RetryQueue, type RetrySlot } from '../../../src/commit/retry-queue.ts';
 import { epoch, nodeId } from '../../../src/runtime/ids.ts';
 
 const lostAt = (clock: number) => formatGid({ cluster: 'c', node: nodeId(1), epoch: epoch(1), sequence: 1, clock });

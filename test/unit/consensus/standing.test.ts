@@ -5,7 +5,7 @@
  */
 import { expect, test } from 'vitest';
 import { Prng } from '../../../src/consensus/core/random.ts';
-import { VotingRight, type VoterState, type VotingRightMessage } from '../../../src/consensus/core/standing.ts';
+import { VotingRight, type VoterState, type VotingRightMessage } from '../../../src/consensus/core/voting-right.ts';
 import { nodeId, type NodeId } from '../../../src/runtime/ids.ts';
 
 const fresh = (name: string): VoterState => ({ name, counts: false, founders: null });

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { RefereePosition } from '../../../src/consensus/core/told-position.ts';
+import { RefereePosition } from '../../../src/consensus/core/referee-position.ts';
 import { logIndex } from '../../../src/runtime/ids.ts';
 
 const entry = (term: number, index: number) => ({ term, index: logIndex(index) });

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { encodeCommand } from '../../../src/commit/log-codec.ts';
 import { parseConfig } from '../../../src/config/load.ts';
-import type { VoterState } from '../../../src/consensus/core/standing.ts';
+import type { VoterState } from '../../../src/consensus/core/voting-right.ts';
 import { EMPTY, type Restored } from '../../../src/consensus/core/types.ts';
 import { minimumMembers, startingVoters } from '../../../src/proxy/parts.ts';
 import { logIndex, nodeId } from '../../../src/runtime/ids.ts';

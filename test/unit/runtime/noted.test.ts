@@ -5,7 +5,7 @@ import pino from 'pino';
 import { afterAll, describe, expect, it } from 'vitest';
 import { BypassRecord } from '../../../src/cluster/bypass-record.ts';
 import { IdentityFile } from '../../../src/cluster/identity/identity.ts';
-import { RefereeRecordFile } from '../../../src/consensus/referee/memory-file.ts';
+import { RefereeRecordFile } from '../../../src/consensus/referee/record-file.ts';
 import { lockDirectory } from '../../../src/runtime/directory-lock.ts';
 import { damaged, expectOwnWords, holds } from '../../support/fuzz.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';

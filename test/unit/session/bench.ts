@@ -3,7 +3,7 @@ import pino from 'pino';
 import { formatLsn, logIndex, lsn } from '../../../src/runtime/ids.ts';
 import type { Gid } from '../../../src/runtime/ids.ts';
 import type { PgError } from '../../../src/runtime/errors.ts';
-import type { RetrySlot } from '../../../src/commit/turns.ts';
+import type { RetrySlot } from '../../../src/commit/retry-queue.ts';
 import { Authentication } from '../../../src/session/access/authentication.ts';
 import { Engine } from '../../../src/session/engine.ts';
 import type { EngineOptions } from '../../../src/session/engine.ts';

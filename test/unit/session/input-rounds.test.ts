@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { InputThrottle } from '../../../src/session/frontend/input-rounds.ts';
+import { InputThrottle } from '../../../src/session/frontend/input-throttle.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());

@@ -1,7 +1,7 @@
 import { viewOf } from '../../../runtime/bytes.ts';
 import { LARGE } from '../../../wire/large-message.ts';
 import { damagedMessage, Message } from '../../pgoutput/messages.ts';
-import { TupleOffsets } from '../../pgoutput/tuple-places.ts';
+import { TupleOffsets } from '../../pgoutput/tuple-offsets.ts';
 import { readRowChange } from '../../pgoutput/tuples.ts';
 import { CopyText } from '../copy-text.ts';
 import type { TableStatements } from '../statements.ts';

@@ -1,5 +1,5 @@
 import { Message } from '../../pgoutput/messages.ts';
-import { NOT_SENT, TupleOffsets } from '../../pgoutput/tuple-places.ts';
+import { NOT_SENT, TupleOffsets } from '../../pgoutput/tuple-offsets.ts';
 import { readRowChange } from '../../pgoutput/tuples.ts';
 import type { TableStatements } from '../statements.ts';
 import { ArrayText } from './array-text.ts';

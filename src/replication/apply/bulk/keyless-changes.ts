@@ -1,6 +1,6 @@
 import { viewOf } from '../../../runtime/bytes.ts';
 import { Message } from '../../pgoutput/messages.ts';
-import { TupleOffsets } from '../../pgoutput/tuple-places.ts';
+import { TupleOffsets } from '../../pgoutput/tuple-offsets.ts';
 import { readRowChange } from '../../pgoutput/tuples.ts';
 import { CopyText } from '../copy-text.ts';
 import type { TableStatements } from '../statements.ts';

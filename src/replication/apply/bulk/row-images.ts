@@ -1,5 +1,5 @@
 import { Message } from '../../pgoutput/messages.ts';
-import { NOT_SENT, TupleOffsets } from '../../pgoutput/tuple-places.ts';
+import { NOT_SENT, TupleOffsets } from '../../pgoutput/tuple-offsets.ts';
 
 /**
  * Selected columns of a row in pgoutput's TupleData format, as a latin1 string. Equal rows have equal images, and one

@@ -7,7 +7,7 @@ import {
   FrameSplitter,
   type CopyHeader,
 } from '../../../../src/reclone/logical-copy/frames.ts';
-import { validateHeader } from '../../../../src/reclone/logical-copy/judge-header.ts';
+import { validateHeader } from '../../../../src/reclone/logical-copy/validate-header.ts';
 import { copyName, maintenanceDatabase, oldName, timeOf } from '../../../../src/reclone/logical-copy/names.ts';
 import { wantedEntries, withoutRestriction } from '../../../../src/reclone/logical-copy/schema-dump.ts';
 import { chooseTools, toolPaths } from '../../../../src/reclone/logical-copy/tools.ts';

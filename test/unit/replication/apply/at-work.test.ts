@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { BackendProgress } from '../../../../src/replication/apply/at-work.ts';
+import { BackendProgress } from '../../../../src/replication/apply/backend-progress.ts';
 import type { ControlClient } from '../../../../src/postgres/control-client.ts';
 
 it('tells backends that use processor time from those that hang, and from those that nobody can tell of', async () => {

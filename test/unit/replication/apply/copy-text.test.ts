@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { CopyText } from '../../../../src/replication/apply/copy-text.ts';
-import { TupleOffsets } from '../../../../src/replication/pgoutput/tuple-places.ts';
+import { TupleOffsets } from '../../../../src/replication/pgoutput/tuple-offsets.ts';
 import { viewOf } from '../../../../src/runtime/bytes.ts';
 import { insert } from '../messages.ts';
 

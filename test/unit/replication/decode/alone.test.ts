@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { isUngroupable } from '../../../../src/replication/decode/alone.ts';
+import { isUngroupable } from '../../../../src/replication/decode/ungroupable.ts';
 import { TransactionRecords } from '../../../../src/replication/decode/transaction-records.ts';
 import * as m from '../messages.ts';
 

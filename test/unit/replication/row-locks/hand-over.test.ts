@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { waitForLockTransfer, pauseAfter } from '../../../../src/replication/row-locks/hand-over.ts';
+import { waitForLockTransfer, pauseAfter } from '../../../../src/replication/row-locks/lock-transfer.ts';
 
 describe('asking until the locks of a PREPARE are handed over', () => {
   beforeEach(() => void vi.useFakeTimers());

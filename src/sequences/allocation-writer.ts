@@ -7,7 +7,7 @@ import { GID_PREFIX, SEQUENCES_PREFIX } from '../postgres/message-prefixes.ts';
 import { prepareAndCommit } from '../postgres/own-commit.ts';
 import type { Gid } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import { withAllocationScope } from './allocation-turn.ts';
+import { withAllocationScope } from './allocation-scope.ts';
 
 /** Milliseconds for which `keepOpen` keeps a connection open. */
 const KEEP_OPEN_TIME = 60_000;

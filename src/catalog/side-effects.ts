@@ -1,5 +1,5 @@
 import type { ClientBase } from 'pg';
-import type { SideEffects } from '../sql/reach.ts';
+import type { SideEffects } from '../sql/side-effects.ts';
 import { MAY_WRITE } from './compiled-functions.ts';
 
 /** Built-in volatile functions that change nothing. */

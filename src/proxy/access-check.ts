@@ -5,7 +5,7 @@ import { encryptsSessions, type Config } from '../config/schema.ts';
 import type { Logger } from '../runtime/log.ts';
 import { adviseOnRules } from '../session/access/advice.ts';
 import type { Advice } from '../session/access/advice.ts';
-import { HbaAccessCheck } from '../session/access/doorkeeper.ts';
+import { HbaAccessCheck } from '../session/access/access-check.ts';
 import type { Unlisted } from '../session/access/verdict.ts';
 import { ServerConnection } from '../postgres/connection.ts';
 

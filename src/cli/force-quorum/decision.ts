@@ -5,7 +5,7 @@ import { z } from 'zod';
 import { sync } from '../../reclone/files.ts';
 import { commandText } from '../../runtime/command-text.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
-import { readStateFile } from '../../runtime/noted.ts';
+import { readStateFile } from '../../runtime/state-file.ts';
 
 /**
  * This file is written to `data_dir` once the operator confirms, so that a second run after an interruption applies the

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { z } from 'zod';
-import { count, readStateFile } from '../../runtime/noted.ts';
+import { count, readStateFile } from '../../runtime/state-file.ts';
 import type { RefereeRecord } from '../core/referee-setup.ts';
 import { nodeDisk } from '../disk.ts';
 import type { LogIndex } from '../../runtime/ids.ts';

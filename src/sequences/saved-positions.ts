@@ -3,7 +3,7 @@ import { z } from 'zod';
 import type { ControlClient } from '../postgres/control-client.ts';
 import type { KnownDatabase } from '../replication/databases/known-databases.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
-import { readStateFile } from '../runtime/noted.ts';
+import { readStateFile } from '../runtime/state-file.ts';
 
 /**
  * Preserves this node's sequence positions across a reclone. Positions are not replicated, and each node takes values

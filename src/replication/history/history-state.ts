@@ -3,7 +3,7 @@ import { z } from 'zod';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, logIndex, parseLsn, type LogIndex } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
-import { count } from '../../runtime/noted.ts';
+import { count } from '../../runtime/state-file.ts';
 import type { Sample } from './wal-samples.ts';
 
 /** The content of a history slot's state file in `data_dir`. */

@@ -8,7 +8,7 @@ import { formatNodeIds } from '../../cluster/messages.ts';
 import { sync } from '../../reclone/files.ts';
 import type { Config } from '../../config/schema.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
-import { readStateFile } from '../../runtime/noted.ts';
+import { readStateFile } from '../../runtime/state-file.ts';
 import type { Restoration } from './recovery.ts';
 
 /** The state file in `data_dir` has the first name during a restore, and is renamed to the second at the end. */

@@ -1,8 +1,8 @@
-import { VotingRight, type VoterState, type VotingRightMessage } from '../../consensus/core/standing.ts';
+import { VotingRight, type VoterState, type VotingRightMessage } from '../../consensus/core/voting-right.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import type { NodeEffect } from './types.ts';
 
-/** Exchanges the messages that obtain this node's voting right in Raft. consensus/core/standing.ts has the rules. */
+/** Exchanges the messages that obtain this node's voting right in Raft. consensus/core/voting-right.ts has the rules. */
 export class VotingAgent {
   readonly #self: NodeId;
   readonly #voters: readonly NodeId[];
