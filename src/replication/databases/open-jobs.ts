@@ -3,7 +3,7 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 
 /** Tracks one database's unfinished jobs, by watching the replayed transactions that update the job queue. */
 export class OpenJobs {
-  readonly #control: ControlClient;
+  readonly #control: Pick<ControlClient, 'ask'>;
   /** The uncommitted transactions that may update the job queue. */
   readonly #transactions = new Set<Gid>();
   /** The IDs of the jobs whose end is not committed here, each with the replayed transaction that ordered it. */
@@ -11,7 +11,7 @@ export class OpenJobs {
   /** The transactions that end a job, each with that job's ID. */
   readonly #ends = new Map<Gid, string>();
 
-  constructor(control: ControlClient) {
+  constructor(control: Pick<ControlClient, 'ask'>) {
     this.#control = control;
   }
 

@@ -114,7 +114,7 @@ const CASES: Record<WaitReason, Case> = {
   'sequence handover': {
     endsBy: ['cancel'],
     queries: [INSERT],
-    arrange: ({ options }) => Object.assign(options.ddl, { fronts: { edition: 1, fetch: never } }),
+    arrange: ({ options }) => Object.assign(options.ddl, { sequenceMover: { edition: 1, fetch: never } }),
   },
   'advisory lock': {
     endsBy: ['cancel', 'timeout'],
@@ -136,7 +136,7 @@ const CASES: Record<WaitReason, Case> = {
       server.rows.set('session_user', ['61', '61']);
       server.rows.set('pg_stat_force_next_flush', [...timeouts, 'notice', ...timeouts]);
       server.held.push('CALL');
-      const order: ClusterJobs['submit'] = (_database, _job, { settings }, wake) => {
+      const submit: ClusterJobs['submit'] = (_database, _job, { settings }, wake) => {
         const request = ungranted(wake, Number(settings['lock_timeout']), Number(settings['statement_timeout']));
         return {
           get result() {
@@ -146,7 +146,7 @@ const CASES: Record<WaitReason, Case> = {
           cancel: request.cancel,
         };
       };
-      Object.assign(options.ddl, { jobs: { order } });
+      Object.assign(options.ddl, { jobs: { submit } });
     },
   },
   'advisory confirmation': {
@@ -179,7 +179,7 @@ const CASES: Record<WaitReason, Case> = {
     arrange: ({ options, server }) => {
       server.rows.set('ready_to_park', ['61', '61', 't', '16384']);
       Object.assign(options.commits, { twoPhase: { refusal: nothing, known: () => [] } });
-      Object.assign(options.ddl, { sequences: { claim: never } });
+      Object.assign(options.ddl, { sequences: { allocateUsed: never } });
     },
   },
   'commit protocol': { endsBy: [], queries: [INSERT], arrange: (bench) => (bench.later = never()) },

@@ -1,10 +1,9 @@
-import { expect, it } from 'vitest';
-import type { ControlClient } from '../../../../src/postgres/control-client.ts';
+import { expect, it, vi } from 'vitest';
 import { OpenJobs } from '../../../../src/replication/databases/open-jobs.ts';
 import type { Gid } from '../../../../src/runtime/ids.ts';
 
 it('a rolled-back transaction neither orders nor ends a job', () => {
-  const jobs = new OpenJobs({} as ControlClient);
+  const jobs = new OpenJobs({ ask: vi.fn() });
   const steps = [
     ['order', 'forget', false],
     ['order', 'committed', true],
