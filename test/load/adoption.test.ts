@@ -1,4 +1,4 @@
-/** The Debian package, the loss of the majority, and other tools: the manual's commands, word for word. */
+/** Runs the manual's commands verbatim for the Debian package, the loss of the majority, and third-party tools. */
 import { execFileSync } from 'node:child_process';
 import { resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
@@ -12,7 +12,7 @@ const LOST = 'how-to/lost-majority';
 const BACKREST = 'tools/pgbackrest';
 const SOON = { timeout: 40_000, interval: 500 };
 
-/** A server in use, with TLS, two databases and its own settings. */
+/** A script that makes a server look like one in production, with TLS, two databases and custom settings. */
 const IN_USE = `
 psql <<'SQL'
 ALTER SYSTEM SET listen_addresses = '*';
@@ -55,7 +55,7 @@ describe.runIf(canRun)('a server in use, with the Debian package', { timeout: 30
   const expectOnAll = async (sql: string, expected: string, database?: string): Promise<void> =>
     expect(await onAll(sql, database)).toEqual(nodes.map(() => expected));
 
-  /** Debian's server, with a certificate of its own. */
+  /** Adds a host that runs Debian's PostgreSQL with a self-signed certificate. */
   async function newServer(): Promise<Host> {
     const host = await site.add();
     await host.run(
@@ -179,7 +179,7 @@ describe.runIf(canRun)('a server in use, with the Debian package', { timeout: 30
     for (const host of [four, five]) expect(await host.run(line)).toContain('is a member, and accepts writes');
     await expect.poll(() => one.run('sudo pgmm status'), SOON).toMatch(/\(3 of 3 nodes\).*accepts writes/);
 
-    // A new machine has the id of this one by now.
+    // The lost node 3 returns after its node ID was given to a new machine.
     await three.run('sudo systemctl start postgresql pgmm');
     await expect.poll(() => three.run('sudo pgmm status'), SOON).toContain('pgmm token --join');
     await expect(ask(appUri([three]), 'SELECT')).rejects.toThrow('is fenced');

@@ -7,12 +7,12 @@ import type { TestCluster } from '../support/cluster.ts';
 import { has } from '../support/programs.ts';
 
 const run = promisify(execFile);
-/** Seconds of load per mode; a minute by hand, a few seconds in CI. */
+/** Seconds of load in each query mode. The default suits CI; use a minute for a manual run. */
 const SECONDS = Number(process.env['PGMM_TEST_SECONDS'] ?? 2);
 const NODES = [1, 2, 3];
 const MODES = ['simple', 'extended', 'prepared'] as const;
 
-/** What pgbench counts; it exits non-zero when a client gave up on anything but a serialization failure. */
+/** Runs pgbench and returns its counts. Rejects if a client aborted on an error other than a serialization failure. */
 async function pgbench(uri: string, mode: string, ...args: string[]): Promise<{ processed: number; failed: number }> {
   const { stdout } = await run('pgbench', [
     ...['-n', '-M', mode, '-c', '4', '-T', String(SECONDS), '--max-tries', '100'],
@@ -42,7 +42,7 @@ describe.runIf(has('psql', 'pgbench'))('pgbench against every node at once', () 
   let compared = 0;
 
   it.each(MODES)('leaves three equal nodes in mode %s', async (mode) => {
-    // TPC-B changes the same branch on all nodes; the simple update hardly ever collides.
+    // TPC-B updates the same branch rows on all nodes, whereas the simple-update script (-N) rarely conflicts.
     const contended = NODES.map((node) => pgbench(cluster.node(node).uri, mode));
     for (const { processed, failed } of await Promise.all(contended)) {
       expect(processed).toBeGreaterThan(0);
@@ -58,11 +58,12 @@ describe.runIf(has('psql', 'pgbench'))('pgbench against every node at once', () 
     compared += report.databases[0].commits;
   });
 
-  // Now and then all nodes have just let go of the WAL that they could be compared by.
+  // The count is summed over all modes, because one verify run may find that the nodes have just released the WAL from
+  // which it reads the commit order.
   it('leaves commits in the same order', () => expect(compared).toBeGreaterThan(0));
 
   it('keeps the sums that one server would keep', async () => {
-    // The simple update changes accounts and history only, and TPC-B all four.
+    // The simple-update script changes only accounts and history. TPC-B also changes branches and tellers.
     const sums = await run('psql', [
       ...['-qAtX', '-c'],
       `SELECT (SELECT sum(delta) FROM pgbench_history) = (SELECT sum(abalance) FROM pgbench_accounts),

@@ -17,10 +17,10 @@ import * as operators from '../faults/day/operators.ts';
 import { later } from '../faults/nemesis.ts';
 import { MARKS, SCHEMA } from '../faults/operations.ts';
 
-/** How long the day is: PGMM_DAY_SECONDS=600 is one of ten minutes; PGMM_DAY_SEED draws another one. */
+/** The length of the simulated day. PGMM_DAY_SEED selects a different random workload. */
 const SECONDS = Number(process.env['PGMM_DAY_SECONDS'] ?? 20);
 const SEED = seedFrom('PGMM_DAY_SEED');
-/** How long what is under way at the end may take, on a slow machine, before it counts as hung. */
+/** How long an operation that is in progress at the end may take on a slow machine before it counts as hung. */
 const PATIENCE = { timeoutMs: 400_000 };
 const NODES = [1, 2, 3];
 
@@ -83,7 +83,7 @@ describe(`a day's traffic, seed ${SEED}`, () => {
 
       expect(workers.flatMap(({ wrong }) => [...wrong])).toEqual([]);
       expect([...unheard, ...readers.flatMap(({ wrong }) => wrong)]).toEqual([]);
-      // A node that is excluded comes back under a new epoch.
+      // Unchanged epochs prove that no node was excluded, because a node rejoins with a new epoch.
       expect(await epochs()).toEqual(before);
       const report = await verify(targetsOfPlayground(cluster.dir), { waitMs: 60_000 });
       expect(report.same ? [] : formatReport(report)).toEqual([]);

@@ -9,7 +9,7 @@ import { canHaveHosts, Site, type Host } from '../support/hosts.ts';
 import { testedBin } from '../support/postgres.ts';
 import { blocksOf, PAGES } from '../unit/docs/pages.ts';
 
-/** Of pgbench's tables, where 68 is a gigabyte; and the transactions a second of each of three clients. */
+/** SCALE is pgbench's scale factor (68 gives 1 GB). RATE is the transactions per second of each of three clients. */
 const SCALE = Number(process.env['PGMM_MANUAL_SCALE'] ?? 1);
 const RATE = Number(process.env['PGMM_MANUAL_RATE'] ?? 3);
 const PATIENCE = { timeout: 300_000 + SCALE * 10_000 };
@@ -27,7 +27,7 @@ const followed = new Set<string>();
 let site: Site;
 let token = '';
 
-/** The first block of a page that has these words, with the site's own values in place of the manual's. */
+/** Returns the page's first code block that matches `words`, with the test's backup path and token filled in. */
 function block(page: string, words: string | RegExp, language = 'sh'): string {
   const found = blocksOf(`docs/${page}.md`, language).find((text) => new RegExp(words).test(text));
   if (found === undefined) throw new Error(`${page}.md has no block with ${String(words)}`);
@@ -43,7 +43,10 @@ const ready = (hosts: readonly Host[]): Promise<unknown> =>
 const transfers = async (host: Host, port?: number): Promise<number> =>
   Number(await site.client.run(`psql -Atc 'SELECT count(*) FROM pgbench_history' ${appUri([host], port)}`));
 
-/** A site with the package. Its hosts reach no registry, so one installation from outside fills npm's cache. */
+/**
+ * Creates the test site and packs the npm package. The site's hosts cannot reach a registry, so the package is first
+ * installed from outside the site to fill npm's cache.
+ */
 async function newSite(): Promise<void> {
   site = await Site.create();
   const npm = (...words: string[]): string => execFileSync('npm', [...words, '--silent'], { encoding: 'utf8' }).trim();
@@ -52,7 +55,7 @@ async function newSite(): Promise<void> {
   npm('install', '--global', '--prefer-offline', '--prefix', join(site.dir, site.client.address), packed);
 }
 
-/** Steps 1 and 2 of the installation. Only the first machine takes the time to unpack the program. */
+/** Adds a host and runs steps 1 and 2 of the installation. To save time, only the first host unpacks the package. */
 async function newMachine(): Promise<Host> {
   const host = await site.add();
   const install = followed.size === 0 ? block(INSTALL, '0.1.0.tgz') : `cp -al ${site.client.address}/{bin,lib} $HOST`;
@@ -90,7 +93,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
     return host;
   }
 
-  /** No client may see an error meanwhile, and no transaction may be lost. */
+  /** Runs `work` while an application writes, and expects no client error and no lost transaction. */
   async function underLoad(nodes: readonly Host[], work: () => Promise<unknown>): Promise<void> {
     application = new Application(site.client, nodes, 3, RATE);
     const [done] = await Promise.allSettled([work()]);
@@ -109,7 +112,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
     await createDatabase(one, SCALE);
     token = /--token (\S+)/.exec(await one.run(block(INSTALL, 'pgmm init')))![1];
     await ready([one]);
-    // It takes all parts of the SQL parser, in the version that an installation gets.
+    // This statement needs every part of the SQL parser, and so tests the versions that npm has installed.
     await site.client.run(`psql -c 'CREATE TABLE made AS SELECT 1' ${appUri([one])}`);
   });
 
@@ -222,7 +225,7 @@ describe.runIf(canHaveHosts)("the manual's other ways", PATIENCE, () => {
   });
 
   it('leave out only what needs a clone, or has a test of its own', () => {
-    // adoption.test.ts follows these.
+    // adoption.test.ts runs the commands of the excluded pages.
     const pages = PAGES.filter((page) => !/three-servers|lost-majority|^docs\/tools/.test(page));
     const left = pages.flatMap((page) => blocksOf(page, 'sh')).filter((text) => !followed.has(text));
     expect(

@@ -6,7 +6,7 @@ import { NO_LEASE } from '../support/running-cluster.ts';
 
 /** Megabytes that one transaction changes. */
 const SIZE = Number(process.env['PGMM_TEST_LARGE_MB'] ?? 100);
-/** What a proxy may use at most, however large a transaction is. */
+/** The most memory that a proxy may use, however large a transaction is. */
 const MAX_RSS_MB = 300;
 const ROW_BYTES = 200;
 const ROWS = Math.round((SIZE * 1_000_000) / ROW_BYTES);
@@ -25,7 +25,7 @@ describe(`replay of ${SIZE} MB in one transaction`, () => {
     await waitFor('the spools are empty', () => spooled().length === 0, { describe: spooled });
   });
 
-  /** Files of changes that any proxy keeps. */
+  /** Lists the spool files of all proxies. */
   const spooled = (): string[] =>
     readdirSync(c.cluster.dir, { recursive: true, encoding: 'utf8' }).filter((name) => /\/spool\/./.test(name));
 
@@ -121,7 +121,7 @@ describe(`replay of ${SIZE} MB in one transaction`, () => {
     await client.query(
       `INSERT INTO large SELECT -i, 0, repeat('l', 180) FROM generate_series(3000000, ${3_000_000 + ROWS / 4}) i`,
     );
-    // Its replay finds the large one in its way, which is not prepared yet.
+    // The replay of this INSERT on node 1 conflicts with the large transaction, which loses because it is not prepared.
     await c.on(2, `INSERT INTO large VALUES (-3000001, 0, 'won')`);
     await expect(client.query('COMMIT')).rejects.toMatchObject({ code: '40001' });
     await client.query('ROLLBACK');

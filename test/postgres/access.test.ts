@@ -16,7 +16,7 @@ interface Caller {
   readonly replication?: string;
 }
 
-/** A socket of a given address of this machine. */
+/** A socket that connects from the given local address. */
 class SocketFrom extends Socket {
   readonly #address: string;
 
@@ -31,7 +31,7 @@ class SocketFrom extends Socket {
   }
 }
 
-/** What becomes of a client: who it is, or the error. */
+/** Tries to log in, and returns the session's user name or the error. */
 async function outcome(port: number, { from = '127.0.0.1', ...caller }: Caller): Promise<string> {
   const options = { host: '127.0.0.1', port, database: 'postgres', password: '', ...caller };
   const client = new pg.Client({ ...options, stream: () => new SocketFrom(from) });
@@ -66,7 +66,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
     await proxy.stop();
   });
 
-  /** The rules for clients, behind one that keeps the test's own connections alive. */
+  /** Writes and loads a pg_hba.conf with these lines, after the lines that admit the test's own connections. */
   const rule = async (...lines: string[]): Promise<void> => {
     writeFileSync(file, ['host all postgres 127.0.0.1/32 trust', 'local all postgres trust', ...lines, ''].join('\n'));
     await proxy.postgres.reload();
@@ -133,7 +133,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
   it('runs nothing that comes before the client is let in', async () => {
     await rule('local all all trust', 'host all all all trust');
     await admin.query('CREATE TABLE probe (a int)');
-    // Changed and not loaded: the view says scram, PostgreSQL does trust.
+    // Change the file without a reload: pg_hba_file_rules then shows SCRAM, while PostgreSQL still applies trust.
     const lines = readFileSync(file, 'utf8');
     writeFileSync(file, lines.replaceAll('all all trust', 'all all scram-sha-256'));
     await admin.query(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'doorkeeper'`);

@@ -22,7 +22,7 @@ describe('an admin port with a certificate', () => {
   let authority: TestAuthority;
   let port: number;
 
-  /** The status that another machine is answered. */
+  /** Returns the HTTP status of a request that appears to come from another machine. */
   const answer = ({ get }: Pick<typeof https, 'get'>, path: string, authorization = ''): Promise<number | undefined> =>
     new Promise((resolve, reject) => {
       const from = { localAddress: '127.0.0.2', ca: readFileSync(authority.file), agent: false };

@@ -53,17 +53,14 @@ describe.each([
         (error: unknown) => error as pg.DatabaseError,
       );
 
-    /** What a statement came to, and whether it has. */
+    /** Wraps a running statement, so that a test can check whether it has finished without awaiting it. */
     function begin(work: Promise<unknown>): { done: boolean; readonly result: Promise<unknown> } {
       const state = { done: false, result: work.finally(() => (state.done = true)) };
       state.result.catch(() => undefined);
       return state;
     }
 
-    /**
-     * The key is waited for by one session at least: one that tries is refused, and would be anyway; the log tells the
-     * rest.
-     */
+    /** Whether a new session on the node can take the lock without waiting. */
     async function isFree(key: string, node = 3): Promise<boolean> {
       const client = await connect(node);
       const free = (await tries(client, key)) === true;
@@ -87,7 +84,7 @@ describe.each([
         expect(await value(client, 'SELECT pg_try_advisory_xact_lock(7) AS v')).toBe(false);
         expect(await value(client, 'SELECT pg_try_advisory_lock_shared(7) AS v')).toBe(false);
       }
-      // Another key, and a key of two numbers.
+      // Key 8 and the two-part key (0, 7) are both distinct from key 7.
       expect(await tries(b, '8')).toBe(true);
       expect(await tries(b, '0, 7')).toBe(true);
       expect(await value(c, 'SELECT pg_try_advisory_lock($1, $2) AS v', [0, 7])).toBe(false);
@@ -100,7 +97,7 @@ describe.each([
       const [a, b] = [await connect(1), await connect(2)];
       await a.query('SET client_encoding = LATIN1');
       await b.query('SET client_encoding = LATIN1');
-      // The driver sends UTF-8, two bytes, which are two letters of LATIN1.
+      // The driver sends 'é' as two bytes of UTF-8, which the server reads as two LATIN1 characters.
       await a.query("SELECT pg_advisory_lock(hashtext('é'))");
       expect(await value(b, "SELECT pg_try_advisory_lock(hashtext('é')) AS v", [])).toBe(false);
       await b.query('SET client_encoding = UTF8');
@@ -153,7 +150,7 @@ describe.each([
       expect(await tries(c, '30')).toBe(false);
       await a.query('SELECT pg_advisory_unlock_shared(30)');
       expect(await tries(c, '30')).toBe(false);
-      // The only holder may have both.
+      // The only holder of a shared lock can also take it exclusively.
       expect(await tries(b, '30')).toBe(true);
       await b.query('SELECT pg_advisory_unlock_shared(30)');
       expect(await value(c, 'SELECT pg_try_advisory_lock_shared(30) AS v')).toBe(false);
@@ -193,7 +190,7 @@ describe.each([
       await a.query('DISCARD ALL');
       await waitFor('DISCARD ALL frees what is left', () => tx(44));
 
-      // An implicit transaction of several statements, and one of a single one.
+      // The locks also end with an implicit transaction, whether it has several statements or one.
       await a.query('SELECT pg_advisory_xact_lock(45); INSERT INTO t VALUES (45, 0)');
       await a.query('SELECT pg_advisory_xact_lock(46)');
       expect([await tx(45), await tx(46)]).toEqual([true, true]);
@@ -211,7 +208,7 @@ describe.each([
       };
       await a.query('UPDATE t SET n = 100 WHERE id = 1');
       const second = take(b, 'b');
-      // It waits: a session that shares nothing with it is refused behind it even when the holder only shares.
+      // Session b must be queued before session c asks, so that their order is known.
       await waitFor('b waits', () => waits(2, 50));
       const third = take(c, 'c');
       await waitFor('c waits', () => waits(3, 50));
@@ -220,7 +217,7 @@ describe.each([
       expect(order).toEqual(['b 100', 'c 101']);
     });
 
-    /** What the proxies' status says of who waits. */
+    /** Whether /status shows a session of the node waiting for the key. */
     async function waits(node: number, key: number): Promise<boolean> {
       const response = await fetch(new URL('/status', cluster.node(1).metrics));
       const { advisoryLocks } = (await response.json()) as {
@@ -251,7 +248,7 @@ describe.each([
       const { hostname, port } = new URL(cluster.node(3).uri);
       await cancelOnServer({ host: hostname, port: Number(port) }, processID, key);
       expect(await failure(waiting.result)).toMatchObject({ code: '57014' });
-      // Nobody waits any more, and none of them got it.
+      // The failed waits have left the queue, so releasing the lock grants it to none of them.
       await a.query('SELECT pg_advisory_unlock(60)');
       expect(await tries(a, '60')).toBe(true);
       await a.query('SELECT pg_advisory_unlock(60)');
@@ -292,12 +289,12 @@ describe.each([
         expect(error.detail).toMatch(
           /^Session \d+ of node 1 waits for ExclusiveLock on advisory lock postgres:73\. Session \d+ of node 1 waits in PostgreSQL for session \d+ of that node\.$/,
         );
-        // As on one server, the other goes on before the transaction that failed is rolled back.
+        // As on one server, session a continues even before session b rolls back its failed transaction.
         await one.result;
         await b.query('ROLLBACK');
       }
 
-      // Through a third one in PostgreSQL, and a fourth that only waits for the lock as well.
+      // This cycle includes a third session that waits in PostgreSQL. A fourth waits for the lock outside the cycle.
       await c.query('BEGIN');
       await c.query('LOCK TABLE t IN ROW EXCLUSIVE MODE');
       await b.query('BEGIN');
@@ -329,7 +326,7 @@ describe.each([
       await b.query('SELECT * FROM u WHERE id = 1 FOR UPDATE');
       await d.query('BEGIN');
       await d.query('SELECT * FROM u WHERE id = 2 FOR UPDATE');
-      // a → b → c → d → a
+      // The waits form the cycle a → b → c → d → a.
       const [holders, waiters] = [
         [
           begin(a.query('SELECT * FROM u WHERE id = 1 FOR UPDATE')),
@@ -341,7 +338,7 @@ describe.each([
       expect(error).toMatchObject({ code: '40P01' });
       expect(error.detail?.split('. ')).toHaveLength(4);
       await Promise.race(holders.map(({ result }) => result));
-      // Of the rest each goes on when the one before it has ended.
+      // Each remaining session continues when its blocker releases its locks.
       await Promise.all([
         ...[a, c].map((one) => one.query('SELECT pg_advisory_unlock_all()')),
         ...[b, d].map((one) => one.query('ROLLBACK')),
@@ -463,7 +460,7 @@ describe.each([
         await a.query('INSERT INTO seen VALUES (2)');
         expect(waiting.map(({ done }) => done)).toEqual([false, false]);
         await a.query('SELECT pg_advisory_unlock(201)');
-        // What was done under the lock is seen by who has it next.
+        // The next holder of the lock sees what the previous holder wrote.
         await Promise.race(waiting.map(({ result }) => result)).then((seen) => expect(seen).toBe(2));
         await c.query('COMMIT').catch(() => undefined);
         expect(await Promise.all(waiting.map(({ result }) => result))).toEqual([2, 2]);
@@ -480,8 +477,8 @@ describe.each([
           await client.query('BEGIN');
           await client.query(`SELECT takes(${key})`);
         }
-        // A node that has not read of the other's lock yet lets its session take it, which then loses instead of
-        // waiting.
+        // Make sure that each node knows of the other node's lock. Otherwise it would let its session take that lock,
+        // and the session would lose a conflict instead of waiting.
         expect([await tries(await connect(1), '204'), await tries(await connect(2), '203')]).toEqual([false, false]);
         const one = begin(a.query('SELECT takes(204)'));
         await waitFor('a waits', () => waits(1, 204));
@@ -577,7 +574,8 @@ describe.each([
         const [a, b, watcher] = [await connect(1), await connect(2), await connect(1)];
         await b.query('SET synchronous_commit = remote_apply');
         await watcher.query('BEGIN; LOCK TABLE seen');
-        // It has the lock from its PostgreSQL, and its snapshot, while it waits for the table.
+        // This INSERT takes its snapshot and gets the advisory lock from its own server, and then waits for table
+        // `seen`.
         const slow = a.query(`INSERT INTO drawn SELECT coalesce(max(id), 0) + 1 + 0 * takes(210) FROM drawn`);
         const waiting = `SELECT count(*)::int AS v FROM pg_locks WHERE NOT granted`;
         await expect.poll(() => value(watcher, waiting), { timeout: 30_000 }).toBe(1);
@@ -611,7 +609,7 @@ describe.each([
       });
     });
 
-    // No version of PostgreSQL has a part in these.
+    // The remaining tests do not depend on the PostgreSQL version, so they run only once.
     if (postgresBin === undefined) {
       it('wait on while another node takes the lead', async () => {
         const leader = await leading();
@@ -656,7 +654,7 @@ describe.each([
         expect(await failure(late.query('SELECT pg_try_advisory_lock(111)'))).toMatchObject({ code: '57P03' });
         await cluster.dev('heal');
         await waitFor('node 3 is back', () => isReady(cluster, 3), FAILOVER);
-        // It may not have heard yet that it was excluded.
+        // Retry, because node 3 may report that it is ready before it learns of its exclusion.
         await waitFor('node 3 takes locks again', () => tries(late, '111'), FAILOVER);
         expect(await tries(late, '110')).toBe(false);
       });

@@ -42,7 +42,7 @@ describe('a base backup that takes its time', () => {
       ({ name }) => name,
     );
 
-  /** More than PostgreSQL keeps by itself. */
+  /** Writes more WAL than PostgreSQL retains without a replication slot. */
   async function writeMuch(): Promise<void> {
     await client.query('CREATE TABLE IF NOT EXISTS filler (t text)');
     for (let i = 0; i < 6; i++) {

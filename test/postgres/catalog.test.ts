@@ -24,7 +24,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
   });
   afterAll(() => server.stop());
 
-  /** A database of its own, with the catalog of node 3. */
+  /** Gives each test its own database, in which schema `multimaster` is installed for node 3. */
   beforeEach(async () => {
     const admin = await server.connect();
     const database = `d${++count}`;
@@ -34,7 +34,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     return () => client.end();
   });
 
-  /** As the session sends a client's DDL. */
+  /** Runs a schema statement after announcing it in `multimaster.ddl`, as the proxy does for a client. */
   async function announced(ddl: string, on = client): Promise<void> {
     await on.query('BEGIN');
     await on.query(`SELECT set_config('multimaster.ddl', 'x', true)`);
@@ -42,7 +42,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     await on.query('COMMIT');
   }
 
-  /** The SQLSTATE, or undefined. */
+  /** Returns the SQLSTATE with which `run` fails, or undefined if it succeeds. */
   async function failure(run: Promise<unknown>): Promise<string | undefined> {
     try {
       await run;
@@ -65,7 +65,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
 
   describe('replica identity', () => {
     it('is noted without a conflict between SERIALIZABLE transactions that make unrelated tables', async () => {
-      // From here on so small a table is read whole.
+      // After ANALYZE, the planner reads the small table multimaster.identity with a sequential scan.
       await announced('CREATE TABLE first (x int)');
       await client.query('ANALYZE multimaster.identity');
       const sessions = [client, await server.connect({ database: `d${count}` })];
@@ -209,7 +209,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       expect(await take('t_id_seq', 2)).toEqual([101, 133]);
       await announced('ALTER TABLE t ALTER id RESTART 1001 SET INCREMENT BY 1');
       expect(await take('t_id_seq', 2)).toEqual([1011, 1027]);
-      // As on the other nodes.
+      // Run the statement the way the other nodes replay it.
       await client.query('SET session_replication_role = replica');
       await client.query('ALTER TABLE t ALTER id SET INCREMENT BY 2 RESTART WITH 2001');
       expect(await take('t_id_seq', 2)).toEqual([2021, 2053]);
@@ -444,7 +444,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     const both = `INSERT INTO long VALUES (1, repeat('é', 30000), ${bytes(25_000)})`;
     expect(await refusal('SAVEPOINT s', both, 'RELEASE s')).toEqual(['54000', 'long', 'a b']);
     expect(await refusal('SAVEPOINT s', both, 'ROLLBACK TO s')).toBeUndefined();
-    // The old row travels with the new one.
+    // An UPDATE of this table sends both the old and the new row, which together exceed the limit.
     const insert = `INSERT INTO loose VALUES (${bytes(30_000)})`;
     expect(await refusal(insert)).toBeUndefined();
     expect(await refusal(insert, `UPDATE loose SET data = data || '\\x00'`)).toEqual(['54000', 'loose', 'data']);
@@ -498,7 +498,8 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     const extend = `SELECT multimaster.extend_values('s', '{1,${NODE}}')`;
     const check = async () =>
       (await user.query<{ claim: unknown }>(`SELECT multimaster.claim('s', false, '{1,${NODE}}')`)).rows[0].claim;
-    // claim() holds this lock while it reads the run and then the position.
+    // multimaster.claim() holds this lock while it reads the node's current range of values and the sequence's
+    // position.
     const lock = `SELECT FROM multimaster.sequence_block WHERE node = ${NODE} FOR UPDATE NOWAIT`;
     await user.query(`BEGIN; SELECT nextval('s'); SAVEPOINT checking; ${lock}`);
     expect(await failure(client.query(extend))).toBe('55P03');
@@ -509,7 +510,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     expect(await column(`SELECT nextval('s')::int`)).toEqual([65_537]);
     expect(await check()).toBeNull();
 
-    // A skip that is declined keeps no lock.
+    // When skip_to() returns false, it must not keep the row lock.
     await client.query('BEGIN');
     expect(await column(`SELECT multimaster.skip_to('s', '[65537,65540)', 200000)`)).toEqual([false]);
     expect((await user.query(lock)).rowCount).toBe(1);
@@ -594,7 +595,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
   it('looks closer at what used a sequence, and at nothing else for it', async () => {
     await announced('CREATE TABLE counted (id serial PRIMARY KEY)');
     await announced('CREATE TABLE plain (id int PRIMARY KEY)');
-    // On a connection of its own: PostgreSQL's counters keep what was done just before for a while.
+    // Each call uses a new connection, because PostgreSQL's statistics counters briefly include earlier transactions.
     const written = async (sql: string): Promise<(string | null)[]> => {
       const fresh = await server.connect({ database: `d${count}` });
       await fresh.query(`BEGIN; ${sql}`);
@@ -621,14 +622,14 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
   it('is not installed where a rule fires on replay', async () => {
     await announced('CREATE TABLE t (id int PRIMARY KEY DEFERRABLE)');
     await announced('CREATE RULE audit AS ON INSERT TO t DO ALSO NOTHING');
-    // From before the catalog: it sees to it that no such rule is made.
+    // Imitate a rule that predates the installation. The installed event triggers would prevent ENABLE ALWAYS RULE.
     await client.query(`UPDATE pg_rewrite SET ev_enabled = 'A' WHERE rulename = 'audit'`);
     const install = () => installCatalog(client, { nodeId: NODE, stride: STRIDE });
     const cure = 'SET session_replication_role = replica;  ALTER TABLE public.t ENABLE RULE audit;';
     await expect(install()).rejects.toThrow(new RegExp(`^rule audit of table public.t fires on replay.*: ${cure}$`));
     await client.query(cure);
     await install();
-    // Those that must fire do.
+    // The trigger of the deferrable primary key must still fire on replay.
     const firing = `SELECT count(*)::int FROM pg_trigger WHERE tgenabled = 'A' AND tgconstraint <> 0`;
     expect(await column(firing)).toEqual([1]);
   });

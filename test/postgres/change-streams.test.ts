@@ -35,13 +35,13 @@ const PLUGINS = {
 };
 type Plugin = keyof typeof PLUGINS;
 
-/** Positions, times and object ids are each server's own. */
+/** Reduces a pgoutput message to its type, because LSNs, timestamps and OIDs differ between servers. */
 const comparable = (plugin: Plugin, data: Buffer): string =>
   plugin === 'pgoutput' ? String.fromCharCode(data[0]) : data.toString();
-/** When a relation is described again depends on the server's caches. */
+/** Excludes Relation messages, because the server's caches decide when they are sent again. */
 const isCompared = (line: string): boolean => line !== 'R';
 
-/** The proxy knows a plugin by its name. */
+/** The proxy recognizes plugins by name, so the full path of test_decoding counts as an unknown plugin. */
 const OTHER_PLUGIN = join(dirname(DEBIAN_BIN), 'lib', 'test_decoding');
 
 /** Recent releases of PostgreSQL load only the plugins that a setting names. */
@@ -93,7 +93,7 @@ describe.runIf(has('postgresql-15', 'postgresql-15-wal2json'))('a consumer of ch
     for (const client of [plain, c.client(1), c.client(2)])
       for (const plugin of Object.keys(PLUGINS))
         await client.query('SELECT pg_create_logical_replication_slot($1, $1)', [plugin]);
-    // Node 3 gets it all from the history of a node that has consumers.
+    // Stop node 3, so that it must later catch up from a donor that has consumers' slots.
     await c.cluster.dev('kill', '3');
     await waitFor('writes go on', async () => (await c.refusal(2, `COMMENT ON TABLE t IS 'c'`)) === undefined);
     for (const sql of WORK) await Promise.all([plain.query(sql), c.on(2, sql)]);

@@ -13,7 +13,7 @@ import type { TestPostgres } from '../support/postgres.ts';
 import { makeTempDir, ON_DISK, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-/** The text of a configuration for a server. */
+/** Returns the text of a pgmm.yaml for the server. */
 function configFor(server: TestPostgres, more = '', user = 'postgres', databases = 'postgres'): string {
   return `
 node: 1
@@ -137,7 +137,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     expect(results.get('database latin')).toMatchObject({ status: 'warning', found: 'is encoded in LATIN1' });
     expect(results.get('replication from latin')?.status).toBe('ok');
     expect(results.get('database My-App')).toMatchObject({ status: 'failed', found: 'does not exist' });
-    // CREATE DATABASE on this server alone would make the nodes differ.
+    // The fix must not be CREATE DATABASE: on this server alone, that would make the nodes differ.
     expect(results.get('database My-App')?.cure).toMatch(/^If the cluster has it, run "pgmm reclone".*pgmm import/);
   });
 
@@ -158,7 +158,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
       status: 'failed',
       found: expect.stringContaining('rule also of table public.t:') as string,
     });
-    // The statements of the cure, and the triggers of a deferrable key, which pgmm enables itself.
+    // Run the suggested fix. Also enable the deferrable key's trigger as pgmm does, which the check must accept.
     await client.query(result?.cure?.split('\n').slice(1).join('\n') ?? '');
     const key = await client.query<{ tgname: string }>('SELECT tgname FROM pg_trigger WHERE tgisinternal');
     await client.query(`ALTER TABLE t ENABLE ALWAYS TRIGGER "${key.rows[0].tgname}"`);
@@ -340,7 +340,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name without settings of its own', 
       if (server.major >= 18)
         expect(cures['idle_replication_slot_timeout']).toContain('ALTER SYSTEM SET idle_replication_slot_timeout = 0;');
       expect(cures['max_replication_slots']).toMatch(server.major >= 18 ? /= 4;/ : /= 9;/);
-      // The value is in postgresql.conf, where ALTER SYSTEM RESET would leave it.
+      // The fix must work for a value in postgresql.conf, which ALTER SYSTEM RESET would not override.
       const admin = await server.connect();
       for (const statement of results.get('synchronous_standby_names')!.cure!.split(';')) await admin.query(statement);
       await expect

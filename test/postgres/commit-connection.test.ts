@@ -66,7 +66,7 @@ it('a group counts as committed with its last member only, whatever is left of i
   const single: string[] = [];
   const report = [(index: number) => done.push(index), (gid: string) => single.push(gid)] as const;
   for (const name of members.slice(0, 2)) await prepare(name);
-  // The last one is not there: as if the server had died before it.
+  // The last member is not prepared, so the commit stops there, as if the server had crashed.
   await expect(committer.commit([entry(7, members)], ...report)).rejects.toThrow(/"c"/);
   expect((await control.ask('SELECT name FROM public.t ORDER BY name')).rows).toEqual([{ name: 'a' }, { name: 'b' }]);
   expect(done).toEqual([]);
@@ -136,7 +136,7 @@ it('a session that has waited for others to share its flushes does not go on to 
   for (const name of members) await prepare(name);
   await commit(members);
   expect([done, await settings()]).toEqual([members, [['0', '3']]]);
-  // The failure leaves them as they were meanwhile.
+  // A failed commit skips the reset of the settings, which reveals their values during a commit.
   await expect(commit(members)).rejects.toThrow(/"a"/);
   expect(await settings()).toEqual([['700', '0']]);
   session.end();

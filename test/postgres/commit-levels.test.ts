@@ -5,7 +5,7 @@ import type { TestCluster } from '../support/cluster.ts';
 import { withoutCommits } from '../support/stopped-backends.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-/** How a session comes to a level of synchronous_commit, and how it then writes the row `id`. */
+/** One way for a session to set synchronous_commit and then insert the row `id`. */
 interface Way {
   readonly name: string;
   readonly user?: string;
@@ -66,7 +66,7 @@ describe('commit levels', () => {
   let cluster: TestCluster;
   let admin: pg.Client;
   let onNode1: pg.Client;
-  /** On nodes 2 and 3: each statement waits until its node has committed all that is decided. */
+  /** Sessions on nodes 2 and 3 whose statements wait until their node has committed all decided transactions. */
   let strict: pg.Client[];
   let next = 0;
 
@@ -97,7 +97,7 @@ describe('commit levels', () => {
     return client;
   }
 
-  /** A session of that kind on node 2. */
+  /** Opens a session on node 2 with the role, database or connection settings that `way` needs. */
   async function session(way: Way, level: string): Promise<pg.Client> {
     if (way.user === 'alice') await admin.query(`ALTER ROLE alice SET synchronous_commit = ${level}`);
     if (way.user === 'bob') await admin.query(`ALTER ROLE bob IN DATABASE postgres SET synchronous_commit = ${level}`);
@@ -123,7 +123,7 @@ describe('commit levels', () => {
       answer = way.write(client, 'remote_apply', id).finally(() => (answered = true));
       await waitFor('the row is there', () => has(onNode1, id));
       await waitFor('it is committed at its origin', () => has(admin, id));
-      // Had it been answered at that, the answer would have come before one that takes a round trip to the leader.
+      // A strict read takes a round trip to the leader, so a premature reply to the write would arrive before it ends.
       await strict[0].query('SELECT');
       expect(answered).toBe(false);
     });

@@ -21,7 +21,7 @@ describe.each(versions)('the origins of new committers, on PostgreSQL %s', (_nam
   let postgres: TestPostgres;
   let control: ControlClient;
   let client: pg.Client;
-  /** Stands for the database's oid: each test has origins of its own. */
+  /** A fake database OID, which gives each test its own replication origins. */
   let oid = 0;
 
   beforeAll(async () => {
@@ -61,7 +61,7 @@ describe.each(versions)('the origins of new committers, on PostgreSQL %s', (_nam
     await client.query('BEGIN; INSERT INTO t VALUES (1)');
     if (end !== 'ROLLBACK') await client.query("PREPARE TRANSACTION 'older'");
     expect(await areReady()).toBe(false);
-    // Asking does not make them so.
+    // The first check must not have marked the origins as ready.
     expect(await areReady()).toBe(false);
     await client.query(end);
     expect(await areReady()).toBe(true);
@@ -130,7 +130,7 @@ describe.each(versions)('the origins of new committers, on PostgreSQL %s', (_nam
   });
 
   it('are not ready for what began between their creation and its end', async () => {
-    // As when the creation of the origins was cut off before the marker that follows it.
+    // Imitate an interrupted run that created the origins, but not the marker that follows them.
     await control.ask('SELECT pg_replication_origin_create(name) FROM unnest($1::text[]) name', [
       Array.from({ length: LANES }, (_, lane) => commitOrigin(String(oid), lane, LANES)),
     ]);

@@ -13,7 +13,7 @@ describe('nodes that check each other', () => {
       'CREATE TABLE account (region text, id int, n int, PRIMARY KEY (region, id))',
       `INSERT INTO account SELECT 'it''s', g, 0 FROM generate_series(1, 12000) g`,
       'CREATE TABLE keyless (n int)',
-      // Only the owner may run this.
+      // This function fails unless its owner runs it, so it detects a comparison that uses the proxy's role.
       `CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
         $$BEGIN ASSERT current_user = '${c.cluster.role}'; RETURN $1; END$$`,
       'CREATE INDEX ON keyless (n) WHERE n > f(0)',

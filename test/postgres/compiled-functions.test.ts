@@ -7,7 +7,10 @@ import { ReplayCluster } from '../support/replay-cluster.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-/** Needs no headers: the arguments are words 4 and 6 of the call, and the magic block comes from a linked library. */
+/**
+ * A C function that drops an object. It compiles without PostgreSQL's headers: it reads its arguments from words 4 and
+ * 6 of FunctionCallInfo, and PG_MODULE_MAGIC comes from a linked library.
+ */
 const SOURCE = `
 void performDeletion(const unsigned *object, int behavior, int flags);
 const int *pg_finfo_erase(void) { static const int version = 1; return &version; }
@@ -17,7 +20,7 @@ long erase(const unsigned long *call) {
   return 1;
 }`;
 
-/** The name is split, so that the proxy cannot find it in the text. */
+/** Returns a query that calls lo_create(). The function's name is split, so that the proxy cannot find it. */
 const crosstab = (oid: number): string =>
   `SELECT * FROM crosstab('SELECT 1, 1, l' || 'o_create(${oid})::text') c (k int, v text)`;
 const erase = (catalog: string, oid: string): string => `SELECT erase('${catalog}', ${oid})`;
@@ -27,7 +30,7 @@ describe.runIf(has('postgresql-15', 'gcc'))('a stable function in C', () => {
   let c: ReplayCluster;
   let directory: string;
 
-  /** Until the proxy has read the catalogs again, it coordinates every call. */
+  /** Waits until the query runs as a read. The proxy treats every call as a write until it has reread the catalogs. */
   const awaitPlainRead = async (sql: string): Promise<void> => {
     await waitFor('the query runs as a read', async () => {
       const before = await c.cluster.intercepted(1, 'wrapped');

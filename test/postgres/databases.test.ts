@@ -7,7 +7,7 @@ import { cancelOnServer } from '../../src/session/backend/cancel.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-/** A new slot looks up every five seconds. */
+/** A long timeout, because slot creation interrupts its wait to report it only every five seconds. */
 const PATIENCE = { timeoutMs: 60_000 };
 
 describe('databases', () => {
@@ -19,7 +19,7 @@ describe('databases', () => {
 
   afterAll(() => cluster.stop());
 
-  /** The rows of a statement in a database, through a node's proxy. */
+  /** Runs the statements in a database through a node's proxy, and returns the rows of the last one. */
   async function within(node: number, database: string, ...statements: string[]): Promise<unknown[][]> {
     const url = new URL(cluster.cluster.node(node).uri);
     url.pathname = `/${encodeURIComponent(database)}`;
@@ -81,7 +81,7 @@ describe('databases', () => {
     };
     try {
       const before = await membership();
-      // The slots of the new database wait for it.
+      // Creating the new database's replication slots has to wait for this open transaction.
       await writer.query('BEGIN');
       await writer.query('CREATE TABLE meanwhile (id int)');
       const created = cluster.on(1, 'CREATE DATABASE late');
@@ -152,14 +152,14 @@ describe('databases', () => {
     await within(1, 'busy', 'CREATE TABLE t (id int)');
     const url = new URL(cluster.cluster.node(1).uri);
     url.pathname = '/busy';
-    // The end of its session comes as an error of its query too.
+    // The 'error' event can be ignored, because a terminated session also fails its query.
     const [writer, builder] = [1, 1].map(() => new pg.Client(url.href).on('error', () => undefined));
     await Promise.all([writer.connect(), builder.connect()]);
     await writer.query('BEGIN; INSERT INTO t VALUES (1)');
     const built = expect(builder.query('CREATE INDEX CONCURRENTLY ON t (id)')).rejects.toThrow();
     const waiting = `SELECT FROM pg_stat_activity WHERE datname = 'busy' AND wait_event_type = 'Lock'`;
     await waitFor('the index waits for the writer', async () => (await cluster.on(1, waiting)).rowCount);
-    // The proxy writes each of these down in the database, one after the other.
+    // The proxy records each cancel request in the database, one at a time, so it is still writing during the DROP.
     for (let round = 0; round < 20; round++) await Promise.all(Array.from({ length: 20 }, () => cancel(builder)));
     await cluster.on(2, 'DROP DATABASE busy WITH (FORCE)');
     await built;

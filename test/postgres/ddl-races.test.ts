@@ -6,7 +6,7 @@ import { startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { NO_LEASE } from '../support/running-cluster.ts';
 
-/** How often each pair runs at once on two nodes, other ones each time: who is first differs. */
+/** How often each pair of statements races. Each round uses a different pair of nodes, so that the winner varies. */
 const ROUNDS = Number(process.env['PGMM_DDL_ROUNDS'] ?? 2);
 
 interface Pair {
@@ -109,7 +109,7 @@ const CLEAN = [
   'DROP FUNCTION IF EXISTS race_f',
 ];
 
-/** All that the pairs make, as one text. */
+/** A query that describes all objects that the pairs create, as one string. */
 const DESCRIPTION = `SELECT string_agg(what, E'\\n' ORDER BY what) AS text FROM (
   SELECT c.relname || '.' || a.attname || ' ' || format_type(a.atttypid, a.atttypmod) AS what
     FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
@@ -118,7 +118,7 @@ const DESCRIPTION = `SELECT string_agg(what, E'\\n' ORDER BY what) AS text FROM 
   UNION ALL SELECT proname || prosrc FROM pg_proc WHERE proname LIKE 'race%'
   UNION ALL SELECT conrelid::regclass || conname FROM pg_constraint WHERE conname LIKE 'race_fk%') x`;
 
-/** An SQLSTATE, or that it was carried out. */
+/** The outcome of a statement: an SQLSTATE, or DONE for success. */
 type End = string;
 const DONE = 'done';
 
@@ -141,11 +141,11 @@ async function describeSchema(client: pg.Client): Promise<string> {
   return rows[0].text ?? '';
 }
 
-/** What two sessions of one server can come to. */
+/** The results that a pair of statements can have in two sessions of a single server. */
 interface OneServer {
-  /** Both ends, of `first` and of `second`. */
+  /** The possible outcomes of `first` and `second`, joined by a comma. */
   readonly ends: ReadonlySet<string>;
-  /** What the database holds then, by who was carried out. */
+  /** The possible resulting schemas, keyed by which of the two statements succeeded. */
   readonly states: ReadonlyMap<string, ReadonlySet<string>>;
 }
 
@@ -175,7 +175,7 @@ describe('two schema changes at once', () => {
     return rows[0].waits;
   }
 
-  /** The one that is given first commits after the other has run or waits. */
+  /** Runs the pair on one server. The leading statement commits after the other has finished or begun to wait. */
   async function overlapped(pair: Pair, firstLeads: boolean): Promise<[End, End]> {
     const [leader, follower] = sessions;
     await runAll(leader, [...CLEAN, ...pair.setup]);
@@ -199,12 +199,12 @@ describe('two schema changes at once', () => {
       states.set(who, (states.get(who) ?? new Set()).add(await describeSchema(sessions[0])));
     };
     for (const firstLeads of [true, false]) await note(await overlapped(pair, firstLeads));
-    // One of them alone, as when the other lost a conflict.
+    // Run each statement alone, as if the other had lost a conflict.
     await runAll(sessions[0], [...CLEAN, ...pair.setup]);
     await note([await endOf(sessions[0].query(pair.first)), '40001']);
     await runAll(sessions[0], [...CLEAN, ...pair.setup]);
     await note(['40001', await endOf(sessions[0].query(pair.second))]);
-    // One after the other.
+    // Run the two statements serially, in both orders.
     for (const firstLeads of [true, false]) {
       await runAll(sessions[0], [...CLEAN, ...pair.setup]);
       const leading = await endOf(sessions[0].query(firstLeads ? pair.first : pair.second));
@@ -223,7 +223,7 @@ describe('two schema changes at once', () => {
     await runAll(one, CLEAN);
     const create = 'CREATE TABLE race_new (id serial PRIMARY KEY, v int UNIQUE)';
     await runAll(other, ['BEGIN', NO_LEASE, create]);
-    // The other one stands in its way for as long as its client looks busy.
+    // Retry, because the open transaction on node 2 wins the conflict for as long as its client appears to be active.
     await waitFor('one gets through', async () => (await endOf(one.query(create))) === DONE);
     expect(await endOf(other.query('COMMIT'))).toBe('40001');
     const names = `SELECT string_agg(relname, ' ' ORDER BY relname) FROM pg_class WHERE relname LIKE 'race_new%'`;
@@ -235,7 +235,7 @@ describe('two schema changes at once', () => {
     await runAll(cluster.client(1), [...CLEAN, TABLE]);
     const direct = new pg.Client({ connectionString: cluster.cluster.node(2).postgresUri });
     await direct.connect();
-    // As replay does, of which no other node is told.
+    // Create the sequence on node 2 only. As in a replay, the statement is not sent to other nodes.
     await runAll(direct, ['SET session_replication_role = replica', 'CREATE SEQUENCE race_t_expr_idx']);
     const create = 'CREATE INDEX ON race_t ((v + 1))';
     expect(await endOf(cluster.client(1).query(create))).toBe('40001');

@@ -7,13 +7,13 @@ import { LoadWriter, type WriterTransaction } from './load-writers.ts';
 
 const ROWS = 300;
 const LOCK_TIMEOUT = '20s';
-/** How often an application runs a block again that lost a conflict, before it is said to starve. */
+/** How often a transaction block is tried before its lost conflicts count as starvation. */
 const TRIES = 10;
 
 const key = (rng: Rng) => 1 + rng.below(ROWS);
 const update = (table: string, rng: Rng) => `UPDATE ${table} SET v = v + 1 WHERE id = ${key(rng)}`;
 
-/** Single statements on the table that is altered, one of them with a column that is dropped in the end. */
+/** Autocommit writes to the table that is altered. The last one uses a column that is eventually dropped. */
 const SINGLE: readonly WriterTransaction[] = [
   (rng) => [update('load', rng)],
   (_, unique) => [`INSERT INTO load (id, v) VALUES (${unique}, 0)`],
@@ -40,7 +40,7 @@ const NO_LOAD = /^42P01 relation "load" does not exist/;
 
 interface Case {
   readonly statements: readonly string[];
-  /** What writers may find besides a lost conflict, as they would on one server. */
+  /** The errors that writers may get besides a lost conflict, because they would also get them on one server. */
   readonly allowed?: readonly RegExp[];
 }
 
@@ -102,7 +102,7 @@ describe('DDL under steady writes on all nodes', () => {
     await Promise.all(writers.map((writer) => writer.goesOn()));
   }
 
-  /** Whatever writers have found since the last time is what they may find. */
+  /** Expects that the writers have had only permitted errors since the previous call. */
   function expectFailures(allowed: readonly RegExp[]): void {
     const failures = writers.flatMap((writer) => writer.takeFailures());
     const known = [LOST, NO_THIRD, ...allowed];

@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 
-/** A row of `later` has its statements run at COMMIT. */
+/** Creates table `later`, whose deferred trigger executes the SQL of each inserted row at COMMIT. */
 const LATER = `CREATE TABLE later (sql text);
   CREATE FUNCTION run_later() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN EXECUTE new.sql; RETURN NULL; END';
   CREATE CONSTRAINT TRIGGER later AFTER INSERT ON later INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION run_later()`;

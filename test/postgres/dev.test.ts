@@ -12,7 +12,7 @@ import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-/** Long enough for an answer to arrive on this machine if one were let through. */
+/** Long enough for a reply to arrive over loopback unless it is blocked. */
 const A_WHILE_MS = 200;
 
 interface ProxyConfig {
@@ -51,8 +51,7 @@ describe('pgmm dev, with stand-ins for the proxies', () => {
     );
 
   /**
-   * A connection from one node to another's peer port, made as the proxy of `from` would; the stand-in repeats what it
-   * gets.
+   * Connects to the peer port of node `to` as the proxy of node `from` would. The stub proxy echoes what it receives.
    */
   function peerLink(from: number, to: number): { send(text: string): void; received(): string } {
     const { config } = new PlaygroundDirectory(cluster.dir).node(from);
@@ -178,7 +177,7 @@ describe('pgmm dev, with stand-ins for the proxies', () => {
     link.send('b');
     await sleep(A_WHILE_MS);
     expect(link.received()).toBe('a');
-    // The other way round the request arrives and only the answer is late.
+    // With the direction reversed, the request arrives and only the reply is delayed.
     await cluster.dev('partition', '--one-way', '2', '1');
     await sleep(A_WHILE_MS);
     expect(link.received()).toBe('a');

@@ -14,7 +14,7 @@ const PACKAGES = ['cron', 'partman', 'postgis-3', 'repack'] as const;
 /** pg_cron starts a job once a minute. */
 const NEXT_MINUTE = { timeout: 150_000, interval: 500 };
 
-/** The statements of the manual's recipes, from a heading on. */
+/** Returns the SQL code blocks that follow a heading in the manual's page on extensions. */
 function recipe(heading: string): string[] {
   const page = readFileSync('docs/reference/extensions.md', 'utf8');
   return [...page.slice(page.indexOf(`## ${heading}`)).matchAll(/```sql\n([^`]*)```/g)].map(([, sql]) => sql);
@@ -125,7 +125,7 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
   it('a swap of files from C does not commit', async () => {
     const [{ id }] = (await c.on(1, `SELECT 'bloated_pkey'::regclass::oid AS id`)).rows;
     await c.on(1, `CREATE UNIQUE INDEX index_${Number(id)} ON bloated (id)`);
-    // Until the proxy has read the catalogs again, it coordinates every call.
+    // The proxy treats every function call as a write until it has reread the catalogs.
     await waitFor('a stable function runs as a read', async () => {
       const before = await c.cluster.intercepted(1, 'wrapped');
       await c.on(1, 'SELECT postgis_lib_version()');
@@ -155,7 +155,7 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
     await c.on(1, `UPDATE cron.job SET nodeport = ${c.cluster.node(2).postgresPort}`);
     const [setup, schedule] = recipe('pg_cron');
     await c.on(1, setup);
-    // On one machine each proxy has another port, so each gets a job of its own.
+    // On one machine each proxy has a different port, so each needs its own cron job.
     for (const node of [1, 2, 3]) {
       const port = new URL(c.cluster.node(node).uri).port;
       const statements = schedule
@@ -167,7 +167,7 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
         .replace('6432', port);
       await c.on(1, statements);
     }
-    // The schedulers that remain have heard of the jobs only by replay.
+    // Stop the origin. The schedulers of the other nodes have received the jobs only through replay.
     await c.cluster.dev('kill', '1');
     const history = `SELECT count(*) FILTER (WHERE status = 'succeeded') >= 2
       AND bool_or(return_message LIKE '%bypassing the proxy%') AS done FROM cron.job_run_details`;

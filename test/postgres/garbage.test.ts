@@ -16,7 +16,7 @@ import { RawClient, describe as lines, send } from './session-raw.ts';
 
 let cluster: TestCluster;
 let one: Config;
-/** A client that is connected all the time: the process that serves it has not ended. */
+/** A client that stays connected throughout, which proves that the process serving it has not crashed. */
 let witness: pg.Client;
 
 beforeAll(async () => {
@@ -98,7 +98,7 @@ it('a peer that has proven who it is and then sends nonsense loses its connectio
     socket.on('error', () => undefined);
     const closed = once(socket, 'close');
     await once(socket, 'connect');
-    // Of no log that anybody remembers.
+    // The fake peer reports a decision log that no node knows.
     const log = () => ({ name: 'another', last: logIndex(0) });
     await greet(socket, one.cluster.secret, { cluster: one.cluster.name, node: 3, to: 1, kind }, log);
     socket.write(frame(new Packr().pack(said)));
@@ -129,7 +129,7 @@ it('a Query that PostgreSQL refuses for its form is run by nobody', async () => 
   cut.writeUInt32BE(cut.length - 1, 1);
   client.send(cut);
   expect(lines(await client.ready())).toEqual(['E ERROR 08P01 invalid string in message', 'Z I']);
-  // Nor does it wait for the end of data that never comes.
+  // A Query in the middle of COPY must not leave the proxy waiting for a CopyDone that never comes.
   client.send(send.query('COPY t FROM STDIN'), send.copyData('98\n'), send.query('SELECT 1'));
   await waitFor('the server has hung up', () => client.closed);
   expect(lines(client.take()).join()).toContain('E ERROR 08P01 unexpected message type 0x51 during COPY from stdin');
@@ -145,7 +145,7 @@ it.each([
   const sound = readFileSync(path);
   writeFileSync(path, damage(sound));
   const before = cluster.log(2, 'proxy').length;
-  // It ends at once, which is what the command reports.
+  // The command is expected to fail, because the proxy exits at once.
   await cluster.dev('start', '2', 'proxy').catch(() => undefined);
   await waitFor('it says so', () => cluster.log(2, 'proxy').slice(before).includes(path));
   writeFileSync(path, sound);

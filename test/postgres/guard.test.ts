@@ -97,7 +97,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
           (failure: unknown) => failure as pg.DatabaseError,
         );
         await app.query('ROLLBACK');
-        // COPY FROM PROGRAM is not an ordinary role's anyway.
+        // PostgreSQL itself denies COPY FROM PROGRAM to an ordinary role.
         expect({ sql, code: error?.code }).toEqual({ sql, code: sql.includes('PROGRAM') ? '42501' : '25006' });
       }
     }
@@ -118,7 +118,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
   it("keeps the session's plans while it guards a new table, from PostgreSQL 17 on", async () => {
     const app = await proxied();
     const value = async (sql: string): Promise<unknown> => (await app.query<{ v: unknown }>(sql)).rows[0].v;
-    // The planner evaluates such a function, so each plan has its own value.
+    // The planner evaluates an IMMUTABLE function, so a different value reveals a new plan.
     await app.query(`CREATE FUNCTION planned() RETURNS uuid IMMUTABLE LANGUAGE plpgsql
       AS 'BEGIN RETURN gen_random_uuid(); END'`);
     await app.query('BEGIN');
@@ -210,7 +210,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     await guard('off');
     await waitFor('the others are free', async () => (await triggers(1)).join() === 'old', PATIENCE);
     const app = await direct();
-    // In force no more, although its trigger is still there.
+    // The guard is already off, although the locked table still has its trigger.
     await app.query('BEGIN; UPDATE old SET v = v WHERE false; ROLLBACK');
     await holder.query('ROLLBACK');
     for (const node of [1, 2])

@@ -2,7 +2,7 @@ import { describe } from 'vitest';
 import { scenarioSuite } from '../consistency/scenarios/suite.ts';
 import { startCluster } from '../support/cluster.ts';
 
-/** Most steps of a scenario follow an idle transaction on another node, which the lease has to outwait. */
+/** Shortens the lease's waits, because most steps of a scenario wait for an idle transaction on another node. */
 const SETTINGS = { lease: { patience: '100ms' }, heartbeat: { interval: '20ms' } };
 
 describe('transactions on two nodes end as on one server, under the write lease', () => {

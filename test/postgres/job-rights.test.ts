@@ -13,7 +13,7 @@ import { loadParser } from '../../src/sql/parser.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-/** `witness` fails if it can get a right that its owner lacks. */
+/** The test's objects. The function witness() fails if it can obtain a privilege that its owner lacks. */
 const OBJECTS = `
 CREATE FUNCTION witness(x int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
   BEGIN
@@ -194,7 +194,7 @@ describe.each(BOTH_VERSIONS)("an ordinary role's job on $name", ({ postgresBin: 
     const statement = 'ALTER TABLE p DETACH PARTITION p1 CONCURRENTLY';
     const checked = inSession(statement, (session, command) => checkDetach(session.run, command.job, command));
     await (isRefused ? expect(checked).rejects.toMatchObject(REFUSED) : checked);
-    // An older proxy orders the job without that check.
+    // Run the job even if the check refused it, because an older proxy queues jobs without the check.
     await run(statement);
     expect(await value(`SELECT relispartition FROM pg_class WHERE relname = 'p1'`)).toBe(false);
   });

@@ -195,7 +195,7 @@ describe('statements that take no transaction', () => {
     await client.query('CREATE TABLE job_bare (a int); CREATE TEMP TABLE job_own (a int PRIMARY KEY)');
     await rebuilds('REINDEX SCHEMA public', 'job_t_pkey');
     const { rows } = await client.query<{ name: string }>('SELECT pg_my_temp_schema()::regnamespace AS name');
-    // As PostgreSQL ignores CONCURRENTLY for temporary tables, the index keeps its number.
+    // PostgreSQL ignores CONCURRENTLY for temporary tables, so the index keeps its OID.
     const { rows: own } = await client.query<{ oid: number }>(`SELECT 'job_own_pkey'::regclass::oid`);
     for (const command of ['SCHEMA', 'SCHEMA CONCURRENTLY', '(CONCURRENTLY on) SCHEMA'])
       await rebuilds(`REINDEX ${command} ${rows[0].name}`, String(own[0].oid));

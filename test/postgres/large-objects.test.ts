@@ -4,7 +4,7 @@ import { TestCluster } from '../support/cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { NO_LEASE } from '../support/running-cluster.ts';
 
-/** All that a node has of them, pages and holes as they are. */
+/** A query that describes all large objects of a node. It hashes the stored pages, so holes are compared too. */
 const OBJECTS = `
 SELECT m.oid::int, pg_get_userbyid(m.lomowner) AS owner, m.lomacl::text AS acl, obj_description(m.oid, 'pg_largeobject') AS comment,
   (SELECT md5(string_agg(o.pageno || ' ' || o.data::text, ',' ORDER BY o.pageno)) FROM pg_largeobject o WHERE o.loid = m.oid) AS pages
@@ -13,7 +13,7 @@ FROM pg_largeobject_metadata m ORDER BY m.oid`;
 describe('large objects', () => {
   let cluster: TestCluster;
   let nodes: pg.Client[];
-  /** Past the proxies. */
+  /** Direct connections to PostgreSQL, bypassing the proxies. */
   let servers: pg.Client[];
 
   const connect = async (uri: string): Promise<pg.Client> => {
@@ -32,7 +32,7 @@ describe('large objects', () => {
       nodes.push(await connect(cluster.node(i).uri));
       servers.push(await connect(cluster.node(i).postgresUri));
     }
-    // Each changes at once what another one has made.
+    // The tests change an object on one node right after creating it on another.
     for (const node of nodes) await node.query('SET synchronous_commit = remote_apply');
     await nodes[0].query(
       'CREATE ROLE reader; CREATE ROLE "Own er"; CREATE TABLE files (id int PRIMARY KEY, content oid)',
@@ -56,7 +56,7 @@ describe('large objects', () => {
   it('reach all nodes from the first one on, whose row is written without fetching a page', async () => {
     await nodes[1].query('INSERT INTO files VALUES (0)');
     await nodes[1].query('DELETE FROM files');
-    // What the session has read of the catalogs so far is not counted any more.
+    // Flush the session's statistics counters, so that they exclude its earlier catalog reads.
     await nodes[1].query('SELECT pg_stat_force_next_flush()');
     await nodes[1].query('SELECT lo_create(999)');
     expect(await object(2, 999)).toMatchObject({ oid: 999 });
@@ -115,7 +115,7 @@ describe('large objects', () => {
     await nodes[2].query('DO $$ BEGIN GRANT UPDATE ON LARGE OBJECT 1200 TO PUBLIC; END $$');
     await sameOnAll();
     expect(await object(0, 1200)).toMatchObject({ comment: null, acl: expect.stringMatching(/"=w\//) as string });
-    // Nothing is left that keeps the roles.
+    // DROP ROLE would fail if the unlinked object left a dependency on these roles.
     await nodes[0].query('SELECT lo_unlink(1200)');
     await nodes[0].query('DROP ROLE reader, "Own er"');
   });
@@ -172,7 +172,7 @@ describe('large objects', () => {
   });
 
   it('that are new are found wherever there was room for them', async () => {
-    // Nothing that can be compressed.
+    // Hashes make the content incompressible.
     const bytes = `(SELECT string_agg(sha256(i::text::bytea), '') FROM generate_series(1, 200000) i)`;
     await nodes[0].query(`SELECT lo_from_bytea(1450, ${bytes})`);
     await nodes[0].query(`SELECT lo_from_bytea(1451, ${bytes})`);

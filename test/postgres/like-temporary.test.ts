@@ -2,7 +2,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from
 import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 
-/** What schema digests do not compare. */
+/** A query for the table properties that schema digests do not cover. */
 const DETAILS = `
   SELECT concat_ws(' ', c.relname, c.reloptions, c.relpersistence, a.attname, a.attstorage, a.attcompression,
     a.attislocal, pg_get_partkeydef(c.oid))
@@ -54,7 +54,7 @@ describe.each(BOTH_VERSIONS)('a table LIKE a temporary one, on $name', ({ postgr
     await c.on(2, 'INSERT INTO made DEFAULT VALUES');
     expect(await c.rows('SELECT m::text FROM made m ORDER BY 1')).toHaveLength(2);
     await c.rows(DETAILS);
-    // The comments and statistics of the temporary tables are no difference.
+    // The comments and statistics objects of the temporary tables must not count as differences between nodes.
     await c.expectSame();
   });
 });

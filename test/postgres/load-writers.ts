@@ -3,23 +3,19 @@ import { Rng } from '../sim/rng.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 /**
- * One transaction of a writer: its statements, in a block where there are several. `unique` is a number that never
- * comes again.
+ * Returns the statements of one transaction. Several statements run in a block. `unique` is different in every call.
  */
 export type WriterTransaction = (rng: Rng, unique: number) => readonly (string | pg.QueryConfig)[];
 
 export interface WriterOptions {
   readonly uri: string;
   readonly node: number;
-  /** No two writers have the same. */
+  /** The random seed. Each writer needs a different one, because its `unique` numbers derive from it. */
   readonly seed: number;
   readonly transactions: readonly WriterTransaction[];
 }
 
-/**
- * One client that writes without a pause until it is stopped. What failed is not tried again: the next transaction is
- * another.
- */
+/** A client that writes continuously until it is stopped. It does not retry failed transactions. */
 export class LoadWriter {
   readonly node: number;
   readonly #transactions: readonly WriterTransaction[];
@@ -28,10 +24,10 @@ export class LoadWriter {
   #unique: number;
   #stopped = false;
   #done: Promise<void> = Promise.resolve();
-  /** What ended it, when that was no error of PostgreSQL's. */
+  /** The error that ended the writer, if it did not come from PostgreSQL. */
   #broken: unknown;
   committed = 0;
-  /** "SQLSTATE message" of the transactions that failed since they were last taken. */
+  /** The distinct errors since the last takeFailures(), each as "SQLSTATE message". */
   #failures = new Set<string>();
 
   private constructor(client: pg.Client, { node, seed, transactions }: WriterOptions) {
@@ -77,9 +73,9 @@ export class LoadWriter {
     return failures;
   }
 
-  /** Waits until it has committed something that it began after this call. */
+  /** Waits until the writer has committed a transaction that began after this call. */
   async goesOn(): Promise<void> {
-    // The one under way may have begun before.
+    // Wait for two commits, because the transaction in progress may have begun before this call.
     const enough = this.committed + 2;
     await waitFor(
       `a writer of node ${this.node} goes on`,
@@ -92,7 +88,7 @@ export class LoadWriter {
     this.#throwBroken();
   }
 
-  /** Ends it after the transaction under way. */
+  /** Stops the writer after its current transaction. */
   async stop(): Promise<void> {
     this.#stopped = true;
     await this.#done;

@@ -16,7 +16,7 @@ import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const NODE = nodeId(1);
-/** Only what is named under it is decoded. */
+/** The replica decodes only transactions whose gid has this epoch. */
 const OWN_EPOCH = epoch(9);
 
 describe('the local PostgreSQL', () => {
@@ -93,7 +93,7 @@ describe('the local PostgreSQL', () => {
   it('is not taken for lost when the core finds that something can not be', async () => {
     const broken = new Error('an invariant does not hold');
     const rejected = new Promise((resolve) => {
-      // What stops the process is the test's here, and nobody else's.
+      // The test expects an unhandled rejection, so it suspends the other listeners, which would fail the run.
       const others = process.listeners('unhandledRejection');
       process.removeAllListeners('unhandledRejection');
       process.once('unhandledRejection', (reason) => {
@@ -132,7 +132,7 @@ describe('the local PostgreSQL', () => {
     onTestFinished(() => void process.kill(pid, 'SIGCONT'));
     const dependsOn = logIndex(0);
     replica.commit({ index: logIndex(1), gid, names: [gid], database: 'postgres', time: 1, dependsOn, notify: false });
-    // By then it is sent.
+    // The commit is sent within one event-loop iteration.
     await new Promise(setImmediate);
     await replica.stop();
     await client.end();
@@ -169,7 +169,7 @@ describe('the local PostgreSQL', () => {
     });
     replica.start();
     onTestFinished(() => replica.stop());
-    // Its slots, too: they would wait for what is prepared below.
+    // Also wait for the slots, because the transactions that are prepared below would block their creation.
     await waitFor('it is ready', () => ups === 1 && replica.database('postgres')?.unready === undefined);
     const client = await postgres.connect();
     onTestFinished(() => client.end());
@@ -194,7 +194,7 @@ describe('the local PostgreSQL', () => {
     }
     commit(11);
     await waitFor('the first is committed', () => committed.length === 1);
-    // Sent, and not answered when the connection ends.
+    // Pause the committer's backend, so that commit 12 is sent but unanswered when the connection ends.
     const { rows } = await client.query<{ pid: number }>(
       "SELECT pid FROM pg_stat_activity WHERE application_name LIKE '% committer'",
     );
@@ -272,7 +272,7 @@ describe('the local PostgreSQL', () => {
     await client.query('SELECT pg_reload_conf()');
     const setting = "SELECT 1 FROM pg_settings WHERE name = 'synchronous_standby_names' AND setting <> ''";
     await waitFor('the setting is read', async () => (await client.query(setting)).rowCount === 1);
-    // The checkpointer is who makes commits wait: it reads the setting between two checkpoints.
+    // Commits wait for a standby only once the checkpointer has read the setting, which it does between checkpoints.
     for (let i = 0; i < 2; i++) await client.query('CHECKPOINT');
     const gid = formatGid({ cluster: 'test', node: NODE, epoch: epoch(3), sequence: 1, clock: 1 });
     await preparing.query('BEGIN');
@@ -365,7 +365,7 @@ describe('the local PostgreSQL', () => {
     onTestFinished(() => replica.stop());
     const isThere = (name: string) => replica.database(name) !== undefined && !replica.database(name)?.unready;
     await waitFor('it is ready', () => events.length === 1 && names.every(isThere));
-    // It stands for dozens of them: it can't be connected to while this is held.
+    // This lock keeps the replica from reconnecting to `slow`, which imitates the delay of dozens of idle databases.
     const slow = await postgres.connect({ database: 'slow' });
     onTestFinished(() => slow.end());
     await slow.query('BEGIN; LOCK multimaster.installation');
@@ -380,7 +380,7 @@ describe('the local PostgreSQL', () => {
     expect([replica.database('slow'), replica.databases.toSorted()]).toEqual([undefined, names.toSorted()]);
     replica.rollbackPrepared(gid, 'second');
     await waitFor('it is rolled back', () => events.length > 2);
-    // What PostgreSQL has is told only of all databases.
+    // recover() reports PostgreSQL's commit state only when all databases are connected.
     replica.recover();
     await slow.query('ROLLBACK');
     await waitFor('it has been looked at', () => events.length > 3);

@@ -14,7 +14,7 @@ import { WITNESS } from './witness.ts';
 const versions: [string, string | undefined][] = [['from npm', undefined]];
 if (installedBin !== undefined) versions.push(['installed', installedBin]);
 
-/** `table mode key,key`, sorted. */
+/** Formats each row lock as `NAME MODE KEY|KEY`, and each table lock as `table NAME MODE`. */
 function described(locks: Locks): string[] {
   const text = (value: Uint8Array | null) => (value === null ? 'NULL' : Buffer.from(value).toString());
   const rows = locks.rows.flatMap(({ table, mode, rows: keys }) =>
@@ -23,7 +23,7 @@ function described(locks: Locks): string[] {
   return [...locks.tables.map(({ table, mode }) => `table ${table} ${mode}`), ...rows];
 }
 
-/** The same for records that follow each other in one buffer. */
+/** Formats the locks of a buffer of length-prefixed records, as described() does. */
 function describedList({ records }: ListedLocks): string[] {
   const locks: string[][] = [];
   for (let rest = Buffer.from(records ?? []); rest.length > 0; rest = rest.subarray(4 + rest.readUInt32BE(0)))
@@ -43,7 +43,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
   let count = 0;
 
   beforeAll(async () => {
-    // The standby never comes: whoever wants to wait for it does so until it is cancelled.
+    // This standby never connects, so a synchronous commit waits until it is cancelled.
     postgres = await startPostgres({ bin, settings: { synchronous_standby_names: 'absent' } });
     client = await postgres.connect({ options: '-c synchronous_commit=local' });
     other = await postgres.connect({ options: '-c synchronous_commit=local' });
@@ -59,7 +59,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     connection = await ServerConnection.connect(options);
     survey = await LockSurvey.open(connection, 'live');
     surveys = new SurveyPool({ ...options, applicationName: 'lists' }, () => 'live');
-    // Keeps the WAL of whatever is under way, as a node's live slot does.
+    // This slot retains the WAL of transactions in progress, as a node's live slot does.
     await client.query("SELECT pg_create_logical_replication_slot('live', 'pgoutput', false, true)");
     await client.query(`
       CREATE TABLE t (a int, b text, v int DEFAULT 0, PRIMARY KEY (a, b));
@@ -96,7 +96,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     return parseLsn(rows[0].at);
   }
 
-  /** Returns when the migration waits for a lock. It is rolled back after it has run. */
+  /** Starts a migration, and returns when it waits for a lock. The migration is rolled back after it has run. */
   async function queue(migration: string): Promise<{ done: Promise<unknown> }> {
     const done = migrator.query(`BEGIN; ${migration}; ROLLBACK`);
     await waitFor(
@@ -107,8 +107,8 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
   }
 
   /**
-   * What is found after these statements and PREPARE; `between` runs on another connection after the first, and
-   * `migration` waits for the transaction during the survey.
+   * Runs and prepares the statements, and returns the locks that the survey finds. `between` runs on another connection
+   * after the first statement. `migration` waits for the transaction during the survey.
    */
   async function found(
     statements: readonly string[],

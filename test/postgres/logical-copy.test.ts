@@ -76,7 +76,7 @@ REVOKE ALL ON computed FROM owner;
 CREATE MATERIALIZED VIEW wide AS SELECT i, repeat('x', 1000) AS filler FROM generate_series(1, 2500) i;
 CREATE INDEX ON wide ((i + witness(1)))`;
 
-/** PostgreSQL 15 of the machine is the donor; what it is loaded into is what other tests run on, and may be newer. */
+/** The donor runs the machine's PostgreSQL 15. The target runs the tests' default version, which may be newer. */
 describe.skipIf(installedBin === undefined)('a logical copy between two servers', () => {
   let donor: TestPostgres;
   let target: TestPostgres;
@@ -172,7 +172,7 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
   it('gives way to whoever changes a table that it has not read', async () => {
     const copy = await begin();
     await copy.take(1);
-    // As a replay would.
+    // Alter the table the way a replay would.
     await client.query('SET session_replication_role = replica');
     const change = client.query('ALTER TABLE plain ADD COLUMN later int');
     await waitFor('it has ended', () =>
@@ -220,7 +220,7 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     expect(await ask('SELECT sum(twice) AS v FROM plain')).toEqual(['1001000']);
     expect(await ask('SELECT count(*) AS v FROM noticed')).toEqual(['1']);
     expect(await ask('SELECT indexrelid::regclass::text AS v FROM pg_index WHERE NOT indisready')).toEqual(['failed']);
-    // As the session that wrote the row has computed and judged it; the next one is judged again.
+    // The copy keeps the generated value and does not check the row again. Later writes are checked as usual.
     expect(await ask('SELECT hour AS v FROM of_session')).toEqual([21]);
     await expect(ask('UPDATE of_session SET hour = 1')).rejects.toMatchObject({ code: '428C9' });
     await expect(ask(`UPDATE of_session SET zone = 'x'`)).rejects.toMatchObject({
@@ -247,7 +247,7 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
       `SELECT proconfig AS v FROM pg_proc WHERE proname IN ('witness', 'of_row') ORDER BY proname`,
     ]) {
       const question = `SELECT json_agg(q.v)::text AS v FROM (${sql}) q`;
-      // The test's own queries would plan the indexes as a superuser.
+      // Disable witness() while reading, because the test plans its queries, and so index expressions, as a superuser.
       const read = async (from: pg.Client) => {
         await from.query(`BEGIN; UPDATE pg_proc SET prosrc = 'BEGIN RETURN x; END' WHERE proname = 'witness'`);
         const { rows } = await from.query<{ v: string }>(question);
@@ -257,7 +257,7 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
       expect(await read(one), sql).toBe(await read(client));
     }
     expect(await ask(`SELECT evtname AS v FROM pg_event_trigger WHERE evtname ~ '^pgmm'`)).toEqual([]);
-    // Beyond all that any node has handed out.
+    // The sequence continues beyond every value that any node has used.
     const [next] = await ask(`SELECT nextval('plain_id_seq')::int AS v`);
     expect(next).toBeGreaterThan(1001);
     expect(

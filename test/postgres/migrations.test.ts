@@ -8,7 +8,7 @@ import { waitFor } from '../support/wait-for.ts';
 const VOTE_SECONDS = 15;
 const READ = 'SELECT FROM orders LIMIT 1';
 const ADD = 'ALTER TABLE orders ADD note text';
-/** No text shows which table this locks. */
+/** A migration inside a function call, so that the proxy cannot see from the text which table it locks. */
 const HIDDEN = `SELECT run('${ADD}')`;
 const increment = (id: number): string => `UPDATE orders SET n = n + 1 WHERE id = ${id}`;
 

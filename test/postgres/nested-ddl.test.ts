@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 
-/** Schema statements that no client sends as such: those of functions, DO blocks and triggers. */
+/** Tests the schema statements that functions, DO blocks and triggers execute. */
 describe('schema statements inside others', () => {
   let c: ReplayCluster;
 
@@ -207,7 +207,7 @@ describe('schema statements inside others', () => {
     ]) {
       expect((await c.refusal(1, 'SET LOCAL SESSION AUTHORIZATION thief', attempt))?.code).toBe('42501');
     }
-    // What he leaves for the trigger to read is written over before it does.
+    // A forged multimaster.ddl_caller is overwritten before the event trigger reads it.
     const caller = `SELECT set_config('multimaster.ddl_caller', '{"role": "postgres", "sessionRole": "postgres", "settings": {}}', false)`;
     const create = block('CREATE SCHEMA stolen;');
     expect((await c.refusal(1, 'SET LOCAL SESSION AUTHORIZATION thief', caller, create))?.code).toBe('42501');

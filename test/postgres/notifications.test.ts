@@ -7,7 +7,7 @@ import { waitFor } from '../support/wait-for.ts';
 describe('notifications', () => {
   let cluster: TestCluster;
   let nodes: pg.Client[];
-  /** What each node's listener has heard. */
+  /** The notifications that each node's listener has received. */
   const heard: string[][] = [[], [], []];
 
   beforeAll(async () => {
@@ -37,7 +37,7 @@ describe('notifications', () => {
     return client;
   }
 
-  /** The last of them is heard everywhere, so all before it are. */
+  /** Expects exactly these notifications on every node. They arrive in order, so waiting for the last one is enough. */
   const all = (expected: readonly string[]) =>
     waitFor(`all listeners to hear ${expected.at(-1)}`, () =>
       heard.every((log) => log.includes(expected.at(-1)!)),

@@ -10,7 +10,10 @@ import { ReplayCluster } from '../support/replay-cluster.ts';
 
 const bin = canAge(testedBin) ? testedBin : DEBIAN_BIN;
 
-/** Nodes 1 and 2 are about to assign the IDs of their frozen rows again. On node 3 those appear to be in the future. */
+/**
+ * The next transaction ID of each node. Nodes 1 and 2 are about to reuse the `xmin` values of their frozen rows. On
+ * node 3, those values appear to be in the future.
+ */
 const NEXT_XIDS = [2 ** 32 - 1000, 2 ** 32 - 1000, 2 ** 31 + 1_000_000];
 
 const OLD_OBJECTS = [
@@ -23,7 +26,9 @@ const OLD_OBJECTS = [
   'CREATE ROLE ordinary',
 ];
 
-/** Subtransactions take all IDs up to 1000 beyond the wraparound, and so the `xmin` of every frozen row. */
+/**
+ * Consumes all transaction IDs up to 1000 past the wraparound in subtransactions, including every frozen row's `xmin`.
+ */
 const TAKE_FROZEN_XIDS = `DO $$
 DECLARE
   taken xid;
@@ -48,7 +53,7 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
       postgresBin: bin,
       settings: PATIENT,
       prepare: async (dataDir, node) => {
-        // Single-user mode would go on with the OIDs of built-in objects.
+        // Advance the OID counter first, because single-user mode would assign OIDs from the range of built-in objects.
         await age(bin, dataDir, { oid: 50_000 });
         await inSingleUserMode(bin, dataDir, OLD_OBJECTS.join('\n'));
         await age(bin, dataDir, { xid: NEXT_XIDS[node - 1], oid: 2 ** 32 - 20_000 });
@@ -113,7 +118,7 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
     // The bootstrap rows have xmin 1, which is also among the IDs that the transaction spans.
     const own = await c.on(1, `SELECT proname FROM pg_proc p WHERE ${isOwnRow('p')}`);
     expect(own.rows).toEqual([{ proname: 'own' }]);
-    // Every role may call is_own_row(), so it must not reveal that a user's table has a frozen row in some place.
+    // Every role may call is_own_row(), so it must not reveal whether a user's table has a frozen row at a given ctid.
     const secret = await c.on(
       1,
       `SELECT multimaster.is_frozen_row(xmin, tableoid, ctid) AS frozen,
@@ -134,7 +139,7 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
     'NULL',
   ])('is_own_row() gives an ordinary role the same answer for every place in %s', async (relation) => {
     const places = `'{"(0,0)", "(0,1)", "(0,65535)", "(131072,1)", "(4294967295,65535)", NULL}'::tid[]`;
-    // The function reads files only after 2^32 transactions.
+    // is_own_row() reads files only after 2^32 transactions, so the query also confirms the server's age.
     const { rows } = await c.on(
       1,
       'SET LOCAL ROLE ordinary',

@@ -17,7 +17,7 @@ export const READABLE: Readonly<Record<string, string>> = group(
   'transactions',
 );
 
-/** These run with the caller's rights, so the caller could run their statements itself. */
+/** Functions that run with the caller's privileges, so the caller could run their statements itself. */
 export const AS_CALLER: Readonly<Record<string, string>> = {
   ...group(
     'Applications call it, directly or through a documented function or view.',
@@ -102,7 +102,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
   'move_all(text,text,text,text[],boolean)': 'The session calls it for ALTER TABLE ALL IN TABLESPACE.',
 };
 
-/** These are SECURITY DEFINER, and a direct call gains nothing. */
+/** SECURITY DEFINER functions from which a direct caller gains nothing. */
 export const HARMLESS: Readonly<Record<string, string>> = {
   ...group(
     "It changes nothing, and reports only on the caller's transaction.",
@@ -175,7 +175,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   'tell_shared_objects(text,text)': "It accepts only a sealed argument, and sends the caller's own changes.",
 };
 
-/** These are SECURITY DEFINER, and refuse every caller but the proxy (src/catalog/sql/security/proxy-calls.sql). */
+/** SECURITY DEFINER functions that refuse every caller but the proxy (src/catalog/sql/security/proxy-calls.sql). */
 export const PROXY_ONLY: Readonly<Record<string, string>> = {
   'claim_values(integer[],oid[])': 'The session must send its result to the other nodes.',
   'copy_procedure(oid,text,text)': 'It needs neither TEMPORARY nor USAGE on plpgsql, as CALL does not.',
@@ -185,7 +185,7 @@ export const PROXY_ONLY: Readonly<Record<string, string>> = {
   'settle_new_tables()': 'The session must have announced the table.',
 };
 
-/** These are SECURITY DEFINER, and let a role disable a check for mistakes in tables that it owns or writes. */
+/** SECURITY DEFINER functions that let a role disable a check for mistakes in tables that it owns or writes. */
 export const WEAKEN_CHECKS: Readonly<Record<string, string>> = {
   'show_own_triggers(regclass)': "A table's owner can disable the guard, which only catches direct connections.",
   'tell_checksums()': 'A writer can skip the comparison that finds a function wrongly declared IMMUTABLE.',

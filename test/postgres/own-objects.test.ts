@@ -10,7 +10,7 @@ const OPTIONS = { nodeId: 1, stride: 16 };
 
 describe.each(BOTH_VERSIONS)('what belongs to the proxy, on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
-  /** As a superuser's session through the proxy. */
+  /** A direct connection that imitates a superuser's session through the proxy. */
   let client: pg.Client;
 
   beforeAll(async () => {
@@ -22,7 +22,7 @@ describe.each(BOTH_VERSIONS)('what belongs to the proxy, on $name', ({ postgresB
   });
   afterAll(() => server.stop());
 
-  /** The SQLSTATE with which a statement is refused that the session has announced. */
+  /** Runs a schema statement as the proxy would, and rolls it back. Returns the SQLSTATE if it fails. */
   async function refusal(statement: string): Promise<string | undefined> {
     await client.query('BEGIN');
     try {
@@ -96,7 +96,7 @@ describe.each(BOTH_VERSIONS)('what belongs to the proxy, on $name', ({ postgresB
         )
       ).rows[0].n;
     const all = await members();
-    // As the proxy's own connection.
+    // Make this session act like the proxy's own connection, which may change these objects.
     await client.query(`RESET multimaster.proxy; SET session_replication_role = replica`);
     await client.query('ALTER EXTENSION plpgsql DROP TABLE multimaster.membership');
     await client.query('REVOKE ALL ON FUNCTION multimaster.shared_rows() FROM PUBLIC');

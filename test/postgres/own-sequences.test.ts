@@ -20,7 +20,7 @@ beforeAll(async () => {
 });
 afterAll(() => server.stop());
 
-/** A database of node 2, whose sequences are as they are in no copy. */
+/** Creates a database with node 2's own sequences, as they are before a reclone. */
 beforeEach(async () => {
   const admin = await server.connect();
   await admin.query('DROP DATABASE IF EXISTS app WITH (FORCE)');
@@ -58,7 +58,7 @@ async function take(sequence: string, count = 1): Promise<number> {
   return Number(rows.at(-1)?.v);
 }
 
-/** As in a copy of node 1. */
+/** Puts the sequences into the state that they would have in a copy of node 1, and runs the statements. */
 async function copied(...statements: string[]): Promise<void> {
   await installCatalog(client, { nodeId: 1, stride: 16 });
   await client.query('DROP SEQUENCE s, near, round');
@@ -77,7 +77,7 @@ it('are noted before the data go, and again without harm when the copy is in the
   await sequences.restore();
   await becomeOwn();
   expect(await take('s')).toBe(2 + 16 * 100);
-  // Now it is this node's own, as that of a logical copy is from the beginning.
+  // restore() must also be harmless once the database belongs to this node, as a logical copy does from the start.
   await sequences.restore();
   expect(await take('s')).toBe(2 + 16 * 101);
   await sequences.forget();

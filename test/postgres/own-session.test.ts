@@ -22,10 +22,10 @@ it('nothing that a server is set to ends a connection of the proxy for its age',
     await control.connect();
     const walsender = await ServerConnection.connect({ ...options, applicationName: 'pgmm test', replication: true });
     try {
-      // Who holds an origin is said in a message alone.
+      // Messages must not be translated, because only an error's text says which process holds a replication origin.
       expect(await connection.query('SHOW lc_messages; SHOW lock_timeout')).toEqual([['C'], ['0']]);
       expect((await control.ask('SHOW lc_messages')).rows).toEqual([{ lc_messages: 'C' }]);
-      // Its looks at the catalogs would find no call of a function.
+      // With standard_conforming_strings off, the patterns in the proxy's catalog queries would miss function calls.
       expect((await control.ask(String.raw`SELECT '1' ~ '\d' AS finds`)).rows).toEqual([{ finds: true }]);
       expect(await walsender.query('SHOW wal_sender_timeout')).toEqual([['1min']]);
       const none = rows.map(() => '0');

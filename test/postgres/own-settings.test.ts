@@ -6,7 +6,7 @@ import { ControlClient } from '../../src/postgres/control-client.ts';
 import { NEWER_PINNED_SETTINGS, PINNED_SETTINGS } from '../../src/postgres/own-session.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
 
-/** Settings that the owner of a database can set and that the proxy's own connections do not pin, by the reason. */
+/** Settings that a database owner can set and the proxy's own connections do not pin, grouped by why that is safe. */
 const HARMLESS: Readonly<Record<string, string>> = {
   'chooses among plans with the same result': `enable_* geqo* jit_* cpu_* min_parallel_* parallel_* *_page_cost
     *_collapse_limit constraint_exclusion cursor_tuple_fraction default_statistics_target plan_cache_mode

@@ -8,14 +8,16 @@ import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/post
 import { WITNESS } from './witness.ts';
 
 const INDEX = 'CREATE INDEX ON t ((a + witness(1)))';
-/** A session simplifies the expression of an index once, but this one for every query. */
+/** PostgreSQL simplifies an index expression once per session, but a statistics expression for every query. */
 const STATISTICS = 'CREATE STATISTICS s ON (a + witness(1)) FROM t';
 const CLOSE =
   'ALTER TABLE t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; REVOKE ALL ON t FROM app; ' +
   'GRANT INSERT ON t TO app; CREATE POLICY adds ON t FOR INSERT WITH CHECK (true)';
 const REFRESH = `DO $$ BEGIN PERFORM multimaster.refresh_concurrently('m', 'public'); END $$`;
 
-/** Keeps what the proxy's functions send to the other nodes, which they delete at once. */
+/**
+ * Saves the statements that the proxy's functions send to other nodes, because the functions delete those rows at once.
+ */
 const KEEP_SENT = `CREATE SCHEMA kept; CREATE TABLE kept.sent (n serial, statement text);
   CREATE FUNCTION kept.keep() RETURNS trigger LANGUAGE plpgsql AS
     'BEGIN INSERT INTO kept.sent (statement) VALUES (new.statement); RETURN NULL; END';
@@ -31,7 +33,7 @@ describe.each(BOTH_VERSIONS)("a user's function does not run as a superuser, on 
   const value = async (client: pg.Client, text: string): Promise<unknown> =>
     (await client.query<[unknown]>({ text, rowMode: 'array' })).rows[0][0];
 
-  /** Announces each statement, as the proxy does. */
+  /** Runs each schema statement after announcing it in `multimaster.ddl`, as the proxy does. */
   async function ddl(statements: string): Promise<void> {
     for (const sql of statements.split('; ')) await app.query(`SET LOCAL multimaster.ddl = x; ${sql}`);
   }

@@ -19,7 +19,7 @@ describe('a publication FOR ALL TABLES, read through a proxy', () => {
     subscriber = await server.connect();
     await subscriber.query(TABLE);
     await c.run(TABLE, `INSERT INTO t VALUES (0, 'multimaster')`, 'CREATE PUBLICATION everything FOR ALL TABLES');
-    // Small enough for the changes below to come before their COMMIT.
+    // With this little memory, PostgreSQL streams the tests' changes before their COMMIT.
     const options = '-c logical_decoding_work_mem=64kB';
     const conninfo = `host=127.0.0.1 port=${c.cluster.firstPort} user=postgres dbname=postgres options='${options}'`;
     await subscriber.query(

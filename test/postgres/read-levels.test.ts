@@ -58,10 +58,10 @@ describe('read levels of a cluster', () => {
       expect(await n(two)).toBe(0);
       await levels.after.query(`SELECT set_config('multimaster.read_after', $1, false)`, [await token(one)]);
       for (const client of [levels.strict, levels.after, levels.block]) reads.push(n(client).finally(() => answered++));
-      // A token of what is committed there delays nothing.
+      // A read does not wait for the token of a transaction that its node has already committed.
       await levels.old.query(`SET multimaster.read_after = '${old}'`);
       expect(await n(levels.old)).toBe(0);
-      // Those that wait neither block others, nor answer before the node has committed.
+      // The waiting reads do not block other sessions, and do not return before the node has committed.
       for (let i = 0; i < 20; i++) expect(await n(two)).toBe(0);
       expect(answered).toBe(0);
     });
@@ -96,7 +96,7 @@ describe('read levels of a cluster', () => {
 
   it(`is never out of date in ${ROUNDS} rounds of writing here and reading there`, async () => {
     const options = '-c multimaster.read_level=strict';
-    // Three to a node: one after the other on one connection they would not share questions.
+    // Use three connections per node, because only concurrent reads share a request to the leader.
     const strict = await Promise.all(
       [1, 2, 3].map((node) => Promise.all([1, 2, 3].map(() => connect(node, { options })))),
     );

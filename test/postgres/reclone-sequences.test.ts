@@ -12,8 +12,7 @@ import { waitFor } from '../support/wait-for.ts';
 const PATIENCE = { timeoutMs: 120_000 };
 
 /**
- * A logical copy needs the pg_dump of the machine's PostgreSQL; a physical one is what the playground's settings are
- * for.
+ * A logical copy needs the pg_dump of the installed PostgreSQL. A physical copy works with the playground's defaults.
  */
 const methods = [
   ['physical', undefined, {}],
@@ -53,7 +52,7 @@ describe.each(methods.filter(([method, bin]) => method === 'physical' || bin !==
         down: await on(own.uri, `SELECT min(nextval('"Down"')) AS v FROM generate_series(1, 500)`),
         owned: await on(own.uri, 'INSERT INTO t SELECT FROM generate_series(1, 50)', 'SELECT max(id) AS v FROM t'),
       };
-      // The highest values are in no row any more.
+      // Delete the rows, so that the sequence's position cannot be derived from the table.
       await on(own.uri, 'DELETE FROM t');
 
       writeFileSync(join(cluster.dir, 'node2', 'pgmm', REQUEST_FILE), '');
@@ -65,12 +64,12 @@ describe.each(methods.filter(([method, bin]) => method === 'physical' || bin !==
       await waitFor('the node is back', () => isReady(cluster, 2), PATIENCE);
       const uri = cluster.node(2).uri;
       const next = (sequence: string) => on(uri, `SELECT nextval('${sequence}') AS v`);
-      // Where it was, or behind all that any node holds.
+      // Each sequence continues from its old position, or beyond the blocks of all nodes.
       expect(await next('invoice')).toBeGreaterThan(before.invoice);
       expect(await next('"Down"')).toBeLessThan(before.down);
       expect(await next('t_id_seq')).toBeGreaterThan(before.owned);
       expect(await next('idle')).toBeGreaterThan(0);
-      // Another table of the same name begins anew.
+      // The sequence of a new table with the same name starts at 1.
       await on(uri, 'DROP TABLE t', 'CREATE TABLE t (id serial PRIMARY KEY)');
       expect(await next('t_id_seq')).toBe(1);
     });

@@ -56,7 +56,7 @@ describe('a configuration that is read anew', () => {
     ]);
     await expect(connect()).rejects.toMatchObject({ code: '53300' });
     expect(cluster.log(1, 'proxy')).toContain('requires a restart: heartbeat.timeout');
-    // What was applied is no news any more.
+    // A second reload does not report the applied setting again.
     expect(await reload()).toEqual(['requires a restart of the proxy: heartbeat.timeout']);
 
     const before = state.written;
@@ -75,7 +75,7 @@ describe('a configuration that is read anew', () => {
     const refused = /the configuration was not changed: \S+:\d+:\d+: log\.level: expected one of trace/;
     await waitFor('the proxy says so, too', () => refused.test(cluster.log(1, 'proxy')));
     change({});
-    // Of the wrong file nothing was taken: the limit is still the 1 from before.
+    // No setting of the invalid file was applied, so the limit is still the 1 of the previous test.
     expect(await reload()).toEqual(['applied: session.max_connections']);
   });
 });

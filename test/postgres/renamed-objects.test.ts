@@ -18,7 +18,7 @@ describe.each(BOTH_VERSIONS)('the names that an owner gives, on $name', ({ postg
   const values = async (client: pg.Client, text: string): Promise<unknown[]> =>
     (await client.query<unknown[]>({ text, rowMode: 'array' })).rows.flat();
 
-  /** Announces each statement, as the proxy does. */
+  /** Runs each schema statement after announcing it in `multimaster.ddl`, as the proxy does. */
   async function ddl(...statements: string[]): Promise<void> {
     for (const sql of statements) await app.query(`SET LOCAL multimaster.ddl = x; ${sql}`);
   }

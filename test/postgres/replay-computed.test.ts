@@ -23,7 +23,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
 
   it('is compared in the transaction that makes the first such table', async () => {
     const table = 'CREATE TABLE first (n int, g float GENERATED ALWAYS AS (chance(n)) STORED)';
-    // Just behind a schema statement every session is told, whatever the tables are like.
+    // Try several times, because right after a schema change a session sends its settings regardless of the tables.
     for (let i = 0; i < 3; i++) expect((await c.refusal(1, table, 'INSERT INTO first VALUES (1)'))?.code).toBe('42P17');
   });
 
@@ -81,7 +81,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     await c.on(2, 'SET LOCAL ROLE carl', `INSERT INTO owned VALUES (2, 'carl')`);
     await c.on(3, 'SET LOCAL ROLE bob', 'UPDATE owned SET v = 1 WHERE id = 1');
     await c.run(`INSERT INTO owned VALUES (3, 'postgres')`);
-    // Written with the rights of the function's owner, which the client has not.
+    // This function writes with its owner's privileges, which the client lacks.
     await c.run(
       `CREATE FUNCTION write_owned() RETURNS void SECURITY DEFINER LANGUAGE sql AS $$ INSERT INTO owned VALUES (4, 'postgres') $$`,
     );
@@ -101,7 +101,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
       'CREATE INDEX ON found (outer_one(id)) WHERE outer_one(id) > 0',
       'INSERT INTO found VALUES (1, 1)',
       'UPDATE found SET d = 2',
-      // Enough for many at a time, and for a transaction that is read piece by piece.
+      // These row counts are large enough for batched replay, and for a transaction that is fetched in pieces.
       'INSERT INTO found SELECT i, i FROM generate_series(2, 1000) i',
       'INSERT INTO found SELECT i, i FROM generate_series(1001, 60000) i',
       'INSERT INTO found SELECT i, i FROM generate_series(60001, 100000) i',
@@ -229,7 +229,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     ])
       expect([sql, (await c.refusal(c.next(), sql))?.code]).toEqual([sql, '42P17']);
     await c.run('ALTER TABLE drawn ADD other int GENERATED ALWAYS AS (inner_one(v)) STORED');
-    // The origin does not compute it again.
+    // The origin does not recompute the generated column, because the UPDATE leaves its input unchanged.
     await c.on(1, `SET LOCAL timezone = 'Asia/Tokyo'`, 'UPDATE stamped SET day = day + 1');
     await c.expectSame();
   });
@@ -277,7 +277,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     await c.client(3).end();
     await c.cluster.dev('kill', '3', 'proxy');
     await Promise.all([1, 2].map((node) => c.on(node, 'INSERT INTO offer VALUES (1, now())')));
-    // Whichever is the donor, one of them comes as it was replayed there.
+    // Use both nodes as origins, so that either donor has to supply one statement that it has replayed itself.
     for (const node of [1, 2]) await c.on(node, `ALTER TABLE rewritten ADD r${node} float DEFAULT random()`);
     const soon = `now() + interval '2 s'`;
     for (const node of [1, 2, 1]) await c.on(node, `INSERT INTO booking VALUES (${soon}, ARRAY[${soon}], ${soon})`);

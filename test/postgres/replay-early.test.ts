@@ -19,11 +19,11 @@ afterAll(async () => {
   removeTempDir(faults);
 });
 
-/** Some 12 MB. */
+/** Returns an INSERT of about 12 MB. */
 const rows = (first: number): string =>
   `INSERT INTO t SELECT i, repeat('x', 200) FROM generate_series(${first}, ${first + 49_999}) i`;
 
-/** Commits on node 1, whose walsender begins only when the transaction is prepared. */
+/** Commits the SQL on node 1, whose walsender is paused until the transaction is prepared. */
 async function commitAheadOfDecoder(sql: string, beforeDecoding?: (walsender: number) => void): Promise<unknown> {
   const server = new pg.Client(c.cluster.node(1).postgresUri);
   const client = await c.connect(1);

@@ -34,7 +34,7 @@ const FILES = {
 describe('replay of extensions', () => {
   const dir = makeTempDir('extensions');
   let c: ReplayCluster;
-  /** Before PostgreSQL 18 extensions are found in its own directory only. */
+  /** Whether the server can load the test's extensions, which needs extension_control_path (PostgreSQL 18). */
   let possible = false;
 
   beforeAll(async () => {
@@ -157,7 +157,7 @@ describe('replay of extensions', () => {
     );
     const [first, last] = [story.indexOf('pgmm:ddl'), story.indexOf('pgmm:end')];
     expect(first).toBeGreaterThan(-1);
-    // All rows of the script, and those that the nodes keep for themselves.
+    // The script's 103 inserts lie between the two messages, along with any rows of the node's own bookkeeping.
     const inserts = (part: string[]): number => part.filter((type) => type === 'I').length;
     expect(inserts(story.slice(0, first))).toBe(0);
     expect(inserts(story.slice(first, last))).toBeGreaterThanOrEqual(103);

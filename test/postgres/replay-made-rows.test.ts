@@ -222,7 +222,7 @@ describe('rows that schema statements make', () => {
       `DO $$ BEGIN ALTER TYPE state ADD VALUE 'd'; PERFORM relabel(); CREATE TABLE behind (); END $$`,
     ])
       expect([sql, (await c.refusal(1, sql))?.message]).toEqual([sql, expect.stringMatching(/of system catalog/)]);
-    // COMMENT keeps its lock on a catalog too.
+    // COMMENT also keeps a lock on a catalog, but must not be mistaken for a hidden catalog write.
     const comment = `COMMENT ON VIEW labels IS 'kept'`;
     await c.run(comment, 'SAVEPOINT s', comment, 'ROLLBACK TO s');
     await c.run(`UPDATE pg_class SET reltuples = 1000000 WHERE relname = 'labels'`);

@@ -15,7 +15,7 @@ const keyless = (...tables: string[]): string => tables.map((t) => `ALTER TABLE 
 const TABLE_LOCKS = `SELECT DISTINCT c.relname FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
   WHERE l.pid IS NULL AND c.relnamespace = 'public'::regnamespace AND c.relkind IN ('r', 'p') ORDER BY 1`;
 
-/** The origin is a plain server, so what a session meets there is the right value for the target. */
+/** The origin is a plain server, so a concurrent session's result there is the expected result on the target. */
 describe.each(BOTH_VERSIONS)('a replay, as other sessions meet it, on $name', ({ postgresBin: bin }) => {
   let pair: ReplicationPair;
   /** One session on the origin and one on the target. */
@@ -33,7 +33,7 @@ describe.each(BOTH_VERSIONS)('a replay, as other sessions meet it, on $name', ({
     await pair.stop();
   });
 
-  /** A column of type `amount` makes the owner replay its table. */
+  /** Recreates schema public with these objects. A table with a column of type `amount` is replayed as its owner. */
   const create = (sql: string): Promise<void> =>
     pair.both(`DROP SCHEMA public CASCADE; CREATE SCHEMA public AUTHORIZATION app;
       GRANT USAGE ON SCHEMA public TO PUBLIC; CREATE DOMAIN trusted AS int; SET ROLE app;

@@ -129,7 +129,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
       await waiting(deleter);
       await Promise.all([pair.a, pair.control].map((client) => client.query(`COMMIT PREPARED '${other.gid}'`)));
       pair.finish(other.gid);
-      // The child is there when the deletion goes on.
+      // When the DELETE resumes, it sees the committed child row.
       expect(await deletion).toBe('23503');
     });
 

@@ -19,7 +19,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
   });
   afterAll(() => pair.stop());
 
-  /** Count and sum of hashes: as good as comparing the rows, and quicker. */
+  /** Compares the table on both servers by row count and hash sum, which is faster than by rows. Returns the count. */
   async function expectSame(table: string): Promise<number> {
     const sql = `SELECT count(*)::int AS n, sum(hashtextextended(t::text, 0))::text AS hash FROM ${table} t`;
     const [a, b] = await Promise.all([pair.a, pair.b].map((c) => c.query<{ n: number; hash: string }>(sql)));
@@ -27,7 +27,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
     return a.rows[0].n;
   }
 
-  /** Replays, and says how fast and with how much memory at the most. */
+  /** Replays and commits the statements, logs the speed, and checks the peak growth of memory. */
   async function measure(what: string, ...statements: string[]): Promise<void> {
     const gid = await pair.prepare(statements);
     const source = await pair.decoded(gid);
@@ -49,12 +49,12 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
     console.log(
       `${name} ${what}: ${result.rows} rows, ${size.toFixed(0)} MB in ${seconds.toFixed(1)} s (${(size / seconds).toFixed(0)} MB/s, ${(result.rows / seconds / 1000).toFixed(0)} k rows/s), own CPU ${own.toFixed(1)} s, RSS +${growth.toFixed(0)} MB`,
     );
-    // Garbage that is not collected yet included; a transaction of 200 MB fits in no such limit by accident.
+    // The limit allows for uncollected garbage, but is too low for a whole transaction of 200 MB.
     expect(growth).toBeLessThan(180);
   }
 
   it('keeps memory bounded for 200 MB of inserts, for updates and deletes', async () => {
-    // Once is enough: the server's version makes no difference to this side's memory.
+    // Use the full size only once, because the proxy's memory use does not depend on the server version.
     const rows = bin === undefined ? 900_000 : 100_000;
     await measure('insert', `INSERT INTO big SELECT g, g, repeat(md5(g::text), 6) FROM generate_series(1, ${rows}) g`);
     expect(await expectSame('big')).toBe(rows);
@@ -69,7 +69,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
     await expectSame('child');
   });
 
-  // With all missing parents looked for after each row it would be hours.
+  // This test would take hours if replay searched for all missing parents after each row.
   it('takes children that come before their parents, and that a TRUNCATE removes', { timeout: 90_000 }, async () => {
     await pair.both(`CREATE TABLE late (id int PRIMARY KEY);
       CREATE TABLE early (id int PRIMARY KEY REFERENCES late DEFERRABLE INITIALLY DEFERRED)`);
@@ -114,7 +114,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
     await expect.poll(() => pair.bypasses).toContainEqual(['public.met']);
   });
 
-  // One by one it would be minutes.
+  // This test would take minutes if replay searched for the rows one by one.
   it('changes rows without a key in a time that grows with their number', { timeout: 90_000 }, async () => {
     await pair.both(`CREATE TABLE loose (id int, p point, j json, f float8, t text); ALTER TABLE loose REPLICA IDENTITY FULL;
       CREATE TABLE indexed (id int, p point); CREATE INDEX ON indexed (id); ALTER TABLE indexed REPLICA IDENTITY FULL`);
@@ -125,7 +125,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
       `INSERT INTO indexed SELECT NULLIF(g % 1000, 0), point(g, g) FROM generate_series(1, 40000) g`,
     );
     await measure('deleted without a key', 'DELETE FROM loose WHERE id % 2 = 0', 'DELETE FROM indexed WHERE id < 500');
-    // Rows that wander to where others were, twice, come back, or go at last.
+    // Rows take the former values of other rows, change twice, are inserted again, or are finally deleted.
     await measure(
       'updated without a key',
       `UPDATE loose SET id = id + 2, p = point(id + 2, 1)`,
@@ -164,7 +164,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
     expect(await expectSame('typed')).toBe(500);
   });
 
-  // By the plan from the beginning it would be minutes.
+  // This test would take minutes if replay kept the plan that was made for the small table.
   it(
     'finds rows by their key though the table was small when it first looked for some',
     { timeout: 90_000 },
@@ -178,7 +178,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
     },
   );
 
-  // Every row compared with every change would be many minutes.
+  // This test would take many minutes with a plan that compares every row with every change.
   it('finds rows where a VACUUM beside their load has called the table empty', { timeout: 90_000 }, async () => {
     const tables = ['vacuumed', 'vacuumed_keyless'];
     await pair.both(`CREATE TABLE vacuumed (id int PRIMARY KEY, n int) WITH (autovacuum_enabled = off);

@@ -3,7 +3,7 @@ import { installedBin } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { ReplicationPair } from './replication-pair.ts';
 
-/** A value for every type: the first of these that the type's input function takes. */
+/** Candidate values. Each type is tested with the first one that its input function accepts. */
 const SAMPLES = [
   '{"a": [1, "x\\ty"]}',
   '<a b="c">d</a>',
@@ -56,10 +56,7 @@ const SAMPLES = [
   '{"[2024-01-01,2024-02-01)"}',
 ];
 
-/**
- * All types that a column can have, but the ones that hold a catalog's rows; with a value of each that one was found
- * for.
- */
+/** A query that lists all column types except the row types of catalogs, each with a sample value if one fits. */
 const TYPES = `
   SELECT format_type(t.oid, -1) AS type, sample($1, format_type(t.oid, -1)) AS sample
   FROM pg_type t LEFT JOIN pg_type e ON e.oid = t.typelem AND t.typcategory = 'A'
@@ -111,7 +108,7 @@ describe.each(versions)('replay of data, PostgreSQL $name', ({ options }) => {
       CREATE TYPE pair AS (a int, "b c" text);
       CREATE TYPE textrange AS RANGE (subtype = text)`);
     const { rows } = await pair.a.query<{ type: string; sample: string | null }>(TYPES, [SAMPLES]);
-    // Types of another major version don't exist on both sides.
+    // The servers may have different major versions, so use only the types that both have.
     const { rows: known } = await pair.b.query<{ type: string }>('SELECT format_type(oid, -1) AS type FROM pg_type');
     const both = new Set(known.map(({ type }) => type));
     const types = rows.filter(({ type }) => both.has(type));

@@ -18,7 +18,6 @@ import { startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 
-/** Started servers by what is to be run; kept by the caller for `stop`. */
 export interface PairOptions {
   readonly originBin?: string | undefined;
   readonly targetBin?: string | undefined;
@@ -31,8 +30,8 @@ const SLOT = 'pgmm_live_test';
 const INLINE = 256 * 1024;
 
 /**
- * Two bare servers: what the decoder hands over of one is replayed on the other, as two nodes do, without what lies
- * between them.
+ * Two servers without proxies. Transactions are decoded on the origin and replayed on the target, as between two nodes,
+ * but without peer links or the commit protocol.
  */
 export class ReplicationPair {
   readonly origin: TestPostgres;
@@ -41,7 +40,7 @@ export class ReplicationPair {
   readonly ddl: Gid[] = [];
   a!: pg.Client;
   b!: pg.Client;
-  /** Watches, and does what needs a second connection, on the target. */
+  /** A second connection to the target, for monitoring and for statements that must run concurrently. */
   control!: ControlClient;
   session!: ApplySession;
   decoder!: Decoder;
@@ -120,7 +119,7 @@ export class ReplicationPair {
       holdOrigin: (connection, name) => holdOrigin(connection, this.control, name),
       statementCache: 100,
       statements: {
-        // The tests' schema changes are not signed: the message is the statement.
+        // In these tests a DDL message is not signed, and contains only the SQL text.
         sequences: () => [],
         ddl: (_gid, content) => ({
           statements: ['SET LOCAL search_path = public', ...content.toString('utf8').split(';;')],
@@ -203,13 +202,13 @@ export class ReplicationPair {
     return formatGid({ cluster: 'test', node: nodeId(1), epoch: epoch(1), sequence, clock: Date.now() });
   }
 
-  /** The schema, the same on both servers; what is decoded of it is nobody's business. */
+  /** Runs the SQL directly on both servers, without replay, to give them the same schema. */
   async both(sql: string): Promise<void> {
     await Promise.all([this.a.query(sql), this.b.query(sql)]);
     this.session.schemaChanged();
   }
 
-  /** Runs statements on the origin and prepares them, with the message that every node adds. */
+  /** Runs the statements on the origin, emits the gid message as a proxy does, and prepares the transaction. */
   async prepare(statements: readonly string[], client = this.a): Promise<Gid> {
     const gid = this.nextGid();
     await client.query('BEGIN');
@@ -238,7 +237,7 @@ export class ReplicationPair {
     this.finish(gid);
   }
 
-  /** Rolls back where it is prepared. */
+  /** Rolls the transaction back on each server that has it prepared. */
   async rollback(gid: Gid): Promise<void> {
     for (const client of [this.a, this.b]) {
       const { rowCount } = await client.query('SELECT FROM pg_prepared_xacts WHERE gid = $1', [gid]);
@@ -247,7 +246,7 @@ export class ReplicationPair {
     this.finish(gid);
   }
 
-  /** What a failed test left must not stand in the way of the next. */
+  /** Rolls back all prepared transactions, so that those of a failed test do not block the next test. */
   async clear(): Promise<void> {
     for (const server of [this.origin, this.target]) {
       const client = await server.connect({ database: this.#database });
@@ -262,7 +261,7 @@ export class ReplicationPair {
     this.decoder.finished(gid);
   }
 
-  /** One transaction on both servers. Gives the rows that were replayed; throws why it could not be. */
+  /** Replays and commits one transaction. Returns the number of replayed rows, or throws the replay's error. */
   async run(...statements: string[]): Promise<number> {
     const { gid, result } = await this.replay(...statements);
     if (result.type === 'prepared') {

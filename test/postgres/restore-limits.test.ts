@@ -22,7 +22,7 @@ it.each(BOTH_VERSIONS)('restore raises lower limits and keeps higher ones on $na
   machine.configure([machine]);
   await startAll([machine]);
   await machine.pgmm('backup', '--to', backup);
-  // Only the backup has the highest value of the first, and only the WAL that of the second.
+  // Only the backup has the highest max_wal_senders, and only the WAL has the highest max_locks_per_transaction.
   const changed = 'max_wal_senders = 20\nmax_locks_per_transaction = 70\n';
   appendFileSync(join(machine.postgresData, 'postgresql.conf'), changed);
   await restart();

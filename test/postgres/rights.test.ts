@@ -22,7 +22,7 @@ const namesOf = (...lists: readonly object[]): string[] => lists.flatMap((list) 
 describe.each(BOTH_VERSIONS)('an ordinary role, on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
   let admin: pg.Client;
-  /** A session as the proxy opens it, of a role that the database's default privileges give everything. */
+  /** A session as the proxy opens it. The database's default privileges grant everything to its role. */
   let app: pg.Client;
   /** A member of pg_read_all_data and pg_write_all_data. */
   let staff: pg.Client;
@@ -144,7 +144,7 @@ describe.each(BOTH_VERSIONS)('an ordinary role, on $name', ({ postgresBin: bin }
     const set = (name: string, value: string): string => `set_config('multimaster.${name}', ${value}, true)`;
     const REFUSED = { code: '0A000' };
 
-    /** How many rows the session has written to a table by which the other nodes are sent something. */
+    /** Counts the session's inserts into one of the tables that carry data to the other nodes. */
     async function sent(table: string): Promise<number> {
       const count = `SELECT pg_stat_get_xact_tuples_inserted('multimaster.${table}'::regclass)`;
       return Number((await column(app, count))[0]);
@@ -176,7 +176,7 @@ describe.each(BOTH_VERSIONS)('an ordinary role, on $name', ({ postgresBin: bin }
     });
 
     it('cannot have the proxy read a table, which would run the functions of its indexes', async () => {
-      // In another session, because PostgreSQL evaluates the constant only when a session first reads the index.
+      // Create the index in another session, because a session evaluates witness(1) only when it first loads the index.
       const owner = await server.connect({ user: 'app' });
       await owner.query(`${ANNOUNCE}; CREATE TABLE indexed (a int);
         ${ANNOUNCE}; CREATE FUNCTION witness(x int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
@@ -228,7 +228,7 @@ describe.each(BOTH_VERSIONS)('an ordinary role, on $name', ({ postgresBin: bin }
       [`multimaster.open_view_workshop('v', false)`, 'multimaster.unseen_change(NULL)'],
       [`multimaster.open_view_workshop('v', false)`, 'multimaster.leave_temporary_schema()'],
     ])('is refused after %s by %s', async (call, check) => {
-      // With the counters of an earlier transaction, written() would leave the check to unseen_change().
+      // Flush the statistics counters of earlier transactions, or written() would leave the check to unseen_change().
       await app.query('SELECT pg_stat_force_next_flush()');
       await app.query(`BEGIN; SELECT ${call}`);
       await expect(app.query(`SELECT ${check}`)).rejects.toMatchObject(DENIED);

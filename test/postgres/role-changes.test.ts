@@ -59,7 +59,7 @@ describe.each(BOTH_VERSIONS)('a role that is changed from another database, on $
   it('has its table replayed after NOBYPASSRLS', async () => {
     await create('exempt', 'BYPASSRLS', 'ALTER TABLE exempt ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY');
     await elsewhere.query('ALTER ROLE exempt NOBYPASSRLS');
-    // PostgreSQL would reuse the plan of the INSERT.
+    // Use a DELETE, because PostgreSQL would reuse the cached plan for another INSERT.
     expect(await pair.run('DELETE FROM exempt')).toBe(1);
   });
 

@@ -15,7 +15,7 @@ const row = (mode: string) => `SELECT FROM t WHERE id = 1 FOR ${mode}`;
 const KEYED = 'UPDATE t SET id = -1 WHERE id = 1';
 const VALUED = 'UPDATE t SET v = v + 1 WHERE id = 1';
 
-/** What one server never lets both commit while neither has seen the other. */
+/** Pairs of transactions whose locks conflict, so that one would wait for the other on a single server. */
 const EXCLUDING: [string, Session, Session][] = [
   ['FOR UPDATE and FOR UPDATE', [row('UPDATE')], [row('UPDATE')]],
   ['FOR UPDATE and FOR KEY SHARE', [row('UPDATE')], [row('KEY SHARE')]],
@@ -45,7 +45,7 @@ const EXCLUDING: [string, Session, Session][] = [
   ['LOCK TABLE of a partitioned table', ['LOCK TABLE part IN SHARE MODE'], ['UPDATE part SET v = 1 WHERE id = 1']],
 ];
 
-/** What one server lets both do. */
+/** Pairs of transactions that can run concurrently on a single server. */
 const AGREEING: [string, Session, Session][] = [
   ['FOR SHARE and FOR SHARE', [row('SHARE')], [row('SHARE')]],
   ['FOR KEY SHARE and FOR NO KEY UPDATE', [row('KEY SHARE')], [row('NO KEY UPDATE')]],
@@ -91,8 +91,8 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
   });
 
   /**
-   * Both run all they have, each on its node, and commit, together or one after the other: the SQLSTATEs of those that
-   * failed.
+   * Runs one transaction on node 1 and the other on node 2, then commits them in order or, without `inTurn`,
+   * concurrently. Returns the SQLSTATEs of the failed commits.
    */
   async function race(one: Session, two: Session, inTurn = true): Promise<string[]> {
     const clients = [c.client(1), c.client(2)];
@@ -111,13 +111,13 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     return codes;
   }
 
-  // The first test, as the node looks for locks over a connection that it opens for the first one.
+  // This test must run first, before the node has opened the connection on which it scans for locks.
   it('commits nothing whose locks it can not find out, and looks again for the next', async () => {
     const direct = new pg.Client({ connectionString: c.cluster.node(1).postgresUri });
     await direct.connect();
     await direct.query('SET session_replication_role = replica');
     const lock = [row('SHARE'), NOTES[0]];
-    // One is needed when the connection is opened, the other for every look.
+    // The lock scan needs pg_walfile_name() when it connects, and currtid2() every time.
     for (const [name, types] of [
       ['pg_walfile_name', 'pg_lsn'],
       ['currtid2', 'text, tid'],
@@ -136,7 +136,8 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     expect(await c.rows('SELECT text FROM note')).toEqual([['one']]);
   });
 
-  // What depends on the version is how locks are found, which test/postgres/lock-survey.test.ts shows for each.
+  // These cases run only once. Only the lock scan depends on the version, and test/postgres/lock-survey.test.ts covers
+  // it.
   if (postgresBin === undefined) {
     it.each(EXCLUDING)('excludes, committing at once: %s', async (_what, one, two) => {
       expect(await race(one, two, false)).toEqual(['40001']);
@@ -224,7 +225,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
   it('sees a lock in a function that was made a moment ago, and was not looked at yet', async () => {
     const direct = new pg.Client({ connectionString: c.cluster.node(1).postgresUri });
     await direct.connect();
-    // Where a look at the schema has to wait, and nothing else.
+    // This lock blocks the proxy's analysis of the schema, but no other statement of the test.
     await direct.query('BEGIN; LOCK TABLE pg_catalog.pg_policy');
     try {
       await c.client(1).query(`CREATE FUNCTION late() RETURNS void LANGUAGE plpgsql AS
@@ -303,7 +304,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     await migrator.end();
   });
 
-  // With the table read for each row it would be many minutes.
+  // This test would take many minutes if the table were scanned once for each locked row.
   it('takes many locked rows without a key along, and no others', async () => {
     await c.run(`INSERT INTO bare SELECT i, nullif(repeat('"{,', i % 3), '') FROM generate_series(3, 60000) i`);
     const change = (x: number): Session => [`UPDATE bare SET y = 'b' WHERE x = ${x}`];

@@ -67,7 +67,7 @@ const many = (count: number, one: (at: number) => string, separator = ', '): str
 const nested = (depth: number, core: string, around: (inner: string, at: number) => string): string =>
   depth === 0 ? core : around(nested(depth - 1, core, around), depth);
 
-/** Its parse tree has 10,000 copies of the innermost statement. */
+/** A short statement whose parse tree has 10,000 copies of its innermost query. */
 export const MULTIPLIED = nested(
   4,
   'TABLE t',
@@ -78,7 +78,7 @@ const BUMP = '~t no key update id=1';
 const QUEUE = ['~t update n=0 skip locked', '~t no key update skip locked'];
 const NEXT = 'SELECT id FROM t WHERE n = 0 LIMIT 1 FOR UPDATE SKIP LOCKED';
 
-/** A statement and its scopes. A tilde marks an inexact one. */
+/** Statements with their expected scopes. A tilde marks an inexact scope. */
 export const CASES: readonly (readonly [sql: string, ...scopes: string[]])[] = [
   [`SET LOCAL a.b = 'c'; SHOW a.b; SAVEPOINT s; NOTIFY c, 'x'; SELECT * FROM v, pg_class;`],
   [`SELECT set_config('a.b', 'c', true), nextval('q'), pg_sleep(1), pg_notify('a', 'b'), pg_advisory_lock(1)`],

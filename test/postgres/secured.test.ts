@@ -42,7 +42,7 @@ describe('a node with TLS on both sides of its proxy', () => {
   async function connect(caller: Caller = {}): Promise<pg.Client> {
     const defaults = { host: HOST, port: cluster.firstPort, user: 'ann', password: PASSWORD, database: 'postgres' };
     const client = new pg.Client({ ...defaults, ...caller });
-    // A session that the proxy ends fails its query as well, which is where the tests look.
+    // The 'error' event can be ignored: a terminated session also fails its query, which the tests check.
     client.on('error', () => undefined);
     await client.connect();
     clients.push(client);
@@ -56,7 +56,7 @@ describe('a node with TLS on both sides of its proxy', () => {
     await reloadCommand(() => undefined).parseAsync(['--config', file], { from: 'user' });
   }
 
-  /** From here on PostgreSQL asks the test's roles for SCRAM, and all but ann for TLS. */
+  /** Makes PostgreSQL require SCRAM from the test's roles, and TLS from all of them except ann. */
   async function secureServer(port: number): Promise<void> {
     const user = runUser();
     if (user !== undefined) chownSync(shared.key, user.uid, user.gid);
@@ -221,7 +221,7 @@ describe('a node with TLS on both sides of its proxy', () => {
       });
   });
 
-  /** What becomes of six clients that come at once. */
+  /** Connects six clients at once, and returns the number admitted and the errors of the rest. */
   async function rush(caller: Caller): Promise<{ admitted: number; refusals: Set<string> }> {
     const results = await Promise.allSettled(Array.from({ length: 6 }, () => connect(caller)));
     const errors = results.flatMap((one) => (one.status === 'rejected' ? [one.reason as pg.DatabaseError] : []));
@@ -251,7 +251,7 @@ describe('a node with TLS on both sides of its proxy', () => {
     const client = await connect();
     const send = (bytes: number): Promise<unknown> => client.query(`SELECT length('${'x'.repeat(bytes)}')`);
     for (let n = 0; n < 3; n++) await send(1_000_000);
-    // One byte too many, so that the client has sent everything and reads the answer.
+    // The message is only one byte too long, so the client finishes sending it and can read the error.
     await expect(send(1024 ** 2 - 22)).rejects.toMatchObject({ code: '54000' });
     await waitFor('the log names the setting', () => /WARN .*session\.max_input/.test(cluster.log(1, 'proxy')));
   });

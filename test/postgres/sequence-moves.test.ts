@@ -112,7 +112,7 @@ describe.each(BOTH_VERSIONS)('the blocks of a sequence on $name', ({ postgresBin
     ['GRANT USAGE ON SEQUENCE granted TO PUBLIC', 'granted', 20, null],
     ['SELECT last_value FROM scanned', 'scanned', 2000, 1],
   ])('are handed over beside %s', async (sql, name, times, rowCount) => {
-    // The proxy no longer asks for a name that was used at a high rate.
+    // Use a new name, because the proxy stops requesting handovers for a sequence name that was used at a high rate.
     await nodes[0].query(`CREATE SEQUENCE ${name}`);
     const state = { isOver: false };
     async function write(): Promise<void> {

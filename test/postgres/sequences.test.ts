@@ -2,7 +2,8 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import pg from 'pg';
 import { TestCluster } from '../support/cluster.ts';
 
-// With this setting a node stays in its block until it must leave it. See quick/sequence-order.test.ts.
+// These tests turn `sequences.ordered` off, so a node stays in its block until it must leave it.
+// test/quick/sequence-order.test.ts covers the default.
 describe('sequences', () => {
   let cluster: TestCluster;
   let nodes: pg.Client[];
@@ -13,7 +14,7 @@ describe('sequences', () => {
     nodes = [1, 2, 3].map((id) => new pg.Client({ connectionString: cluster.node(id).uri }));
     for (const node of nodes) {
       await node.connect();
-      // Each uses at once what another one has created, truncated or set.
+      // The tests use a sequence on one node right after creating, restarting or setting it on another.
       await node.query('SET synchronous_commit = remote_apply');
     }
   });
@@ -43,8 +44,8 @@ describe('sequences', () => {
 
   it('give each node values of its own, also where many are wanted at once', async () => {
     await Promise.all([ids(1), ids(2), ids(3)]);
-    // No room behind the first block: the statement is run again with values from elsewhere, and its client hears
-    // nothing of that.
+    // Another node owns the values after the first block, so the proxy transparently retries this INSERT in a new
+    // block.
     await nodes[0].query('INSERT INTO t (v) SELECT 0 FROM generate_series(1, 50000)');
     await Promise.all([ids(1, 10), ids(2, 10), ids(3, 10)]);
     expect(await value(1, 'SELECT count(DISTINCT id) FROM t')).toBe(50_033);
@@ -75,7 +76,7 @@ describe('sequences', () => {
   it('take new bounds that nodes which have used no value are far beyond, and share what is left', async () => {
     await nodes[0].query('DROP TABLE t; CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, v int)');
     expect(await ids(1)).toEqual([1]);
-    // The one that asks has used none either.
+    // Node 2, which runs the ALTER TABLE, has itself used no value.
     await nodes[1].query('ALTER TABLE t ALTER id TYPE smallint');
     expect(await ids(1)).toEqual([2]);
     for (const node of [2, 3]) expect((await ids(node))[0]).toBeLessThan(32_768);

@@ -5,7 +5,7 @@ import { startSessionProxy } from './session-proxy.ts';
 import type { SessionProxy } from './session-proxy.ts';
 import { RawClient, describe as lines, send } from './session-raw.ts';
 
-/** Repeatable: the same numbers for the same seed. */
+/** Returns a deterministic generator of numbers in [0, 1). */
 function randomNumbers(seed: number): () => number {
   let state = seed >>> 0;
   return () => (state = (Math.imul(state, 1103515245) + 12345) >>> 0) / 4294967296;
@@ -40,7 +40,7 @@ const CONTROL = [
   ],
 ];
 
-/** Client messages of all kinds in any order, most of them wrong where they stand. */
+/** Generates client messages of all kinds in random order. Most are invalid at their place in the conversation. */
 class Writer {
   readonly #random: () => number;
   readonly messages: Buffer[] = [];
@@ -148,7 +148,8 @@ describe('a session answers as PostgreSQL does', () => {
       CREATE FUNCTION writes(i int) RETURNS int LANGUAGE plpgsql AS
         $$ BEGIN INSERT INTO fz VALUES (i, 'f') ON CONFLICT DO NOTHING; RETURN i; END $$;
       CREATE FUNCTION notes(i int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RAISE NOTICE 'note %', i; RETURN i; END $$;`);
-    // A write that is found out only when later statements are on their way is an error: not what is compared here.
+    // Declare writes() as volatile. Unlike PostgreSQL, the proxy fails a write that it detects only after sending later
+    // statements, and that difference is not under test.
     proxy.names.current = { volatileNames: new Set(['writes']), taintedRelations: new Set(), hidesLocks: false };
   });
 

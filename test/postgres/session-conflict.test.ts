@@ -39,7 +39,7 @@ describe('a client whose transaction is in the way of another node', () => {
     return { client, lose: () => void proxy.victims.get(rows[0].pid)!.abort(LOST) };
   }
 
-  /** The row is free again: nobody waits for the victim. */
+  /** Expects that the aborted transaction has released its row lock. */
   async function expectFree(): Promise<void> {
     await admin.query("SET lock_timeout = '2s'");
     await admin.query('UPDATE t SET b = 7 WHERE a = 1');
@@ -101,8 +101,8 @@ describe('a client whose transaction is in the way of another node', () => {
     expect(proxy.commits.prepared).toHaveLength(1);
   });
 
-  // On one server the savepoint would have saved the rest: code that goes on after it must not take what follows for
-  // done.
+  // On one server, ROLLBACK TO keeps the work before the savepoint. A conflict aborts the whole transaction, so a
+  // client that continues must not be led to believe that it succeeded.
   it.each(['SELECT 1', 'COMMIT'])('finds the error again when it goes on after ROLLBACK TO, by %s', async (next) => {
     const { client, lose } = await connect();
     await client.query('BEGIN');
@@ -161,7 +161,7 @@ describe('a client whose transaction is in the way of another node', () => {
 
     const again = client.query('UPDATE t SET b = 3 WHERE a = 1').catch((error: unknown) => error);
     await waitFor('it asks for its turn', () => turns.length === 1);
-    // The others are not held up, and it has not begun.
+    // While the UPDATE waits in the retry queue, other sessions work and no transaction is prepared.
     await admin.query('SELECT');
     expect(commits.prepared).toHaveLength(tried);
     turns[0].grant();
@@ -186,7 +186,7 @@ describe('a client whose transaction is in the way of another node', () => {
     commits.turns = new RetryQueue(60_000);
     commits.decide = () => Promise.resolve({ type: 'aborted', error: new PgError('40001', 'lost') });
     const others: RetrySlot[] = [];
-    // Only one may try at a time, and somebody does.
+    // Repeated losses limit the queue to one retry at a time, and `holder` then takes that slot.
     for (let n = 0; n < 10; n++) others.push(commits.turns.enter(commits.allocate(''), () => undefined));
     for (const turn of others) turn.end('lost');
     await expect(client.query('UPDATE t SET b = 1 WHERE a = 1')).rejects.toMatchObject({ code: '40001' });
@@ -336,7 +336,7 @@ describe('a client whose transaction is in the way of another node', () => {
     raw.send(send.query('BEGIN'), send.query('UPDATE t SET b = 1 WHERE a = 1'));
     await raw.ready(2);
     raw.stall();
-    // Rows of a length with which PostgreSQL does not happen to find room for one at a cancel request.
+    // The rows are so long that PostgreSQL cannot happen to finish sending one when the cancel request arrives.
     raw.send(send.query("SELECT repeat('x', 1000000) FROM generate_series(1, 1000)"));
     let received = 0;
     await waitFor('a server that waits for its client, with all buffers full', async () => {

@@ -9,10 +9,10 @@ beforeAll(async () => {
 });
 afterAll(() => proxy.stop());
 
-/** The messages of a text whose bytes are these, as a Query and as Parse, Bind, Execute, Sync. */
+/** Encodes the raw bytes of a statement both as a Query and as Parse, Bind, Execute and Sync. */
 function messages(text: Buffer): { simple: Buffer; extended: Buffer } {
   const put = (message: Buffer): Buffer => {
-    // A letter per byte stands for the text, so that the lengths are right.
+    // The message was built with one 'x' for each byte of the text, so its length fields are already right.
     const at = message.indexOf('x'.repeat(text.length));
     text.copy(message, at);
     return message;
@@ -43,7 +43,7 @@ it.each(ENCODED)(
     const client = await RawClient.connect(proxy.port, { client_encoding: encoding });
     for (const style of ['simple', 'extended'] as const) {
       proxy.announced.length = 0;
-      // A name at the end, too: white space is not the same in all encodings.
+      // The second statement ends with the encoded name, because encodings differ in which bytes are white space.
       const sql = bytes(`CREATE TABLE made (a text DEFAULT '`, text, `'); `);
       client.send(messages(sql)[style]);
       expect(lines(await client.ready()).at(-2)).toBe('C CREATE TABLE');

@@ -43,7 +43,7 @@ describe('a statement that locks whole tables, in the way of another node', () =
     });
   }
 
-  /** Who waits, by the transaction it waits in. */
+  /** Returns the start time of the transaction that waits for a lock, which identifies the attempt. */
   async function waitingSince(): Promise<string | undefined> {
     const { rows } = await admin.query<{ began: string }>(
       "SELECT xact_start::text AS began FROM pg_stat_activity WHERE wait_event_type = 'Lock'",

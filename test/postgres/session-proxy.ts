@@ -20,11 +20,11 @@ import type { Lease } from '../../src/ports/lease.ts';
 import { startPostgres } from '../support/postgres.ts';
 import type { TestPostgres, TestPostgresOptions } from '../support/postgres.ts';
 
-/** Reads that wait until `release`, and say what they were for. */
+/** A fake read barrier that records each request. While `holds` is set, reads wait until release(). */
 class HeldReads implements Reads {
   level: ReadLevel = 'local';
   holds = false;
-  /** Fails what waits. */
+  /** If set, every new wait fails with this error. */
   failing: PgError | undefined;
   readonly asked: ReadNeeds[] = [];
   readonly #held: (() => void)[] = [];
@@ -64,12 +64,15 @@ class HeldReads implements Reads {
   }
 }
 
-/** A cluster of one: what is prepared is committed at once, by another connection. Everything can be made to fail. */
+/**
+ * A fake one-node cluster that commits each prepared transaction at once on another connection. Tests can inject
+ * failures.
+ */
 class LocalCommits implements Commits {
   readonly prepared: Gid[] = [];
   readonly failures: PgError[] = [];
   readonly revealed = new Set<Gid>();
-  /** By the name of a transaction, the one whose priority it should have. */
+  /** Maps a gid to the earlier transaction whose conflict priority it should inherit. */
   readonly seniors = new Map<Gid, Gid | undefined>();
   readonly reads = new HeldReads();
   readonly defaultLevel = 'on';
@@ -83,7 +86,7 @@ class LocalCommits implements Commits {
   refusing: PgError | undefined;
   refusingReads: PgError | undefined;
   refusingSerializable: PgError | undefined;
-  /** Stands for the coordinator's decision; rejects to abort. */
+  /** Replaces the coordinator's decision. The transaction commits if the result is undefined or 'committed'. */
   decide: (gid: Gid) => Promise<CommitOutcome | undefined> = () => Promise.resolve(undefined);
   readonly #pools: pg.Pool;
   #sequence = 0;
@@ -172,7 +175,7 @@ export interface SessionProxy {
   readonly announced: AnnouncedDdl[];
   readonly victims: Map<number, ConflictVictim>;
   readonly events: SessionEvent[];
-  /** What the catalog would know. */
+  /** The result of the catalog analysis, which tests set by hand. */
   readonly names: { current: SafetyNames };
   connect(config?: pg.ClientConfig): Promise<pg.Client>;
   stop(): Promise<void>;
@@ -180,7 +183,7 @@ export interface SessionProxy {
 
 export const NO_NAMES: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set(), hidesLocks: false };
 
-/** A PostgreSQL server and the client-facing part of the proxy before it. */
+/** Starts a PostgreSQL server with only the client-facing part of the proxy in front of it. */
 export async function startSessionProxy(
   postgresOptions: TestPostgresOptions = {},
   options: Partial<ListenerOptions> = {},

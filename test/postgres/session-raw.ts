@@ -1,7 +1,7 @@
 import { connect } from 'node:net';
 import type { Socket } from 'node:net';
 
-/** Messages by hand, and a client that keeps every answer: for what no driver would send. */
+/** Builders of protocol messages and a client that records every reply, for input that no driver would send. */
 function message(type: string, ...parts: (string | Buffer)[]): Buffer {
   const body = Buffer.concat(parts.map((part) => (typeof part === 'string' ? Buffer.from(`${part}\0`) : part)));
   const head = Buffer.alloc(5);
@@ -108,7 +108,7 @@ export class RawClient {
     this.#socket.pause();
   }
 
-  /** In pieces of chosen lengths, each in a packet of its own as far as that can be arranged. */
+  /** Sends the bytes in pieces of the given lengths, each in its own packet if possible. */
   async sendInPieces(bytes: Buffer, pieceLength: () => number): Promise<void> {
     for (let at = 0; at < bytes.length;) {
       const end = Math.min(bytes.length, at + Math.max(1, pieceLength()));
@@ -118,12 +118,12 @@ export class RawClient {
     }
   }
 
-  /** Takes what is received up to the `count`th ReadyForQuery. */
+  /** Waits for `count` ReadyForQuery messages, then removes and returns the received messages. */
   async ready(count = 1): Promise<Received[]> {
     return await this.until((messages) => messages.filter(({ type }) => type === 'Z').length >= count);
   }
 
-  /** Takes what is received once `enough` is satisfied. */
+  /** Waits until the received messages satisfy `enough`, then removes and returns them. */
   async until(enough: (messages: readonly Received[]) => boolean): Promise<Received[]> {
     const end = Date.now() + 10_000;
     while (!enough(this.received)) {
@@ -149,7 +149,7 @@ export class RawClient {
     this.#socket.destroy();
   }
 
-  /** Only counts what arrives from now on. */
+  /** Stops parsing replies, and only reports the size of each later chunk to `count`. */
   consume(count: (bytes: number) => void): void {
     this.#socket.removeAllListeners('data');
     this.#socket.on('data', (chunk: Buffer) => count(chunk.length));
@@ -177,7 +177,8 @@ export class RawClient {
 }
 
 /**
- * Fields of an error or notice that mean something to a client; file and line differ where the proxy answers itself.
+ * Returns the fields of an ErrorResponse or NoticeResponse by their code. Do not compare file and line, which differ
+ * when the proxy itself answers.
  */
 export function errorFields(body: Buffer): Partial<Record<string, string>> {
   const fields: Partial<Record<string, string>> = {};
@@ -185,7 +186,7 @@ export function errorFields(body: Buffer): Partial<Record<string, string>> {
   return fields;
 }
 
-/** One line a message, for comparison and for reading. */
+/** Formats each message as one readable line, omitting ParameterStatus and BackendKeyData. */
 export function describe(messages: readonly Received[]): string[] {
   return messages
     .filter(({ type }) => type !== 'S' && type !== 'K')
@@ -201,7 +202,7 @@ export function describe(messages: readonly Received[]): string[] {
     });
 }
 
-/** A text by the extended protocol, by which pg sends one without parameters only when it is told to. */
+/** Makes pg send a query with the extended protocol, even though it has no parameters. */
 export function extended(text: string): { text: string } {
   const config = { text, queryMode: 'extended' };
   return config;

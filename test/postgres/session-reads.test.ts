@@ -35,12 +35,12 @@ describe('read levels of a session', () => {
   });
   afterEach(() => raw.destroy());
 
-  /** How many waits there were. */
+  /** Returns the number of waits since the previous call. */
   const waits = (): number => proxy.commits.reads.asked.splice(0).length;
   const level = async (): Promise<string> =>
     (await client.query<{ v: string }>(`SELECT current_setting('multimaster.read_level') AS v`)).rows[0].v;
 
-  /** What `read` shows when the row it reads changes while it waits: 1 when it waited before it took its snapshot. */
+  /** Runs `read`, and sets t.n to 1 while it waits. The read sees 1 only if it takes its snapshot after the wait. */
   async function whileWaiting<T>(read: () => Promise<T>): Promise<T> {
     const { reads } = proxy.commits;
     reads.holds = true;

@@ -15,7 +15,7 @@ const LOST: CommitOutcome = { type: 'aborted', error: new PgError('40001', 'anot
 describe('a single statement that loses a conflict, with session.statement_retries', () => {
   let proxy: SessionProxy;
   let admin: pg.Client;
-  /** How often the next transactions lose before they are committed. */
+  /** The number of upcoming commits that will lose a conflict. */
   let losses = 0;
 
   beforeAll(async () => {
@@ -74,7 +74,7 @@ describe('a single statement that loses a conflict, with session.statement_retri
         [send.parse(sql, 'n'), send.bind([], 'n'), send.execute(), send.sync()],
         ['1', '2'],
       ],
-      // Without a Parse: the statement from before is there still.
+      // No Parse is needed, because the prepared statement of the previous case must still exist.
       [[send.bind([], 'n'), send.execute(), send.sync()], ['2']],
     ];
     for (const [index, [say, before]] of ways.entries()) {
@@ -144,8 +144,8 @@ describe('a single statement that loses a conflict, with session.statement_retri
   });
 
   it('is run again after a deadlock on its own server', async () => {
-    // The first attempt waits for t when the other waits for u already: it is the one that finds the deadlock. The
-    // second lets the other go first.
+    // gate() delays the first attempt until the other session waits for u. The attempt then waits for t, and so is the
+    // one to detect the deadlock. after_you() delays the second attempt until the other session has committed.
     await admin.query(`
       CREATE SEQUENCE attempts;
       CREATE FUNCTION gate() RETURNS trigger LANGUAGE plpgsql AS $$
@@ -213,7 +213,7 @@ describe('a single statement that loses a conflict, with session.statement_retri
   it('can be cancelled and left while it waits for its turn', async () => {
     const turns = new RetryQueue(60_000);
     proxy.commits.turns = turns;
-    // One may try at a time, and somebody does.
+    // Repeated losses limit the queue to one retry at a time, and `holder` then takes that slot.
     const tickets = Array.from({ length: 10 }, () => turns.enter(proxy.commits.allocate(''), () => undefined));
     for (const ticket of tickets) ticket.end('lost');
     const holder = turns.enter(proxy.commits.allocate(''), () => undefined);

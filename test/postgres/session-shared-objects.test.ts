@@ -59,7 +59,7 @@ describe('roles, databases and other objects of the whole server', () => {
     await client.query(hidden(statement));
     await expect(client.query('COMMIT')).rejects.toMatchObject(REFUSED);
     expect(await state()).toEqual(before);
-    // Whatever the backend has counted so far.
+    // A later write must succeed, even if the backend's statistics counters still include the refused change.
     await client.query('INSERT INTO t VALUES (2)');
     expect((await admin.query('SELECT a FROM t')).rows).toEqual([{ a: 2 }]);
   });

@@ -67,7 +67,7 @@ describe('bytes of a session', () => {
         await admin.query('TRUNCATE t');
         const raw = await RawClient.connect(proxy.port);
         if (block) raw.send(send.query('BEGIN'));
-        // libpq sends a Sync right behind Execute, which the server ignores as it takes CopyData by then.
+        // libpq sends a Sync right after Execute. The server ignores that Sync, because it is already in COPY mode.
         raw.send(
           extended ? Buffer.concat([send.run('COPY t FROM STDIN'), send.sync()]) : send.query('COPY t FROM STDIN'),
         );
@@ -242,7 +242,7 @@ describe('authentication and encryption', () => {
       received = Buffer.concat([received, chunk]);
       tap.push(chunk);
     });
-    // Later versions hide the types of their records.
+    // Use TLS 1.2, because later versions encrypt the record types that this test reads.
     const socket = tlsConnect({
       socket: tap,
       ALPNProtocols: ['postgresql'],

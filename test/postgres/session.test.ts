@@ -11,10 +11,10 @@ const servers = [
   ['Debian', installedBin],
 ] as const;
 
-/** Object ids of built-in functions. */
+/** OIDs of built-in functions. */
 const LO_CREAT = 957;
 const PG_NOTIFY = 3036;
-/** The answer to a FunctionCall. */
+/** Matches a FunctionCallResponse. */
 const VALUE = expect.stringMatching(/^V /) as string;
 
 describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefined))(
@@ -137,7 +137,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
         expect((await client.query(named)).rows).toEqual([{ h: i }]);
       }
       expect((await client.query('SELECT count(*)::int AS n FROM t')).rows).toEqual([{ n: 4 }]);
-      // Each text once, however it comes.
+      // Each of the two query texts is retried only once, however it is sent.
       expect(proxy.events.filter((event) => event === 'retried')).toHaveLength(2);
       expect(proxy.commits.prepared).toHaveLength(4);
     });
@@ -337,7 +337,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
         await client.query('BEGIN');
         await client.query('DECLARE c CURSOR WITH HOLD FOR SELECT hidden_write(i) FROM generate_series(1, 3) i');
         await expect(client.query(way('COMMIT'))).rejects.toMatchObject({ code: '25006' });
-        // Where it can't be told whether it would.
+        // After a savepoint, the proxy cannot determine whether the cursor would write, so it refuses the commit.
         await client.query('BEGIN');
         await client.query(way('SAVEPOINT s'));
         await client.query('DECLARE c CURSOR WITH HOLD FOR SELECT hidden_write(i) FROM generate_series(1, 3) i');
@@ -348,7 +348,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
         await client.query(way('COMMIT AND CHAIN'));
         expect((await client.query('SHOW transaction_read_only')).rows).toEqual([{ transaction_read_only: 'off' }]);
         await client.query('COMMIT');
-        // One that is there already does not matter.
+        // A cursor from an earlier transaction does not cause that refusal.
         await client.query('BEGIN; SAVEPOINT s; COMMIT');
         expect((await client.query('FETCH ALL FROM c')).rows).toEqual([{ a: 1 }]);
         await client.query('CLOSE c');
@@ -374,7 +374,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
         await expect(reader.query('INSERT INTO t VALUES (1)')).rejects.toMatchObject({ code: '25006' });
         const writer = await proxy.connect({ user: 'writer' });
         await writer.query('INSERT INTO t VALUES (902)');
-        // What the client says itself counts more.
+        // The client's startup options override the settings of its role and database.
         const given = await proxy.connect({ user: 'reader', options: '-c default_transaction_read_only=off' });
         await given.query('INSERT INTO t VALUES (903)');
       } finally {
@@ -492,7 +492,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       await client.query('SELECT 1');
       proxy.commits.refusingReads = new PgError('57P03', 'cut off');
       await expect(client.query('SELECT 1')).rejects.toMatchObject({ code: '57P03' });
-      // As after any other error.
+      // The refusal fails the transaction block, like any other error.
       await expect(client.query('SELECT 1')).rejects.toMatchObject({ code: '25P02' });
       expect((await client.query('ROLLBACK')).command).toBe('ROLLBACK');
       await expect(client.query('SELECT 1')).rejects.toMatchObject({ code: '57P03' });

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { STATEMENT_SETTINGS } from '../../src/catalog/statement-settings.ts';
 import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 
-/** Settings that a session can change and that need not travel with its schema statements, by the reason. */
+/** Session settings that need not be sent to other nodes with a schema statement, grouped by the reason. */
 const STAY: Readonly<Record<string, string>> = {
   'how a query is planned': `constraint_exclusion cursor_tuple_fraction default_statistics_target from_collapse_limit jit join_collapse_limit
     plan_cache_mode recursive_worktable_factor cpu_index_tuple_cost cpu_operator_cost cpu_tuple_cost effective_cache_size jit_above_cost

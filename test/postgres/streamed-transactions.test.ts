@@ -14,7 +14,7 @@ const tables = (kind: string, prefix: string, length = 10): string =>
 
 describe.each(BOTH_VERSIONS)('on $name', ({ postgresBin }) => {
   let c: ReplayCluster;
-  /** Both are on node 1: a client of another database, and a direct connection. */
+  /** Connections to node 1: `other` is a client of another database, and `server` bypasses the proxy. */
   let other: pg.Client;
   let server: pg.Client;
 
@@ -66,8 +66,8 @@ describe.each(BOTH_VERSIONS)('on $name', ({ postgresBin }) => {
     await c.expectSame();
   });
 
-  // PostgreSQL does not report the abort of a subtransaction that has spilled more than 4,096 changes to disk. The
-  // TOAST chunks of this value are that many.
+  // PostgreSQL does not report the abort of a subtransaction that has spilled more than 4,096 changes to disk. This
+  // value has enough TOAST chunks to exceed that limit.
   const spilled = (id: number): string => documents(id, id, 9_000_000);
   const small = (id: number): string => documents(id, id, 1);
   const ids = async (): Promise<unknown> => (await c.rows('SELECT id FROM t ORDER BY id')).flat().map(Number);

@@ -47,7 +47,9 @@ describe('a cluster that subscribes to an ordinary server', () => {
       await expect.poll(() => lines(c.client(3), table), PATIENCE).toEqual(await lines(publisher, table));
   }
 
-  /** "Tick's" has no key, so a row that comes twice is there twice. */
+  /**
+   * Runs `act` during writes on the publisher. Table "Tick's" has no key, so a row applied twice shows as a duplicate.
+   */
   async function whileWritten(act: () => Promise<unknown>): Promise<void> {
     const writer = await server.connect();
     const over = new AbortController();

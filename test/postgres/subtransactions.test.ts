@@ -26,7 +26,7 @@ it.runIf(has('postgresql-15')).each([31, 32])(
     const [writer, observer] = await Promise.all([server.connect(), server.connect()]);
     await writer.query('BEGIN; CREATE TABLE t ()');
     const xids: number[] = [];
-    // More than 64 subtransactions stay, which overflows the backend's cache of them.
+    // More than 64 subtransactions are not rolled back, which overflows the backend's subtransaction cache.
     for (let i = 0; i < 200; i++) {
       await writer.query('SAVEPOINT s');
       const { rows } = await writer.query<{ xmin: string }>('INSERT INTO t DEFAULT VALUES RETURNING xmin');

@@ -34,7 +34,7 @@ async function foreseen(sql: string, role = 'postgres'): Promise<Record<string, 
   return Object.fromEntries(all.toSorted(([, a], [, b]) => STRONG_MODES.indexOf(a) - STRONG_MODES.indexOf(b)));
 }
 
-/** The strongest lock that the statement takes on each relation that was there before it. */
+/** Returns the strongest lock that the statement takes on each existing relation. */
 async function taken(sql: string): Promise<Record<string, string>> {
   await client.ask(`BEGIN; CREATE TEMP TABLE before AS
     SELECT oid, format('%s.%I', relnamespace::regnamespace, relname) AS name

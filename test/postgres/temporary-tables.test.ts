@@ -13,7 +13,7 @@ describe('temporary tables', () => {
   });
   afterAll(() => cluster.stop());
 
-  /** A session of its own, and the rows of one column. */
+  /** Opens a new session. Its `run` returns the first column of a query's result. */
   async function session(node = 1): Promise<{ run: (sql: string) => Promise<unknown[]>; client: pg.Client }> {
     const client = await cluster.connect(node);
     const run = async (sql: string): Promise<unknown[]> =>
@@ -305,7 +305,7 @@ describe('temporary tables', () => {
     expect([await run('SELECT report() > 1'), await run('SELECT report() > 1')]).toEqual([[true], [true]]);
     await run('UPDATE scratch SET v = v');
     expect(await position()).toEqual(before);
-    // Each of these does concern the others.
+    // A permanent sequence or a notification does affect the other nodes, so each needs a log entry.
     await run('CREATE TEMP TABLE used (a int)');
     for (const sql of [`nextval('counted')`, `pg_notify('a', 'b')`]) {
       const now = await position();
@@ -321,7 +321,7 @@ describe('temporary tables', () => {
   it('may be views and sequences, also where the session has just used a permanent sequence', async () => {
     const { run, client } = await session();
     await run('CREATE SEQUENCE busy');
-    // PostgreSQL's counters keep for a second what an earlier transaction has read.
+    // PostgreSQL's statistics counters include the reads of earlier transactions for up to a second.
     for (const value of [1, 2, 3, 4]) {
       expect(await run(`SELECT nextval('busy')::int`)).toEqual([value]);
       await run(`CREATE TEMP VIEW seen_${value} AS SELECT ${value} AS n`);
@@ -360,7 +360,7 @@ describe('temporary tables', () => {
     await cluster.expectSame();
     await run('DROP TABLE based CASCADE');
     await expect(run('TABLE listed')).rejects.toMatchObject(MISSING);
-    // Of PostgreSQL's own kind, as that table is.
+    // A partitioned temporary table is not emulated by the proxy, so a view on it is a native temporary view too.
     await run('CREATE TEMP TABLE parted (a int) PARTITION BY LIST (a)');
     await run('CREATE TEMP VIEW of_parted AS TABLE parted');
     expect(await run('TABLE of_parted')).toEqual([]);
@@ -429,7 +429,7 @@ describe('temporary tables', () => {
     await expect(run('CREATE UNIQUE INDEX CONCURRENTLY changed_c ON changed ((1))')).rejects.toMatchObject({
       code: '23505',
     });
-    // What is granted to others beside them does reach the other nodes.
+    // A GRANT on a permanent table in the same transaction must still reach the other nodes.
     await run('BEGIN');
     await run('GRANT SELECT ON changed TO pg_monitor');
     await run('GRANT SELECT ON kept TO pg_monitor');
@@ -505,7 +505,7 @@ describe('temporary tables', () => {
     );
     await run('CREATE TEMP VIEW pg_locks AS SELECT * FROM pg_catalog.pg_locks WHERE (SELECT pg_temp.who())');
     expect(await run('SELECT multimaster.changes_only_temporary()')).toEqual([true]);
-    // PostgreSQL searches pg_temp first unless it is named. These two say of each name where it is from.
+    // PostgreSQL searches pg_temp first unless search_path lists it. probe() and written() schema-qualify every name.
     const unguarded = `SELECT proname::text FROM pg_proc WHERE pronamespace = 'multimaster'::regnamespace
       AND (prosecdef OR proconfig IS NOT NULL) AND ('search_path=pg_catalog, pg_temp' = ANY (proconfig)) IS NOT TRUE ORDER BY 1`;
     expect(await run(unguarded)).toEqual(['probe', 'written']);

@@ -19,7 +19,7 @@ beforeAll(async () => {
 });
 afterAll(() => nodes.cluster.stop());
 
-/** None changes a table, so that they may run past the proxy too. */
+/** No script changes a table, so each can also run directly on PostgreSQL for comparison. */
 const SCRIPTS: Record<string, string[]> = {
   'an empty transaction': ['BEGIN', PREPARE, LIST, COMMIT, LIST, COMMIT, ROLLBACK],
   'a read-only one': ['BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY', 'SELECT count(*) FROM t', PREPARE, COMMIT],

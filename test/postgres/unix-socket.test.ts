@@ -24,7 +24,7 @@ describe("a proxy's Unix-domain socket", () => {
     }
   }
 
-  /** The proxy is killed, and so leaves its socket behind. */
+  /** Restarts the proxy by killing it, which leaves a stale socket file behind. */
   async function restart(workers: number): Promise<void> {
     const listen = { host: '127.0.0.1', port: cluster.firstPort, socket_directory: folder };
     writeFileSync(join(folder, '1.json'), JSON.stringify({ listen, session: { workers } }));
@@ -61,7 +61,7 @@ describe("a proxy's Unix-domain socket", () => {
     await expect(ask(write, { user: 'ann', password: 'wrong' })).rejects.toMatchObject({ code: '28P01' });
     await ask(write, { user: 'ann', password: PASSWORD });
     expect(await ask(`TABLE t${workers}`, { user: 'postgres' })).toHaveLength(1);
-    // PostgreSQL would take the proxy's user of the operating system for the client's.
+    // With peer authentication, PostgreSQL would see the proxy's operating system user instead of the client's.
     await expect(ask('SELECT', { user: 'bob' })).rejects.toThrow('peer authentication does not work');
   });
 

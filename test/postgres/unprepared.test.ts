@@ -41,7 +41,7 @@ describe.each(BOTH_VERSIONS)('what PostgreSQL does not prepare, on $name', ({ po
   });
   afterEach(() => client.end());
 
-  /** The first column of what the last statement answers. */
+  /** Runs the statements, and returns the first column of the last result. */
   async function run(...statements: readonly string[]): Promise<unknown[]> {
     let rows: unknown[][] = [];
     for (const text of statements) ({ rows } = await client.query<unknown[]>({ text, rowMode: 'array' }));
@@ -135,7 +135,8 @@ describe.each(BOTH_VERSIONS)('what PostgreSQL does not prepare, on $name', ({ po
       const left =
         'SELECT name FROM pg_cursors UNION SELECT proname FROM pg_proc WHERE pronamespace = pg_my_temp_schema()';
       expect(await run(left)).toEqual([]);
-      // By a name that is put together, for the server's own value.
+      // The setting's name is concatenated, so that the proxy does not recognize it and the server's real value is
+      // returned.
       expect(await run(`SELECT current_setting('default_transaction' || '_read_only')`)).toEqual(['on']);
     });
 

@@ -9,7 +9,7 @@ import type { VerifyReport } from '../../src/cli/verify.ts';
 import { installedBin, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
 
-/** One of nearly everything that a database can hold. */
+/** Creates one object of nearly every kind. */
 const SCHEMA = `
 CREATE SCHEMA s; COMMENT ON SCHEMA s IS 'a schema';
 CREATE TYPE mood AS ENUM ('sad', 'ok'); CREATE DOMAIN positive AS int CHECK (VALUE > 0);
@@ -43,7 +43,7 @@ describe('pgmm verify', () => {
 
   beforeAll(async () => {
     first = await startPostgres({ settings: { fsync: 'off' } });
-    // Where there are two versions they have to agree as well.
+    // Use a different PostgreSQL version if one is installed, because equal data must match across versions.
     second = await startPostgres({ bin: installedBin, settings: { fsync: 'off' } });
     for (const [server, nodeId] of [
       [first, 1],
@@ -73,7 +73,7 @@ describe('pgmm verify', () => {
     }
     [a, b] = [await first.connect({ database }), await second.connect({ database })];
     for (const client of [a, b]) await client.query('SET session_replication_role = replica');
-    // Serial values differ from node to node; the rows are to be the same.
+    // Node 2 has generated different serial values, so adjust them to match those of node 1.
     await b.query('UPDATE t SET id = id - 1');
     uris = [first.uri(database), second.uri(database)];
     return async () => {
@@ -180,7 +180,7 @@ describe('pgmm verify', () => {
     await a.query(`ROLLBACK PREPARED 'pgmm:dev:1:1:1:1'`);
     await a.query(`SELECT pg_replication_origin_advance('pgmm_commit_1_0', '0/6')`);
     await b.query(`SELECT pg_create_logical_replication_slot('pgmm_1', 'pgoutput')`);
-    // Only a commit makes sure that the message is written, and so counts as lag.
+    // The message counts as slot lag only when its WAL is written, which a synchronous commit guarantees.
     await b.query(`SET synchronous_commit = on; SELECT pg_logical_emit_message(true, 'x', repeat('x', 2000000))`);
     const report = await verify(targetsOfUris(uris), { waitMs: 0, maxSlotLag: 1_000_000 });
     expect(report.differences).toMatchObject([{ kind: 'slot', object: 'slot pgmm_1' }]);

@@ -26,7 +26,7 @@ async function connect(uri = cluster.node(1).uri): Promise<pg.Client> {
   return client;
 }
 
-/** The first column of what a statement answers, on a connection of its own. */
+/** Runs a query on a new connection, and returns the first column of its result. */
 async function column(uri: string, text: string): Promise<unknown[]> {
   const client = await connect(uri);
   const { rows } = await client.query<unknown[]>({ text, rowMode: 'array' });
@@ -45,11 +45,11 @@ const runs = (text: string): Promise<unknown> =>
     return (await column(cluster.node(1).postgresUri, active)).some((query) => String(query).includes(text));
   });
 
-/** Two clients of node 1, each in another worker. */
+/** Connects two clients to node 1 that are served by different workers. */
 async function twoClients(): Promise<[pg.Client, pg.Client]> {
   await waitFor('both workers take clients', async () => (await metric('pgmm_workers')) === 2, PATIENT);
   const first = await connect();
-  // Sockets that are being closed count as a worker's clients, too.
+  // Retry, because sockets that are still closing count toward a worker's load.
   const second = await waitFor('a client comes to the other worker', async () => {
     const client = await connect();
     if (workerOf(proxy(), client) !== workerOf(proxy(), first)) return client;
@@ -59,7 +59,7 @@ async function twoClients(): Promise<[pg.Client, pg.Client]> {
   return [first, second];
 }
 
-/** Waits until both nodes take writes and have nothing prepared. Answers the ids, which must be the same on both. */
+/** Waits until both nodes accept writes and have no prepared transaction. Returns the IDs, which must match on both. */
 async function settledIds(): Promise<unknown[]> {
   const both = (sql: string): Promise<unknown[][]> =>
     Promise.all([1, 2].map((node) => column(cluster.node(node).postgresUri, sql)));
@@ -104,7 +104,7 @@ test('the limit on connections is that of all workers together', async () => {
 
 test('reads go on while the core stands still', async () => {
   const [client] = await twoClients();
-  // Again where the node has had news for its workers just before.
+  // The read is retried, because a worker does wait for the core if the core's state has just changed.
   const read = async (): Promise<unknown> => {
     await client.query('SELECT 1');
     const limit = deadline(1000, 'the read waits for the core');
@@ -133,7 +133,8 @@ test('a function that was made through one worker is known in the other', async 
 
 test('a cancel request finds its session from the other worker', async () => {
   await (await connect(cluster.node(2).uri)).query('SELECT pg_advisory_lock(1)');
-  // The request goes to the worker that has no client. PostgreSQL knows nothing of this wait.
+  // The cancel request goes to the worker without a client. The wait is inside the proxy, so PostgreSQL cannot cancel
+  // it.
   const client = (await connect()) as pg.Client & { processID: number; secretKey: number };
   const key = Buffer.alloc(4);
   key.writeInt32BE(client.secretKey);

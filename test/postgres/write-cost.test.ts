@@ -8,16 +8,16 @@ import type { TestCluster } from '../support/cluster.ts';
 const NODES = [1, 2, 3];
 const TRANSACTIONS = 20;
 const CLIENTS = 16;
-/** A statement's first words, or the function of a FunctionCall. */
+/** Matches a log line, and captures the application name and the statement's first words or the called function. */
 const LOGGED = /^\[(.*?)\] LOG: {2}(?:statement|execute [^:]*|fastpath function call): "?(\w+(?: [\w.]*)?)/;
 
-/** What no busy machine changes: how often the parts of a cluster speak and write for one transaction. */
+/** Counts the statements, messages and disk writes of a transaction. Unlike timings, counts hold on a busy machine. */
 describe('what a write costs', () => {
   let cluster: TestCluster;
 
   beforeAll(async () => {
     cluster = await (await startCluster({ relays: false, settings: PATIENT })).ready();
-    // Sequences that are not in use, as most tables of most databases have one.
+    // Like most real tables, this table has a sequence, although the measured statements do not use it.
     await on(
       1,
       'CREATE TABLE t (id serial PRIMARY KEY, n int)',
@@ -44,13 +44,13 @@ describe('what a write costs', () => {
   const on = (node: number, ...statements: string[]) => query(cluster.node(node).uri, statements);
   const directly = (node: number, ...statements: string[]) => query(cluster.node(node).postgresUri, statements);
 
-  /** Who ran what so far on this node's PostgreSQL: `[application] first words`. */
+  /** Returns the statements in the node's PostgreSQL log, each as the application name and its first words. */
   const ran = (node: number): string[] =>
     readFileSync(new PlaygroundDirectory(cluster.dir).node(node).postgresLog, 'utf8')
       .split('\n')
       .flatMap((line) => LOGGED.exec(line)?.slice(1, 3).join(' ') ?? []);
 
-  /** Per transaction, what its own part of the work is: a look around now and then is nobody's. */
+  /** Counts each statement of the commit path per transaction. Periodic background queries are ignored. */
   function perTransaction(statements: readonly string[]): Record<string, number> {
     const counts: Record<string, number> = {};
     for (const one of statements)
@@ -86,12 +86,15 @@ describe('what a write costs', () => {
     expect(origin).toEqual(close({ ...client, 'app PREPARE TRANSACTION': 1, ...commit }));
     const replay = { 'pgmm apply BEGIN': 1, 'pgmm apply UPDATE ONLY': 1, 'pgmm apply PREPARE TRANSACTION': 1 };
     const note = { 'pgmm apply SELECT pg_catalog.pg_logical_emit_message': 1 };
-    // Once for each table of a transaction: the proxy may still write it under its own role.
+    // A replay checks once per table and transaction that it may still write the table under the proxy's role.
     const check = { 'pgmm apply LOCK TABLE': 1, 'pgmm apply SELECT multimaster.check_role': 1 };
     for (const peer of peers) expect(peer).toEqual(close({ ...check, ...replay, ...note, ...commit }));
   });
 
-  /** What all nodes have sent to each other, by type; of the log, whose heartbeats go with time, nothing. */
+  /**
+   * Counts the announcements, votes and proposals of all nodes. Raft messages are omitted, as heartbeats depend on
+   * time.
+   */
   async function messages(): Promise<number[]> {
     const sent = async (type: string): Promise<number> => {
       const counts = await Promise.all(NODES.map((node) => metric(node, `pgmm_peer_messages_total{type="${type}"}`)));
@@ -107,7 +110,7 @@ describe('what a write costs', () => {
       const before = await read();
       await Promise.all(Array.from({ length: clients }, (_, i) => on(1, ...updates(1 + i * TRANSACTIONS))));
       const [decisions, announcements, votes, proposals] = (await read()).map((count, i) => count - before[i]);
-      // On a machine that stands still for long, some are sent again.
+      // The ratios are approximate, because some messages are sent again if the machine stalls.
       for (const count of [announcements, votes]) expect(Math.round(count / decisions)).toBe(2);
       expect(proposals).toBeLessThan(1.5 * decisions);
     },
@@ -122,8 +125,8 @@ describe('what a write costs', () => {
   });
 
   /**
-   * Bytes of WAL that each node writes for one of so many transactions: the least of some runs, as autovacuum writes
-   * too.
+   * Returns the bytes of WAL per transaction on each node. Takes the minimum of several runs, because autovacuum also
+   * writes WAL.
    */
   async function walOf(transactions: number, work: () => Promise<unknown>): Promise<number[]> {
     const position = `SELECT pg_current_wal_insert_lsn() - '0/0' AS bytes`;
@@ -160,7 +163,7 @@ describe('what a write costs', () => {
     const entries = after.entries - before.entries;
     expect(transactions).toBe(CLIENTS * TRANSACTIONS);
     expect(entries).toBeLessThan(transactions / 2);
-    // An entry, and that it is decided.
+    // Each log entry may need two flushes: one for the entry, and one to record that it is committed.
     expect(after.fsyncs - before.fsyncs).toBeLessThanOrEqual(2 * entries + 2);
   });
 });

@@ -13,7 +13,7 @@ describe('the settings and calls of an ordinary role', () => {
   });
   afterAll(() => c.stop());
 
-  // A session compiles each function only once, by the settings that it has then.
+  // Each test needs a new session, because a session compiles a function only once, under its settings at that time.
   beforeEach(async () => {
     app = await c.connect(1);
     await app.query('SET SESSION AUTHORIZATION app');

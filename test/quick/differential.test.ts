@@ -11,7 +11,7 @@ import { CALLERS } from '../differential/ways.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { SharedCluster } from '../support/shared-cluster.ts';
 
-/** A write that was run read-only would fail, and the handler would hide that. */
+/** Writes with an exception handler that would hide the error if the proxy wrongly ran them in read-only mode. */
 const SILENT_WRITE = `BEGIN PERFORM pg_notify('c', 'x'); PERFORM lo_from_bytea(700001, 'x');
   BEGIN INSERT INTO t VALUES (9, 9); EXCEPTION WHEN others THEN NULL; END;`;
 

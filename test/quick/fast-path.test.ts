@@ -4,7 +4,7 @@ import { SharedCluster } from '../support/shared-cluster.ts';
 import { TIMING } from '../support/timing.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-/** They are asked less before PREPARE TRANSACTION: nothing may get past by that. */
+/** Fast-path transactions skip checks before PREPARE TRANSACTION. No change may escape replication as a result. */
 describe('confined transactions', () => {
   let cluster: SharedCluster;
   const nodes: pg.Client[] = [];
@@ -35,7 +35,10 @@ describe('confined transactions', () => {
 
   const counted = (node: number, kind: string) => cluster.intercepted(node, kind);
 
-  /** A worker reports its counts periodically: when a refusal is counted, all earlier statements of the session are. */
+  /**
+   * Returns the node's count of fast-path transactions. Workers report their counters periodically, so this provokes a
+   * refusal and waits until it is counted. All earlier statements of the session are then counted too.
+   */
   async function confinedSoFar(node: number): Promise<number> {
     const refused = await counted(node, 'refused');
     const refusal = nodes[node - 1].query('ALTER EVENT TRIGGER multimaster_10_start DISABLE');

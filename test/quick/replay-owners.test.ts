@@ -4,7 +4,7 @@ import { WITNESS } from '../postgres/witness.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import type { SharedCluster } from '../support/shared-cluster.ts';
 
-/** A witness that first asks for the role of the connection. */
+/** Creates a function that tries to switch back to the connection's login role before it calls witness(). */
 const RESETTING = `CREATE FUNCTION resetting(x int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
   BEGIN
     BEGIN

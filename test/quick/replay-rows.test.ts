@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import type { SharedCluster } from '../support/shared-cluster.ts';
 
-/** About `n` times 32 bytes that don't compress. */
+/** Returns an SQL expression for about `n` times 32 bytes of incompressible text. */
 const noise = (n: number, seed = '') =>
   `(SELECT string_agg(md5(i::text || '${seed}'), '' ORDER BY i) FROM generate_series(1, ${n}) i)`;
 
@@ -55,7 +55,7 @@ describe('replay of rows', () => {
       'CREATE TABLE arrays (a int[], v int)',
       `INSERT INTO arrays VALUES ('{1,NULL}'), ('{2,NULL}'), ('{3,NULL}')`,
     );
-    // Only here the array keeps its room for NULLs.
+    // Only on the origin does the updated array keep its null bitmap.
     await c.on(1, 'UPDATE arrays SET a[2] = 5');
     await c.on(2, 'DELETE FROM arrays WHERE a[1] = 1');
     await c.on(3, 'UPDATE arrays SET v = 1 WHERE a[1] = 2');
@@ -466,7 +466,7 @@ describe('replay of rows', () => {
     const resetAll = ['RESET ALL', 'SET synchronous_commit = remote_apply'];
     await c.batch(1, off, orphan, ...resetAll);
     await c.on(2, off, orphan, ...resetAll);
-    // The second time nothing is parsed.
+    // The second iteration reuses the prepared statements, so the proxy sees no Parse message.
     const block = `DO $$ BEGIN ${off}; ${orphan}; ${on}; END $$`;
     for (let i = 0; i < 2; i++) {
       for (const text of ['BEGIN', off, orphan, on, 'COMMIT', block])

@@ -109,7 +109,7 @@ describe('replay of schema changes', () => {
       'ALTER FUNCTION app.twice(int) COST 5',
       'CREATE PUBLICATION app_inside FOR TABLE app.inside',
       'ALTER PUBLICATION app_inside ADD TABLE app.typed',
-      // As dumps write it.
+      // pg_dump writes subscriptions in this form.
       `CREATE SUBSCRIPTION from_elsewhere CONNECTION 'host=nowhere' PUBLICATION p WITH (connect = false, slot_name = 's')`,
       'ALTER SUBSCRIPTION from_elsewhere SET (slot_name = NONE)',
       'CREATE EXTENSION postgres_fdw',

@@ -4,7 +4,7 @@ import type { SharedCluster } from '../support/shared-cluster.ts';
 
 const AWKWARD = `E'a\\\\b\\tc\\nd\\re''f"g\\b\\f\\v,{}\\\\N €𝄞 '`;
 
-/** Values of each base type, as expressions; what is hard to write, to read or to compare comes first. */
+/** SQL expressions for values of each base type, favoring values that are hard to print, parse or compare. */
 const VALUES: Readonly<Record<string, readonly string[]>> = {
   aclitem: [`'postgres=r/postgres'`, `'=r*w/postgres'`],
   bit: [`B'1'`, `B'0'`],
@@ -86,7 +86,7 @@ const VALUES: Readonly<Record<string, readonly string[]>> = {
   xid: [`'7'`],
   xid8: [`'18446744073709551615'`],
   xml: [`'<a b="c">&amp; é<![CDATA[x]]></a>'`, `'text'`],
-  // The test's own.
+  // The remaining types are created by this test.
   mood: [`'sad'`, `'it''s "ok", really'`, `'é'`],
   posint: ['1'],
   shout: [`'X y'`, `''`],
@@ -95,11 +95,11 @@ const VALUES: Readonly<Record<string, readonly string[]>> = {
   textmultirange: [`'{[a,b),["c ","d,")}'`],
 };
 
-/** Types that have no input function to speak of: no column's value can be written as text. */
+/** Matches the types for which no column value can be entered as text. */
 const WITHOUT_INPUT = /^(pg_node_tree|pg_ndistinct|pg_dependencies|pg_mcv_list|pg_brin_.*|gtsvector|cstring|unknown)$/;
 
 interface Typed {
-  /** As it is written in a column's definition. */
+  /** The type's name as written in a column definition. */
   readonly type: string;
   readonly values: readonly string[];
 }
@@ -173,7 +173,7 @@ describe('replay of every type', () => {
     ];
   }
 
-  /** The n-th values of all types, each as often as needed. */
+  /** Returns the n-th value of every type as an SQL list. Types with fewer values wrap around. */
   const values = (n: number): string => types.map((one) => one.values[n % one.values.length]).join(', ');
   const most = (): number => Math.max(...types.map((one) => one.values.length));
   const columns = (): string => types.map((_, i) => `c${i}`).join(', ');

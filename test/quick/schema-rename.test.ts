@@ -14,7 +14,9 @@ describe('tables whose schema is renamed', () => {
   });
   afterAll(() => c.stop());
 
-  /** Rows that only this table is to have, from every node, whose decoders thereby have described it. */
+  /**
+   * Inserts a row marked with the table's name on every node, so that each decoder has the table's description cached.
+   */
   async function write(table: string, from: number): Promise<void> {
     for (const node of [1, 2, 3]) await c.on(node, `INSERT INTO ${table} VALUES (${from + node}, '${table}')`);
   }

@@ -45,7 +45,7 @@ describe('the order of sequence values', () => {
     return value;
   }
 
-  /** One value from each node, and then another from the first. */
+  /** Takes one value on each node, and then another on the first node. */
   async function inTurn(one: (client: pg.Client) => Promise<number> = take): Promise<number[]> {
     const values = [];
     for (const client of [...nodes, nodes[0]]) values.push(await one(client));
@@ -139,7 +139,7 @@ describe('the order of sequence values', () => {
     for (const client of nodes) await client.query('SET multimaster.write_lease = off');
     await take(nodes[0], THIRD_OF_BLOCK);
     for (const client of nodes) await take(client, `SELECT nextval('s')`);
-    // The round that moves one sequence would move the other too.
+    // Once node 1 has moved t_id_seq ahead, the same background pass would also have moved sequence s.
     const other = await take(nodes[1]);
     await expect.poll(() => position(1), PATIENT).toBeGreaterThan(other);
     expect(await take(nodes[0], 'SELECT last_value FROM s')).toBe(1);
@@ -154,7 +154,7 @@ describe('the order of sequence values', () => {
 
   it('repeats no value and fails no transaction while all nodes keep overtaking each other', async () => {
     await nodes[0].query('ALTER TABLE t DROP CONSTRAINT t_pkey');
-    // A node must take values to move on.
+    // Each statement takes 300 values, because a node moves ahead only after it has used a part of its block.
     const sql = `INSERT INTO t (v) SELECT count(nextval('t_id_seq')) FROM generate_series(1, 300) RETURNING id`;
     const ways = [
       (client: pg.Client) => take(client, sql),

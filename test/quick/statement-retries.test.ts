@@ -58,12 +58,12 @@ describe('twelve clients of three nodes on one row', () => {
       }
     };
     await Promise.all(clients.map(update));
-    // Each saw the one before it: nothing was done twice, nothing lost.
+    // The returned values are exactly 1 to `count`, so no update was lost or applied twice.
     const count = clients.length * UPDATES;
     expect(told.sort((a, b) => a - b)).toEqual(Array.from({ length: count }, (_, index) => index + 1));
     expect((await clients[0].query('SELECT n FROM hot')).rows).toEqual([{ n: count }]);
     expect(await verify(targetsOfPlayground(cluster.dir), { waitMs: 60_000 })).toMatchObject({ same: true });
-    // A worker reports its counts periodically.
+    // Poll, because workers report their counters only periodically.
     await expect.poll(repeated, { message: TIMING }).toBeGreaterThan(before);
   });
 
