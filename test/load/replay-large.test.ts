@@ -94,7 +94,7 @@ describe(`replay of ${SIZE} MB in one transaction`, () => {
     await c.expectSame(120_000);
   });
 
-  it('leaves nothing of a transaction whose client is gone half way', { timeout: TIMEOUT }, async () => {
+  it('leaves nothing of a transaction whose client disconnects halfway', { timeout: TIMEOUT }, async () => {
     const client = await c.connect(1);
     await client.query('BEGIN');
     await client.query(

@@ -48,7 +48,7 @@ async function outcome(port: number, { from = '127.0.0.1', ...caller }: Caller):
   }
 }
 
-describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
+describe.each(BOTH_VERSIONS)('client access on $name', ({ postgresBin: bin }) => {
   let proxy: SessionProxy;
   let admin: pg.Client;
   let file: string;
@@ -82,7 +82,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
     return through;
   };
 
-  it('is whom the proxy lets in: passwords, groups, databases, addresses', async () => {
+  it('is the same through the proxy: passwords, groups, databases, addresses', async () => {
     await rule(
       'local all,replication all scram-sha-256',
       'host all bob 127.0.0.3/32 reject',
@@ -112,7 +112,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
     expect(none).toMatch(/^28000 no pg_hba.conf entry for host "127.0.0.1", user "mia"/);
   });
 
-  it('is not those from whom PostgreSQL would ask less behind the proxy', async () => {
+  it('is refused if PostgreSQL would request weaker authentication behind the proxy', async () => {
     await rule('local all all trust', 'host all mia all trust', 'host all all all scram-sha-256');
     expect(await outcome(proxy.port, { user: 'ann', password: 'a' })).toMatch(/^28000 PostgreSQL would request weaker/);
     await same({ user: 'mia' });
@@ -122,7 +122,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
     );
   });
 
-  it('is asked for SCRAM where the client is to show it, whatever else its role has', async () => {
+  it('requires SCRAM where the rule does, whatever password type the role has', async () => {
     await rule('local all all md5', 'host all all all scram-sha-256');
     await same({ user: 'ann', password: 'a' });
     expect(await outcome(proxy.port, { user: 'mia', password: 'm' })).toMatch(/^28000 PostgreSQL requested weaker/);
@@ -130,7 +130,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
     await same({ user: 'ann', password: 'a' }, { user: 'mia', password: 'm' }, { user: 'mia', password: 'x' });
   });
 
-  it('runs nothing that comes before the client is let in', async () => {
+  it('runs nothing that arrives before authentication', async () => {
     await rule('local all all trust', 'host all all all trust');
     await admin.query('CREATE TABLE probe (a int)');
     // Change the file without a reload: pg_hba_file_rules then shows SCRAM, while PostgreSQL still applies trust.
@@ -145,7 +145,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
     await proxy.postgres.reload();
   });
 
-  it('goes on by the old rules while the file is broken, as PostgreSQL does', async () => {
+  it('keeps the old rules while the file is invalid, as PostgreSQL does', async () => {
     await rule('local all all scram-sha-256', 'host all ann all scram-sha-256');
     await same({ user: 'ann', password: 'a' });
     await rule('nonsense');
@@ -160,7 +160,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
     expect(ann.startsWith('28000')).toBe(proxy.postgres.major < 16);
   });
 
-  it('is found by a query that is not planned again for each client', async () => {
+  it('is checked by a query that is not planned again for each client', async () => {
     const { host, port } = proxy.postgres;
     const options = { host, port, user: 'postgres', database: 'postgres', applicationName: 'pgmm test' };
     const connection = await ServerConnection.connect(options);
@@ -175,7 +175,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
     expect(await connection.query('SELECT generic_plans >= 10 FROM pg_prepared_statements')).toEqual([['t']]);
   });
 
-  it('hears of a missing database from PostgreSQL, and of one that is not coordinated only when it is let in', async () => {
+  it('lets PostgreSQL report a missing database, and reports an uncoordinated one after login', async () => {
     await rule('local all all scram-sha-256', 'host all all all scram-sha-256');
     await admin.query('CREATE DATABASE elsewhere');
     await same(

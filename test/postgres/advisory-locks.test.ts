@@ -196,7 +196,7 @@ describe.each([
       expect([await tx(45), await tx(46)]).toEqual([true, true]);
     });
 
-    it('are granted in order, with all that the one before has committed', async () => {
+    it('are granted in order, and each holder sees the commits of the previous one', async () => {
       const [a, b, c] = [await connect(1), await connect(2), await connect(3)];
       await a.query('SELECT pg_advisory_lock(50)');
       const order: string[] = [];
@@ -387,7 +387,7 @@ describe.each([
       },
     );
 
-    it('are had by a session across its transactions, which write', async () => {
+    it('are held by a session across its write transactions', async () => {
       const [a, b] = [await connect(1), await connect(2)];
       await a.query('SELECT pg_advisory_lock(86)');
       for (const sql of ['INSERT INTO t VALUES (86, 0)', 'BEGIN; DELETE FROM t WHERE id = 86; COMMIT', 'ANALYZE t'])
@@ -400,7 +400,7 @@ describe.each([
       expect(await value(a, held)).toBe(86);
     });
 
-    it('are not ended while they wait in a transaction by what ends idle ones', async () => {
+    it('are awaited in a transaction without triggering the idle timeout', async () => {
       const [a, b] = [await connect(1), await connect(2)];
       await a.query('SELECT pg_advisory_lock(87)');
       await b.query("SET idle_in_transaction_session_timeout = '2s'");
@@ -417,7 +417,7 @@ describe.each([
       }
     });
 
-    describe('that nobody can foresee', () => {
+    describe('that the statement text does not reveal', () => {
       const TAKES = `CREATE FUNCTION takes(k bigint) RETURNS int LANGUAGE plpgsql AS
         $$ BEGIN PERFORM pg_advisory_xact_lock(k); RETURN (SELECT max(n) FROM seen); END $$`;
       const FIRES = `CREATE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS
@@ -444,7 +444,7 @@ describe.each([
         await a.end();
       });
 
-      it('are told false, or wait, where another node has them', async () => {
+      it('return false, or wait, if another node holds them', async () => {
         const [a, b, c] = [await connect(1), await connect(2), await connect(3)];
         await a.query('SELECT pg_advisory_lock(201)');
         const free = 'SELECT array_agg(k) AS v FROM (VALUES (201), (202)) x (k) WHERE pg_try_advisory_lock(k)';
@@ -468,7 +468,7 @@ describe.each([
         expect(await tries(a, '202')).toBe(true);
       });
 
-      it('close circles', async () => {
+      it('take part in deadlock detection', async () => {
         const [a, b] = [await connect(1), await connect(2)];
         for (const [client, key] of [
           [a, 203],
@@ -487,7 +487,7 @@ describe.each([
         await Promise.all([a.query('ROLLBACK'), b.query('ROLLBACK')]);
       });
 
-      it('keep their promise in triggers, on all nodes at once', async () => {
+      it('give mutual exclusion in triggers, on all nodes at once', async () => {
         const insert = async (node: number, block: boolean): Promise<void> => {
           const client = await connect(node);
           for (let left = 5; left > 0;) {
@@ -527,7 +527,7 @@ describe.each([
         await a.query('DROP TABLE guarded; DROP FUNCTION guard');
       });
 
-      it('are claimed from the cluster when a deferred trigger takes a free one', async () => {
+      it('are acquired from the cluster when a deferred trigger takes a free one', async () => {
         const [a, b] = [await connect(1), await connect(2)];
         await a.query(`CREATE TABLE claiming (id int);
           CREATE FUNCTION claim() RETURNS trigger LANGUAGE plpgsql AS
@@ -570,7 +570,7 @@ describe.each([
         expect(granted).toEqual([true, true]);
       });
 
-      it('are tried again where another node had the lock meanwhile, and has taken the same number', async () => {
+      it('cause a retry if another node held the lock meanwhile and inserted the same key', async () => {
         const [a, b, watcher] = [await connect(1), await connect(2), await connect(1)];
         await b.query('SET synchronous_commit = remote_apply');
         await watcher.query('BEGIN; LOCK TABLE seen');
@@ -596,7 +596,7 @@ describe.each([
         expect(await tries(b, '205')).toBe(true);
       });
 
-      it('are refused where they would be others on each node, or gone before anybody could look', async () => {
+      it('are refused if their key differs between nodes, or if they are released before a check', async () => {
         const a = await connect(1);
         for (const sql of [
           `SELECT takes('t'::regclass::bigint)`,
@@ -611,7 +611,7 @@ describe.each([
 
     // The remaining tests do not depend on the PostgreSQL version, so they run only once.
     if (postgresBin === undefined) {
-      it('wait on while another node takes the lead', async () => {
+      it('keep their waiters across a change of leader', async () => {
         const leader = await leading();
         const [holder, waiter] = [1, 2, 3].filter((node) => node !== leader);
         const [a, b] = [await connect(holder), await connect(waiter)];

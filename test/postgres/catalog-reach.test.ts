@@ -8,7 +8,7 @@ const FIRES = 'BEFORE UPDATE ON u FOR EACH ROW EXECUTE FUNCTION fired()';
 const WITH_CHILD = (action: string): string =>
   `CREATE TABLE t (x int PRIMARY KEY); CREATE TABLE u (x int REFERENCES t ${action})`;
 
-describe.each(BOTH_VERSIONS)('what statements can reach, on $name', ({ postgresBin: bin }) => {
+describe.each(BOTH_VERSIONS)('side-effect analysis, on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
   let client: pg.Client;
 
@@ -50,7 +50,7 @@ describe.each(BOTH_VERSIONS)('what statements can reach, on $name', ({ postgresB
     WITH_CHILD('ON DELETE SET DEFAULT'),
     `CREATE FUNCTION t() RETURNS void LANGUAGE internal STABLE AS 'pg_stat_reset'`,
     'CREATE AGGREGATE t(int) (SFUNC = int4pl, STYPE = int)',
-  ])('is anything by a name behind which code may run: %s', async (sql) => {
+  ])('assumes any side effect for a name whose use may run code: %s', async (sql) => {
     expect((await reachAfter(sql))?.unbounded).toContain('t');
   });
 
@@ -59,11 +59,11 @@ describe.each(BOTH_VERSIONS)('what statements can reach, on $name', ({ postgresB
     `${WITH_CHILD('')}; CREATE TRIGGER g ${FIRES}`,
     WITH_CHILD('ON DELETE CASCADE'),
     'CREATE DOMAIN d AS text CHECK (length(VALUE) > 0); CREATE TABLE t (x d); CREATE INDEX ON t (lower(x))',
-  ])('is its rows by that of a table with none: %s', async (sql) => {
+  ])('finds no side effect for a table without such code: %s', async (sql) => {
     expect((await reachAfter(sql))?.unbounded.includes('t')).toBe(false);
   });
 
-  it('is anything by functions that may write, and by catalogs', async () => {
+  it('assumes any side effect for functions that may write, and for catalogs', async () => {
     const names = ['sly', 'lo_create', 'nextval', 'set_config', 'table_to_xml', 'pg_class', 'pg_temp', 'multimaster'];
     expect((await loadSideEffects(client))?.unbounded).toEqual(expect.arrayContaining(names));
   });
@@ -75,7 +75,7 @@ describe.each(BOTH_VERSIONS)('what statements can reach, on $name', ({ postgresB
     `CREATE TYPE e AS ENUM ('a'); CREATE FUNCTION c(e) RETURNS int LANGUAGE sql RETURN 1; CREATE CAST (e AS int) WITH FUNCTION c`,
     'CREATE VIEW "größe" AS SELECT 1',
     `CREATE VIEW ${'v'.repeat(70)} AS SELECT 1`,
-  ])('is not known where no word of a text tells: %s', async (sql) => {
+  ])('has no result if code can run without being named in a statement: %s', async (sql) => {
     expect(await reachAfter(sql)).toBeUndefined();
   });
 

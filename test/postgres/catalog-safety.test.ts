@@ -46,7 +46,7 @@ describe.each(BOTH_VERSIONS)('function safety on $name', ({ postgresBin: bin }) 
   });
   afterAll(() => server.stop());
 
-  it('waits for nobody who is changing the schema', async () => {
+  it('does not wait for a concurrent schema change', async () => {
     const other = await server.connect();
     await other.query('BEGIN; DROP VIEW v_lock, v_op; DROP FUNCTION s.modern; LOCK TABLE t, rls');
     await client.query(`SET lock_timeout = '1ms'`);
@@ -59,7 +59,7 @@ describe.each(BOTH_VERSIONS)('function safety on $name', ({ postgresBin: bin }) 
     }
   });
 
-  it('tells whether anything locks what no statement names', async () => {
+  it('reports whether any object takes locks that statements do not name', async () => {
     const hides = async () => (await loadSafety(client)).hidesLocks;
     expect(await hides()).toBe(false);
     for (const [create, drop] of [
@@ -78,7 +78,7 @@ describe.each(BOTH_VERSIONS)('function safety on $name', ({ postgresBin: bin }) 
     }
   });
 
-  it('tells what is more than a read', async () => {
+  it('reports the objects whose use is more than a read', async () => {
     const safety = await loadSafety(client);
     const sorted = (names: ReadonlySet<string>): string[] => [...names].sort();
     expect(sorted(safety.volatileNames)).toEqual([
@@ -89,7 +89,7 @@ describe.each(BOTH_VERSIONS)('function safety on $name', ({ postgresBin: bin }) 
     expect(sorted(safety.taintedRelations)).toEqual(['rls', 'v_lock', 'v_op', 'v_over', 'v_seq', 'v_wild']);
   });
 
-  it('tells whether what is computed with rows depends on the session', async () => {
+  it('reports whether values computed for rows depend on the session', async () => {
     await client.query('CREATE DATABASE computed');
     const other = await server.connect({ database: 'computed' });
     await other.query(
@@ -125,7 +125,7 @@ describe.each(BOTH_VERSIONS)('function safety on $name', ({ postgresBin: bin }) 
     await other.end();
   });
 
-  it('finds the same with the answers that it has remembered, whatever has changed since', async () => {
+  it('gives the same result with its query cache, whatever has changed since', async () => {
     const known = new CatalogQueryCache(client);
     let before = await loadSafety(client, known);
     for (const change of [

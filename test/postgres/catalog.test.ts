@@ -64,7 +64,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     (await column<string>(`SELECT nextval('${sequence}') FROM generate_series(1, ${n})`)).map(Number);
 
   describe('replica identity', () => {
-    it('is noted without a conflict between SERIALIZABLE transactions that make unrelated tables', async () => {
+    it('is recorded without a conflict between SERIALIZABLE transactions on unrelated tables', async () => {
       // After ANALYZE, the planner reads the small table multimaster.identity with a sequential scan.
       await announced('CREATE TABLE first (x int)');
       await client.query('ANALYZE multimaster.identity');
@@ -171,7 +171,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
   });
 
   describe('sequences', () => {
-    it('hand out this node’s class', async () => {
+    it('return values of this node’s residue class', async () => {
       await announced('CREATE TABLE t (a serial, b bigserial, c smallserial, d int GENERATED ALWAYS AS IDENTITY)');
       for (const name of ['a', 'b', 'c', 'd']) expect(await take(`t_${name}_seq`, 3)).toEqual([3, 19, 35]);
       await announced(
@@ -184,7 +184,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       expect(await take('own', 3)).toEqual([1, 2, 3]);
     });
 
-    it('stay in it, whatever is altered', async () => {
+    it('stay in that class, whatever is altered', async () => {
       await announced('CREATE TABLE t (id serial PRIMARY KEY)');
       await announced('ALTER TABLE t ADD x int');
       await announced('ALTER SEQUENCE t_id_seq OWNED BY NONE');
@@ -201,7 +201,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       expect(await take('t_id_seq', 2)).toEqual([2021, 2053]);
     });
 
-    it('keep their increment unless they begin anew: another node may have used what this one has not', async () => {
+    it('keep their increment unless they restart, because another node may be further ahead', async () => {
       await announced('CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY, other serial)');
       expect(await failure(announced('ALTER TABLE t ALTER id SET INCREMENT BY 2'))).toBe('0A000');
       expect(await failure(announced('ALTER TABLE t ALTER id SET INCREMENT BY 2 RESTART'))).toBe('0A000');
@@ -215,7 +215,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       expect(await take('t_id_seq', 2)).toEqual([2021, 2053]);
     });
 
-    it('return to it: TRUNCATE … RESTART IDENTITY, CYCLE, identity RESTART', async () => {
+    it('return to that class after TRUNCATE … RESTART IDENTITY, CYCLE and identity RESTART', async () => {
       await announced('CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY)');
       await take('t_id_seq', 5);
       await client.query('TRUNCATE t RESTART IDENTITY');
@@ -237,7 +237,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       expect(await failure(take('e', 1))).toBe('2200H');
     });
 
-    it('that are a copy hear again how far their own node goes, and tell it when they go further', async () => {
+    it('take over the blocks allocated to their node, and report when they extend one', async () => {
       await announced('CREATE SEQUENCE s');
       await client.query(`SELECT multimaster.divide_values('s', '[[3, "{[1,100)}", true]]', false)`);
       const run = 'SELECT first::int, quiet_high::int < 100 AS ends FROM multimaster.sequence_run';
@@ -302,7 +302,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       expect(await column('SELECT pg_current_xact_id_if_assigned()')).toEqual([null]);
     });
 
-    it('is judged statement by statement, also across savepoints', async () => {
+    it('is checked statement by statement, also across savepoints', async () => {
       await client.query('BEGIN');
       await client.query('SAVEPOINT a');
       await expect(client.query('CREATE TABLE t (x int)')).rejects.toThrow('not supported here');
@@ -326,7 +326,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       await app.end();
     });
 
-    it('is none of its business in a replaying session, which keeps identities and sequences all the same', async () => {
+    it('is allowed in a replaying session, which still maintains identities and sequences', async () => {
       await client.query('SET session_replication_role = replica');
       await client.query('CREATE TABLE t (id serial, x int)');
       expect(await identity('t')).toBe('f');
@@ -517,7 +517,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     await Promise.all([client.query('ROLLBACK'), user.end()]);
   });
 
-  it('takes over what was there, can be repeated, and leaves it as it was', async () => {
+  it('adopts existing objects, is idempotent, and restores them when it is removed', async () => {
     await uninstallCatalog(client);
     expect(await column(`SELECT 1 FROM pg_namespace WHERE nspname = 'multimaster'`)).toEqual([]);
     await client.query(`
@@ -592,7 +592,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     await client.query(`SELECT pg_notify('a', 'b')`);
   });
 
-  it('looks closer at what used a sequence, and at nothing else for it', async () => {
+  it('runs the full check only for the transaction that used a sequence', async () => {
     await announced('CREATE TABLE counted (id serial PRIMARY KEY)');
     await announced('CREATE TABLE plain (id int PRIMARY KEY)');
     // Each call uses a new connection, because PostgreSQL's statistics counters briefly include earlier transactions.

@@ -306,7 +306,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
 });
 
 describe.each(BOTH_VERSIONS)('pgmm check on $name without settings of its own', ({ postgresBin: bin }) => {
-  it('names each setting and its cure', async () => {
+  it('names each setting and its fix', async () => {
     const settings = {
       wal_level: 'replica',
       max_prepared_transactions: '0',

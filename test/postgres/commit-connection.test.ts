@@ -125,7 +125,7 @@ it('its members are committed by idle apply sessions, all at the time of the dec
   pool.end();
 });
 
-it('a session that has waited for others to share its flushes does not go on to wait', async () => {
+it('a session resets commit_delay and commit_siblings after a group commit', async () => {
   const session = await ServerConnection.connect({ ...options, settings: { commit_siblings: '3' } });
   await holdOrigin(session, control, 'pgmm_apply_1_9');
   const statements = new CommitStatements(session);

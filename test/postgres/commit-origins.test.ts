@@ -97,7 +97,7 @@ describe.each(versions)('the origins of new committers, on PostgreSQL %s', (_nam
     expect(rows).toEqual([]);
   });
 
-  it('let it be noted how far they are, though an earlier run still holds the origin', async () => {
+  it('persist their position, although an earlier run still holds the origin', async () => {
     await persistCommitted(control, String(oid), logIndex(3));
     const leftover = await postgres.connect();
     const ended = new Promise((resolve) => leftover.once('error', resolve));
@@ -120,7 +120,7 @@ describe.each(versions)('the origins of new committers, on PostgreSQL %s', (_nam
     await younger.end();
   });
 
-  it('stay ready, and those of another number of committers are asked for anew', async () => {
+  it('stay ready, and are checked again for a different number of committers', async () => {
     expect(await areReady()).toBe(true);
     await client.query('BEGIN; INSERT INTO t VALUES (1)');
     expect(await areReady()).toBe(true);

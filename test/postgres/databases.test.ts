@@ -57,7 +57,7 @@ describe('databases', () => {
     expect(await within(2, 'größe', 'TABLE steps')).toEqual([[1]]);
   });
 
-  it('tell of a job that fails what one server would', async () => {
+  it('report a failed job as one server would', async () => {
     const run = (...statements: string[]): Promise<unknown[][]> => within(1, 'größe', ...statements);
     await run('SET allow_in_place_tablespaces = on', `CREATE TABLESPACE used LOCATION ''`);
     await run('CREATE TABLE parted (a int) PARTITION BY LIST (a) TABLESPACE used');
@@ -130,7 +130,7 @@ describe('databases', () => {
     expect(await within(2, 'quiet', 'INSERT INTO t VALUES (2)', 'SELECT id FROM t ORDER BY id')).toEqual([[1], [2]]);
   });
 
-  it('are dropped on every node, unless somebody is in one', async () => {
+  it('are dropped on every node, unless a session is connected', async () => {
     const url = new URL(cluster.cluster.node(2).uri);
     url.pathname = `/${encodeURIComponent('größe')}`;
     const user = new pg.Client({ connectionString: url.href });

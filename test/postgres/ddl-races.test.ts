@@ -218,7 +218,7 @@ describe('two schema changes at once', () => {
     for (const client of cluster.clients) await client.query('ROLLBACK');
   });
 
-  it('goes on with the names that PostgreSQL chose for what comes with a table, though the other had them first', async () => {
+  it('keeps the generated names of indexes and sequences, although the loser had them first', async () => {
     const [one, other] = [cluster.client(1), cluster.client(2)];
     await runAll(one, CLEAN);
     const create = 'CREATE TABLE race_new (id serial PRIMARY KEY, v int UNIQUE)';
@@ -231,7 +231,7 @@ describe('two schema changes at once', () => {
     await cluster.expectSame();
   });
 
-  it('refuses an index whose name from PostgreSQL something else has on another node', async () => {
+  it('refuses an index whose generated name is taken on another node', async () => {
     await runAll(cluster.client(1), [...CLEAN, TABLE]);
     const direct = new pg.Client({ connectionString: cluster.cluster.node(2).postgresUri });
     await direct.connect();

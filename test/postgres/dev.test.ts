@@ -19,7 +19,7 @@ interface ProxyConfig {
   readonly nodes: readonly { readonly id: number; readonly peer: { readonly host: string; readonly port: number } }[];
 }
 
-describe('pgmm dev, with stand-ins for the proxies', () => {
+describe('pgmm dev, with stub proxies', () => {
   let cluster: TestCluster;
   const sockets: Socket[] = [];
 
@@ -85,7 +85,7 @@ describe('pgmm dev, with stand-ins for the proxies', () => {
     expect(cluster.output).toContain(`psql ${cluster.node(2).uri}`);
   });
 
-  it('tells what runs', async () => {
+  it('reports which processes run', async () => {
     const status = await cluster.status();
     expect(status).toMatchObject({ phase: 'up', pid: cluster.pid, dir: cluster.dir, partition: null });
     expect(status.nodes.map(({ proxy, postgres }) => [proxy, postgres])).toEqual(Array(3).fill(['running', 'running']));

@@ -61,7 +61,7 @@ async function rowsOn(node: number, sql: string): Promise<unknown[]> {
   }
 }
 
-it('what is nobody’s protocol harms nobody else', async () => {
+it('garbage on any port does not affect other clients', async () => {
   const { port } = one.listen;
   const admin = one.admin.port;
   const startup = startupMessage(196608, new Map([['user', 'postgres']]));
@@ -109,7 +109,7 @@ it('a peer that has proven who it is and then sends nonsense loses its connectio
   await cluster.dev('start', '3', 'proxy');
 });
 
-it('a message of any role’s that looks like a proxy’s is in nobody’s way', async () => {
+it('a logical message that imitates a proxy’s does not block replication', async () => {
   await waitFor('writes are taken', () =>
     witness.query('INSERT INTO t VALUES (3)').then(
       () => true,
@@ -122,7 +122,7 @@ it('a message of any role’s that looks like a proxy’s is in nobody’s way',
   }
 });
 
-it('a Query that PostgreSQL refuses for its form is run by nobody', async () => {
+it('a malformed Query is not run', async () => {
   const client = await RawClient.connect(one.listen.port);
   const message = send.query('BEGIN; INSERT INTO t VALUES (99); COMMIT;');
   const cut = message.subarray(0, -1);

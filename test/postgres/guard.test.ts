@@ -141,7 +141,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     await expect(app.query('COPY old FROM STDIN')).rejects.toMatchObject({ code: '25006' });
   });
 
-  it('judges by the session, not by the owner of a function; a superuser may', async () => {
+  it('checks the session user, not the owner of a function, and lets a superuser write', async () => {
     const app = await proxied();
     const root = await connect(cluster.node(1).uri);
     await root.query(

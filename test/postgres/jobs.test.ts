@@ -7,7 +7,7 @@ import { extended } from './session-raw.ts';
 const INDEXES = `SELECT indexrelid::regclass::text, indisvalid FROM pg_index WHERE indrelid = 'job_t'::regclass ORDER BY 1`;
 const DATABASES = `SELECT datname::text FROM pg_database WHERE datname LIKE 'job%'`;
 
-describe('statements that take no transaction', () => {
+describe('statements that run outside a transaction', () => {
   let cluster: ReplayCluster;
 
   beforeAll(async () => {
@@ -32,7 +32,7 @@ describe('statements that take no transaction', () => {
     expect(await cluster.rows(INDEXES)).toEqual([['job_t_pkey', 't']]);
   });
 
-  it('are not done again where the connection is lost that their end is noted down with', async () => {
+  it('are not repeated if the connection that records their completion is lost', async () => {
     const direct = new pg.Client({ connectionString: cluster.cluster.node(2).postgresUri });
     await direct.connect();
     const holder = await cluster.connect(2);
@@ -125,7 +125,7 @@ describe('statements that take no transaction', () => {
     expect(await cluster.rows(INDEXES)).toEqual([['job_t_pkey', 't']]);
   });
 
-  it('show their client as waiting for whom they wait for, and are cancelled by its process ID', async () => {
+  it('show their client as waiting for their blocker, and are cancelled by its process ID', async () => {
     const [client, holder, admin] = [await cluster.connect(1), await cluster.connect(1), cluster.client(1)];
     const pidOf = async (one: pg.Client) =>
       Number((await one.query<{ pid: unknown }>('SELECT pg_backend_pid() AS pid')).rows[0].pid);
@@ -152,7 +152,7 @@ describe('statements that take no transaction', () => {
     await Promise.all([client.end(), holder.end()]);
   });
 
-  it('tell their client no more than its client_min_messages lets through', async () => {
+  it('respect the client_min_messages of their client', async () => {
     const client = await cluster.connect(1);
     const notices: unknown[] = [];
     client.on('notice', ({ message }) => notices.push(message));

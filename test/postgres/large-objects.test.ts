@@ -87,7 +87,7 @@ describe('large objects', () => {
     expect(rows).toEqual([{ text: 'file 1' }, { text: 'file 2' }, { text: 'file 3' }]);
   });
 
-  it('are shortened, removed and made anew, as far as savepoints leave it', async () => {
+  it('are truncated, unlinked and created again, with rollbacks to savepoints', async () => {
     await nodes[0].query(
       `SELECT lo_from_bytea(n, convert_to(repeat('0123456789', 2000), 'UTF8')) FROM generate_series(1100, 1103) n`,
     );

@@ -90,7 +90,7 @@ describe('the local PostgreSQL', () => {
     });
   }
 
-  it('is not taken for lost when the core finds that something can not be', async () => {
+  it('is not reported as down when an invariant of the core fails', async () => {
     const broken = new Error('an invariant does not hold');
     const rejected = new Promise((resolve) => {
       // The test expects an unhandled rejection, so it suspends the other listeners, which would fail the run.
@@ -114,7 +114,7 @@ describe('the local PostgreSQL', () => {
     await replica.stop();
   });
 
-  it('is left while it does not answer a commit', async () => {
+  it('can be disconnected while a commit is unanswered', async () => {
     let up = false;
     const replica = await open({ up: () => (up = true) });
     replica.start();
@@ -138,7 +138,7 @@ describe('the local PostgreSQL', () => {
     await client.end();
   });
 
-  it('rolls back what the core gives up while it is told what is prepared', async () => {
+  it('rolls back a transaction that the core aborts during the report of prepared ones', async () => {
     const client = await postgres.connect();
     const gid = formatGid({ cluster: 'test', node: NODE, epoch: epoch(1), sequence: 2, clock: 1 });
     await client.query(`BEGIN; INSERT INTO locked VALUES (7, 0); PREPARE TRANSACTION '${gid}'`);
@@ -156,7 +156,7 @@ describe('the local PostgreSQL', () => {
     await client.end();
   });
 
-  it('goes on with what was under way after somebody has ended its connections', async () => {
+  it('resumes the work in progress after its connections were terminated', async () => {
     let downs = 0;
     let ups = 0;
     const committed: number[] = [];
@@ -218,7 +218,7 @@ describe('the local PostgreSQL', () => {
     expect({ ups, downs }).toEqual({ ups: 1, downs: 0 });
   });
 
-  it('does not wait for the locks of a client before it makes its connections anew', async () => {
+  it('does not wait for the locks of a client before it reconnects', async () => {
     let downs = 0;
     let changes: Uint8Array | undefined;
     const applied: [string, string | undefined][] = [];
@@ -258,7 +258,7 @@ describe('the local PostgreSQL', () => {
     await client.query(`ROLLBACK PREPARED '${other}'`);
   });
 
-  it('rolls back in the end what PostgreSQL still prepares', async () => {
+  it('eventually rolls back a transaction that PostgreSQL is still preparing', async () => {
     const rolledBack: string[] = [];
     const replica = await open({ rolledBack: (gid) => rolledBack.push(gid) });
     replica.start();
@@ -292,7 +292,7 @@ describe('the local PostgreSQL', () => {
     expect((await client.query('SELECT 1 FROM pg_prepared_xacts')).rowCount).toBe(0);
   });
 
-  it('commits and rolls back where it belongs while a database is being connected to anew', async () => {
+  it('commits and rolls back in the right database during a reconnection', async () => {
     let downs = 0;
     const committed: number[] = [];
     const rolledBack: string[] = [];

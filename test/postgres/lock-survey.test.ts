@@ -182,7 +182,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     expect(await found([...statements].reverse())).toEqual(['t UPDATE 3|k3']);
   });
 
-  it('leaves out rows whose change takes as much', async () => {
+  it('omits rows whose change takes an equally strong lock', async () => {
     expect(await found(['SELECT FROM t WHERE a < 3 FOR NO KEY UPDATE', 'UPDATE t SET v = 1 WHERE a < 3'])).toEqual([]);
     expect(await found(['SELECT FROM t WHERE a = 3 FOR UPDATE', 'DELETE FROM t WHERE a = 3'])).toEqual([]);
   });
@@ -227,12 +227,12 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
   it.each([
     ['ALTER TABLE t ADD w int', 'ACCESS EXCLUSIVE'],
     ['LOCK TABLE t IN EXCLUSIVE MODE', 'EXCLUSIVE'],
-  ])('says nothing of rows of a table that nobody else gets at: %s', async (sql, mode) => {
+  ])('omits the rows of a table that is locked as a whole: %s', async (sql, mode) => {
     const locked = ['SELECT FROM t WHERE a = 3 FOR UPDATE', 'SELECT FROM parent WHERE id = 4 FOR SHARE'];
     expect(await found([...locked, sql])).toEqual(['parent SHARE 4', `table t ${mode}`]);
   });
 
-  it('says nothing of rows that the transaction made itself', async () => {
+  it('omits rows that the transaction inserted itself', async () => {
     expect(await found(["INSERT INTO t VALUES (99, 'x')", 'SELECT FROM t WHERE a = 99 FOR UPDATE'])).toEqual([]);
   });
 
@@ -495,7 +495,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     });
   });
 
-  it('says so when the WAL is not there', async () => {
+  it('reports missing WAL', async () => {
     const far = lsn((await position()) + (1n << 40n));
     const question = { xid: 5, from: far, to: lsn(far + 8192n), tables: false };
     await expect(survey.findLocks(question)).rejects.toThrow();

@@ -169,7 +169,7 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     await one.end();
   });
 
-  it('gives way to whoever changes a table that it has not read', async () => {
+  it('aborts when a session alters a table that it has not yet read', async () => {
     const copy = await begin();
     await copy.take(1);
     // Alter the table the way a replay would.

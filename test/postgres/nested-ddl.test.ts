@@ -88,7 +88,7 @@ describe('schema statements inside others', () => {
     await c.each('INSERT INTO no_data VALUES (1)', 'DROP TABLE no_data');
   });
 
-  it('but for what would lock the proxies out, wherever it stands', async () => {
+  it('except those that would lock the proxies out, wherever they appear', async () => {
     await c.run('CREATE ROLE boss SUPERUSER');
     const asBoss = (sql: string) => c.refusal(c.next(), 'SET LOCAL SESSION AUTHORIZATION boss', sql);
     for (const sql of ['ALTER ROLE postgres RENAME TO other', 'ALTER ROLE postgres NOLOGIN'])
@@ -99,7 +99,7 @@ describe('schema statements inside others', () => {
     await c.each('ALTER DATABASE closed CONNECTION LIMIT 0', 'DROP DATABASE closed', 'DROP ROLE boss');
   });
 
-  it('and with them roles, their settings and what they own, which no event trigger tells of', async () => {
+  it('including those on roles, their settings and ownership, which fire no event trigger', async () => {
     const roles = `SELECT rolname, rolcanlogin, rolpassword IS NOT NULL, s.setconfig, shobj_description(r.oid, 'pg_authid'),
       has_database_privilege(rolname, 'postgres', 'CREATE'), array(SELECT roleid::regrole FROM pg_auth_members WHERE member = r.oid)
       FROM pg_authid r LEFT JOIN pg_db_role_setting s ON setrole = r.oid WHERE rolname LIKE 'hidden%' ORDER BY 1`;
@@ -199,7 +199,7 @@ describe('schema statements inside others', () => {
     for (const sql of [disable, block(disable)]) expect((await c.refusal(1, sql))?.code).toBe('42501');
   });
 
-  it('but nobody can make up one that others would run', async () => {
+  it('cannot be forged for other nodes to run', async () => {
     await c.run('CREATE ROLE thief LOGIN');
     for (const attempt of [
       `INSERT INTO multimaster.statement VALUES (gen_random_uuid(), '{}')`,
@@ -216,7 +216,7 @@ describe('schema statements inside others', () => {
     expect(await rows(`SELECT nspowner::regrole FROM pg_namespace WHERE nspname = 'stolen'`)).toEqual(['thief']);
   });
 
-  it('reach a node that was away, whoever tells it', async () => {
+  it('reach a node that was away, from any donor', async () => {
     await c.cluster.dev('kill', '3');
     await c.on(1, block('CREATE TABLE away (x int); INSERT INTO away VALUES (1);'));
     await c.on(2, block('ALTER TABLE away ADD y int DEFAULT 2;'), 'UPDATE away SET x = 3');

@@ -52,7 +52,7 @@ describe('notifications', () => {
     await all([`jobs it's \\ one`, 'Grüße ', 'Grüße ä\\', 'jobs two', 'jobs 1', 'jobs 2', 'jobs 3']);
   });
 
-  it('are heard of what is committed, and once for each transaction', async () => {
+  it('are delivered only after a commit, and once for each transaction', async () => {
     await nodes[0].query('BEGIN; INSERT INTO jobs VALUES (10); ROLLBACK');
     await nodes[0].query(
       'BEGIN; SAVEPOINT s; INSERT INTO jobs VALUES (11); ROLLBACK TO s; INSERT INTO jobs VALUES (12)',
@@ -65,7 +65,7 @@ describe('notifications', () => {
     await all(['jobs 12', 'jobs same', 'jobs same', 'jobs end']);
   });
 
-  it('are heard by a session that began to listen in a transaction that writes, from its commit on', async () => {
+  it('reach a session that ran LISTEN in a write transaction, from its commit on', async () => {
     const log: string[] = [];
     const client = await listener(cluster.node(1).uri, log);
     const channels = async () =>
@@ -213,7 +213,7 @@ describe('notifications', () => {
     expect(await refusal(`SELECT pg_notify(repeat('x', 63), repeat('x', 7999))`)).toBe('nothing');
   });
 
-  it('of writes past the proxy are PostgreSQL’s own', async () => {
+  it('of writes that bypass the proxy are PostgreSQL’s own', async () => {
     const direct = new pg.Client({ connectionString: cluster.node(1).postgresUri });
     await direct.connect();
     await direct.query(`SELECT pg_notify('jobs', 'here')`);

@@ -88,7 +88,7 @@ describe.each(BOTH_VERSIONS)('what belongs to the proxy, on $name', ({ postgresB
     }
   });
 
-  it('is claimed where an earlier version has installed it, and can still be removed', async () => {
+  it('is made part of an extension after an upgrade, and can still be removed', async () => {
     const members = async () =>
       (
         await client.query<{ n: number }>(

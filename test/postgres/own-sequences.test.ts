@@ -68,7 +68,7 @@ async function copied(...statements: string[]): Promise<void> {
 
 const becomeOwn = () => installCatalog(client, { nodeId: NODE, stride: 16 });
 
-it('are noted before the data go, and again without harm when the copy is in their place', async () => {
+it('positions are saved before a reclone, and saving again after the copy is harmless', async () => {
   expect(await take('s', 100)).toBe(2 + 16 * 99);
   await sequences.save();
   await copied(`SELECT setval('s', 17)`);
@@ -84,7 +84,7 @@ it('are noted before the data go, and again without harm when the copy is in the
   expect(() => readFileSync(join(dataDir, 'sequences.json'))).toThrow('ENOENT');
 });
 
-it('stay where the cluster has put them since, if that is further', async () => {
+it('a sequence keeps the position in the copy if that is further ahead', async () => {
   await take('s', 100);
   await sequences.save();
   await copied('ALTER SEQUENCE s RESTART WITH 5000');
@@ -93,7 +93,7 @@ it('stay where the cluster has put them since, if that is further', async () => 
   expect(await take('s')).toBe(5010);
 });
 
-it('are at their end when all values of the node have been handed out', async () => {
+it('a sequence stays exhausted if the node has used all its values', async () => {
   expect(await take('near', 3)).toBe(34);
   expect(await take('round', 50)).toBeLessThan(1000);
   await sequences.save();
@@ -104,7 +104,7 @@ it('are at their end when all values of the node have been handed out', async ()
   expect(await take('round')).toBe(2);
 });
 
-it('have the class of a definition that is another one by now', async () => {
+it('a sequence takes its residue class from a definition that has changed meanwhile', async () => {
   await take('s', 100);
   await sequences.save();
   await client.query('ALTER SEQUENCE s INCREMENT BY 3 RESTART WITH 1');
@@ -114,7 +114,7 @@ it('have the class of a definition that is another one by now', async () => {
   expect(value % 48).toBe(4);
 });
 
-it('do not wait for transactions that were prepared when the copy was taken', async () => {
+it('restoring does not wait for transactions that were prepared when the copy was taken', async () => {
   await installCatalog(client, { nodeId: 1, stride: 16 });
   await client.query(`SET multimaster.sequences = 'blocks'; CREATE SEQUENCE blocks; SET lock_timeout = '5s'`);
   await client.query(`SELECT multimaster.begin_values('blocks', 1, '{1, 2}')`);

@@ -4,7 +4,7 @@ import { ServerConnection } from '../../src/postgres/connection.ts';
 import { errorCode } from '../../src/postgres/errors.ts';
 import { startPostgres } from '../support/postgres.ts';
 
-it('nothing that a server is set to ends a connection of the proxy for its age', async () => {
+it('no timeout setting of the server ends a connection of the proxy', async () => {
   const server = await startPostgres();
   try {
     const client = await server.connect();

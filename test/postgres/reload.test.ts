@@ -7,7 +7,7 @@ import { reloadCommand } from '../../src/cli/reload.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-describe('a configuration that is read anew', () => {
+describe('a reloaded configuration', () => {
   let cluster: TestCluster;
   let file: string;
   let written: string;

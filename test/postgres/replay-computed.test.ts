@@ -175,7 +175,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     ]);
   });
 
-  it('is none of what others than a proxy say of a session', async () => {
+  it('ignores session settings in messages that no proxy emitted', async () => {
     await c.each(
       'CREATE TABLE told (id int, v int)',
       'INSERT INTO told VALUES (0, 0)',

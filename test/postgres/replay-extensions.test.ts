@@ -96,7 +96,7 @@ describe('replay of extensions', () => {
     ]);
   });
 
-  it('takes a script that was rolled back for none', async () => {
+  it('ignores a script that was rolled back', async () => {
     await c.on(
       2,
       'SAVEPOINT a',
@@ -142,7 +142,7 @@ describe('replay of extensions', () => {
     await c.run('DROP EXTENSION pgmm_firing');
   });
 
-  it('tells the transaction again in the WAL of a node that has replayed it, for nodes that were away', async () => {
+  it('writes the transaction to the WAL of a replaying node, for nodes that catch up later', async () => {
     const server = await onServer(2);
     await server.query(`SELECT pg_create_logical_replication_slot('look', 'pgoutput', true)`);
     await c.cluster.dev('kill', '3', 'proxy');

@@ -125,7 +125,7 @@ describe('replay of statements', () => {
     expect(await rows('SELECT count(*) FROM ruled_log')).toEqual(['2']);
   });
 
-  it('truncates with everything that hangs on it', async () => {
+  it('truncates a table with its dependent tables', async () => {
     await c.each(
       'CREATE TABLE par (id serial PRIMARY KEY, v text)',
       'CREATE TABLE chi (id int PRIMARY KEY, p int REFERENCES par)',

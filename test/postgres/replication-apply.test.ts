@@ -90,7 +90,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
       await expectSame('c');
     });
 
-    it('refuses a child whose parent is gone on this node, in PostgreSQL’s words', async () => {
+    it('refuses a child whose parent is missing on this node, with PostgreSQL’s message', async () => {
       await pair.run('INSERT INTO c VALUES (100, 1)');
       await pair.b.query('DELETE FROM p WHERE a = 2');
       for (const sql of ['INSERT INTO c VALUES (9, 2)', 'UPDATE c SET a = 2 WHERE id = 100']) {
@@ -213,7 +213,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
     expect((await pair.tables('m'))[1]).toEqual(['(1,a)', '(1,b)', '(2,b)']);
   });
 
-  it('leaves nothing prepared when it is cancelled while it looks at what it has prepared', async () => {
+  it('leaves nothing prepared when it is cancelled during the check after PREPARE', async () => {
     await pair.both('CREATE TABLE look (id int PRIMARY KEY)');
     const gid = await pair.prepare(['INSERT INTO look VALUES (1)']);
     const source = await pair.decoded(gid);
@@ -310,7 +310,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
     await expect(pair.run('INSERT INTO ddl_c VALUES (2, 1)')).rejects.toMatchObject({ sqlstate: '23503' });
   });
 
-  it('takes a transaction that is prepared already for what it is', async () => {
+  it('recognizes a transaction that is already prepared', async () => {
     const gid = await pair.prepare([]);
     const source = await pair.decoded(gid);
     expect(failure(await pair.session.apply(gid, source))).toBeUndefined();
@@ -411,7 +411,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
       await pair.b.query(`ROLLBACK PREPARED 'holder'`);
     });
 
-    it('tells who stands in the way, past others that wait themselves', async () => {
+    it('reports the blocker at the end of a chain of waiting sessions', async () => {
       const client = await pair.target.connect();
       const second = await pair.target.connect();
       const [clientPid, secondPid] = [await pidOf(client), await pidOf(second)];

@@ -106,7 +106,7 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
     expect(await expectSame('big')).toBe(80_000);
   });
 
-  it('knows a table that it has met in a large transaction of somebody else only', async () => {
+  it('knows a table that was described only in a large transaction that bypassed the proxy', async () => {
     await pair.both('CREATE TABLE met (id int PRIMARY KEY, v text)');
     await pair.a.query(`INSERT INTO met SELECT g, repeat('x', 500) FROM generate_series(1, 50000) g`);
     await measure('after it', `INSERT INTO met VALUES (0, 'y')`);

@@ -267,7 +267,7 @@ describe.each(versions)('replay of data, PostgreSQL $name', ({ options }) => {
     expect(await expectSame('parted')).toHaveLength(1);
   });
 
-  it('truncates with everything that hangs on it, and restarts sequences', async () => {
+  it('truncates a table with its dependent tables, and restarts sequences', async () => {
     await pair.both(`CREATE TABLE par (id serial PRIMARY KEY, v text); CREATE TABLE chi (id int PRIMARY KEY, p int REFERENCES par);
       CREATE TABLE inh (a int PRIMARY KEY); CREATE TABLE inh_child (PRIMARY KEY (a)) INHERITS (inh)`);
     await pair.run(

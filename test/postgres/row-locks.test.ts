@@ -112,7 +112,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
   }
 
   // This test must run first, before the node has opened the connection on which it scans for locks.
-  it('commits nothing whose locks it can not find out, and looks again for the next', async () => {
+  it('refuses a commit if the lock scan fails, and scans again for the next commit', async () => {
     const direct = new pg.Client({ connectionString: c.cluster.node(1).postgresUri });
     await direct.connect();
     await direct.query('SET session_replication_role = replica');
@@ -222,7 +222,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     await c.run('DROP FUNCTION touch');
   });
 
-  it('sees a lock in a function that was made a moment ago, and was not looked at yet', async () => {
+  it('sees a lock in a new function that has not been analyzed yet', async () => {
     const direct = new pg.Client({ connectionString: c.cluster.node(1).postgresUri });
     await direct.connect();
     // This lock blocks the proxy's analysis of the schema, but no other statement of the test.

@@ -89,7 +89,7 @@ describe.each(BOTH_VERSIONS)("the proxy's connection, on $name", ({ postgresBin:
       await proxy.query('SELECT pg_replication_origin_session_reset()');
     });
 
-    it('and rolls back what a question has written', async () => {
+    it('and rolls back the writes of a query', async () => {
       expect(await value(`SELECT multimaster.ask_as('app', 'INSERT INTO public.t VALUES (7) RETURNING a')`)).toBe('7');
       expect(await value('SELECT count(*)::int FROM t')).toBe(0);
       expect(await roleTables()).toBe(0);

@@ -180,7 +180,7 @@ describe('a session answers as PostgreSQL does', () => {
     }
   });
 
-  it('all that stands before a Flush, though more has been sent behind it', async () => {
+  it('to all messages before a Flush, although more were sent after it', async () => {
     const flushed = async (port: number): Promise<string[]> => {
       const raw = await RawClient.connect(port);
       const [first, second] = [`insert into fz values (801)`, 'select 2'].map((sql) => send.run(sql));

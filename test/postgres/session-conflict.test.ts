@@ -12,7 +12,7 @@ import { RawClient, describe as lines, extended, send } from './session-raw.ts';
 
 const LOST = new PgError('40001', 'another node was first', { detail: 'node 2' });
 
-describe('a client whose transaction is in the way of another node', () => {
+describe('a client whose transaction conflicts with another node', () => {
   let proxy: SessionProxy;
   let admin: pg.Client;
 
@@ -136,7 +136,7 @@ describe('a client whose transaction is in the way of another node', () => {
     expect(others).toEqual([first, first, undefined]);
   });
 
-  it('waits for its turn to try again, and tells how that ended', async () => {
+  it('waits in the retry queue, and reports the result of its retry', async () => {
     const { client } = await connect();
     const { commits } = proxy;
     const turns: { senior: Gid; grant: () => void; ends: RetryResult[] }[] = [];
@@ -180,7 +180,7 @@ describe('a client whose transaction is in the way of another node', () => {
     expect(turns).toHaveLength(2);
   });
 
-  it('gives its turn up when it leaves', async () => {
+  it('leaves the retry queue when it disconnects', async () => {
     const { client } = await connect();
     const { commits } = proxy;
     commits.turns = new RetryQueue(60_000);

@@ -10,7 +10,7 @@ import type { SessionProxy } from './session-proxy.ts';
 const LOST = new PgError('40001', 'another node was first', { detail: 'node 2' });
 const ABORTED: CommitOutcome = { type: 'aborted', error: LOST };
 
-describe('a statement that locks whole tables, in the way of another node', () => {
+describe('a statement that locks whole tables and conflicts with another node', () => {
   let proxy: SessionProxy;
   let admin: pg.Client;
 
@@ -99,7 +99,7 @@ describe('a statement that locks whole tables, in the way of another node', () =
     expect(repeats()).toBe(0);
   });
 
-  it('tells its own errors once, and is not run again for them', async () => {
+  it('reports its own errors once, and is not run again for them', async () => {
     const { client } = await connect();
     await expect(client.query('  ALTER TABLE t ADD COLUMN a int')).rejects.toMatchObject({ code: '42701' });
     await expect(client.query('  ALTER TABLE t ADD COLUM a int')).rejects.toMatchObject({ code: '42601' });
@@ -141,7 +141,7 @@ describe('a statement that locks whole tables, in the way of another node', () =
     },
   );
 
-  it('does not stand any more when its client has left it idle', async () => {
+  it('loses its conflict priority when its client stays idle', async () => {
     const { client, victim } = await connect();
     await client.query('BEGIN');
     await client.query('ALTER TABLE t ADD COLUMN i int');

@@ -215,7 +215,7 @@ describe('read levels of a session', () => {
     expect(answers.filter((line) => line.startsWith('D'))[0].at(-1)).toBe('1');
   });
 
-  it('refuses values that there are not', async () => {
+  it('refuses invalid values', async () => {
     const refusal = { code: '22023', message: 'invalid value for parameter "multimaster.read_level": "quorum"' };
     await expect(client.query('SET multimaster.read_level = quorum')).rejects.toMatchObject(refusal);
     await client.query('SET multimaster.read_level = session');

@@ -95,7 +95,7 @@ describe('a single statement that loses a conflict, with session.statement_retri
     raw.destroy();
   });
 
-  it('tells its notices while it waits for long, and not again in the next attempt', async () => {
+  it('sends its notices during a long wait, and not again in the next attempt', async () => {
     const client = await proxy.connect();
     const notices: unknown[] = [];
     client.on('notice', ({ message }) => notices.push(message));
@@ -111,7 +111,7 @@ describe('a single statement that loses a conflict, with session.statement_retri
     await client.end();
   });
 
-  it('is told at last that it has lost', async () => {
+  it('reports the conflict after the last retry', async () => {
     const client = await proxy.connect();
     for (const values of [undefined, []]) {
       losses = RETRIES + 1;
@@ -202,7 +202,7 @@ describe('a single statement that loses a conflict, with session.statement_retri
     proxy.names.current = NO_NAMES;
   });
 
-  it('is not run again where more of its answer has come than is held', async () => {
+  it('is not run again if its reply exceeds the buffer', async () => {
     const client = await proxy.connect();
     losses = 1;
     const wide = client.query("UPDATE t SET b = b + 1 RETURNING repeat('x', 2000)");
@@ -210,7 +210,7 @@ describe('a single statement that loses a conflict, with session.statement_retri
     expect(repeats()).toBe(0);
   });
 
-  it('can be cancelled and left while it waits for its turn', async () => {
+  it('can be cancelled or disconnected while it waits in the retry queue', async () => {
     const turns = new RetryQueue(60_000);
     proxy.commits.turns = turns;
     // Repeated losses limit the queue to one retry at a time, and `holder` then takes that slot.

@@ -100,7 +100,7 @@ describe('bytes of a session', () => {
     expect(left).toEqual([]);
   });
 
-  it('carries a CopyData message of 40 MB without holding it', async () => {
+  it('carries a CopyData message of 40 MB without buffering it', async () => {
     await admin.query('TRUNCATE t');
     const raw = await RawClient.connect(proxy.port);
     raw.send(send.query('COPY t FROM STDIN'));
@@ -119,7 +119,7 @@ describe('bytes of a session', () => {
     expect(rows).toEqual([{ n: big.length }, { n: big.length }]);
   });
 
-  it('serves limits: connections and time to start up', async () => {
+  it('enforces the connection limit and the startup timeout', async () => {
     const limited = await startProxyFor(proxy.postgres, { limits: { maxConnections: 1, startupTimeout: 100 } });
     await limited.connect();
     await expect(limited.connect()).rejects.toMatchObject({ code: '53300' });

@@ -65,7 +65,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect((await client.query('SELECT count(*)::int AS n FROM t')).rows).toEqual([{ n: 2 }]);
     });
 
-    it('passes over what a tool drops because no model has it', async () => {
+    it('skips a DROP of schema multimaster or its tables, as schema tools send it', async () => {
       const client = await proxy.connect();
       const notices: (string | undefined)[] = [];
       client.on('notice', ({ message }) => notices.push(message));
@@ -93,7 +93,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect(proxy.commits.prepared).toHaveLength(1);
     });
 
-    it('tells the outcome in place of the completion', async () => {
+    it('reports the outcome of the commit in place of CommandComplete', async () => {
       const client = await proxy.connect();
       const error = new PgError('40001', 'lost against node 2', { detail: 'why' });
       proxy.commits.decide = () => Promise.resolve({ type: 'aborted', error });
@@ -165,7 +165,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       raw.destroy();
     });
 
-    it('tells current_setting() and pg_settings the default_transaction_read_only of the client', async () => {
+    it('shows the client its own default_transaction_read_only in current_setting() and pg_settings', async () => {
       const client = await proxy.connect();
       const sql = `SELECT current_setting(name) || setting AS v FROM pg_settings WHERE name = 'default_transaction_read_only'`;
       for (const [before, v] of [
@@ -271,7 +271,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect(seen).toEqual(['D |off', 'D |on', 'D |on']);
     });
 
-    it('arms the net again after a function has lifted it', async () => {
+    it('restores default_transaction_read_only after a function has turned it off', async () => {
       const client = await proxy.connect();
       await client.query('SELECT lift()');
       await client.query('SELECT hidden_write(1)');
@@ -300,7 +300,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect(proxy.commits.prepared).toHaveLength(3);
     });
 
-    it('refuses what it cannot replicate, and fails the transaction it stands in', async () => {
+    it('refuses a statement that it cannot replicate, and fails its transaction', async () => {
       const client = await proxy.connect();
       const sql = "SECURITY LABEL ON LARGE OBJECT 1 IS 'x'";
       await expect(client.query(sql)).rejects.toMatchObject({ code: '0A000' });
@@ -390,7 +390,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       expect(notices).toEqual(['deferred']);
     });
 
-    it('tells a notice once, also where a read turns out to write after it', async () => {
+    it('sends a notice once, even if the read then turns out to write', async () => {
       const client = await proxy.connect();
       const notices: (string | undefined)[] = [];
       client.on('notice', ({ message }) => notices.push(message));

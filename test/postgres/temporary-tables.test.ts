@@ -92,7 +92,7 @@ describe('temporary tables', () => {
     await client.end();
   });
 
-  it('of an ordinary role, whose objects PostgreSQL keeps a list of, are not told of as having a new owner', async () => {
+  it('of an ordinary role are not reported to other nodes as changes of ownership', async () => {
     await cluster.run('CREATE ROLE application', 'GRANT ALL ON kept TO application');
     const { run, client } = await session();
     await run('SET SESSION AUTHORIZATION application');
@@ -287,7 +287,7 @@ describe('temporary tables', () => {
     await client.end();
   });
 
-  it('concern nobody else where a transaction changes nothing but them, also those that functions make', async () => {
+  it('need no log entry if a transaction changes only them, even if a function created them', async () => {
     await cluster.run(
       `CREATE FUNCTION report() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN
          DROP TABLE IF EXISTS scratch;
@@ -385,7 +385,7 @@ describe('temporary tables', () => {
     await cluster.expectSame();
   });
 
-  it('have errors that tell the place in the statement, and what the client has called', async () => {
+  it('have errors whose position and context refer only to the statement of the client', async () => {
     const { run, client } = await session();
     await run(`CREATE FUNCTION refusing() RETURNS int LANGUAGE plpgsql AS 'BEGIN RAISE EXCEPTION $$no$$; END'`);
     for (const sql of [
@@ -403,7 +403,7 @@ describe('temporary tables', () => {
     await client.end();
   });
 
-  it('are changed by every schema statement, of which no other node hears', async () => {
+  it('accept every schema statement, without sending it to other nodes', async () => {
     const { run, client } = await session();
     await run('CREATE TEMP TABLE changed (a int PRIMARY KEY, b text)');
     await run(`INSERT INTO changed VALUES (2, 'x'), (1, 'y')`);
@@ -484,7 +484,7 @@ describe('temporary tables', () => {
     await client.end();
   });
 
-  it('let nobody switch off triggers who may not', async () => {
+  it('do not let an unprivileged role disable triggers', async () => {
     const { run, client } = await session();
     await run('CREATE ROLE nobody');
     await run('SET ROLE nobody');

@@ -82,7 +82,7 @@ it('lets one of several clients end it', async () => {
   await nodes.expectEverywhere('SELECT id FROM t WHERE id = 3', answers.includes('COMMIT') ? '3' : '');
 });
 
-it('shows the present to a prepared statement', async () => {
+it('shows current data to a prepared statement', async () => {
   const client = new pg.Client({ connectionString: nodes.cluster.node(3).uri });
   await client.connect();
   const recover = { name: 'recover', text: 'SELECT gid FROM pg_prepared_xacts where database = current_database()' };

@@ -110,7 +110,7 @@ describe.each(BOTH_VERSIONS)('what PostgreSQL does not prepare, on $name', ({ po
     expect(await cluster.rows('TABLE near."a b"')).toEqual([['1', 'x']]);
   });
 
-  it('temporary tables are rewritten, attached as partitions and taken by functions, of which no other node hears', async () => {
+  it('temporary tables are rewritten, attached as partitions and used by functions on one node only', async () => {
     await run('CREATE TEMP TABLE mine AS SELECT 1 AS id', 'ALTER TABLE mine ADD r float DEFAULT random()');
     await run(
       `CREATE FUNCTION rows_of() RETURNS SETOF mine LANGUAGE sql AS 'TABLE mine'`,
@@ -251,7 +251,7 @@ describe.each(BOTH_VERSIONS)('what PostgreSQL does not prepare, on $name', ({ po
       expect(await ids()).toEqual([1, 2, 4]);
     });
 
-    it('let COMMIT fail with their error, and stand beside savepoints', async () => {
+    it('let COMMIT fail with their error, and work with savepoints', async () => {
       await run('BEGIN', 'INSERT INTO t VALUES (0)', 'DECLARE c CURSOR WITH HOLD FOR SELECT 1 / id FROM t');
       await fails('COMMIT', '22012');
       await fails('FETCH c', '34000');

@@ -102,7 +102,7 @@ test('the limit on connections is that of all workers together', async () => {
   await expect(connect()).rejects.toMatchObject({ code: '53300' });
 });
 
-test('reads go on while the core stands still', async () => {
+test('reads continue while the core is paused', async () => {
   const [client] = await twoClients();
   // The read is retried, because a worker does wait for the core if the core's state has just changed.
   const read = async (): Promise<unknown> => {
@@ -150,7 +150,7 @@ test('a cancel request finds its session from the other worker', async () => {
   expect(failure).toMatchObject({ code: '57014' });
 });
 
-test("another node's transaction overrules one in a worker", async () => {
+test("another node's transaction aborts a conflicting one in a worker", async () => {
   const [client, id] = [await connect(), ++lastId];
   await client.query(`INSERT INTO t VALUES (${id}, 0)`);
   await settledIds();

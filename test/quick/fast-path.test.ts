@@ -5,7 +5,7 @@ import { TIMING } from '../support/timing.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 /** Fast-path transactions skip checks before PREPARE TRANSACTION. No change may escape replication as a result. */
-describe('confined transactions', () => {
+describe('fast-path transactions', () => {
   let cluster: SharedCluster;
   const nodes: pg.Client[] = [];
 
@@ -62,7 +62,7 @@ describe('confined transactions', () => {
   const objectsOnPeer = async (): Promise<number> =>
     (await nodes[1].query('SELECT FROM pg_largeobject_metadata')).rows.length;
 
-  it('are those of plain rows, in either protocol, alone and in a block', async () => {
+  it('include plain row changes, in either protocol, alone and in a block', async () => {
     const update = () => nodes[0].query('UPDATE other SET n = $1', [2]);
     const block = async (): Promise<void> => {
       await run('BEGIN', `SET LOCAL lock_timeout = '1s'`, 'SELECT * FROM other FOR UPDATE');
@@ -77,13 +77,13 @@ describe('confined transactions', () => {
     ['a default', ['INSERT INTO blanks DEFAULT VALUES']],
     ['one statement of a block', ['BEGIN', 'SELECT lo_create(0)', 'UPDATE other SET n = 3', 'COMMIT']],
     ['a DO block', ['BEGIN', 'UPDATE other SET n = 4', 'DO $$ BEGIN PERFORM lo_create(0); END $$', 'COMMIT']],
-  ])('are not those that make a large object by %s', async (_how, statements) => {
+  ])('exclude those that create a large object by %s', async (_how, statements) => {
     const before = await objectsOnPeer();
     expect(await confinedBy(1, () => run(...statements))).toBe(0);
     expect(await objectsOnPeer()).toBe(before + 1);
   });
 
-  it('are no more those of a statement that was prepared before a trigger was made', async () => {
+  it('exclude a statement that was prepared before a trigger was created', async () => {
     const remove = (id: number) =>
       nodes[0].query({ name: 'remove', text: 'DELETE FROM plain WHERE id = $1', values: [id] });
     await run('INSERT INTO plain VALUES (2, 0)', 'INSERT INTO files VALUES (2, lo_create(0))');

@@ -50,7 +50,7 @@ describe('replay of rows', () => {
     expect(await rows('SELECT count(*) FROM bag')).toEqual(['13']);
   });
 
-  it('finds a row without a key by its text where its bytes are others on the node that made it', async () => {
+  it('finds a row without a key by its text if its stored bytes differ between nodes', async () => {
     await c.run(
       'CREATE TABLE arrays (a int[], v int)',
       `INSERT INTO arrays VALUES ('{1,NULL}'), ('{2,NULL}'), ('{3,NULL}')`,
@@ -130,7 +130,7 @@ describe('replay of rows', () => {
     expect(await rows('SELECT * FROM beneath ORDER BY g')).toEqual(['1', '2']);
   });
 
-  it('follows rows between partitions whose columns stand in another order', async () => {
+  it('follows rows between partitions whose columns are in a different order', async () => {
     await c.each(
       'CREATE TABLE parted (id int, gone text, k int, v text, PRIMARY KEY (id, k)) PARTITION BY LIST (k)',
       'ALTER TABLE parted DROP COLUMN gone',
@@ -328,7 +328,7 @@ describe('replay of rows', () => {
     expect(await rows('SELECT count(*), count(DISTINCT id), count(DISTINCT big) FROM ticket')).toEqual(['240|240|240']);
   });
 
-  it('does not do again what triggers and rules have done that fire always', async () => {
+  it('does not repeat the work of ENABLE ALWAYS triggers and rules', async () => {
     await c.each(
       'CREATE TABLE watched (id int PRIMARY KEY)',
       'CREATE TABLE seen (what text)',

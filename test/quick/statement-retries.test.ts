@@ -45,7 +45,7 @@ describe('twelve clients of three nodes on one row', () => {
       .reduce((sum, count) => sum + count, 0);
   }
 
-  it.each(Object.entries(WAYS))('tells nobody of a conflict: %s', async (_way, query) => {
+  it.each(Object.entries(WAYS))('reports no conflict to any client: %s', async (_way, query) => {
     await clients[0].query('DELETE FROM hot');
     await clients[0].query("SET synchronous_commit = 'remote_apply'");
     await clients[0].query('INSERT INTO hot VALUES (1, 0)');
@@ -67,7 +67,7 @@ describe('twelve clients of three nodes on one row', () => {
     await expect.poll(repeated, { message: TIMING }).toBeGreaterThan(before);
   });
 
-  it('tells applications that make their tables on all nodes at once what one server would', async () => {
+  it('answers as one server would when applications create their tables on all nodes at once', async () => {
     const LOST = ['23505', '42P06', '42P07'];
     const starting = NODES.map((_, index) => clients[index * CLIENTS_A_NODE]);
     for (const schema of ['first', 'second', 'third']) {

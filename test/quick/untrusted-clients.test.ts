@@ -119,7 +119,7 @@ describe('an ordinary role that owns its database', () => {
     expect(await c.rows('SELECT who, count(*) FROM mine WHERE n = 2 * id GROUP BY who')).toEqual([['app', '4']]);
   });
 
-  it("cannot reach a transaction by the proxy's name for it", async () => {
+  it("cannot access a transaction by the proxy's gid", async () => {
     const name = 'pgmm:dev:1:1:1:1';
     await app.query(`BEGIN; INSERT INTO t (v) VALUES (2); PREPARE TRANSACTION '${name}'`);
     const direct = await connect(c.cluster.node(1).postgresUri, 'postgres');
