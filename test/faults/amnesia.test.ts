@@ -45,7 +45,7 @@ describe('a node whose memory is not its own', () => {
     await waitFor('the others go on', () => write(1).then(() => true), PATIENCE);
   }
 
-  /** Starts it, and gives the reason for which it takes no part. */
+  /** Starts the node, and expects the identity check to refuse it with `code`. */
   async function refusedWith(node: number, code: string): Promise<void> {
     await cluster.dev('start', String(node), 'both');
     const reason = async () => {
@@ -71,7 +71,7 @@ describe('a node whose memory is not its own', () => {
       await cluster.dev('start', '3', 'both');
       await back(3);
       for (let i = 0; i < 3; i++) await write(3);
-      // Noted down once a second.
+      // The proxy persists its committed index once a second.
       await waitFor('the commits are noted down', () => identityHas(3), PATIENCE);
       await stop(3);
       renameSync(data(3), `${data(3)}.new`);
@@ -86,7 +86,7 @@ describe('a node whose memory is not its own', () => {
     },
   );
 
-  /** Whether the node has noted down that its PostgreSQL has what all have committed. */
+  /** Whether the node's identity.json records everything that its PostgreSQL has committed. */
   async function identityHas(node: number): Promise<boolean> {
     const identity = JSON.parse(readFileSync(join(own(node), 'identity.json'), 'utf8')) as {
       postgres: { committed: number };
@@ -159,7 +159,8 @@ describe('a node whose memory is not its own', () => {
     await cluster.dev('start', '3', 'both');
     await back(3);
     for (let i = 0; i < 3; i++) await write(3);
-    // Beyond the end of the copied log, which has more than was noted down of it.
+    // The peers must record an index beyond the end of the copied log, which is later than the index in the copied
+    // identity.json.
     const decided = await committedBy(1);
     const remember = (node: number) => (notes(own(node)).peers?.[3]?.decided ?? 0) >= decided;
     await waitFor('the others have noted it down', () => remember(1) && remember(2), PATIENCE);

@@ -12,7 +12,7 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
   let backup: string;
   let archive: string;
   let load: Inserters;
-  /** Ids that were acknowledged before the table was dropped, and those that were written after it. */
+  /** The IDs that were acknowledged before the table was dropped. `later` has the IDs that were written afterwards. */
   let earlier: number[];
   let later: unknown[];
   let dropped: number;
@@ -42,7 +42,8 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     point = Number(/is entry (\d+)/.exec(await one.pgmm('backup', '--point', 'calm'))?.[1]);
     await two.values('INSERT INTO precious VALUES (7)');
     earlier = [...load.ids];
-    // Held by its session: in the WAL of the backup's node it has a plain COMMIT, and the message of a subtransaction.
+    // The DROP runs in an unprepared transaction, so the WAL of the backup's node has a plain COMMIT for it, and a
+    // logical message from a subtransaction.
     const holder = await one.connect();
     await holder.query('BEGIN; SAVEPOINT s; DO $$ BEGIN CREATE TEMP TABLE s (); END $$; DROP TABLE precious; COMMIT');
     await holder.end();
@@ -114,7 +115,8 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     const again = new Inserters(all);
     await again.advance();
     await again.stop();
-    // As on one server, ids from after the target may come again: the nodes had moved to later blocks by then.
+    // As on a single server, IDs from after the recovery target may be used again. The nodes had moved to later
+    // sequence blocks by then.
     expect(Math.min(...next.flat().map(Number))).toBeGreaterThan(Math.max(...kept.map(Number)));
     const handedOut = [...kept, ...next.flat(), ...again.ids];
     expect(handedOut.filter((id, n) => handedOut.indexOf(id) < n)).toEqual([]);

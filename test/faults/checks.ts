@@ -1,9 +1,9 @@
 import type { Operation } from './operations.ts';
 
-/** The ids that one node holds, by kind of operation. */
+/** The operation IDs that are stored on one node, by kind of operation. */
 export type Marks = Readonly<Record<Operation['kind'], readonly number[]>>;
 
-/** What contradicts the answers that clients were given; empty when nothing does. */
+/** Lists the contradictions between a node's data and the answers that clients received. */
 export function contradictions(operations: readonly Operation[], marks: Marks): string[] {
   const found: string[] = [];
   const known = new Set(operations.map(({ id }) => id));

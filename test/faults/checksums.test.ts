@@ -25,7 +25,7 @@ const fileOf = (node: number): string => join(c.cluster.dir, `node${node}`, 'dam
 const damage = (node: number, how: string): void => writeFileSync(fileOf(node), how);
 const repair = (node: number): void => rmSync(fileOf(node), { force: true });
 
-/** The row with ID 5,000 is the one whose piece is damaged. */
+/** Builds an INSERT of these IDs. damage.mjs damages the piece of the changes that contains the row with ID 5,000. */
 const rows = (first: number, last: number, table = 't'): string =>
   `INSERT INTO ${table} SELECT i, CASE i WHEN 5000 THEN 'VICTIM' ELSE repeat('x', 200) END
    FROM generate_series(${first}, ${last}) i`;

@@ -4,13 +4,13 @@ import { pace } from '../support/pace.ts';
 import { isUnknown, perform, TOTAL, type Answer, type Operation } from './operations.ts';
 
 const KINDS = ['transfer', 'append', 'insert'] as const;
-/** Milliseconds between two attempts to connect, so that a node that is down costs no processor. */
+/** Milliseconds between connection attempts, so that the clients of a stopped node do not busy-loop. */
 const RECONNECT = 50;
 
-/** What one client or reader is connected to; a name for messages. */
+/** The node to which a client or reader connects. */
 interface Target {
   readonly node: number;
-  /** Asked for at every connect. */
+  /** Returns the node's current URI. Called for every connection attempt. */
   readonly uri: () => string;
 }
 
@@ -22,7 +22,7 @@ export class FaultClient {
   readonly operations: Operation[] = [];
   /** Monotonic times of acknowledgements. */
   readonly acknowledged: number[] = [];
-  /** SQLSTATEs of failures, with how often each came. */
+  /** The number of failures, by SQLSTATE. */
   readonly failures = new Map<string, number>();
   #client: pg.Client | undefined;
   #stopped = false;
@@ -63,10 +63,9 @@ export class FaultClient {
       const code = error instanceof pg.DatabaseError ? (error.code ?? '?') : 'connection';
       operation.error = `${code} ${(error as Error).message}`;
       this.failures.set(code, (this.failures.get(code) ?? 0) + 1);
-      // Refused at once, as the node can't write now: asking again and again would only cost the others their
-      // processor.
+      // A node that cannot write refuses at once. Retrying without a pause would take CPU time from the other nodes.
       if (code === '57P03') await pause(RECONNECT);
-      // Whatever the state of the connection: a transaction that is open on it must not go on.
+      // The failed transaction must not stay open: roll it back, or else close the connection.
       const usable = error instanceof pg.DatabaseError && (await client.query('ROLLBACK').then(yes, no));
       if (!usable) this.#drop();
       return isUnknown(error) ? 'unknown' : 'failed';
@@ -84,7 +83,7 @@ export class FaultClient {
     this.#client = undefined;
   }
 
-  /** Ends after the operation under way, which must not take longer than any fault. */
+  /** Stops after the operation in progress, which must not take longer than any fault. */
   async stop(): Promise<void> {
     this.#stopped = true;
     await this.#done;
@@ -92,7 +91,7 @@ export class FaultClient {
   }
 }
 
-/** Reads the sum of all accounts on one node again and again: every snapshot has to show the same. */
+/** Repeatedly reads the sum of all accounts on one node. Every snapshot must show the same total. */
 export class FaultReader {
   readonly #target: Target;
   reads = 0;
@@ -119,7 +118,7 @@ export class FaultReader {
         if (Number(rows[0].sum) !== TOTAL) this.wrong.push(`node ${this.#target.node} showed a sum of ${rows[0].sum}`);
         await pause(RECONNECT);
       } catch {
-        // Reads may fail while a node is down; what is read must be right.
+        // Reads may fail while a node is down. Only a wrong sum is a test failure.
         client.end().catch(() => undefined);
         client = undefined;
       }

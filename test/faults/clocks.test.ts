@@ -35,7 +35,10 @@ describe('clocks that jump by hours', () => {
   });
   afterAll(() => cluster.stop());
 
-  /** Counts on a row that all nodes want, and on one of its own, which nobody may keep it from. */
+  /**
+   * A client that increments two rows: a hot row that all nodes update, and a private row whose updates must never
+   * fail.
+   */
   class Counter {
     hot = 0;
     own = 0;
@@ -70,7 +73,7 @@ describe('clocks that jump by hours', () => {
         return 1;
       } catch (error) {
         const code = (error as pg.DatabaseError).code ?? String(error);
-        // Of the hot row only: a conflict is what it is there for.
+        // The only expected error is a conflict on the hot row.
         if (row !== 1 || code !== '40001') this.unexpected.push(`${code} ${(error as Error).message}`);
         return 0;
       }

@@ -15,28 +15,30 @@ const CLIENTS = 6;
 const ROUNDS = 3;
 
 /**
- * What the clients of a node are told whose proxy or PostgreSQL is killed: the connection ends, or the node says that
- * it can't write now or doesn't know.
+ * The errors that a client may get when its node's proxy or PostgreSQL is killed: the connection ends, the node cannot
+ * write, or the outcome is unknown.
  */
 const OF_A_KILLED_NODE = ['ECONNREFUSED', 'ECONNRESET', 'EPIPE', 'ended', '57P01', '57P03', '08006', '08007', '40001'];
 
-/** An SQLSTATE, a system's error, or `ended` for what node-postgres says of a connection that ended without a word. */
+/**
+ * Returns the SQLSTATE or system error code, or `ended` if node-postgres reports a closed connection without a code.
+ */
 function codeOf(error: unknown): string {
   const { code, message } = error as Error & { code?: string };
   return code ?? (/^Connection terminated|not queryable$/.test(message) ? 'ended' : message);
 }
 
-/** What a writer has to know of its node. */
+/** The node to which a writer connects. */
 interface Target {
   readonly uri: () => string;
-  /** Whether what was done to the cluster accounts for an error. */
+  /** Whether the injected faults explain an error code. */
   readonly explains: (code: string) => boolean;
   readonly takesWrites: () => Promise<boolean>;
 }
 
 /**
- * Keeps inserting, over a new connection where one breaks; what it was told is committed. It ends at an error that
- * nothing explains.
+ * Inserts rows in a loop and records the acknowledged IDs. Reconnects when the connection breaks, and stops at an error
+ * that no injected fault explains.
  */
 class Writer {
   readonly acknowledged: number[] = [];
@@ -58,7 +60,7 @@ class Writer {
   async #run(): Promise<void> {
     while (!this.#stopped) {
       const client = new pg.Client({ connectionString: this.#target.uri() });
-      // Told to the query under way as well; without one, the next query fails.
+      // A connection error also fails the current query, or the next query if none is running.
       client.on('error', () => undefined);
       try {
         await client.connect();
@@ -73,13 +75,13 @@ class Writer {
           everyMs: 250,
         });
       } finally {
-        // Not waited for: where the connection broke there is no answer to come.
+        // Do not await the close, because a broken connection never answers.
         void client.end();
       }
     }
   }
 
-  /** Asked anew after each step: the compiler takes the property for what it was before. */
+  /** A getter, because TypeScript would keep its narrowing of `#stopped` across an await. */
   get #isStopped(): boolean {
     return this.#stopped;
   }
@@ -101,7 +103,7 @@ describe('nodes that commit in the order "relaxed"', () => {
   let cluster: TestCluster;
   let id = 0;
   let writers: Writer[] = [];
-  /** Nodes of which something was killed since the writers began. */
+  /** The nodes whose proxy or PostgreSQL has been killed since the writers began. */
   const killed = new Set<number>();
 
   beforeAll(async () => {
@@ -134,7 +136,8 @@ describe('nodes that commit in the order "relaxed"', () => {
 
   async function setOrder(node: number, commit: object): Promise<void> {
     configure(node, commit);
-    // Committers that are new are not used where something in progress began before they were there.
+    // A proxy does not use new committers while work that began before their creation is in progress, so it may need
+    // another restart.
     while (!(await restart(node)));
   }
 
@@ -152,7 +155,7 @@ describe('nodes that commit in the order "relaxed"', () => {
   function write(nodes: readonly number[]): void {
     writers = Array.from({ length: CLIENTS }, (_, i) => {
       const node = nodes[i % nodes.length];
-      // Where another node is killed, this one's clients notice nothing but a pause.
+      // The clients of a surviving node may see a pause, but no error.
       const explains = (code: string) => killed.has(node) && OF_A_KILLED_NODE.includes(code);
       const target = {
         uri: () => cluster.node(node).uri,
@@ -174,7 +177,7 @@ describe('nodes that commit in the order "relaxed"', () => {
     expect(unexplained()).toEqual([]);
   }
 
-  /** Every acknowledged row on every node, all nodes alike, nothing left prepared. */
+  /** Expects that all nodes are equal, have every acknowledged row, and have no prepared transaction left. */
   async function expectAllThere(): Promise<void> {
     await Promise.all(writers.map((writer) => writer.stop()));
     expect(unexplained()).toEqual([]);
@@ -220,7 +223,7 @@ describe('nodes that commit in the order "relaxed"', () => {
     await kill(3, 'both');
     write([1, 2]);
     await more(500);
-    // Writes go on meanwhile, over a third of the clients: the machine that runs all nodes has to get ahead of them.
+    // Only a third of the clients keep writing, because catch-up must outpace them on a machine that runs all nodes.
     await Promise.all(writers.slice(2).map((writer) => writer.stop()));
     await cluster.dev('start', '3', 'both');
     await back(3);

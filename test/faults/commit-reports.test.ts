@@ -39,7 +39,7 @@ describe('what a node reports of its commits', () => {
     removeTempDir(folder);
   });
 
-  /** Leaves the transaction open, and answers its name. */
+  /** Inserts a row in a transaction that stays open, and returns the gid. */
   async function write(value: string): Promise<string> {
     await client.query(`BEGIN; INSERT INTO t VALUES ('${value}')`);
     return (await client.query<{ gid: string }>('SELECT multimaster.current_gid() AS gid')).rows[0].gid;
@@ -67,7 +67,7 @@ describe('what a node reports of its commits', () => {
       new Set('23'),
     );
     expect(root.attributes).toContainEqual({ key: 'db.namespace', value: { stringValue: 'postgres' } });
-    // By the wall clock, not by that of the process.
+    // The span's times come from the wall clock, not from the monotonic clock of the process.
     expect(Number(root.startTimeUnixNano) / 1e6).toBeGreaterThan(performance.timeOrigin);
   });
 

@@ -16,7 +16,7 @@ import { isUnknown } from './operations.ts';
 const NODES = [1, 2, 3] as const;
 const PATIENCE = { timeoutMs: 90_000 };
 
-/** Whose transaction it is, who dies at the point, and what of that node. */
+/** One crash: the fault point, the Raft role of the transaction's coordinator, and the process that is killed. */
 interface Case {
   readonly point: string;
   readonly coordinator: 'leader' | 'follower';
@@ -24,15 +24,15 @@ interface Case {
 }
 
 /**
- * Every point, with the proxy dying; where the coordinator also leads; and with PostgreSQL dying, of which
- * PGMM_FAULT_ALL=1 tries all.
+ * The proxy is killed at every fault point. Some points are also tested with a coordinator that is the leader, or with
+ * PostgreSQL killed. PGMM_FAULT_ALL=1 runs all of these variants.
  */
 export const CASES: readonly Case[] = Object.entries(FAULT_POINTS).flatMap(([role, points]) =>
   points.flatMap((name): Case[] => {
     const point = `${role}.${name}`;
     const all = process.env['PGMM_FAULT_ALL'] !== undefined;
     const proxies: Case[] = [{ point, coordinator: 'follower', dies: 'proxy' }];
-    // A leader sends its own proposals nowhere.
+    // A leader appends its own proposals directly, so it never reaches `proposal.sent`.
     if (role === 'coordinator' && name !== 'proposal.sent' && (all || !name.endsWith('before-send')))
       proxies.push({ point, coordinator: 'leader', dies: 'proxy' });
     const isPostgres = /prepare|replay|commit\.|decision/.test(name);
@@ -88,7 +88,7 @@ export function testCrashes(cases: readonly Case[]): void {
     });
   }
 
-  /** Where the row is, on each node's own PostgreSQL. */
+  /** Returns, for each node, whether its PostgreSQL has the row. */
   async function places(id: number): Promise<boolean[]> {
     return await Promise.all(
       NODES.map(async (node) => {

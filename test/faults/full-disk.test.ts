@@ -12,7 +12,7 @@ import { waitFor } from '../support/wait-for.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 
-/** Fills the disk of a directory; gives what frees it. */
+/** Fills the file system of a directory. Returns a function that frees the space. */
 function fill(directory: string): () => void {
   const filler = join(directory, 'filler');
   const piece = Buffer.alloc(1 << 20);
@@ -27,7 +27,10 @@ function fill(directory: string): () => void {
 describe.runIf(has('mount namespaces (root)'))('a disk that is full', () => {
   let dir: string;
   let c: ReplayCluster;
-  /** Node 2's data_dir, and all that node 3 writes: its log too. */
+  /**
+   * The mount points of two small disks: one for node 2's data_dir, and one for all of node 3's files, including its
+   * log.
+   */
   let disks: readonly [string, string];
 
   beforeAll(async () => {

@@ -16,7 +16,7 @@ const NODES = [1, 2, 3];
 const PATIENCE = { timeoutMs: 120_000 };
 const SEED = seedFrom('PGMM_FAULT_SEED');
 const ORDERS = permutations(NODES);
-/** A run takes long, so only two are played unless all are asked for. */
+/** The indexes of the orders to test. Each run is slow, so only two are tested unless PGMM_FAULT_ALL is set. */
 const PLAYED =
   process.env['PGMM_FAULT_ALL'] === undefined ? [SEED % ORDERS.length, (SEED + 3) % ORDERS.length] : ORDERS.keys();
 
@@ -31,7 +31,7 @@ describe(`all nodes stop and start, seed ${SEED} (PGMM_FAULT_SEED)`, () => {
   const acknowledged: number[] = [];
   let next = 0;
 
-  /** A row through that node; it counts only when the client was told that it is committed. */
+  /** Inserts a row through the node, and records the row if the commit is acknowledged. */
   async function write(node: number): Promise<boolean> {
     const value = ++next;
     const client = new pg.Client({ connectionString: cluster.node(node).uri, connectionTimeoutMillis: 5000 });
@@ -49,7 +49,7 @@ describe(`all nodes stop and start, seed ${SEED} (PGMM_FAULT_SEED)`, () => {
   }
 
   beforeAll(async () => {
-    // Whoever writes on the last node that is left waits for as long as this.
+    // A write on the last surviving node waits for this timeout.
     const settings = { commit: { decision_timeout: '5s' } };
     cluster = await (await startCluster({ relays: false, settings })).ready();
     const client = new pg.Client({ connectionString: cluster.node(1).uri });
@@ -65,8 +65,8 @@ describe(`all nodes stop and start, seed ${SEED} (PGMM_FAULT_SEED)`, () => {
     async ({ down, up }) => {
       for (const node of down) {
         await write(node);
-        // Some are still being committed when their node dies; a client of a node without PostgreSQL waits for as long
-        // as its proxy lives.
+        // Some of these writes are still committing when their node is killed. They are awaited after both kills,
+        // because a client of a node without PostgreSQL waits as long as the proxy runs.
         const late = Promise.all(NODES.map(write));
         for (const what of shuffled(['proxy', 'postgres'])) await cluster.dev('kill', String(node), what);
         await late;
@@ -90,7 +90,10 @@ describe(`all nodes stop and start, seed ${SEED} (PGMM_FAULT_SEED)`, () => {
     return rng.below(2) === 0 ? [first, second] : [second, first];
   }
 
-  /** The proxies in that order, each some time after its PostgreSQL: starting a proxy waits for that. */
+  /**
+   * Returns start steps with the proxies in the given order. Each proxy comes after its PostgreSQL, because starting a
+   * proxy waits for the server.
+   */
   function startingOrder(nodes: readonly number[]): (readonly [number, string])[] {
     const waiting = nodes.map((node) => [node, 'postgres'] as const);
     const proxies = nodes.map((node) => [node, 'proxy'] as const);

@@ -15,7 +15,10 @@ import { isUnknown } from './operations.ts';
 const PATIENCE = { timeoutMs: 90_000 };
 const CLIENTS = 16;
 
-/** As many clients of one node as make groups, each inserting rows of its own until it is stopped. */
+/**
+ * Enough concurrent clients on one node for groups to form. Each client inserts distinct rows until the load is
+ * stopped.
+ */
 class Load {
   readonly committed = new Set<number>();
   readonly failed = new Map<number, string>();
@@ -48,7 +51,7 @@ class Load {
   }
 }
 
-/** What is the same in both orders is tried in one of them. */
+/** Variants that do not depend on the commit order are divided between the two orders. */
 describe.each([
   { order: 'strict', dies: 'proxy', silent: '1', donor: 'another node' },
   { order: 'relaxed', dies: 'postgres', silent: '2', donor: 'their origin' },
@@ -89,7 +92,7 @@ describe.each([
     return waitFor(`${count} more rows`, () => one.committed.size >= before + count, PATIENCE);
   };
 
-  /** Decisions that committed several transactions of a node. */
+  /** Returns the number of a node's groups that had more than one transaction. */
   async function groups(node: number): Promise<number> {
     const text = await (await fetch(cluster.node(node).metrics)).text();
     const value = (name: string) => Number(new RegExp(`^pgmm_group_transactions_${name} (.*)$`, 'm').exec(text)?.[1]);
@@ -106,7 +109,7 @@ describe.each([
     }
   }
 
-  /** With clients at work there, node 1 dies when some members of a group are committed, and others not. */
+  /** Kills node 1 under load, at a moment when only some transactions of a group are committed. */
   async function dieBetweenCommits(what: 'proxy' | 'postgres'): Promise<Load> {
     const one = load(1);
     await progress(one, 200);
@@ -132,7 +135,7 @@ describe.each([
     const one = load(1);
     await progress(one, 300);
     await one.stop();
-    // Its proxy goes on as a voter.
+    // Without PostgreSQL this node cannot be the donor, but its proxy remains a voter.
     await cluster.dev('kill', silent, 'postgres');
     await cluster.dev('start', '3', 'both');
     await waitFor('node 3 takes writes', () => isReady(cluster, 3), PATIENCE);
@@ -157,7 +160,7 @@ describe.each([
   it('one that fails on another node takes no other with it', async () => {
     const loads = [load(1), load(2)];
     await Promise.all(loads.map((one) => progress(one, 50)));
-    // The same rows on both nodes at the same time: of each one client gets it.
+    // Both nodes insert the same keys at the same time. For each key, exactly one client must succeed.
     const ids = Array.from({ length: 40 }, (_, i) => i);
     const outcomes = await Promise.all(
       ids.map((id) =>
@@ -167,7 +170,8 @@ describe.each([
     for (const [id, both] of outcomes.entries())
       expect([id, both.filter(({ status }) => status === 'fulfilled').length]).toEqual([id, 1]);
     await Promise.all(loads.map((one) => one.stop()));
-    // A node that was too slow to stay a member says so; nobody loses to a stranger's row.
+    // The background load may fail only because a slow node was excluded, never because of another transaction's
+    // duplicate key.
     const lost = loads.flatMap(({ failed }) => [...failed.values()]);
     expect(lost.filter((message) => !/^could not commit: |^cannot write: /.test(message))).toEqual([]);
     await expectAll(...loads);

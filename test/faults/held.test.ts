@@ -14,14 +14,14 @@ const faults = makeTempDir('faults');
 let cluster: TestCluster;
 let last = 0;
 
-/** Two ways to a held transaction. The table has no key, so that a row which is brought in twice shows. */
+/** Two ways to get an unprepared transaction. The table has no key, so a row that is replayed twice appears twice. */
 const byFunction = (n: number): string =>
   `DO $$ BEGIN CREATE TEMP TABLE s AS SELECT ${n}; INSERT INTO t TABLE s; END $$`;
 const byProcedure = (n: number): string => `DO $$ BEGIN INSERT INTO t VALUES (${n}); COMMIT; END $$`;
 
 async function query(uri: string, sql: string): Promise<pg.QueryResult> {
   const client = new pg.Client({ connectionString: uri });
-  // The query is told as well.
+  // A connection error also rejects the query.
   client.on('error', () => undefined);
   await client.connect();
   return client.query(sql).finally(() => client.end());
@@ -57,7 +57,7 @@ it.each([
   async ({ point, what, held, rows }) => {
     const file = join(faults, '1');
     writeFileSync(file, what === 'proxy' ? point : `${point} ${cluster.node(1).pids.postgres}`);
-    // The session outlives its postmaster by a moment, and may get to its end.
+    // A backend outlives its postmaster briefly, so the statement may still succeed.
     const [answer] = await Promise.allSettled([query(cluster.node(1).uri, held(++last))]);
     if (what === 'proxy') expect(answer.status).toBe('rejected');
     await waitFor(`the ${what} dies`, async () => (await cluster.status()).nodes[0][what] === 'stopped', PATIENCE);

@@ -13,7 +13,7 @@ import { waitFor } from '../support/wait-for.ts';
 const DIRECT = { direct: true };
 const IS_MEMBER = 'is a member, and accepts writes';
 
-/** Copies are logical ones, for which the donor needs pg_dump: npm's PostgreSQL has none. */
+/** The donor of a logical copy needs pg_dump, which the PostgreSQL build from npm lacks. */
 describe.skipIf(installedBin === undefined)('a cluster that grows while things go wrong', () => {
   let all: Machine[];
   let one: Machine, two: Machine, three: Machine, four: Machine, spare: Machine;
@@ -25,7 +25,7 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     machine.pgmm(...words, '--member', member.admin, '--secret-file', join(one.dir, 'secret'), ...machine.options);
   const nodesOf = ({ config }: Machine): number[] => loadConfig(config).nodes.map(({ id }) => id);
 
-  /** Holds for copies that these donors begin from now on. */
+  /** Limits the rate of the copies that these donors begin from now on. */
   async function limitCopies(donors: readonly Machine[], rate: string): Promise<void> {
     for (const donor of donors) {
       writeFileSync(
@@ -36,7 +36,10 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     }
   }
 
-  /** Starts the proxy, and answers who does what while a slow copy is under way. The next copy is a quick one. */
+  /**
+   * Starts the proxy, waits until a throttled copy is in progress, and returns the donor and the leader. Later copies
+   * are fast again.
+   */
   async function midCopy(machine: Machine, donors: readonly Machine[]): Promise<{ donor: Machine; leader: Machine }> {
     await limitCopies(donors, '1MB');
     await machine.startProxy();
@@ -99,7 +102,7 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
 
   it('keeps a node without its data from clients and commits, and writes on when it is killed', async () => {
     await midCopy(two, [one]);
-    // Nothing was written yet, so by the log alone the empty database lacks nothing.
+    // Nothing has been written yet, so the decision log alone would suggest that the empty database is up to date.
     expect((await askStatus(two.admin)).writable).toBe(false);
     await expect(two.values('SELECT 1')).rejects.toMatchObject({ code: '57P03' });
     const load = new Inserters([one]);
@@ -122,7 +125,7 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
 
   it('names a member that cannot write its file, and asks it again later', async () => {
     const before = readFileSync(two.config, 'utf8');
-    // Unlike a file's mode, this stops root as well.
+    // A directory at the temporary file's path makes the write fail. File permissions would not stop root.
     mkdirSync(`${two.config}.new`);
     const load = new Inserters([one, two]);
     const told = /node 2 must be configured manually: .*cannot write[^]*on node 2:\s+pgmm nodes add/;

@@ -21,7 +21,7 @@ interface FileConfig {
   readonly nodes: readonly object[];
 }
 
-/** The copy is a logical one, which needs pg_dump: npm's PostgreSQL has none. */
+/** A logical copy needs pg_dump, which the PostgreSQL build from npm lacks. */
 describe.skipIf(installedBin === undefined)('a new machine with an empty PostgreSQL', () => {
   let cluster: TestCluster;
   let server: TestPostgres;
@@ -62,7 +62,7 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
     return client;
   }
 
-  /** Any error fails the test: the cluster goes on as if nothing happened. */
+  /** Inserts rows in a loop. Any error fails the test, because a join must not disturb clients. */
   async function write(node: number): Promise<void> {
     const client = await connect(cluster.node(node).uri);
     while (!writers.isOver) {
@@ -78,7 +78,7 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
     return lines.join('\n');
   }
 
-  /** Of a PostgreSQL, once it has committed all that is under way. */
+  /** Reads a server's rows, after waiting until it has committed all writes. */
   async function rowsAt(uri: string): Promise<string> {
     const client = await connect(uri);
     const all = 1 + writers.done.reduce((sum, count) => sum + count);

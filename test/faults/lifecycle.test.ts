@@ -11,7 +11,7 @@ import { waitFor } from '../support/wait-for.ts';
 
 const DIRECT = { direct: true };
 
-/** Copies are logical ones, for which the donor needs pg_dump: npm's PostgreSQL has none. */
+/** The donor of a logical copy needs pg_dump, which the PostgreSQL build from npm lacks. */
 describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, while a client writes', () => {
   let one: Machine, two: Machine, three: Machine, spare: Machine;
   let authority: TestAuthority;
@@ -33,7 +33,10 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     ];
   }
 
-  /** Does what the command says, which has to name these others. */
+  /**
+   * Runs the command `words` on the machine, runs the `pgmm nodes add` that it prints on `others`, and starts the
+   * machine.
+   */
   async function enter(machine: Machine, others: readonly Machine[], ...words: string[]): Promise<void> {
     const told = await machine.pgmm(...words, ...member, ...machine.options, ...(await certificate(machine)));
     const [, command, entry] = /pgmm (nodes add.*) --config \S+ '(.+)'/.exec(told) ?? [];
@@ -49,7 +52,8 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     await Promise.all([one, two, three, spare].map((machine) => machine.install(installedBin)));
     authority = await TestAuthority.create(one.dir);
     await one.values('CREATE TABLE t (id serial PRIMARY KEY)', DIRECT);
-    // Versions of PostgreSQL name the parts of such a foreign key differently, which verify must not take amiss.
+    // PostgreSQL versions name the per-partition constraints of this foreign key differently. `pgmm verify` must not
+    // report that as a difference.
     await one.values('CREATE TABLE p (n int PRIMARY KEY) PARTITION BY LIST (n)', DIRECT);
     await one.values('CREATE TABLE p1 PARTITION OF p DEFAULT', DIRECT);
     await one.values('CREATE TABLE f (n int REFERENCES p)', DIRECT);
@@ -96,7 +100,7 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     await spare.pgmm('replace');
     await startAll([spare]);
     await spare.values('INSERT INTO t DEFAULT VALUES');
-    // The newest gives NOT NULL a name, which the others know nothing of.
+    // Only the newest PostgreSQL version stores NOT NULL as a named constraint.
     await spare.values('CREATE TABLE u (n int NOT NULL)');
     await load.stop();
     expect(await one.pgmm('verify')).toContain('the same on');

@@ -69,16 +69,17 @@ describe('a node whose live slot is lost', () => {
     await client.connect();
     await client.query('BEGIN');
     await client.query(`INSERT INTO t (filler) VALUES ('begun before')`);
-    // The proxy takes the slot again half a second later.
+    // One statement terminates the walsender and drops the slot, because the proxy acquires the slot again after half a
+    // second.
     const before = { anew: anew(), made: made() };
     await direct(
       `SELECT pg_terminate_backend(active_pid, 1000), pg_drop_replication_slot(slot_name) FROM (${SLOTS}) s`,
     );
     await waitFor('the slot begins anew', () => anew() > before.anew, PATIENCE);
-    // The node counts as ready until it knows that it has to leave.
+    // Waiting for readiness is not enough: the node reports that it is ready until it notices that it must leave.
     await waitFor('the slot is made', () => made() > before.made, PATIENCE);
     await back();
-    // The slot could not be made while that one was open.
+    // The open transaction blocked the creation of the slot, so the proxy aborted it.
     const refusal: unknown = await client.query('COMMIT').catch((error: unknown) => error);
     expect(refusal).toMatchObject({ code: '40001', message: expect.stringContaining('re-creat') as string });
     await client.end();
@@ -103,7 +104,7 @@ describe('a node whose live slot is lost', () => {
     await back();
     expect(await direct('SELECT gid FROM pg_prepared_xacts')).toEqual([]);
     await expectSame();
-    // What was not looked at before is not known to this day.
+    // The status still reports the WAL that was never checked for bypassing writes.
     expect(await unseen()).toMatchObject([{ database: 'postgres', from: null }]);
   });
 
@@ -112,7 +113,8 @@ describe('a node whose live slot is lost', () => {
     const acknowledged: string[] = [];
     const writers = nodes.flatMap((node) => [0, 1, 2].map((i) => write(node, `${node} ${i}`, acknowledged)));
     await waitFor('writes', () => acknowledged.length > 100, PATIENCE);
-    // Two survivors would go on at once, and without their slots they could not tell the third what it has missed.
+    // Pause all proxies before killing any. Otherwise two survivors would keep committing, and without their slots they
+    // could not supply those commits to the third node.
     await Promise.all(nodes.map((node) => cluster.dev('pause', String(node), 'proxy')));
     await Promise.all(nodes.map((node) => cluster.dev('kill', String(node), 'proxy')));
     await Promise.all(writers);
@@ -129,7 +131,7 @@ describe('a node whose live slot is lost', () => {
     expect(acknowledged.filter((value) => !found.has(value))).toEqual([]);
   });
 
-  /** Until its connection breaks. */
+  /** Inserts rows until the connection breaks. */
   async function write(node: number, name: string, acknowledged: string[]): Promise<void> {
     const client = new pg.Client({ connectionString: cluster.node(node).uri });
     client.on('error', () => undefined);
@@ -140,7 +142,7 @@ describe('a node whose live slot is lost', () => {
         await client.query('INSERT INTO t (filler) VALUES ($1)', [value]);
         acknowledged.push(value);
       } catch (error) {
-        // Refused, as another node is gone already, is an answer, too.
+        // A write may be refused because another node has already stopped. Only a broken connection ends the loop.
         if (!(error instanceof pg.DatabaseError)) return;
       }
     }

@@ -50,7 +50,7 @@ CREATE ROLE leaver LOGIN;
 CREATE TABLE shop.big (id int PRIMARY KEY, filler text);
 CREATE TABLE shop.zoo (id int PRIMARY KEY)`;
 
-/** What the cluster does not let clients make, and may find. */
+/** Objects that the servers already have before they form a cluster. */
 const BEFORE = `
 CREATE UNLOGGED TABLE scratch (a int);
 CREATE TABLE base AS SELECT i FROM generate_series(1, 5) i;
@@ -113,7 +113,7 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
     return client;
   }
 
-  /** Straight on the node's PostgreSQL. */
+  /** Runs a query directly on the node's PostgreSQL. */
   async function locally<Row extends pg.QueryResultRow>(
     node: number,
     sql: string,
@@ -165,16 +165,17 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
     );
   }
 
-  /** Kills a node's processes, and lets the others go on past what they keep for it. */
+  /** Kills a node, and writes on the other nodes until they no longer retain the WAL that it needs. */
   async function leaveBehind(node: number): Promise<void> {
-    // What it lacks then is all of the database whose history is gone.
+    // Let the node catch up first, so that all transactions that it misses belong to the database whose history will be
+    // lost.
     await waitFor('it has what there is', async () => (await statusOf(1)).nodes[node - 1].lag === 0, PATIENCE);
     await cluster.dev('kill', String(node), 'both');
     await waitFor('the others go on', () => postgres.query('INSERT INTO t DEFAULT VALUES').then(() => true), PATIENCE);
     await fillBeyondRetention();
   }
 
-  /** The donor, once some of the copy has come. */
+  /** Waits until node 3 has received part of a copy, and returns the donor. */
   async function isCopying(): Promise<number> {
     let donor = 0;
     await waitFor(
@@ -215,7 +216,8 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
     await cluster.dev('kill', '3', 'postgres');
     await cluster.dev('start', '3', 'postgres');
     const first = await isCopying();
-    // The donor does not wait for the copy: what is in its way ends, and is begun again.
+    // A schema change does not wait for the copy: the donor aborts a copy that blocks the change, and the copy starts
+    // again.
     const other = await connect(3 - first, 'app');
     await other.query('ALTER TABLE shop.zoo ADD COLUMN more int DEFAULT 5');
     await other.end();
@@ -234,7 +236,7 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
           await writer.query('INSERT INTO shop.parent (name) VALUES ($1)', [`later ${attempt}`]);
           written += 1;
         } catch (error) {
-          // Refused, as long as there is no majority; the connection itself stays.
+          // Writes are refused while there is no majority, but the connection must stay open.
           if (!(error instanceof pg.DatabaseError)) throw error;
         }
         await pace();

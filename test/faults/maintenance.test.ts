@@ -41,8 +41,8 @@ describe('a node in maintenance', () => {
   }
 
   /**
-   * In blocks, so that a session has a transaction open most of the time. Whoever is sent away has lost nothing that it
-   * was told to have.
+   * Writes in transaction blocks, so that the session has a transaction open most of the time. A client that
+   * maintenance disconnects must lose no acknowledged commit.
    */
   async function write(node: number): Promise<void> {
     const client = await connect(node);

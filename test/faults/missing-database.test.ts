@@ -12,7 +12,7 @@ const PATIENCE = { timeoutMs: 90_000 };
 const NODES = [1, 2, 3];
 const VICTIMS = ['postgres', 'proxy'] as const;
 let cluster: TestCluster;
-/** What the nodes' configurations say otherwise from their next start on. */
+/** The directory of per-node setting overrides, which apply from a node's next start. */
 let ownSettings: string;
 let faults: string;
 

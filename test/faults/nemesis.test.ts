@@ -15,7 +15,10 @@ import { FaultClient, FaultReader } from './clients.ts';
 import { later, Nemesis, type Fault } from './nemesis.ts';
 import { MARKS, SCHEMA } from './operations.ts';
 
-/** Which faults come, and in what order: PGMM_FAULT_SEED tries others, PGMM_FAULT_ROUNDS more of them. */
+/**
+ * The seed determines the sequence of faults. PGMM_FAULT_SEED selects another sequence, and PGMM_FAULT_ROUNDS sets its
+ * length.
+ */
 const SEED = seedFrom('PGMM_FAULT_SEED');
 const ROUNDS = numberFrom('PGMM_FAULT_ROUNDS', 10);
 const CLIENTS_PER_NODE = 2;
@@ -50,7 +53,7 @@ describe(`a cluster under faults, seed ${SEED}`, () => {
       );
       const readers = nodes().map((node) => new FaultReader(target(node)));
       for (const one of [...clients, ...readers]) one.start();
-      // Of its own, so that the seed alone says which faults come.
+      // The faults have their own generator, so that their sequence depends only on the seed.
       const rng = new Rng(SEED);
       const nemesis = new Nemesis(cluster, rng);
       const outages = new Map<string, number>();

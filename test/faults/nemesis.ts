@@ -3,7 +3,7 @@ import { processInfo, sendSignal } from '../../src/cli/dev/processes.ts';
 import { Rng } from '../sim/rng.ts';
 import type { TestCluster } from '../support/cluster.ts';
 
-/** One fault: what it does, and how it is undone. `nodes` are those that it may keep from writing. */
+/** A fault that `begin` injects and `end` undoes. `nodes` lists the nodes that may be unable to write meanwhile. */
 export interface Fault {
   readonly kind: string;
   readonly nodes: readonly number[];
@@ -12,10 +12,10 @@ export interface Fault {
 }
 
 const WHATS = ['proxy', 'postgres', 'both'] as const;
-/** The proxy's own connections, by application name; and a client's. */
+/** The application names of the backends to kill. The empty name selects a client's backend. */
 const BACKENDS = ['pgmm decoder', 'pgmm apply', 'pgmm committer', 'pgmm watch', ''];
 
-/** Draws faults at random; each leaves a majority alone, except that now and then all nodes crash at once. */
+/** Chooses faults at random. Every fault spares a majority, except for an occasional crash of all nodes at once. */
 export class Nemesis {
   readonly #cluster: TestCluster;
   readonly #rng: Rng;
@@ -72,7 +72,7 @@ export class Nemesis {
     };
   }
 
-  /** What a signal does to one server process: PostgreSQL then ends all others and recovers. */
+  /** Kills one backend with SIGKILL. PostgreSQL then terminates all other backends and runs crash recovery. */
   #killBackend(node: number, name: string): Fault {
     const turn = this.#backendsKilled++;
     return {
@@ -109,7 +109,8 @@ export class Nemesis {
 
   #flap(node: number): Fault {
     const cut = this.#partition('flapping', [node], []);
-    // Of its own: how many times it flaps depends on the machine, and must not change which faults follow.
+    // Flapping has its own generator: the number of flaps depends on the machine's speed, and must not change the later
+    // faults.
     const rng = new Rng(this.#rng.below(2 ** 31));
     let flapping: Promise<void> = Promise.resolve();
     let stopped = false;

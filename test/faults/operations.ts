@@ -1,16 +1,16 @@
 import pg from 'pg';
 import type { Rng } from '../sim/rng.ts';
 
-/** What a client was told of one operation, each of which is one transaction. */
+/** The result of an operation as its client saw it. Each operation is one transaction. */
 export type Answer =
   | 'committed'
-  /** An error that says that nothing of it happened. */
+  /** The client got an error that guarantees a rollback. */
   | 'failed'
-  /** The connection broke, or the server said itself that it does not know. */
+  /** The connection broke, or the server reported that the outcome is unknown. */
   | 'unknown';
 
 export interface Operation {
-  /** Never used twice. */
+  /** Unique among all operations. */
   readonly id: number;
   readonly kind: 'transfer' | 'append' | 'insert';
   readonly node: number;
@@ -33,16 +33,19 @@ export const SCHEMA = [
   `INSERT INTO list SELECT i, '{}' FROM generate_series(1, ${LISTS}) i`,
 ];
 
-/** The ids of the operations that left their mark, by kind; what a list holds stands in its order. */
+/**
+ * For each kind of operation, the query for the IDs of the operations that took effect. Appended IDs come in list
+ * order.
+ */
 export const MARKS = {
   transfer: 'SELECT id FROM transfer',
   append: 'SELECT unnest(items) AS id FROM list',
   insert: 'SELECT id FROM member',
 } as const;
 
-/** Whether an error leaves open what became of the transaction. */
+/** Whether the outcome of the transaction is unknown after this error. */
 export function isUnknown(error: unknown): boolean {
-  // Class 08, connection exception; 57P01 to 57P03 end a connection as well, in the middle of a COMMIT maybe.
+  // SQLSTATE class 08 is "connection exception". An error without an SQLSTATE also leaves the outcome unknown.
   if (error instanceof pg.DatabaseError) return error.code?.startsWith('08') ?? true;
   return true;
 }

@@ -26,7 +26,7 @@ describe('the outcome of a transaction', () => {
     return client;
   }
 
-  /** What each node says, to a literal and to a parameter. */
+  /** Asks every node for the outcome, passing the gid both as a literal and as a parameter. */
   async function outcomes(gid: string): Promise<string[]> {
     const all: string[] = [];
     for (const client of clients) {
@@ -75,7 +75,7 @@ describe('the outcome of a transaction', () => {
     const nodes = [1, 2, 3].map((id) => ({ id, state: 'member', reachable: true }));
     expect(await ask('SELECT id, state, reachable FROM multimaster.nodes ORDER BY id')).toEqual(nodes);
     expect(await ask('SELECT count(*)::int AS leaders FROM multimaster.nodes WHERE leads')).toEqual([{ leaders: 1 }]);
-    // The one that was lost before.
+    // An earlier test caused this conflict.
     expect(await ask('SELECT "table", count::int FROM multimaster.conflicts')).toEqual([
       { table: expect.stringMatching(/\bt$/) as string, count: 1 },
     ]);
@@ -122,9 +122,9 @@ describe('the outcome of a transaction', () => {
     const client = await connect(3);
     const gid = await begin(client, 10);
     await cluster.dev('partition', '3', '1,2');
-    // Not decided yet: node 3 can't reach a majority, and gives up in the end, one way or the other.
+    // The COMMIT stays undecided for now, because node 3 cannot reach a majority.
     const answer = client.query('COMMIT').then(() => undefined, code);
-    // A minority does not guess.
+    // A node in the minority must refuse to report an outcome.
     await waitFor('node 3 notices', async () => !(await isReady(cluster, 3)));
     await expect(clients[2].query(`SELECT multimaster.outcome('${gid}')`)).rejects.toMatchObject({ code: '57P03' });
     const doubts = await clients[2].query<Record<string, unknown>>(
@@ -138,11 +138,11 @@ describe('the outcome of a transaction', () => {
       plausible: true,
       waits_for: 'the votes of nodes 1, 2',
     });
-    // Once node 3 is excluded, the others know that it is over.
+    // Once node 3 is excluded, the other nodes know that its transaction can never commit.
     const others = () => clients[0].query<{ outcome: string }>(`SELECT multimaster.outcome('${gid}')`);
     await waitFor('the others know', async () => (await others()).rows[0].outcome === 'aborted', { timeoutMs: 60_000 });
     await cluster.dev('heal');
-    // It may believe itself a member for a moment, until it has read that it was excluded.
+    // Test with a write, because node 3 may report that it is a member until it reads its exclusion in the log.
     const writes = async () =>
       await connect(3).then((one) => one.query('INSERT INTO t VALUES (11)').finally(() => one.end()));
     await waitFor('node 3 is back', writes, { timeoutMs: 60_000 });

@@ -9,7 +9,10 @@ import { waitFor } from '../support/wait-for.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 
-/** Nobody is excluded for being silent or slow: writes go on only because a node that is stopped has said so. */
+/**
+ * With these settings no node is excluded by a timeout, so writes continue only if a stopping node announces its
+ * departure.
+ */
 const NO_TIMEOUTS = { heartbeat: { timeout: '10min' }, member: { vote_timeout: '10min' } };
 
 describe('a proxy that is stopped on purpose', () => {

@@ -31,7 +31,10 @@ const serverOf = (redis: TestRedis, more: Partial<RefereeServer> = {}): RefereeS
   ...more,
 });
 
-/** Numbers near those of the last answer, so that all comparisons come out in every way. */
+/**
+ * Returns a random command whose terms and indexes are close to the last answer's, so that every comparison in the
+ * script takes each branch.
+ */
 function randomCommand(prng: Prng, { term: now, lastTerm, lastIndex }: LogPosition): RefereeCommand {
   const id = ['a', 'b'][prng.below(12) === 0 ? 1 : 0];
   const near = (value: number): number => Math.max(0, value + prng.below(4) - 1);
@@ -39,7 +42,7 @@ function randomCommand(prng: Prng, { term: now, lastTerm, lastIndex }: LogPositi
   const last = { lastTerm: Math.min(term, near(lastTerm)), lastIndex: logIndex(near(lastIndex)) };
   const position: LogPosition = { term, ...last };
   const node = prng.below(2) + 1;
-  // Either no leader keeps candidates away, or one that was heard from does for as long as the test runs.
+  // The leader's lease is either zero or longer than the test, so that votes do not depend on timing.
   const lease = prng.below(40) === 0 ? 3_600_000 : 0;
   const raft = { op: 'raft', id, node, lease } as const;
   switch (prng.below(60)) {
@@ -121,7 +124,7 @@ describe.runIf(has('redis-server'))('a Redis that will do', () => {
     await redis.start();
     expect(connection.endedBecause).toBeDefined();
     connection = await RefereeConnection.open(serverOf(redis));
-    // The script is not in a new server's cache: it is sent again.
+    // The restarted Redis has an empty script cache, so the connection must send the script again.
     expect((await connection.run(KEY, 'owner', { ...asked, node: 2 })).verdict).toBe('no');
     expect((await connection.run(KEY, 'owner', asked)).verdict).toBe('yes');
   });

@@ -1,4 +1,4 @@
-/** Two nodes and a Redis with the third vote: each of the three dies, hangs, or forgets. */
+/** Two nodes and a referee in Redis. The tests kill each of the three, suspend it, or erase its state. */
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
@@ -46,7 +46,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
     for (const node of [1, 2]) await votes(node);
   }
 
-  /** Milliseconds that it took. */
+  /** Runs a write on the node, and returns its duration in milliseconds. */
   async function write(node: number, sql = `INSERT INTO t VALUES (${++next}, ${node})`): Promise<number> {
     const client = new pg.Client({ connectionString: cluster.node(node).uri });
     await client.connect();
@@ -66,7 +66,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
     expect(report.differences).toEqual([]);
   }
 
-  /** With one node away: what the other can do only together with the referee. */
+  /** Kills the node, runs `test` while the survivor depends on the referee for a majority, and restarts the node. */
   async function without(node: number, test: (survivor: number) => Promise<void>): Promise<void> {
     await cluster.dev('kill', String(node), 'both');
     await test(node === 1 ? 2 : 1);
@@ -121,7 +121,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
       await expect(write(survivor)).rejects.toMatchObject({ code: '57P03' });
       expect(cluster.log(survivor, 'proxy')).toContain('the referee has lost its state');
     });
-    // The other way round: the one that does not set it up is the survivor.
+    // Repeat with the roles swapped: the survivor is the node that does not create the referee's record.
     await without(1, async (survivor) => {
       await goesOn(survivor);
       await redis.ask('FLUSHALL');

@@ -16,7 +16,7 @@ describe.runIf(has('redis-server'))('two nodes that are restored', () => {
   });
   afterEach(() => Promise.all(nodes.map((machine) => machine.remove())));
 
-  /** Takes both back to before a table was dropped. Gives what `restore` prints. */
+  /** Restores both nodes to a backup from before a DROP TABLE. Returns the output of `pgmm restore`. */
   async function goBack(): Promise<string> {
     const [one, two] = nodes;
     const backup = join(one.dir, 'backup');
@@ -28,7 +28,7 @@ describe.runIf(has('redis-server'))('two nodes that are restored', () => {
     return (await Promise.all(nodes.map((machine) => machine.pgmm('restore', '--from', backup, '--force'))))[0];
   }
 
-  /** One node alone commits only where the third vote counts. */
+  /** Kills node 1 and expects node 2 to continue, which is possible only with the third vote. */
   async function expectThirdVote(): Promise<void> {
     const [one, two] = nodes;
     await one.stopProxy('SIGKILL');
@@ -54,7 +54,7 @@ describe.runIf(has('redis-server'))('two nodes that are restored', () => {
     await expect(restore('test')).rejects.toThrow('the name that a restored node has printed');
     expect(await restore(name, '--dry-run')).toContain('would move the decision log aside');
 
-    // The new name alone would bring the former log into the restored cluster.
+    // Only editing the cluster name must fail, because the witness would bring its old log into the restored cluster.
     const before = readFileSync(witness.config, 'utf8');
     writeFileSync(witness.config, before.replace('"test"', `"${name}"`));
     await expect(witness.pgmm('run')).rejects.toThrow('other-cluster');

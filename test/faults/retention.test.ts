@@ -47,7 +47,7 @@ describe('a node that is away for longer than others keep what it needs', () => 
   const recloneOf = async (node: number) =>
     ((await (await fetch(new URL('/status', cluster.node(node).metrics))).json()) as ClusterStatus).reclone;
 
-  /** The donor, once some of the copy has come. */
+  /** Waits until node 3 has received part of a copy, and returns the donor. */
   async function isCopying(): Promise<number> {
     let donor = 0;
     await waitFor(
@@ -70,7 +70,8 @@ describe('a node that is away for longer than others keep what it needs', () => 
       const write = () =>
         client.query(`INSERT INTO t (filler) SELECT repeat(md5(i::text), 30) FROM generate_series(1, 2500) i`);
       await waitFor('the others go on', () => write().then(() => true), PATIENCE);
-      // Several samples of where the WAL was, some seconds apart, lie beyond the limit then.
+      // The proxies sample the WAL position every few seconds, so keep writing until several samples exceed the
+      // retention limit.
       const surrendered = (node: number) => cluster.log(node, 'proxy').includes('retention is exceeded');
       await waitFor(
         'both give it up',
@@ -118,7 +119,7 @@ describe('a node that is away for longer than others keep what it needs', () => 
       await load;
       await other.end();
       expect(readdirSync(join(cluster.dir, 'node3')).filter((name) => name.includes('.pgmm-'))).toEqual([]);
-      // Each node hands out values of its own, as before.
+      // After the copy, the nodes must still generate distinct sequence values.
       for (const node of [1, 2, 3]) {
         const one = new pg.Client({ connectionString: cluster.node(node).uri });
         await one.connect();

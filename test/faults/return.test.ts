@@ -11,9 +11,7 @@ import { waitFor } from '../support/wait-for.ts';
 
 const run = promisify(execFile);
 
-/**
- * One client that inserts numbered rows until it is told to stop, and knows which of them it was told are committed.
- */
+/** A client that inserts numbered rows until it is stopped, and records which commits were acknowledged. */
 class Writer {
   readonly acknowledged: number[] = [];
   /** The longest time between two acknowledgements, in milliseconds. */
@@ -41,7 +39,7 @@ class Writer {
         this.longestGap = Math.max(this.longestGap, now - last);
         last = now;
       } catch (error) {
-        // Refused or overruled: never acknowledged, so the next value is tried.
+        // The write was refused or lost a conflict. It was not acknowledged, so continue with the next value.
         if (!(error instanceof pg.DatabaseError)) throw error;
       }
     }

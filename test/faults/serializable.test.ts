@@ -33,7 +33,10 @@ describe('SERIALIZABLE', () => {
     return client;
   }
 
-  /** Each takes from one account what both together have: only one may, or the sum becomes negative. */
+  /**
+   * Attempts write skew: two transactions each withdraw the combined balance from a different account. If both commit,
+   * the sum becomes negative.
+   */
   async function skew(node: number): Promise<(string | undefined)[]> {
     const clients = [await connect(node), await connect(node)];
     for (const client of clients) {
@@ -56,7 +59,7 @@ describe('SERIALIZABLE', () => {
     return ends;
   }
 
-  /** As this node says. */
+  /** Returns the members according to the node `asked`. */
   async function members(asked: number): Promise<number[]> {
     const status = await fetch(new URL('/status', cluster.node(asked).metrics));
     const { nodes } = (await status.json()) as ClusterStatus;
@@ -138,7 +141,7 @@ describe('SERIALIZABLE', () => {
         ),
       );
     }
-    // The last one had them when it began.
+    // Only the last transaction commits, because the write lease moved to its node when it began.
     expect(ends).toEqual(['40001', '40001', undefined]);
   });
 

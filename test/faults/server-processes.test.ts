@@ -7,7 +7,9 @@ import { NO_LEASE } from '../support/running-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const ADD = 'ALTER TABLE t ADD note text';
-/** No text shows which table this locks, so the replay waits. */
+/**
+ * The proxy cannot see from this statement's text which table it locks, so the wait for the lock happens in the replay.
+ */
 const HIDDEN = `SELECT run('${ADD}')`;
 const READ = 'BEGIN; SELECT FROM t LIMIT 1';
 const VACUUMS = `FROM pg_stat_activity WHERE query LIKE 'autovacuum: VACUUM%public.t%'

@@ -72,8 +72,8 @@ describe('a node that is away while PostgreSQL throws away what was kept for it'
   }
 
   /**
-   * The limit applies only while the decoding slot is far within it: a node that has lost that slot too is no donor of
-   * an automatic copy.
+   * Makes PostgreSQL invalidate the node's history slot. The WAL limit is set only while the live slot is well within
+   * it, because a node that has lost both slots cannot be the donor of an automatic copy.
    */
   async function loseHistorySlot(node: number): Promise<void> {
     const checkpointUntil = (what: string, isSo: () => Promise<boolean> | boolean) =>
@@ -105,7 +105,7 @@ describe('a node that is away while PostgreSQL throws away what was kept for it'
       const slots = `SELECT slot_name FROM pg_replication_slots WHERE slot_name LIKE 'pgmm_history%'`;
       for (const node of [1, 2]) {
         await cluster.dev('kill', String(node), 'proxy');
-        // As good as lost: it is not there.
+        // Dropping the slot has the same effect as its invalidation.
         await waitFor('no backend of the proxy uses the slot', () =>
           direct(node, `SELECT pg_drop_replication_slot(slot_name) FROM (${slots}) s`),
         );

@@ -96,7 +96,7 @@ describe('a member whose votes take longer than member.vote_timeout', () => {
     );
     await waitFor('it is out', async () => !(await isMember()), PATIENCE);
     await othersGoOn();
-    // Excluded, let in once more, excluded, and told to wait.
+    // The node was excluded, admitted again, excluded again, and then made to wait.
     expect(epochs.size).toBeLessThanOrEqual(4);
     await cluster.dev('delay', String(SLOW), '0');
     await waitFor('it is a member again', () => isReady(cluster, SLOW), PATIENCE);

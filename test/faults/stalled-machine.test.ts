@@ -27,7 +27,7 @@ describe('two nodes whose machine stalls for longer than heartbeat.timeout', () 
     const proxies = NODES.map((node) => c.cluster.node(node).pids.proxy!);
     for (const pid of proxies) process.kill(pid, 'SIGSTOP');
     const inserts = Promise.all(NODES.map((node) => c.on(node, `INSERT INTO t VALUES (${node})`)));
-    // The length of the stall is the fault.
+    // This sleep is the injected fault: the proxies stall for longer than the heartbeat timeout.
     await later(HEARTBEAT_TIMEOUT_MS + 500);
     for (const pid of proxies) process.kill(pid, 'SIGCONT');
     await inserts;

@@ -12,7 +12,7 @@ const SCREENSHOTS = process.env['PGMM_SCREENSHOTS'];
 const PATIENCE = { timeoutMs: 30_000 };
 
 describe.runIf(has('chromium'))('the status page in Chromium', () => {
-  /** Errors of scripts, breaches of the page's policy, and requests to anybody but the node. */
+  /** Script errors, violations of the Content Security Policy, and requests to any host other than the node. */
   const complaints: string[] = [];
   let cluster: TestCluster;
   let browser: Browser;
@@ -39,7 +39,7 @@ describe.runIf(has('chromium'))('the status page in Chromium', () => {
     await waitFor(`${selector} shows ${String(text)}`, probe, PATIENCE);
   }
 
-  /** Writes through node 1 until its plot of commits has so many more points. */
+  /** Writes through node 1 until its plot of commits has grown by `points` points. */
   async function writeFor(points: number): Promise<void> {
     const drawn = async (): Promise<number> =>
       (await desk.locator('figure path').first().getAttribute('d'))!.split(/[LM]/).length;

@@ -72,7 +72,7 @@ describe('tablespaces, of which each node has its own', () => {
     );
     for (const node of [1, 2, 3]) expect(await left(node)).toEqual(['one', 'two', 'view_of_one']);
     const move = 'ALTER TABLE ALL IN TABLESPACE moved SET TABLESPACE pg_default NOWAIT';
-    // What NOWAIT means is over with the statement.
+    // The lock_timeout that implements NOWAIT must not outlast the statement.
     expect(await on(uri, 'BEGIN', move, 'SHOW lock_timeout')).toEqual([{ lock_timeout: '0' }]);
     await on(uri, everywhere, move);
     for (const node of [1, 2, 3]) expect(await left(node)).toEqual(['view_of_one']);
@@ -88,14 +88,14 @@ describe('tablespaces, of which each node has its own', () => {
       'CREATE TABLE t (id int PRIMARY KEY, filler text)',
       'INSERT INTO t SELECT i, md5(i::text) FROM generate_series(1, 5000) i',
     );
-    // Another OID than on the others.
+    // Consume some OIDs, so that the tablespace gets a different OID on node 3.
     await direct(3, 'CREATE TEMP TABLE x ()');
     for (const node of [1, 2, 3]) {
       makeLocation(node);
       await direct(
         node,
         `CREATE TABLESPACE fast LOCATION '${location(node)}'`,
-        // Where the rows lie is each node's own affair, which the capture of schema changes does not know.
+        // Each node chooses where its rows are stored, so disable the capture of schema changes for these statements.
         'SET session_replication_role = replica',
         'ALTER TABLE t SET TABLESPACE fast',
         'ALTER INDEX t_pkey SET TABLESPACE fast',
@@ -124,7 +124,7 @@ describe('tablespaces, of which each node has its own', () => {
     const report = await verify(targetsOfPlayground(cluster.dir), { waitMs: 30_000 });
     expect(report.differences).toEqual([]);
     const status = (await (await fetch(new URL('/status', cluster.node(3).metrics))).json()) as ClusterStatus;
-    // Slots that the copy does not have were not lost.
+    // A copy contains no slots, and the node must not report their absence as a loss.
     expect(status.bypasses).toEqual({ count: 0, last: null, unseen: [] });
   });
 });

@@ -1,4 +1,4 @@
-/** Machines that vanish without a word: no FIN, no RST, no ICMP. In network namespaces of the test's own. */
+/** Machines that disappear without sending FIN, RST or ICMP. The test simulates them in its own network namespaces. */
 import { execFile } from 'node:child_process';
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -16,10 +16,11 @@ import { waitFor } from '../support/wait-for.ts';
 
 const run = promisify(execFile);
 const PATIENCE = { timeoutMs: 120_000, everyMs: 200 };
-/** Silence of at most 1 s, then 2 probes, or 3 s for what was sent. */
+/** A connection fails after 1 s of silence and 2 unanswered probes, or when sent data is unacknowledged for 3 s. */
 const KEEPALIVE = { idle: '1s', interval: '1s', count: 2, user_timeout: '3s' };
 /**
- * Several times what the settings say, for a slow machine, and much less than the 16 s or two hours of other settings.
+ * The deadline for detecting a dead peer. It is several times the KEEPALIVE limit, for slow machines, but below the 16
+ * s or two hours that other settings would take.
  */
 const NOTICED_WITHIN = { timeoutMs: 14_000, everyMs: 50 };
 
@@ -46,7 +47,7 @@ describe.runIf(has('psql', 'network namespaces (root and ip)'))('machines that v
     const [program, ...rest] = [...Cable.on(cable.here), ...args];
     return (await run(program, rest, { timeout: 30_000 })).stdout.trim();
   };
-  /** By unix socket, which no network namespace keeps out. */
+  /** Queries a node's PostgreSQL through its Unix socket, which works across network namespaces. */
   const behind = async (node: number, sql: string): Promise<Record<string, unknown>[]> => {
     const client = new pg.Client({ host: socket, port: plan.postgres(node), user: 'postgres', database: 'postgres' });
     await client.connect();
@@ -75,7 +76,7 @@ describe.runIf(has('psql', 'network namespaces (root and ip)'))('machines that v
     for (const node of [1, 2, 3]) {
       const config = parse(readFileSync(configFile(node), 'utf8')) as Record<string, object> & { nodes: Nodes };
       socket = (config['postgres'] as { host: string }).host;
-      // All that node 3 has to do with the others goes over the other machine, and so does node 2 with its PostgreSQL.
+      // Route node 3's peer links, and node 2's connections to its PostgreSQL, through the machine that will disappear.
       for (const other of config.nodes)
         if (other.id !== node && (node === 3 || other.id === 3))
           other.peer = { host: Cable.THERE, port: forward(node, other.id) };
@@ -99,7 +100,7 @@ describe.runIf(has('psql', 'network namespaces (root and ip)'))('machines that v
       await cable.forward(forward(from, to), Cable.HERE, String(plan.peer(to)));
     await cable.forward(plan.postgres(2), join(socket, `.s.PGSQL.${plan.postgres(2)}`));
     for (const node of [1, 2, 3]) {
-      // Clients are judged by where they come from.
+      // The proxy checks the client's address against pg_hba.conf.
       appendFileSync(join(cluster.dir, `node${node}`, 'data', 'pg_hba.conf'), '\nhost all all 10.199.7.0/24 trust\n');
       await behind(node, 'SELECT pg_reload_conf()');
     }
@@ -139,7 +140,7 @@ describe.runIf(has('psql', 'network namespaces (root and ip)'))('machines that v
       notice('node 3 sees that it is alone', async () => !(await status(3)).writable),
     ]);
     console.log('noticed after ms:', noticed);
-    // One member is no majority of three: node 1 stays alone with node 2, without PostgreSQL, and must refuse.
+    // Node 3 alone is not a majority of three, so it must refuse writes.
     await expect(onNode(3, 'UPDATE account SET balance = 3 WHERE id = 2')).rejects.toThrow();
 
     await cable.plug();
@@ -147,7 +148,7 @@ describe.runIf(has('psql', 'network namespaces (root and ip)'))('machines that v
       await waitFor(`node ${node} is back`, async () => (await status(node)).writable, PATIENCE);
     for (const id of [1, 2, 3])
       await waitFor(`node ${id} is a member`, async () => (await stateOf(id, 1)) === 'member', PATIENCE);
-    // What the lost client had locked is free.
+    // The locks of the vanished client have been released.
     await onNode(2, 'UPDATE account SET balance = balance + 10');
     await waitFor(
       'it is on node 3',

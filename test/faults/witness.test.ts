@@ -75,7 +75,8 @@ describe('two nodes and a witness', () => {
   });
 
   it('may die while it leads', { timeout: 600_000 }, async () => {
-    // Who wins after a timeout is open, and a witness hands over within a second: it is tried until it is seen to lead.
+    // Any voter can win an election, and a witness hands over leadership within a second. Force elections until the
+    // witness is seen as the leader.
     await waitFor(
       'the witness leads',
       async () => {
@@ -144,7 +145,7 @@ describe('two nodes and a witness', () => {
       await cluster.dev('kill', '2', 'both');
       await waitFor('node 1 goes on with the witness', () => write(1), PATIENCE);
       for (let i = 0; i < 5; i++) await write(1);
-      // What was acknowledged is on node 1 and the witness; the witness forgets it, and node 1 is gone.
+      // Only node 1 and the witness have the acknowledged commits. Erase the witness's log and kill node 1.
       await cluster.dev('kill', WITNESS);
       for (const name of readdirSync(directory)) rmSync(join(directory, name), { recursive: true });
       await cluster.dev('kill', '1', 'both');

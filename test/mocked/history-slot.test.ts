@@ -17,7 +17,7 @@ describe('the note of what a history slot has', () => {
   });
   afterEach(() => removeTempDir(directory));
 
-  /** What becomes durable, and what the server is asked to do, in the order in which it ends. */
+  /** Sets up mocks that record durable writes and requests to the server in `done`, in order of completion. */
   async function setUp() {
     const done: string[] = [];
     const ends =

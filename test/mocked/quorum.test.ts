@@ -10,7 +10,7 @@ afterEach(() => vi.restoreAllMocks());
 
 const config = { node: 3, nodes: [{ id: 1 }, { id: 2 }, { id: 3 }] } as unknown as Config;
 
-/** What node 3 knows: whether node 2 is in maintenance. */
+/** Returns node 3's view of the cluster, with the given maintenance state for node 2. */
 function status(maintenance: string | null): ClusterStatus {
   const nodes = [1, 2, 3].map((id) => ({
     id,

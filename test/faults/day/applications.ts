@@ -10,9 +10,7 @@ export const SCHEMA = [
   'CREATE TABLE message (id int PRIMARY KEY)',
 ];
 
-/**
- * Comes, looks, maybe writes, and leaves: as it should, in the middle of a transaction, or in the middle of an answer.
- */
+/** A short session that reads and sometimes writes. It disconnects cleanly, during a transaction, or during a reply. */
 export const visitor: Duty = {
   name: 'visitor',
   pause: 20,
@@ -30,7 +28,7 @@ export const visitor: Duty = {
   },
 };
 
-/** Rows of some megabytes that can't be compressed. */
+/** Writes incompressible rows of several megabytes. */
 export const documents: Duty = {
   name: 'documents',
   pause: 500,
@@ -66,8 +64,8 @@ export const reports: Duty = {
 };
 
 /**
- * One listens on the next node to what the other sends with its writes: all that is acknowledged arrives, once and in
- * order.
+ * One session sends notifications with its writes, and a session on the next node listens. Every notification of an
+ * acknowledged commit must arrive once and in order.
  */
 export function messages(wrong: (what: string) => void): Duty {
   let next = 0;
@@ -92,7 +90,7 @@ export function messages(wrong: (what: string) => void): Duty {
         await sender.query('COMMIT');
         sent.push(id);
       }
-      // A session that was terminated hears nothing more, as on one server.
+      // As on a single server, a terminated session receives no more notifications.
       await waitFor('what was sent is heard', () => session.isEnded || heard.length >= sent.length, {
         timeoutMs: 60_000,
         describe: () => ({ sent, heard }),
@@ -102,7 +100,7 @@ export function messages(wrong: (what: string) => void): Duty {
   };
 }
 
-/** Waits in a queue for a lock that others of all nodes want, too. */
+/** Waits for an advisory lock for which sessions on all nodes compete. */
 export const locks: Duty = {
   name: 'locks',
   pause: 300,

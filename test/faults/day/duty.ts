@@ -2,40 +2,43 @@ import pg from 'pg';
 import type { Rng } from '../../sim/rng.ts';
 import { later } from '../nemesis.ts';
 
-/** What somebody does again and again in the course of a day. */
+/** A task that an application or operator repeats throughout the simulated day. */
 export interface Duty {
   readonly name: string;
   /** Milliseconds between two rounds, on average. */
   readonly pause: number;
-  /** SQLSTATEs that it can meet on one server as well, as others make and drop what it uses. */
+  /**
+   * The SQLSTATEs that this duty could also get on a single server, because other duties create and drop objects that
+   * it uses.
+   */
   readonly allowed?: readonly string[];
-  /** One round on the node it is given; connections that it opens by `at` are closed after it. */
+  /** Runs the duty once on the given node. Connections from `at.connect` are closed afterwards. */
   readonly round: (at: At) => Promise<void>;
 }
 
 interface At {
   readonly node: number;
   readonly rng: Rng;
-  /** A new connection to this round's node, or to another one, or another database. */
+  /** Opens a connection to this round's node. `to` selects another node or database. */
   readonly connect: (to?: { node?: number; database?: string }) => Promise<pg.Client>;
 }
 
 /**
- * What any client can meet on a day on which backends are terminated: a lost conflict, a deadlock, the end of its
- * session.
+ * The errors that every duty tolerates: a lost conflict, a deadlock, and a lost session, because the test terminates
+ * backends.
  */
 const MAY_HAPPEN = /^(?:40001|40P01|57P01|08...|connection)$/;
 
-/** Does one duty on the nodes in turn until it is stopped, and keeps what went wrong. */
+/** Repeats one duty on one node after another until it is stopped, and records the errors. */
 export class Worker {
   readonly duty: Duty;
   rounds = 0;
-  /** "SQLSTATE message" of what may not happen. */
+  /** The unexpected errors, each with its SQLSTATE and message. */
   readonly wrong = new Set<string>();
   readonly failures = new Map<string, number>();
   longest = 0;
   #begun: number | undefined;
-  /** Rounds that it must have done before it may end. */
+  /** The number of completed rounds at which the worker stops. */
   #last = Infinity;
   #done: Promise<void> = Promise.resolve();
   readonly #rng: Rng;
@@ -53,7 +56,7 @@ export class Worker {
     this.#done = this.#run();
   }
 
-  /** How long the round under way has taken until now, in milliseconds. */
+  /** The time since the current round began, in milliseconds. */
   get busyFor(): number {
     return this.#begun === undefined ? 0 : performance.now() - this.#begun;
   }
@@ -93,7 +96,8 @@ export class Worker {
   }
 
   /**
-   * Ends after the round under way; `once`: after one more that succeeds, so that whoever was interrupted has gone on.
+   * Stops after the current round. With `once`, waits for one more successful round, which shows that an interrupted
+   * duty has recovered.
    */
   async stop({ once }: { readonly once: boolean }): Promise<void> {
     this.#last = once ? this.rounds + 1 : 0;

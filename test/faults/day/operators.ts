@@ -21,7 +21,7 @@ export const SCHEMA = [
   'INSERT INTO shop.sale (article) SELECT 1 + i % 1000 FROM generate_series(1, 5000) i',
 ];
 
-/** What a release brings: new tables, columns and indexes, also on tables that are in use, and away with them. */
+/** The schema changes of a release: creates and drops tables, columns and indexes, also on tables that are in use. */
 export function migrations(): Duty {
   let count = 0;
   return {
@@ -38,7 +38,7 @@ export function migrations(): Duty {
       await client.query('BEGIN');
       await client.query(`CREATE VIEW ${name}_view AS SELECT t, sum(size) FROM ${name} GROUP BY t`);
       await client.query(`ALTER TABLE ${name} ALTER COLUMN size TYPE bigint`).catch(async (error: unknown) => {
-        // A view that uses the column is in the way, on one server too.
+        // A single server also refuses to change the type of a column that a view uses.
         await client.query('ROLLBACK');
         if ((error as { code?: string }).code !== '0A000') throw error;
       });
@@ -118,8 +118,8 @@ export function canDump(serverMajor: number): boolean {
 }
 
 /**
- * What a program of PostgreSQL's fails with counts as what a client would be told: the end of its session, or a schema
- * change of another node that was there first.
+ * Runs a PostgreSQL client program, and gives its error the SQLSTATE that a client would see: 57P01 for a terminated
+ * session, or 40001 for a conflict with another node's schema change.
  */
 async function dumped<T>(work: Promise<T>): Promise<T> {
   try {
@@ -132,7 +132,7 @@ async function dumped<T>(work: Promise<T>): Promise<T> {
   }
 }
 
-/** Ends what idles, or one that works, whoever it belongs to: applications, the proxy, and those that send the WAL. */
+/** Terminates all idle backends or one busy backend, including the proxy's own backends and walsenders. */
 export const terminations: Duty = {
   name: 'terminations',
   pause: 20_000,
@@ -147,7 +147,7 @@ export const terminations: Duty = {
   },
 };
 
-/** Changes settings of PostgreSQL and of the proxy, and has both read them anew. */
+/** Changes settings of PostgreSQL and of the proxy, and reloads both. */
 export function settings(cluster: TestCluster): Duty {
   return {
     name: 'settings',
@@ -158,7 +158,7 @@ export function settings(cluster: TestCluster): Duty {
       await client.query(`ALTER SYSTEM SET idle_in_transaction_session_timeout = '${60 + rng.below(8)}s'`);
       await client.query(`ALTER SYSTEM SET default_statistics_target = ${100 + rng.below(8)}`);
       await client.query('SELECT pg_reload_conf()');
-      // As test/support/proxy-with.mjs names it.
+      // test/support/proxy-with.mjs starts the proxy with this configuration file.
       const file = `${new PlaygroundDirectory(cluster.dir).node(node).config}.changed.yaml`;
       const config = parse(readFileSync(file, 'utf8')) as { session?: object };
       const session = { ...config.session, max_connections: 500 + rng.below(100) };

@@ -95,7 +95,7 @@ describe('advice', () => {
     };
     const inDoubt = [5, 40_000, 31_000].map((ageMs) => ({ ...one, ageMs })) as ClusterStatus['inDoubt'];
     expect(advise({ ...HEALTHY, inDoubt: inDoubt.slice(0, 1) })).toEqual([]);
-    // A node that catches up has many of these: they are only yet to be committed.
+    // Decided transactions need no advice: a node that is catching up has many, and only has to commit them.
     const decided = inDoubt.map((late) => ({ ...late, state: 'decided' as const }));
     expect(advise({ ...HEALTHY, inDoubt: decided })).toEqual([]);
     expect(advise({ ...HEALTHY, inDoubt })[0]).toMatch(/: 2\. .*the vote of node 3/);

@@ -151,7 +151,7 @@ describe('the admin server', () => {
     await broken.start();
     const at = `http://127.0.0.1:${broken.address().port}`;
     expect((await fetch(`${at}/status`)).status).toBe(500);
-    // Asked often, and needs no list of all that is under way.
+    // /readyz is polled often, so it must not build the full status with all transactions in progress.
     expect((await fetch(`${at}/readyz`)).status).toBe(200);
     await broken.stop();
   });

@@ -12,7 +12,7 @@ interface Dashboard {
 
 const read = (path: string): string => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
 
-/** As Prometheus names the series: a histogram has three. */
+/** The names of all series in Prometheus. A histogram has three series. */
 const series = new Set(
   (await new Metrics().registry.getMetricsAsJSON()).flatMap(({ name, type }) =>
     String(type) === 'histogram' ? ['bucket', 'sum', 'count'].map((part) => `${name}_${part}`) : [name],

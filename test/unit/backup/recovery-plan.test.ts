@@ -70,7 +70,10 @@ describe('the entry at a time', () => {
     expect(() => indexAtTime(events, new Date(10))).toThrow('nothing later');
   });
 
-  /** Entries 1, 2 and so on, each with its seconds: by both clocks, or by the proposer's and the server's. */
+  /**
+   * The times of entries 1, 2 and so on, in seconds. A pair gives the proposer's clock and the server's clock; a single
+   * number gives both.
+   */
   type Times = readonly (number | readonly number[])[];
   const dated = (times: Times): WalEntry[] =>
     times.map((one, at) => {

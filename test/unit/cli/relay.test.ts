@@ -163,7 +163,7 @@ describe('a relay', () => {
     const end = vi.spyOn(Socket.prototype, 'end').mockImplementationOnce(function (this: Socket) {
       end.mockRestore();
       passedTo = this.end();
-      // Behind the tick in which Node.js asks the kernel to close that half.
+      // Reset just after the tick in which Node.js asks the kernel to half-close the socket.
       process.nextTick(() => relay.set({ ...FROZEN, reset: true }));
       return this;
     });

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { commonPart, compareLists, type History, completeFirstGroups } from '../../../src/cli/verify/order.ts';
 
-/** A history of commits whose names are their indexes, unless `renamed` says otherwise. */
+/** Builds a history of commits. Each gid is derived from the log index, unless `renamed` overrides it. */
 const history = (name: string, indexes: readonly number[], renamed: Record<number, string> = {}): History => ({
   name,
   commits: indexes.map((index) => ({ index, gid: renamed[index] ?? `gid-${index}` })),

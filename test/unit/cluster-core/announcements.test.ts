@@ -7,7 +7,7 @@ const group = 'group' as Gid;
 const anyone = () => true;
 let own: Announcements;
 
-/** It came out of the WAL. */
+/** Simulates the decoder reading a whole transaction from the WAL. */
 function decode(gid: Gid, database = 'app', alone = false): void {
   own.begin(gid, logIndex(gid === a ? 5 : 3));
   own.complete(gid, database, Buffer.from(gid), alone);
@@ -52,7 +52,7 @@ test('groups wait while two entries of this node stand in line for their commit,
   expect(own.next(anyone, 60)).toEqual([c]);
 });
 
-/** One that was sent at 0 is decided at 6, while `b` is ready, and committed at 10. */
+/** Decides `a`, which was sent at time 0, at time 6 and commits it at time 10. Meanwhile `b` is ready to be sent. */
 function commitFirst(): void {
   decode(b);
   own.decided(a, logIndex(7), 6);

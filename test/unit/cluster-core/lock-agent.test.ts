@@ -6,7 +6,9 @@ import { epoch, logIndex, nodeId } from '../../../src/runtime/ids.ts';
 
 const LEASE = 800;
 
-/** Node 1 under epoch 1, beside a log that takes what it is given when `deliver` is called. */
+/**
+ * The lock agent of node 1 in epoch 1, with a fake decision log that appends an entry only when `deliver` is called.
+ */
 class Bench {
   readonly locks = new AdvisoryLocks();
   readonly proposed: LogCommand[] = [];
@@ -31,13 +33,16 @@ class Bench {
     this.agent.onRequest({ type: 'acquire', session, lock, shared, wait });
   }
 
-  /** For a statement that began when all up to `since` was committed here. */
+  /**
+   * Requests a lock that PostgreSQL has already granted locally. `since` is this node's committed index when the
+   * statement began.
+   */
   claim(session: number, lock: string, since = this.index): void {
     const claim = { since: logIndex(since) };
     this.agent.onRequest({ type: 'acquire', session, lock, shared: false, wait: true, localGrant: claim });
   }
 
-  /** The last proposal, or another command, becomes the next entry. */
+  /** Appends a command to the log, by default the last proposal. */
   deliver(command = this.proposed.at(-1) as LockCommand): void {
     this.agent.onEntry(logIndex(++this.index), command, this.locks.apply(command));
   }
@@ -49,7 +54,7 @@ class Bench {
     );
   }
 
-  /** What was told since the last question. */
+  /** Returns the agent's effects since the last call, as text. */
   told(): string[] {
     return this.effects.splice(0).map((effect) => {
       if (effect.type === 'confirm-locks') return `confirm ${effect.sentAt}`;
@@ -114,7 +119,7 @@ describe('a node’s agent for advisory locks', () => {
     bench.agent.tick(LEASE);
     expect(bench.told()).toEqual(['1 lost', `confirm ${LEASE}`]);
     expect(bench.proposed.at(-1)).toMatchObject({ type: 'unlock', session: 1, locks: undefined });
-    // What waits goes on waiting, and is told when the lease is renewed.
+    // The waiting session keeps waiting, and gets its lock when the lease is renewed.
     bench.deliver();
     expect(bench.told()).toEqual([`2 granted until ${LEASE * 2}`]);
   });
@@ -127,7 +132,7 @@ describe('a node’s agent for advisory locks', () => {
     bench.deliver();
     bench.other('unlock', 'x');
     expect(bench.told()).toEqual([`1 granted until ${LEASE}`]);
-    // The process was paused: the clock says so before the next tick.
+    // The process was paused, and the clock shows that the grant has expired before the next tick does.
     bench.agent.onLate(1);
     bench.agent.tick(2000);
     expect(bench.told()).toEqual(['confirm 2000']);
@@ -198,7 +203,7 @@ describe('a node’s agent for advisory locks', () => {
     bench.agent.onRequest({ type: 'release', session: 1, locks: [['x', false]] });
     bench.deliver();
     expect(bench.told()).toEqual(['1 released', `2 granted until ${LEASE}`]);
-    // Another node is to have it before the next.
+    // Another node queues for the lock before the next local session.
     bench.other('lock', 'x');
     bench.claim(3, 'x');
     bench.deliver();

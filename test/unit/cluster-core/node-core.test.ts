@@ -1,4 +1,4 @@
-/** What the simulator found, each as a short story. */
+/** Short regression tests for bugs that the simulator found. */
 import { CommitProgress } from '../../../src/commit/core/commit-progress.ts';
 import { expect, test } from 'vitest';
 import { NodeCore } from '../../../src/cluster/core/node-core.ts';
@@ -64,7 +64,7 @@ class Story {
     });
   }
 
-  /** Up to membership: node 2 leads, and the log says ADMIT(1). */
+  /** Makes node 1 a member: node 2 becomes the leader, and the log gets ADMIT(1). */
   join(): this {
     this.postgresUp();
     this.step({ type: 'leadership', leader: two, term: 1, ready: false });
@@ -129,7 +129,7 @@ test('what other nodes committed before an admission is caught up first, and onl
   story.step({ type: 'leadership', leader: two, term: 1, ready: false });
   story.tick();
   expect(story.core.state).toBe('catching-up');
-  // Only when what is missing turns out to be to be had.
+  // The node asks for admission only after a donor has shown that the missing transactions are available.
   story.step({ type: 'caught-up', gid: gid(2, 1), index: logIndex(2), database: 'app' });
   story.step({ type: 'committed', index: logIndex(2) });
   story.tick();
@@ -338,7 +338,7 @@ test('a node that has lost its leader takes writes for the next one, until that 
   story.step({ type: 'leadership', leader: null, term: 2, ready: false });
   story.tick(999);
   expect([story.core.refusal, story.core.awaitsLeader]).toEqual([undefined, true]);
-  // Another candidate gives nobody new hope.
+  // A new term without a leader does not restart the timeout.
   story.step({ type: 'leadership', leader: null, term: 3, ready: false });
   story.tick(1);
   expect([story.core.refusal, story.core.awaitsLeader]).toEqual([NO_LEADER, false]);
@@ -352,7 +352,7 @@ test('a leader that is no working member of its own cluster is excluded as any o
       .flatMap((milliseconds) => story.tick(milliseconds))
       .filter((effect) => effect.type === 'append' && effect.command.type === 'exclude');
   const leads: NodeEvent = { type: 'leadership', leader: one, term: 2, ready: true };
-  // Its log holds the admission of an earlier run, and what it lacks is to be had nowhere.
+  // The leader's log has its admission from an earlier run, and no donor has the transactions that it lacks.
   const story = new Story(2);
   story.admit(1);
   story.admit(2);

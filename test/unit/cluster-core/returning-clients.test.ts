@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest';
 import { ReturningClients } from '../../../src/cluster/core/returning-clients.ts';
 
-/** One group of two, of which one is ready early. Answers whether that one had to wait. */
+/**
+ * Commits a group of two clients, one of which has its next transaction ready early. Returns whether that transaction
+ * had to wait.
+ */
 function round(clients: ReturningClients, comesBack: boolean): boolean {
   clients.decided(2, 0, 5);
   clients.committed(10);

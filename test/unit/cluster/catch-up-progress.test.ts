@@ -16,7 +16,7 @@ describe('the progress of catching up', () => {
     expect(progress.progress).toMatchObject({ remaining: 900, done: 0, secondsLeft: null });
     progress.sample(at(1, 1100, 300));
     progress.sample(at(2, 1200, 500));
-    // 200 entries a second come in, and 100 are added: the distance shrinks by 100 a second.
+    // Each second, the node commits 200 entries and the log grows by 100, so the lag shrinks by 100.
     expect(progress.progress).toEqual({
       remaining: 700,
       done: 400,

@@ -35,7 +35,7 @@ describe('why a node gets on no further with catching up', () => {
       troubles.resolved('b');
       troubles.failed('a', 'it is gone', BOTH);
     }
-    // That donors can't be asked now says nothing new.
+    // A failure to reach the donors does not clear the record of lost history.
     troubles.failed('a', 'nobody is there', NOBODY);
     expect(troubles.lostHistory).toEqual({ gone: BOTH, since: 10 });
     troubles.failed('b', 'it is gone', TWO);

@@ -21,11 +21,11 @@ interface Committed {
   readonly index: LogIndex;
   readonly gid: Gid;
   readonly parts: readonly Buffer[];
-  /** Everything up to here has been read. */
+  /** The log index up to which the donor has read all transactions. */
   readonly after: LogIndex;
 }
 
-/** A transaction whose bytes tell where they belong. */
+/** Builds a transaction whose bytes encode its index and their offset, so that misplaced bytes are detected. */
 function transaction(index: number, size: number, after = index): Committed {
   const bytes = Buffer.alloc(size);
   for (let at = 0; at + 4 <= size; at += 4) bytes.writeUInt32BE((index * 1_000_003 + at) >>> 0, at);
@@ -33,7 +33,7 @@ function transaction(index: number, size: number, after = index): Committed {
   return { index: logIndex(index), gid: `gid-${index}` as Gid, parts, after: logIndex(after) };
 }
 
-/** In the place of a HistoryReader, which needs a server. */
+/** A fake HistoryReader. The real reader needs a server. */
 function readFrom(history: readonly Committed[], { after, handlers }: HistoryReaderOptions) {
   const ahead = history.filter(({ index }) => index > after);
   let part = 0;
@@ -79,15 +79,15 @@ describe('a node that comes back', () => {
   interface Setting {
     /** Whether the n-th answer gets lost on its way. */
     readonly isLost?: (n: number) => boolean;
-    /** The donor does not know of requests that have to begin anew. */
+    /** Whether the donor is an older version, which ignores a request to restart the read. */
     readonly isOld?: boolean;
-    /** What a replay waits for. */
+    /** A hook that each replay awaits before it begins. */
     readonly before?: (gid: Gid) => Promise<void>;
-    /** A job is to be done. */
+    /** Whether transactions must be replayed in order, as when a job is pending. */
     readonly inOrder?: boolean;
   }
 
-  /** A proxy that reads from this donor what the log commits, and commits it in log order. */
+  /** Starts a catch-up that fetches the transactions of `log` from the donor, and commits them in log order. */
   async function startReader(
     server: HistoryServer,
     log: readonly (readonly [database: string, Committed])[],
@@ -177,7 +177,8 @@ describe('a node that comes back', () => {
     });
 
     it('with whole transactions, of a donor that commits in the order "relaxed"', async () => {
-      // What is passed lags behind what is given out, so the donor can't tell from that.
+      // In relaxed order, `after` lags behind the transactions that were sent, so the donor cannot use it to detect a
+      // lost answer.
       const relaxed = [101, 102, 103].map((index) => transaction(index, 20 * PART, 100));
       const proxy = await startReader(startDonor({ a: relaxed }), inOne(relaxed), { isLost: (n) => n === 1 });
       await waitFor('everything is replayed', proxy.isDone);

@@ -16,7 +16,10 @@ const queue = (table: string): Scope => ({
   policy: 'skip locked',
 });
 
-/** A queue in which so many workers of node 1 have a job, and as many of node 2 want one. */
+/**
+ * Simulates a SKIP LOCKED work queue: `workers` transactions on node 1 have locked a row, and as many on node 2 are
+ * asking for a row.
+ */
 function queueOf(workers: number) {
   const rulings: Ruling[] = [];
   const table = new ClaimTable(SETTINGS, (_node, ruling) => rulings.push(ruling));

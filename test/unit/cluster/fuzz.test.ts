@@ -16,7 +16,7 @@ const entry = { index, term: 3, payload: new Uint8Array([1, 2]) };
 const commit = { type: 'commit', gid, database: 'postgres', time: 1, dependsOn: index, notify: false } as const;
 const lock = { node: one, epoch: epoch(2), session: 1, request: 1 };
 
-/** One of each kind. */
+/** One sample of each kind of control message. */
 const CONTROL: readonly PeerMessage[] = [
   { t: 'raft', m: { type: 'append', term: 3, prevIndex: 6, prevTerm: 3, entries: [entry], commit: 6 } },
   { t: 'raft', m: { type: 'snapshot', term: 3, snapshot: { index, term: 3, state: new Uint8Array(2) } } },
@@ -138,7 +138,7 @@ describe('messages of peers', () => {
       try {
         message = new Packr().unpack(bytes);
       } catch {
-        return; // The link says so.
+        return; // The peer link reports bytes that cannot be unpacked.
       }
       refusedProperly(() => assertReadable('control', message));
     });

@@ -58,7 +58,7 @@ describe('the PostgreSQL that belongs to a node', () => {
     const fresh = newIdentity('dev', nodeId(2));
     expect(judge(fresh, true, { mark: undefined, committed: logIndex(0) })).toBeUndefined();
     expect(judge(fresh, true, { mark: undefined })).toBe('other-server');
-    // A crash between the two marks.
+    // The proxy crashed after marking PostgreSQL, and before recording that in its identity file.
     expect(judge(fresh, false, { mark: { ...mark, log: fresh.log } })).toBeUndefined();
   });
 

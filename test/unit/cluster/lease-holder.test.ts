@@ -57,7 +57,7 @@ describe('the node that takes SERIALIZABLE transactions', () => {
     expect(refusal(one)).toBeUndefined();
     expect(refusal(two, logState.leaseHolder?.term)).toBeUndefined();
     log.take(one);
-    // From before the other node had them.
+    // A commit from node 1's earlier lease term is refused, because node 2 has held the lease since.
     expect(refusal(one, first)).toEqual({ type: 'not-home' });
     expect(refusal(one, logState.leaseHolder?.term)).toBeUndefined();
   });

@@ -43,7 +43,7 @@ interface End {
 const filesOf = ({ cert, key }: CertificateFiles, caFile = authority.file) =>
   peerTlsFiles({ mode: 'require', caFile, certFile: cert, keyFile: key });
 
-/** Two nodes, started one after the other with the TLS that each has. */
+/** Reserves ports for two nodes. Returns a function that starts either node with a given TLS mode and certificate. */
 async function pair(): Promise<(self: NodeId, mode: Mode, own: CertificateFiles) => Promise<End>> {
   const ports = [await freePort(), await freePort()];
   const peers = new Map([one, two].map((id, i) => [id, { host: '127.0.0.1', port: ports[i] }]));
@@ -144,7 +144,7 @@ describe('links between two nodes', () => {
       expect(lenient.links.protections).toEqual([{ id: 2, encrypted: true, problem }]);
       expect(same.links.protections).toEqual([{ id: 1, encrypted: true, problem: null }]);
 
-      // It is replaced while both run.
+      // Replace the bad certificate while both nodes are running.
       copyFileSync(other.key, bad.key);
       copyFileSync(other.cert, bad.cert);
       await waitFor('the new one is shown', () => lenient.links.protections[0]?.problem === null);

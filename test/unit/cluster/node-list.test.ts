@@ -8,7 +8,7 @@ const [one, two, three, four, five] = [1, 2, 3, 4, 5].map(nodeId);
 
 describe('the list of nodes', () => {
   let configured: NodeId[];
-  /** What others say in their heartbeats. */
+  /** The latest heartbeat of each peer. */
   let said: Map<NodeId, Pick<Heartbeat, 'nodes' | 'votes' | 'voters' | 'decided'>>;
   let voters: readonly NodeId[];
   let observers: readonly NodeId[];

@@ -141,7 +141,7 @@ describe('advisory locks of the sessions of a node', () => {
       return locks.open('a', () => undefined).unforeseen(options);
     };
     const first = follow(101);
-    // At once: the first look must find nobody.
+    // Wait only for microtasks, so that the statement ends before the first poll of PostgreSQL.
     while (!first.ready) await Promise.resolve();
     first.end();
     await waitFor('PostgreSQL is asked who waits', () => asked.length === 1);

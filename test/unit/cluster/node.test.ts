@@ -12,7 +12,7 @@ import { logIndex, nodeId, type Epoch, type NodeId } from '../../../src/runtime/
 
 const [self, peer] = [nodeId(1), nodeId(2)];
 
-/** A node of two between stand-ins, which note down what it asks of them. */
+/** Creates one node of a two-node cluster. Its dependencies are fakes that record their calls in `done`. */
 function setUp({ isBulkUp = true } = {}) {
   const done: unknown[][] = [];
   const note =
@@ -98,7 +98,7 @@ function setUp({ isBulkUp = true } = {}) {
   return { node, done, broadcast };
 }
 
-/** Lets promises that are settled already have their effect. */
+/** Lets the callbacks of settled promises run. */
 const settle = () => new Promise<void>((resolve) => setImmediate(resolve));
 
 describe('a node to which a transaction is announced', () => {

@@ -71,7 +71,7 @@ describe('the outcome of a transaction', () => {
       );
       await vi.advanceTimersByTimeAsync(1000);
       await answer;
-      // Nobody waits for that any more.
+      // The request that timed out must leave no waiter or timer behind.
       outcomes.onApplied();
       expect(vi.getTimerCount()).toBe(0);
     } finally {

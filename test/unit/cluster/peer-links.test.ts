@@ -18,11 +18,11 @@ describe('the links between two nodes', () => {
 
   interface Setting {
     readonly secret?: string;
-    /** Where it listens, if not where the others look for it. */
+    /** The port to listen on, if it differs from the port in the peers' configuration. */
     readonly port?: number;
   }
 
-  /** A connection to node 1 that has proven to be node 2's. */
+  /** Opens a connection to node 1, and authenticates as node 2. */
   async function connectTo({ port }: End, kind: LinkKind): Promise<net.Socket> {
     const socket = net.connect({ host: '127.0.0.1', port });
     socket.on('error', () => undefined);
@@ -160,7 +160,7 @@ describe('the links between two nodes', () => {
     await waitFor('it is told so', () => again.warnings.some((line) => line.includes(reason)));
     expect(reached(again)).toBe(false);
     expect(again.wentBack).toEqual([]);
-    // The first one was not disturbed.
+    // The original node 2 keeps its link.
     second.links.send(one, { t: 'committed', index: logIndex(2) });
     await waitFor('node 1 still hears it', () => first.heard.length === 2);
     expect(second.warnings.filter((line) => !line.includes('ECONNREFUSED'))).toEqual([]);

@@ -44,7 +44,8 @@ describe("what a node remembers of its peers' decision logs", () => {
     logs.onHandshake(three, shown('b', 0));
     logs.onHeartbeat(three, logIndex(0), true);
     expect(logs.checkerFor(three)(shown('b', 1))).toBeUndefined();
-    // Its own notes must not find that log whole any more, so what it has had lies beyond its end.
+    // The reported index `had` lies beyond the end of the old log, so that the peer's own check also finds that log
+    // incomplete.
     expect(logs.checkerFor(three)(shown('a', 119))).toMatchObject({ had: 120 });
     logs.onHeartbeat(three, logIndex(300), true);
     expect(logs.checkerFor(three)(shown('a', 119))).toMatchObject({ had: 300 });

@@ -17,12 +17,15 @@ class Story {
     return this.#apply({ type: 'lock', ...this.#head(who, options.request), lock, shared, wait });
   }
 
-  /** `undefined` ends the session. */
+  /** Releases the locks. Without `locks`, ends the session. */
   unlock(who: string, locks?: readonly (readonly [string, boolean])[], request?: number): string[] {
     return this.#apply({ type: 'unlock', ...this.#head(who, request), locks });
   }
 
-  /** In PostgreSQL, `waiters` wait for `who`, who waits for a lock by its last request or by that one. */
+  /**
+   * Reports that `waiters` are blocked in PostgreSQL by the session `who`, whose lock request `request` is itself
+   * waiting.
+   */
   blocks(who: string, waiters: readonly string[], request = this.#request): string[] {
     const blocks = waiters.map((one) => this.#head(one, 0).session);
     return told(this.locks.blocked({ type: 'lock-waits', ...this.#head(who, request), blocks } satisfies LockWaits));
@@ -78,7 +81,8 @@ describe('advisory locks in the log', () => {
     story.lock('c1', 'x');
     expect(story.lock('c2', 'x', { shared: true })).toEqual([]);
     expect(story.lock('c3', 'x', { shared: true, wait: false })).toEqual(['c3 denied']);
-    // Whoever holds it already would wait for those that wait for it.
+    // A session that already holds the lock skips the queue. Otherwise it would deadlock with the sessions that wait
+    // for it.
     expect(story.lock('a1', 'x', { shared: true })).toEqual(['a1 granted']);
     story.unlock('a1');
     expect(story.unlock('b1')).toEqual(['c1 granted']);
@@ -116,7 +120,7 @@ describe('advisory locks in the log', () => {
     expect(story.lock('b1', 'z')).toEqual([]);
     expect(story.lock('c1', 'x', { wait: false })).toEqual(['c1 denied']);
     expect(story.lock('c1', 'x')).toEqual(['c1 deadlock']);
-    // Its other locks stay, as the session decides what becomes of them.
+    // The deadlock victim keeps its other locks until it releases them.
     expect(story.unlock('c1')).toEqual(['b1 granted']);
     expect(story.unlock('b1')).toEqual(['a1 granted']);
   });
@@ -180,7 +184,7 @@ describe('advisory locks in the log', () => {
     story.lock('a2', 'y', { request: 50 });
     expect(story.blocks('a2', ['a1'], 49)).toEqual([]);
     story.blocks('a2', ['a1'], 50);
-    // Another node is told something else of it first.
+    // A newer report withdraws the wait before the other node requests the lock.
     story.blocks('a2', [], 50);
     expect(story.lock('b1', 'x')).toEqual([]);
     story.unlock('b1', []);
@@ -206,7 +210,7 @@ describe('advisory locks in the log', () => {
     story.blocks('a2', ['a1'], 50);
     expect(story.locks.hasWaits({ ...waits, request: 50, blocks: [1] })).toBe(true);
     expect(story.locks.hasWaits({ ...waits, request: 50, blocks: [] })).toBe(false);
-    // Of a request that is over nothing need be said.
+    // Waits for a finished request count as known, so they are not reported.
     expect(story.locks.hasWaits({ ...waits, request: 49, blocks: [1] })).toBe(true);
   });
 
@@ -215,7 +219,7 @@ describe('advisory locks in the log', () => {
     expect(story.lock('a1', 'x', { request: 5 })).toEqual(['a1 granted']);
     expect(story.lock('a1', 'x', { request: 5 })).toEqual([]);
     story.unlock('a1', [['x', false]], 7);
-    // Its number says that it was withdrawn, and it holds nothing now: remembered all the same.
+    // Requests with older numbers are obsolete. The session's last number is remembered although it holds no lock.
     expect(story.lock('a1', 'y', { request: 6 })).toEqual([]);
     expect(story.lock('a1', 'x', { request: 5 })).toEqual([]);
     expect(story.locks.isEmpty).toBe(true);
@@ -297,8 +301,8 @@ describe('advisory locks in the log', () => {
   });
 
   /**
-   * After any commands: no two holders exclude each other, who could have a lock has it, a snapshot goes on like the
-   * original.
+   * After any sequence of commands, no two holders conflict, every grantable lock is granted, and a restored snapshot
+   * behaves like the original.
    */
   it('keep their rules whatever comes', () => {
     const step = fc.record({

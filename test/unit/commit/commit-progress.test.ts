@@ -62,7 +62,7 @@ describe('what the positions of committers prove', () => {
         const positions = sets.get(lanes) ?? Array<number>(lanes).fill(0);
         sets.set(lanes, positions);
         const end = index + below(20);
-        // Each lane gets as far as it gets, then the server ends.
+        // Each lane commits up to a random index, and then the server crashes.
         const reached = positions.map(() => (lanes === 1 ? end : index + below(20)));
         for (let at = before.contiguous + 1; at < end; at++) {
           const lane = at % lanes;

@@ -29,7 +29,7 @@ describe('lanes', () => {
     expect(lanes.add(entry(1))).toHaveLength(1);
     expect(lanes.add(entry(COMMIT_WINDOW))).toHaveLength(1);
     expect(lanes.add(entry(COMMIT_WINDOW + 1))).toHaveLength(0);
-    // Not past one that has to wait, even if its own lane is free.
+    // An entry does not overtake a waiting entry, even if its own lane is free.
     expect(lanes.add(entry(COMMIT_WINDOW + 2))).toHaveLength(0);
     expect(lanes.done(logIndex(1)).assigned.map((one) => one.entry.index)).toEqual([
       COMMIT_WINDOW + 1,
@@ -43,7 +43,7 @@ describe('lanes', () => {
   });
 });
 
-/** Commits when it is told to. */
+/** A fake commit connection whose batches complete only when the test completes them. */
 class Held {
   readonly batches: { indexes: number[]; done: (index: number) => void; end: (error?: Error) => void }[] = [];
 

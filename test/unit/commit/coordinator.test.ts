@@ -115,7 +115,7 @@ test('nobody is suspected of a vote that was never asked for, nor is a transacti
   );
   coordinator.step({ type: 'announced', gid, now: 3100 });
   expect(types(coordinator.step({ type: 'tick', now: 4000 }))).not.toContain('suspect');
-  // Decoded once more, as after a lost connection.
+  // A second announcement, as after a lost decoder connection, does not restart the vote timeout.
   coordinator.step({ type: 'announced', gid, now: 4050 });
   expect(types(coordinator.step({ type: 'tick', now: 4100 }))).toContain('suspect');
 });
@@ -174,7 +174,7 @@ test('a client is told of an abort though PostgreSQL cannot roll back, and once'
 const names = [2, 3].map((sequence) => formatGid({ cluster: 'test', node: one, epoch: epoch(1), sequence, clock: 2 }));
 const group = groupGid(names, 1);
 
-/** Two transactions of node 1 that go as one. */
+/** Returns node 1's coordinator with a group of two transactions. */
 function grouped(): Coordinator {
   const coordinator = new Coordinator({ self: one, resendAfter: 5000, voteTimeout: 1000, decisionTimeout: 2000 });
   const members = new Map([one, two].map((node) => [node, epoch(node)]));

@@ -26,7 +26,7 @@ describe('the name of a transaction', () => {
     (clock) => {
       const gid = formatGid(parts(clock));
       expect(gid.split(':').at(-1)).toBe(clock.toString(36));
-      // Under another cluster's name, so that it is not one that was just made.
+      // Change the cluster name, so that the gid is really parsed and not found among the recently formatted gids.
       expect(parseGid(gid.replace(':', ':other'))?.clock).toBe(clock);
     },
   );

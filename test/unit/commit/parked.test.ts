@@ -11,7 +11,7 @@ const PARK = { type: 'park', gid, database: 'd', time: 5, name: 'x', owner: 'o',
 const COMMIT = { type: 'commit', database: 'd', time: 6, dependsOn: logIndex(0), notify: false } as const;
 const COMMIT_PREPARED = { ...COMMIT, gid, finishedBy: two };
 const EXCLUDE_ONE = { type: 'exclude', node: one, epoch: 1 as Epoch, reason: '', time: 0 } as const;
-/** Of node 2, when entry 4 has admitted it. */
+/** An ordinary commit from node 2, valid once entry 4 has admitted that node. */
 const WRITE = { ...COMMIT, gid: 'pgmm:c:2:4:1:1' as Gid };
 
 const admit = (node: NodeId, lost?: Gid[]): LogCommand => ({
@@ -22,7 +22,10 @@ const admit = (node: NodeId, lost?: Gid[]): LogCommand => ({
   lost,
 });
 
-/** Node 1 has parked a transaction with entry 3, as the only member. */
+/**
+ * Returns a log in which entry 3 is a client-prepared transaction of node 1, the only member. The commands `later`
+ * follow.
+ */
 function parkedAnd(...later: LogCommand[]): LogState {
   const state = new LogState();
   for (const command of [admit(one), { type: 'upgrade', version: CLIENT_PREPARED_SINCE } as const, PARK, ...later])

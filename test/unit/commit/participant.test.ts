@@ -18,7 +18,7 @@ const decided = {
   member: false,
 } as const;
 
-/** A node whose PostgreSQL has these prepared. */
+/** Returns a participant that has recovered with these prepared transactions. */
 function participant(self: typeof one, prepared: readonly Gid[]): Participant {
   const found = new Participant(self, {
     hasEnded: () => false,
@@ -39,7 +39,7 @@ test('after a restart the origin of a group commits what is left of it', () => {
   expect(origin.state(group)).toBe('decided');
   expect(origin.gidsToCommit(group)).toEqual(members.slice(1));
 
-  // Once more in the middle of it.
+  // The node restarts again partway through the group's commits.
   origin.step({ type: 'recovered', prepared: new Map([[members[2], 'app']]) });
   origin.step(decided);
   expect(origin.gidsToCommit(group)).toEqual([members[2]]);

@@ -21,7 +21,7 @@ describe('turns of clients that lost a conflict', () => {
     vi.useRealTimers();
   });
 
-  /** Until only one may try at a time. */
+  /** Loses conflicts until the queue allows only one retry at a time. */
   function narrow(): void {
     for (let i = 0; i < 10; i++) enter(i).end('lost');
     woken = [];

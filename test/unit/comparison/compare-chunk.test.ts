@@ -5,7 +5,10 @@ import { nodeId } from '../../../src/runtime/ids.ts';
 
 const RANGE = { database: 'app', table: 'public.t', after: null, through: null };
 
-/** The arguments give each node's reading by its number. This node has read once before. */
+/**
+ * Compares a chunk. `own(n)` and `other(n)` give each node's n-th reading; `own(0)` is taken before the comparison
+ * begins.
+ */
 function compare(own: (n: number) => Chunk['buckets'], other: (n: number) => Digests): Promise<string[]> {
   let [owns, others] = [0, 0];
   const read = (): Chunk => ({ through: null, buckets: own(owns++) });

@@ -5,7 +5,7 @@ import { nodeId, type NodeId } from '../../../src/runtime/ids.ts';
 
 const [one, two, three, four, five] = [1, 2, 3, 4, 5].map(nodeId);
 
-/** Cores whose disks and network are perfect; a node that is `away` neither hears nor says anything. */
+/** Raft cores with reliable disks and a reliable network. A node in `away` neither sends nor receives messages. */
 class Group {
   readonly cores = new Map<NodeId, RaftCore>();
   readonly away = new Set<NodeId>();
@@ -26,7 +26,7 @@ class Group {
     return effects;
   }
 
-  /** Whether the leader brings a new entry to a majority. */
+  /** Proposes an entry, and returns whether the leader commits it. */
   commits(leader: NodeId): boolean {
     const core = this.cores.get(leader)!;
     const { proposal } = this.step(leader, { type: 'propose', payload: Uint8Array.of(1), expectedTerm: core.term });

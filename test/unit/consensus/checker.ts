@@ -1,6 +1,6 @@
 /**
- * What must hold in every run of Raft (figure 3.2 of the thesis), checked from outside after each step against facts
- * gathered over all nodes and all their incarnations.
+ * Checks Raft's safety properties (figure 3.2 of the thesis) after each step, against the history of all nodes across
+ * their restarts.
  */
 import type { RaftCore } from '../../../src/consensus/core/raft-core.ts';
 import type { Entry, Snapshot } from '../../../src/consensus/core/entries.ts';
@@ -18,7 +18,10 @@ const text = (payload: Uint8Array): string => Buffer.from(payload).toString('lat
 export class Checker {
   /** term → the one incarnation that led it. */
   #leaders = new Map<number, string>();
-  /** `index/term` → what it holds. With the previous term in it, equality of one entry implies that of the prefix. */
+  /**
+   * `index/term` → the entry's content and the previous entry's term. By induction, equal entries then imply equal log
+   * prefixes.
+   */
   #entries = new Map<string, string>();
   /** index → the committed entry's term; dense from 1. */
   #committed: number[] = [0];
@@ -40,7 +43,7 @@ export class Checker {
     return this.#payloads.has(payload);
   }
 
-  /** `durably` counts the nodes whose disk has the entry. */
+  /** Checks a core after one step. `hasDurably` counts the nodes that have an entry on disk. */
   afterStep(
     core: RaftCore,
     incarnation: number,

@@ -24,10 +24,10 @@ import { logIndex, nodeId, type LogIndex, type NodeId } from '../../../src/runti
 import { Checker, SafetyViolation } from './checker.ts';
 import { RefereeVoter, type Asked } from './referee-voter.ts';
 
-/** What storage does, in memory: requests wait in order; a crash keeps a prefix of them, cut at any record. */
+/** Log storage in memory. Requests are queued in order, and a crash keeps a prefix of the queue, cut at any record. */
 class MemoryDisk {
   durable = EMPTY;
-  /** What was on it before it was emptied, each time. */
+  /** The disk's contents before each time that it was erased. */
   readonly former: Restored[] = [];
   waiting: (PersistBatch | { readonly seq: null; readonly compact: Snapshot })[] = [];
 
@@ -60,7 +60,10 @@ class MemoryDisk {
     return entries[index - (snapshot?.index ?? 0) - 1]?.term === term;
   }
 
-  /** It was kept here once, so that an acknowledgement of it may be under way. */
+  /**
+   * Whether the disk has the entry, or had it before being erased. An acknowledgement of an erased entry may still be
+   * in transit.
+   */
   had(index: LogIndex, term: number): boolean {
     return [this.durable, ...this.former].some((disk) => this.has(index, term, disk));
   }
@@ -95,17 +98,20 @@ interface Node {
   core: RaftCore | null;
   incarnation: number;
   /**
-   * The name of what it remembers, and whether its voice counts: not after its disk was emptied, until an entry of the
-   * log names the new one.
+   * The name of the node's voter state, and whether the node has its voting right. Erasing the disk removes the right
+   * until a log entry names the new state.
    */
   memory: { readonly name: string; counts: boolean };
-  /** The delivered index when each read was asked for may be lower than what was committed anywhere then. */
+  /**
+   * For each pending read, the highest index that was committed on any node when the read was requested. This node's
+   * delivered index may have been lower.
+   */
   readonly reads: Map<number, LogIndex>;
 }
 
 interface Packet extends Outgoing {
   readonly from: NodeId;
-  /** To the referee: what the sender's adapter made of the message. */
+  /** In a packet for the referee, the request into which the sender's adapter translated the message. */
   readonly asked?: Asked;
 }
 
@@ -130,12 +136,12 @@ export class Cluster {
   /** The third voter of two nodes, if this run has one. */
   readonly referee: RefereeVoter | null;
   #network: Packet[] = [];
-  /** Proposals under way: they too arrive late, twice, at the wrong node. */
+  /** Proposals in transit. They can arrive late, twice, or at the wrong node. */
   #proposals: { readonly payload: string; readonly expectedTerm: number }[] = [];
   /** Ordered pairs that can't talk now, as `from>to`. */
   #cut = new Set<string>();
   #next = 1;
-  /** What this run has more of than others; and how small its appends are. */
+  /** The kind of fault that this run injects more often than other runs do. */
   readonly #theme:
     'none' | 'elections' | 'lonely leaders' | 'compactions' | 'crashes' | 'losses' | 'emptied disks' | 'lost referees';
   readonly #batchBytes: number;
@@ -150,7 +156,7 @@ export class Cluster {
     emptied: 0,
     letIn: 0,
   };
-  /** Where the log lets a new memory in. */
+  /** The name of a new voter state → the index of the entry that gives it the voting right. */
   readonly #letIn = new Map<string, LogIndex>();
 
   constructor(seed: number, withReferee = false) {
@@ -169,7 +175,8 @@ export class Cluster {
       'emptied disks',
       ...(withReferee ? (['lost referees', 'lost referees', 'lost referees'] as const) : []),
     ]);
-    // One entry per append lets logs differ in more ways; a no-op weighs nothing, so the limit is below any proposal.
+    // One entry per append lets logs differ in more ways. A no-op has size zero, so the limit must be smaller than any
+    // proposal.
     this.#batchBytes = this.#pick([1, 24]);
     const size = withReferee ? 2 : [1, 2, 3, 3, 3, 4, 5, 5][this.#prng.below(8)];
     this.#nodes = Array.from({ length: size }, (_, i) => ({
@@ -222,7 +229,8 @@ export class Cluster {
         this.#elect(node);
         return;
       case 'lonely leaders':
-        // Leaders reach a few nodes or none, then another is elected: logs part in every way (figure 8 of the paper).
+        // Cut leaders off from most nodes and elect another leader, so that the logs diverge (figure 8 of the Raft
+        // paper).
         this.#cut.clear();
         this.#isolate(this.#nodes.filter((one) => one.core?.role === 'leader' && this.#prng.below(4) > 0));
         this.#elect(node);
@@ -249,8 +257,8 @@ export class Cluster {
   }
 
   /**
-   * Has a node elected by the referee alone; then the referee forgets that, is set up again, and is asked by the other
-   * node.
+   * Elects a node with only the referee's vote. Then erases the referee's state, sets it up again, and lets the other
+   * node campaign.
    */
   #replaceReferee(node: Node): void {
     this.#cut = new Set(['1>2', '2>1']);
@@ -266,7 +274,10 @@ export class Cluster {
     }
   }
 
-  /** Makes the others forget their leader, so that they don't ignore the candidate. */
+  /**
+   * Starts a campaign, after advancing the other nodes' clocks so that their current leader does not make them ignore
+   * the candidate.
+   */
   #elect(candidate: Node): void {
     for (const other of this.#nodes) {
       for (let n = 0; n < 6 && other !== candidate && this.#prng.below(12) > 0; n++)
@@ -276,24 +287,24 @@ export class Cluster {
   }
 
   /**
-   * Its voter forgets what it promised, mostly just after it voted or acknowledged, with answers under way. Those that
-   * are left must be a majority: if more forget, nothing can help.
+   * Erases a node's disk, usually just after a vote or an acknowledgement whose message is still in transit. A majority
+   * must keep its state, or no protocol could be safe.
    */
   #emptyDisk(node: Node): void {
-    // One that waits to be let in forgets again now and then only.
+    // A node that is still waiting for its voting right is erased again only occasionally.
     if (this.referee !== null || (!node.memory.counts && this.#prng.below(6) > 0)) return;
     const forgetful = this.#nodes.filter((one) => one === node || !one.memory.counts);
     if (forgetful.length > this.#nodes.length - (Math.floor(this.#nodes.length / 2) + 1)) return;
     const others = this.#shuffled(this.#nodes.filter((one) => one !== node));
     const [leader] = others;
-    // One that led before does not know yet that it does not any more.
+    // In half of the cases, create a former leader that will not know that it has been replaced.
     const former = this.#prng.below(2) === 0 ? others[others.length - 1] : undefined;
     if (former !== undefined) {
       this.#cut.clear();
       this.#elect(former);
       this.#busy(former, 40);
     }
-    // A bare majority decides something, or votes for somebody, with it.
+    // A bare majority that includes `node` commits entries or elects a leader.
     const few = others.slice(0, Math.floor(this.#nodes.length / 2));
     this.#cut = this.#between([node, ...few]);
     if (this.#prng.below(3) > 0) this.#elect(leader);
@@ -303,8 +314,8 @@ export class Cluster {
     node.memory = { name: `m${node.id}.${node.disk.former.length}`, counts: false };
     this.statistics.emptied++;
     this.#start(node);
-    // Now and then it gets a part of that again, or is let in. Then the one that led is gone, and another one would
-    // like to lead.
+    // Sometimes the erased node receives part of the log again, or regains its voting right. Then the leader is cut
+    // off, and another node campaigns.
     if (this.#prng.below(2) === 0) this.#busy(leader, this.#prng.below(60));
     if (this.#prng.below(3) === 0) this.#letSomeIn();
     this.#cut = this.#between(this.#prng.below(4) > 0 ? [leader] : [...few, node].slice(1));
@@ -326,7 +337,7 @@ export class Cluster {
     return new Set(pairs);
   }
 
-  /** Nothing else goes wrong for a moment. */
+  /** Runs `steps` steps of normal work, without new crashes or partitions. */
   #busy(leader: Node, steps: number): void {
     for (let n = steps; n > 0; n--) {
       const dice = this.#prng.below(10);
@@ -340,7 +351,7 @@ export class Cluster {
     }
   }
 
-  /** Those that lead, or think so, let in who asks for it. */
+  /** Makes every leader, including stale leaders, propose the voting right for each running node that lacks it. */
   #letSomeIn(): void {
     for (const { core, memory } of this.#nodes) {
       if (memory.counts || core === null) continue;
@@ -351,7 +362,10 @@ export class Cluster {
     }
   }
 
-  /** What it has read lets its own memory in; acted upon when that is durable, which a crash may forestall. */
+  /**
+   * Restores the node's voting right once it has read the granting entry. This is sometimes delayed, because the right
+   * must be persisted first and a crash can prevent that.
+   */
   #readOwn(node: Node, upTo: LogIndex): void {
     const { memory } = node;
     const index = this.#letIn.get(memory.name);
@@ -409,7 +423,7 @@ export class Cluster {
 
   #deliver(): void {
     if (this.#network.length === 0) return;
-    // Mostly the oldest, as on one TCP connection; sometimes any.
+    // Usually deliver the oldest packet, as one TCP connection would, but sometimes reorder.
     const position = this.#prng.below(10) < 7 ? 0 : this.#prng.below(this.#network.length);
     const packet = this.#network[position];
     const fate = this.#prng.below(100);
@@ -437,7 +451,10 @@ export class Cluster {
     if (node.core?.role === 'leader') this.#ask(node, leadRequest(node.core.term, node.disk.last, 0));
   }
 
-  /** As the adapter does; what it may not ask gets lost. */
+  /**
+   * Sends a request to the referee. Like the real adapter, drops the request while the node must not rely on the
+   * referee.
+   */
   #ask(node: Node, request: RefereeRequest | null): void {
     if (request === null) return;
     const asked = this.referee?.ask(node.id, request, request.op === 'lead' ? this.#logOf(node, request.index) : []);

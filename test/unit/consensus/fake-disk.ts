@@ -1,6 +1,6 @@
 /**
- * A disk in memory that loses power after a given number of operations. What wasn't synced then survives by halves: any
- * subset of the written sectors, and any prefix of the changes of names.
+ * A disk in memory that loses power after a given number of operations. Unsynced changes survive in part: any subset of
+ * the written sectors, and any prefix of the directory changes.
  */
 import type { Disk, DiskFile } from '../../../src/consensus/disk.ts';
 import { Prng } from '../../../src/consensus/core/random.ts';
@@ -29,14 +29,14 @@ export class FakeDisk implements Disk {
   syncs = 0;
   /** There is no room for another file. */
   isFull = false;
-  /** The next sync fails once, as a disk does. */
+  /** Whether the next sync fails. As on a real disk, the error is reported only once. */
   failNextSync = false;
 
   constructor(seed: number) {
     this.#prng = new Prng(seed);
   }
 
-  /** Power comes back. */
+  /** Restarts after a power loss, keeping a random part of the unsynced changes. */
   restart(): void {
     for (const change of this.#pendingNames.slice(0, this.#prng.below(this.#pendingNames.length + 1))) {
       change(this.#durableNames);

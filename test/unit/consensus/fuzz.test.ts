@@ -109,7 +109,7 @@ describe('the directory of a log', () => {
   }
 
   /**
-   * What counts of it: the state that was durable, or that without the last batch, which a crash may have cut short.
+   * Expects the state that was written. Only the last batch may be missing, because a crash could have truncated it.
    */
   function expectTrue({ hardState, snapshot, entries }: Restored): void {
     expect(hardState).toEqual({ term: 1, votedFor: 2 });

@@ -47,7 +47,8 @@ test('a follower that infers commits is told how far the disk is, and not what i
   leader.replicate(noop);
   expect(sent).toMatchObject([{ type: 'append' }, { type: 'commit', commit: 0, stored: noop }]);
 
-  // It can have answered a client by now, who asks this leader next.
+  // The follower may already have acknowledged the inferred commit to a client, and that client may read from this
+  // leader next.
   leader.read(7);
   leader.heartbeatAnswered(three, { type: 'heartbeatReply', term: 1, round: 1 });
   expect(leader.takeConfirmedReads()).toEqual([]);

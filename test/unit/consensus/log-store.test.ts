@@ -30,7 +30,7 @@ const snapshotAt = (index: number, term: number): Snapshot => ({
   state: new Uint8Array(Buffer.from(`state@${index}`)),
 });
 
-/** Readable, and equal exactly if two states are. */
+/** Formats a state as text. Two states are equal exactly if their texts are equal. */
 const show = ({ hardState: { term, votedFor }, snapshot, entries }: Restored): string =>
   `term ${term} vote ${votedFor} snapshot ${snapshot?.index}/${snapshot?.term}/${snapshot && Buffer.from(snapshot.state).toString()} ` +
   entries.map((one) => `${one.index}/${one.term}:${Buffer.from(one.payload).toString()}`).join(' ');
@@ -96,7 +96,7 @@ test('a disk that is full for a while, when the next segment is prepared, is not
   let index = 0;
   const append = () => store.append({ ...NONE, entries: [entry(++index, 1, 'y'.repeat(30))] });
   disk.isFull = true;
-  // Over half of the segment, and not to its end.
+  // Fill more than half of the segment, but not all of it.
   for (let i = 0; i < 5; i++) await append();
   disk.isFull = false;
   while (begins() < 2) await append();
@@ -170,7 +170,7 @@ test('a damaged or missing snapshot is refused', async () => {
 /** Makes random valid requests and lists every state that the disk may hold after a crash. */
 class Model {
   states: Restored[];
-  /** The state that the last acknowledged request led to. */
+  /** The index in `states` of the state after the last acknowledged request. */
   acknowledged = 0;
   readonly #prng: Prng;
 

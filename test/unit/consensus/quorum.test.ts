@@ -2,7 +2,10 @@ import { expect, test } from 'vitest';
 import { majority, reachedByMajority, replicatedIndex, voteResult } from '../../../src/consensus/core/quorum.ts';
 import { logIndex, nodeId, type NodeId } from '../../../src/runtime/ids.ts';
 
-/** All subsets of `voters`: the definition of a majority, without arithmetic that could be wrong the same way. */
+/**
+ * Lists all majorities by enumerating subsets, so that the test cannot share an arithmetic error with the
+ * implementation.
+ */
 function majorities(voters: readonly NodeId[]): NodeId[][] {
   const subsets: NodeId[][] = [];
   for (let bits = 0; bits < 1 << voters.length; bits++) {

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { RaftClock } from '../../../src/consensus/raft-clock.ts';
 
-/** Acts at the fifth tick since it was heard of. */
+/** A fake voter that times out at the fifth tick after `elapsed` is reset. */
 class Voter {
   elapsed = 0;
   acted: number[] = [];

@@ -1,5 +1,6 @@
 /**
- * Single steps that random runs reach rarely or never; each would be a hole if the sender behaved a little differently.
+ * Tests of single steps that the random runs rarely or never reach. A bug in these steps would break safety if the
+ * sender behaved slightly differently.
  */
 import { expect, test } from 'vitest';
 import type { Message } from '../../../src/consensus/core/messages.ts';
@@ -28,7 +29,7 @@ function receive(core: RaftCore, message: Message, from = 2): Message[] {
   return said.map((one) => one.message);
 }
 
-/** The disk finishes at once. */
+/** Completes any disk write at once, and returns all resulting messages. */
 function settle(core: RaftCore, effects: Effects): Effects['messages'] {
   if (effects.persist === null) return effects.messages;
   return [...effects.messages, ...core.step({ type: 'persisted', seq: effects.persist.seq }).messages];
@@ -136,7 +137,7 @@ test('a voter whose log was lost makes the leader that counts on it begin a new 
     { type: 'stale', term: 6 },
   ]);
   expect(core.term).toBe(6);
-  // The leader of the new term asks what is here before it says what is committed.
+  // The leader of the new term probes this voter's log with an append before it relies on a commit index.
   expect(receive(core, { ...append(12, 5, [], 12), term: 6 })).toMatchObject([
     { type: 'appendRejected', hintIndex: 0 },
   ]);

@@ -10,7 +10,7 @@ import { FakeDisk } from './fake-disk.ts';
 
 const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));
 
-/** One process: a node with its store, and what it was told. */
+/** A simulated process: a Raft node, its store, and a record of its callbacks. */
 class Process {
   readonly disk: FakeDisk;
   readonly id: NodeId;
@@ -54,7 +54,7 @@ class Process {
     this.node.start();
   }
 
-  /** Through the real encoder, which proves that messages survive it. */
+  /** Sends a message through the real encoder, to prove that messages survive serialization. */
   #send(to: NodeId, message: Message): void {
     const packed = pack(message);
     setImmediate(() => this.#peers.get(to)?.node?.receive(this.id, unpack(packed) as Message));

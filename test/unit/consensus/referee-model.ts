@@ -1,6 +1,5 @@
 /**
- * The referee's Redis in memory: what the Lua script says, once more. `postgres/referee-script.test.ts` compares the
- * two.
+ * An in-memory model of the referee's Lua script. test/faults/referee-redis.test.ts compares the model with the script.
  */
 import type { LogPosition } from '../../../src/consensus/core/referee.ts';
 import type { RefereeCommand, ScriptAnswer, Verdict } from '../../../src/consensus/referee/script.ts';
@@ -21,7 +20,7 @@ interface Hash {
 export class RefereeModel {
   #hash: Hash | null = null;
 
-  /** `now`: milliseconds of Redis's clock. */
+  /** Runs one command. `now` is the time on Redis's clock, in milliseconds. */
   run(owner: string, command: RefereeCommand, now = 0): ScriptAnswer {
     const verdict = this.#run(owner, command, now);
     const { id = '', joined = false, sealed = false, term = 0, lastTerm = 0, lastIndex = 0 } = this.#hash ?? {};
@@ -31,7 +30,7 @@ export class RefereeModel {
     };
   }
 
-  /** FLUSHALL. */
+  /** Erases the state, as FLUSHALL does. */
   clear(): void {
     this.#hash = null;
   }

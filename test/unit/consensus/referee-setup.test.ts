@@ -1,6 +1,6 @@
 /**
- * Which memory of a referee counts: random walks through crashes, lost and replaced stores, and addresses that are
- * changed.
+ * Checks that two nodes never rely on different referee records, in random runs with crashes, lost or replaced stores,
+ * and changed addresses.
  */
 import { expect, test } from 'vitest';
 import { nextStep, hasRegressed, type RefereeRecord } from '../../../src/consensus/core/referee-setup.ts';
@@ -13,7 +13,7 @@ interface WalkingNode {
   readonly node: number;
   store: RefereeModel;
   memory: RefereeRecord;
-  /** What was there when it last looked; it acts on that later, when it may be true no more. */
+  /** The record that the node last read from the store. It may be stale by the time the node acts on it. */
   seen: ScriptAnswer['found'] | null;
 }
 
@@ -43,7 +43,7 @@ class Walk {
     this.#assertOne();
   }
 
-  /** All is well from now on: both nodes must come to rely on the same memory. */
+  /** Runs without further faults. Both nodes must end up relying on the same referee record. */
   settle(): boolean {
     for (const one of this.#nodes) one.store = this.#at(0);
     for (let n = 0; n < 20; n++) {
@@ -68,7 +68,7 @@ class Walk {
     const step = nextStep(one.node === 1, one.memory, found);
     one.seen = null;
     const position = { term: 1, lastTerm: 1, lastIndex: logIndex(1) };
-    // A crash may come between what a node notes down and what it then does.
+    // A node may crash between updating its own record and updating the store.
     const dies = this.#prng.below(8) === 0;
     if (step === 'create') {
       one.memory = { ...FORGOTTEN, id: `id${++this.#ids}` };

@@ -1,6 +1,4 @@
-/**
- * The referee among the voters of the random runs: its store in memory, and what each node's adapter remembers of it.
- */
+/** The referee as a voter in the random runs: an in-memory store, and each node's record of that store. */
 import { nextStep, type RefereeRecord } from '../../../src/consensus/core/referee-setup.ts';
 import { repliesTo, type LogPosition, type RefereeRequest } from '../../../src/consensus/core/referee.ts';
 import type { Message } from '../../../src/consensus/core/messages.ts';
@@ -11,7 +9,7 @@ import { RefereeModel } from './referee-model.ts';
 const OWNER = 'test';
 const FORGOTTEN: RefereeRecord = { id: null, term: 0, lastTerm: 0, lastIndex: 0 as LogIndex };
 
-/** A request on its way, with the terms of the log that its position stands for. */
+/** A request in transit. `log` has the terms of the sender's entries up to the request's position. */
 export interface Asked {
   readonly id: string;
   readonly request: RefereeRequest;
@@ -22,12 +20,13 @@ export class RefereeVoter {
   readonly #model = new RefereeModel();
   readonly #keeper: NodeId;
   readonly #lease: number;
-  /** Durable on each node. */
+  /** Each node's durable record of the referee's state. */
   readonly #memories = new Map<NodeId, RefereeRecord>();
-  /** The memory that each node's adapter relies on; lost in a crash. */
+  /** The ID of the referee record on which each node's adapter relies. A crash of the node clears it. */
   readonly #active = new Map<NodeId, string>();
   /**
-   * `term/index` → the terms of the log that ends there: the same whoever says so, if positions mean what they should.
+   * `term/index` → the terms of the log that ends at that position. By Raft's log matching property, all nodes must
+   * agree on them.
    */
   readonly #logs = new Map<string, readonly number[]>([['0/0', []]]);
   readonly #forgotten: (readonly number[])[] = [];
@@ -41,7 +40,7 @@ export class RefereeVoter {
     this.#lease = lease;
   }
 
-  /** Null while the node must not rely on the referee. */
+  /** Builds a request to the referee. Returns null while the node must not rely on the referee. */
   ask(node: NodeId, request: RefereeRequest, log: readonly number[]): Asked | null {
     const id = this.#active.get(node);
     if (id === undefined) return null;
@@ -51,7 +50,7 @@ export class RefereeVoter {
 
   arrive(node: NodeId, { id, request }: Asked, now: number): Message[] {
     const { verdict, found } = this.#model.run(OWNER, { op: 'raft', id, node, request, lease: this.#lease }, now);
-    // The adapter believes nothing that it hears after it has turned to another memory.
+    // The adapter ignores an answer about a referee record that it no longer uses.
     if (verdict === 'foreign' || verdict === 'moved') {
       if (this.#active.get(node) === id) this.#active.delete(node);
       return [];
@@ -102,9 +101,8 @@ export class RefereeVoter {
   }
 
   /**
-   * Everything in the store is gone. An acknowledgement that is on its way may still commit an entry, which then is on
-   * the leader's disk alone: that is allowed, as no other memory counts before this leader has told it where its log
-   * ends.
+   * Erases the store. An acknowledgement in transit may still commit an entry that is then only on the leader's disk.
+   * That is safe, because a new referee record cannot vote until this leader has reported the end of its log.
    */
   lose(): void {
     this.lost++;
@@ -112,7 +110,7 @@ export class RefereeVoter {
     this.#model.clear();
   }
 
-  /** Whether the log that the referee stands for has this entry, or had it when its memory was lost. */
+  /** Whether the referee's log position covers this entry, or covered it before the store was erased. */
   has(index: LogIndex, term: number): boolean {
     return [...this.#forgotten, this.#log()].some((log) => log[index - 1] === term);
   }

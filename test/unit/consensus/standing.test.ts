@@ -1,7 +1,7 @@
 /**
- * Which memories of voters count, in random runs: messages are lost, repeated and late, voters crash before and after a
- * decision is durable, and forget everything. As long as the memories that are there, or begin, can't be told from
- * those of a cluster that has begun, none may begin anew.
+ * Tests voting rights in random runs. Messages are lost, repeated and delayed; voters crash before and after a decision
+ * is durable, and lose their state. Voters must not found a new cluster while their states could belong to an existing
+ * cluster.
  */
 import { expect, test } from 'vitest';
 import { Prng } from '../../../src/consensus/core/random.ts';
@@ -12,7 +12,7 @@ const fresh = (name: string): VoterState => ({ name, counts: false, founders: nu
 
 class Voter {
   readonly id: NodeId;
-  /** On disk. */
+  /** The voter's state on disk. */
   memory: VoterState;
   standing: VotingRight;
   readonly #voters: readonly NodeId[];
@@ -44,7 +44,10 @@ interface Packet {
 class Run {
   readonly prng: Prng;
   readonly voters: Voter[];
-  /** Every bare majority of memories that counted at one time: what they decided may be known to them only. */
+  /**
+   * Every bare majority of voter states that had the voting right at the same time. Such a majority may have made a
+   * decision that no other voter knows.
+   */
   readonly #quorums: string[][] = [];
   #network: Packet[] = [];
   forgotten = 0;
@@ -91,7 +94,7 @@ class Run {
       return;
     }
     if (voter.standing.onAnswer(from, message) !== 'counts') return;
-    // A crash may come before it is durable.
+    // The voter may crash before its voting right is durable.
     if (this.prng.below(6) === 0) voter.restart();
     else this.#counts(voter);
   }
@@ -100,7 +103,7 @@ class Run {
     voter.memory = voter.standing.memory;
     const now = this.voters.filter(({ memory }) => memory.counts).map(({ memory }) => memory.name);
     for (const quorum of this.#quorumsOf(now)) {
-      // As long as one of those that decided something remembers it, whoever decides later has one of them with it.
+      // While any voter state of an earlier majority survives, every later majority must intersect that majority.
       for (const before of this.#quorums) {
         const isForgotten = !before.some((name) => now.includes(name));
         const meet = quorum.some((name) => before.includes(name));
@@ -116,7 +119,7 @@ class Run {
     return subsets.filter(({ length }) => length === size);
   }
 
-  /** All faults end. */
+  /** Exchanges messages without further faults. */
   settle(): void {
     this.#network = [];
     for (let round = 0; round < 20; round++) {
@@ -155,7 +158,7 @@ test('one that forgot is told apart from one that begins, also by a voter that h
     const known = (who.question as Extract<VotingRightMessage, { t: 'memories' }>).known;
     return who.onAnswer(to, whom.answer(from, known) as Extract<VotingRightMessage, { t: 'memory' }>);
   };
-  // Node 1 begins with all three; node 2 has not heard of it.
+  // Node 1 founds the cluster with all three voters, but node 2 does not know that yet.
   for (let round = 0; round < 2; round++) {
     ask(a, ids[0], b, ids[1]);
     ask(a, ids[0], c, ids[2]);

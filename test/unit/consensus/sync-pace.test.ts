@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { SyncPace } from '../../../src/consensus/sync-pace.ts';
 
-/** How many of the next syncs run in place, each taking that long. */
+/** Simulates `syncs` syncs of the given duration, and returns how many ran on the event loop. */
 function inPlace(pace: SyncPace, syncs: number, milliseconds: number): number {
   let count = 0;
   for (let i = 0; i < syncs; i++) {

@@ -51,7 +51,7 @@ describe('how far the referee is taken', () => {
     told.accepted(1, logIndex(4), 0);
     told.stored(entry(2, 5), 1);
     expect(told.at(2).index).toBe(0);
-    // What the other node has of an older term says nothing either.
+    // The other node's acknowledgement of an entry from an older term does not advance the position either.
     told.accepted(2, logIndex(3), 3);
     expect(told.at(4).index).toBe(0);
     told.accepted(2, logIndex(5), 5);

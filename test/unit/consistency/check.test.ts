@@ -78,7 +78,7 @@ describe('histories with known anomalies', () => {
       ].map((one) => ({ ...one, strict: one.id === strict })),
     });
     expect(countKinds(check(history(2)))).toEqual({ 'G-single-realtime': 1, 'stale-read': 1 });
-    // T1 need not follow anything, and T3 shows it.
+    // No transaction precedes T1, and T3 sees T1's write, so either can be strict without an anomaly.
     expect(check(history(1))).toEqual([]);
     expect(check(history(3))).toEqual([]);
   });
@@ -100,7 +100,8 @@ describe('histories with known anomalies', () => {
     expect(countKinds(check({ transactions: [told('committed')], final: final() }))).toEqual({ 'lost-append': 1 });
     expect(check({ transactions: [told('aborted')], final: final() })).toEqual([]);
     expect(countKinds(check({ transactions: [told('aborted')], final: final(1) }))).toEqual({ G1a: 1 });
-    // Nobody knows when: neither a later one of its session nor a strict one has to show it.
+    // The time of the commit is unknown, so a later transaction need not see it, even if it is strict or in the same
+    // session.
     const later = transaction(2, 'a=', { process: 1, begun: 200, ended: 201, strict: true });
     expect(check({ transactions: [told('committed'), later], final: final(1) }, { process: true })).toEqual([]);
   });

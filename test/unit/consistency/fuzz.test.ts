@@ -18,8 +18,8 @@ function forbidden(seed: number, level: ToyLevel, bug?: Bug): Record<string, num
 }
 
 /**
- * As in a run under faults: what is of unknown outcome is asked for, and strict transactions alone keep the order of
- * time.
+ * Checks a history as the fault tests do: unknown outcomes are looked up, and only strict transactions must respect
+ * real-time order.
  */
 function underFaults(seed: number, level: ToyLevel, bug?: Bug): Record<string, number> {
   const store = new ToyStore(new Rng(seed), level, bug);
@@ -56,7 +56,7 @@ describe('random histories', () => {
   ])('of a store with %s at %s show %s', (bug, level, kind) => {
     for (const seed of SEEDS)
       for (const found of [forbidden(seed, level, bug), underFaults(seed, level, bug)]) {
-        // A store that reads afresh has no snapshots to be old.
+        // A store that always reads the latest data cannot have stale snapshots.
         if (kind === '') expect({ seed, found }).toEqual({ seed, found: {} });
         else
           expect({ seed, kinds: Object.keys(found) }).toEqual({

@@ -14,7 +14,7 @@ export type Bug =
 interface Entry {
   readonly value: number;
   readonly owner: number;
-  /** When it was committed; Infinity while it is not. */
+  /** The entry's commit time, or Infinity while it is uncommitted. */
   committed: number;
 }
 
@@ -30,7 +30,7 @@ interface Open {
 
 const KEYS = ['a', 'b', 'c'];
 
-/** A store of lists in memory, correct at its level but for the bug planted in it. */
+/** An in-memory store of lists. It implements its isolation level correctly, except for an optional injected bug. */
 export class ToyStore {
   readonly #rng: Rng;
   readonly #level: ToyLevel;
@@ -51,7 +51,7 @@ export class ToyStore {
 
   run(transactions: number, processes = 4): History {
     while (this.#done.length < transactions) {
-      // One at a time is what makes it serial.
+      // The serial level runs only one transaction at a time.
       const [running] = this.#open.keys();
       const process = this.#level === 'serial' && this.#open.size > 0 ? running : this.#rng.below(processes);
       this.#advance(process);
@@ -61,7 +61,7 @@ export class ToyStore {
     return { transactions: this.#done, final };
   }
 
-  /** What became of a transaction, whatever its client was told. */
+  /** Returns the true outcome of a transaction, regardless of the answer that its client got. */
   outcomeOf(id: number): 'committed' | 'aborted' {
     return this.#outcomes.get(id)!;
   }

@@ -5,7 +5,7 @@ import { nodeId, type NodeId } from '../../../src/runtime/ids.ts';
 const nodes = (...ids: number[]): Set<NodeId> => new Set(ids.map(nodeId));
 const duplicate = { sqlstate: '23505', message: 'could not create unique index "i"' };
 
-/** Reports by node: true where it has come to the goal. */
+/** Builds a job's progress. `reports` gives, by node, whether the node has reached the goal. */
 function progress(goal: JobGoal, reports: Record<number, boolean>, more: Partial<JobProgress> = {}): JobProgress {
   return {
     goal,

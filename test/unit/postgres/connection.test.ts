@@ -36,7 +36,7 @@ describe('ServerConnection', () => {
     server?.close();
   });
 
-  /** A server that greets, and then does what the test says. */
+  /** Connects to a fake server that completes the startup, and then passes its socket to `answer`. */
   async function connect(answer: (socket: Socket) => void): Promise<ServerConnection> {
     server = createServer((socket) => {
       socket.on('error', () => undefined);
@@ -51,7 +51,7 @@ describe('ServerConnection', () => {
             READY,
           ]),
         );
-        // The first question switches off what would end the connection.
+        // Answer the connection's first query, which disables the timeouts that could end the session.
         socket.once('data', () => {
           socket.write(Buffer.concat([complete('SELECT 0'), READY]));
           answer(socket);
@@ -77,7 +77,8 @@ describe('ServerConnection', () => {
 
   it('rejects when the server ends the session while it begins', async () => {
     const terminated = error('57P01', 'terminating connection due to administrator command');
-    // With the greeting, and with the answer to the first question: nothing is asked at that moment.
+    // The error arrives together with the startup reply, or with the reply to the first query. In both cases no query
+    // is pending.
     for (const isGreeted of [false, true]) {
       server?.close();
       server = createServer((socket) => {

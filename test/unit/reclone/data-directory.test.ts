@@ -85,13 +85,13 @@ describe('putting a copy in the place of the data', () => {
 
   it('goes on after a crash before, between and after the renames', async () => {
     await complete();
-    // Between: the old directory has gone to its place, the new one has not come yet.
+    // A crash between the renames: the old directory has been moved aside, and the copy is not yet in its place.
     renameSync(data.path, `${data.path}.pgmm-old-crashed`);
     const again = new DataDirectory(data.path);
     expect(await again.isInstallPending()).toBe(true);
     await again.install(COMMANDS, true, NOW);
     expect(read('base/1/2')).toBe('new');
-    // After: only starting is left.
+    // A crash after the renames: only the start of PostgreSQL remains.
     expect(await new DataDirectory(data.path).isInstallPending()).toBe(true);
     await new DataDirectory(data.path).install(COMMANDS, true, NOW);
     expect(read('base/1/2')).toBe('new');

@@ -15,10 +15,10 @@ import { waitFor as waitInTime } from '../../support/wait-for.ts';
 const [TWO, THREE] = [nodeId(2), nodeId(3)];
 const STANDS_AT = 7 as LogIndex;
 const LOG = createLogger('silent', 1);
-/** More than the recloner lets pass between two looks. */
+/** A time longer than the recloner's polling interval, in milliseconds. */
 const LOOK = 1000;
 
-/** The recloner's clock runs with the waiting. */
+/** Waits for a condition while advancing the recloner's fake timers. */
 const waitFor = (what: string, probe: () => boolean) =>
   waitInTime(what, () => {
     vi.advanceTimersByTime(LOOK);
@@ -28,7 +28,7 @@ const waitFor = (what: string, probe: () => boolean) =>
 describe('when a copy is made', () => {
   let root: string;
   let recloner: Recloner | undefined;
-  /** Which donors were asked for one; none has any. */
+  /** The donors that were asked for a copy. No donor supplies a copy in these tests. */
   let asked: NodeId[];
 
   beforeEach(() => {

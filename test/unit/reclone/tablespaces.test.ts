@@ -90,7 +90,7 @@ describe('putting tablespaces in place', () => {
       sha256: createHash('sha256').update(content).digest('hex'),
     }));
 
-  /** One that this node has under another OID, and one that is new. */
+  /** Stages a copy with two tablespaces: one that this node has under another OID, and one that is new. */
   async function copy(): Promise<void> {
     await data.beginCopy();
     const staged = await data.beginTablespaces([place('16384', 'own'), place('16385', 'new')]);
@@ -133,7 +133,10 @@ describe('putting tablespaces in place', () => {
     expect(readdirSync(join(root, 'gone'))).toEqual([]);
   });
 
-  /** What `install` does to the disk, in this order; a crash comes after the first few of it. */
+  /**
+   * `steps` below lists the file operations of `install` in order. The tests simulate a crash by running only the first
+   * few.
+   */
   const old = () => `${data.path}.pgmm-old-${SUFFIX}`;
   const kept = () => join(root, `own/pgmm-old-${SUFFIX}`);
   const steps: [string, () => void][] = [

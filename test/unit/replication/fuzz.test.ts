@@ -112,7 +112,7 @@ describe('the spool', () => {
   const directory = makeTempDir('spool');
   afterAll(() => removeTempDir(directory));
 
-  /** Larger than what is gathered before it is written to the file, now and then. */
+  /** The size of an append, which occasionally exceeds the spool's write buffer. */
   const size = fc.oneof({ weight: 5, arbitrary: fc.nat(40) }, { weight: 1, arbitrary: fc.nat(1_500_000) });
   const step = fc.oneof(
     { weight: 5, arbitrary: fc.record({ what: fc.constant('append' as const), size }) },

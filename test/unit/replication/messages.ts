@@ -70,5 +70,5 @@ export const commitPrepared = (gid: string) =>
 export const rollbackPrepared = (gid: string) =>
   join('r', Buffer.from([0]), int64(1n), int64(2n), int64(0n), int64(0n), int32(11), cstring(gid));
 
-/** As the decoder hands them on. */
+/** Prefixes a message with its length, as the decoder does. */
 export const record = (message: Buffer) => join(int32(message.length), message);

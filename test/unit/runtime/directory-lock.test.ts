@@ -27,7 +27,7 @@ describe('the lock of a directory', () => {
     writeFileSync(file(), JSON.stringify({ pid, began }));
     expect(() => lockDirectory(dir)).toThrow(DirectoryInUse);
     if (began !== null) {
-      // The number is another process's now.
+      // A different start time means that another process has reused the PID.
       writeFileSync(file(), JSON.stringify({ pid, began: `${began}0` }));
       lockDirectory(dir)();
     }

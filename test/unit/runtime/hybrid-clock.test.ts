@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { HybridClock } from '../../../src/runtime/hybrid-clock.ts';
 
 const HOURS = 3_600_000;
-/** A wall clock that can be set, and the time that has passed in truth. */
+/** A machine with an adjustable wall clock and a monotonic clock. */
 class Machine {
   wall = 1_700_000_000_000;
   monotonic = 5;
@@ -42,7 +42,7 @@ describe('the hybrid clock', () => {
     const right = new Machine();
     ahead.wall += 5 * HOURS;
     right.clock.receive(ahead.clock.next());
-    // Nothing is heard for a while: both go on alike.
+    // Without further messages, both hybrid clocks advance at the same rate.
     for (const machine of [ahead, right]) machine.pass(1000);
     expect(Math.abs(right.clock.next() - ahead.clock.next())).toBeLessThan(1024);
   });

@@ -14,7 +14,7 @@ const directory = makeTempDir('notes');
 afterAll(() => removeTempDir(directory));
 const log = pino({ level: 'silent' });
 
-/** Every note that a proxy reads when it starts, as it may stand there, and what it must say. */
+/** Every state file that a proxy reads at startup, with sample content and a function that reads its fields. */
 const NOTES = [
   [
     'identity.json',

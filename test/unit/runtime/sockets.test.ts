@@ -31,13 +31,13 @@ describe('waiting for room in a stream', () => {
   });
 });
 
-// Elsewhere the option can't be read.
+// TCP_USER_TIMEOUT can be read only on Linux.
 describe.skipIf(process.platform !== 'linux')('a reader that takes its time', () => {
   const SETTINGS = { idle: 1000, interval: 1000, count: 3, userTimeout: 60_000 };
-  /** More than the kernel keeps on the way. */
+  /** More data than the kernel's socket buffers can take. */
   const MUCH = Buffer.alloc(64 * 1024 * 1024);
 
-  /** TCP_USER_TIMEOUT of `writer` while nobody reads what it has written, and when all was read. */
+  /** Returns the TCP_USER_TIMEOUT of `writer` while `reader` is paused, and after `reader` has read everything. */
   async function whileAndAfter(writer: Socket, reader: Socket): Promise<[number, number]> {
     tolerateSlowReader(writer, SETTINGS);
     reader.pause();

@@ -13,7 +13,7 @@ const unused = (): never => {
   throw new Error('not to be called');
 };
 
-/** With the databases that it has tried to connect to, each time in vain. */
+/** Returns a keeper whose connection attempts all fail, and the list of databases that it has tried. */
 function keeperOf(objects: Databases): [SequenceKeeper, string[]] {
   const tried: string[] = [];
   const keeper = new SequenceKeeper({

@@ -33,11 +33,13 @@ interface BenchOptions {
   readonly followsLocks?: boolean;
   readonly cut?: (length: number) => number;
   readonly statementRetries?: number;
-  /** The server lets the client in. */
+  /** Whether the fake server completes the client's startup. */
   readonly greets?: boolean;
 }
 
-/** An engine between a client's bytes and the fake server, with every buffer cut where it is told. */
+/**
+ * A session engine between a test client and the fake server. Every buffer is split at the offset that `cut` returns.
+ */
 export class Bench {
   readonly server = new FakeServer();
   readonly engine: Engine;
@@ -45,7 +47,7 @@ export class Bench {
   readonly begun: string[] = [];
   readonly carried: string[] = [];
   readonly events: SessionEvent[] = [];
-  /** Of those who lost, it is this session's turn. */
+  /** The slot that the session gets when it enters the retry queue. */
   turn: RetrySlot | undefined;
   readonly seniors: (Gid | undefined)[] = [];
   /** The state of a ticket that is requested or renewed now. */
@@ -54,22 +56,22 @@ export class Bench {
   wake: () => void = () => undefined;
   refusal: () => PgError | undefined = () => undefined;
   readRefusal: () => PgError | undefined = () => undefined;
-  /** What the client was told last, as bytes. */
+  /** The bytes of the latest reply to the client. */
   said: Buffer = Buffer.alloc(0);
   outcome: CommitOutcome = { type: 'committed', index: logIndex(1) };
-  /** Before `outcome`. */
+  /** The outcomes of the next commits. When the list is empty, `outcome` applies. */
   readonly outcomes: CommitOutcome[] = [];
-  /** For outcomes that take their time. */
+  /** A pending commit outcome, for tests that delay the decision. */
   later: Promise<CommitOutcome> | undefined;
   #client: Buffer = Buffer.alloc(0);
   readonly #cut: (length: number) => number;
   names = NAMES;
-  /** Of the WAL. */
+  /** The current WAL position. */
   position = 0x10;
-  /** The session's cancel requests are on their way until `cancelArrives` is called. */
+  /** Whether the session's cancel requests are delayed until the test calls `cancelArrives`. */
   cancelsTakeTime = false;
   cancelArrives: () => void = () => undefined;
-  /** The session wants more of them. */
+  /** Whether the session still needs another cancel request. */
   cancels: () => boolean = () => false;
 
   constructor({
@@ -152,7 +154,7 @@ export class Bench {
           this.cancels = needed;
           this.cancelArrives = () => {
             this.#feed(this.server.interrupt(), (part) => this.engine.fromServer(part));
-            // Else there would be another one after a pause, which nothing here lets pass.
+            // The real code would repeat a cancel request that is still needed after a pause, but no time passes here.
             if (needed()) this.#exchange();
             else done();
           };
@@ -174,19 +176,19 @@ export class Bench {
     this.#client = Buffer.alloc(0);
   }
 
-  /** Somebody else has cancelled what the server does. */
+  /** Cancels the server's current statement from outside the session. */
   interrupt(): void {
     this.#feed(this.server.interrupt(), (part) => this.engine.fromServer(part));
     this.#exchange();
   }
 
-  /** The server goes on with what it was told to hold. */
+  /** Lets the server run the statement at which it is paused. */
   proceed(): void {
     this.#feed(this.server.proceed(), (part) => this.engine.fromServer(part));
     this.#exchange();
   }
 
-  /** The transcript of what the client is told. */
+  /** Sends bytes as the client, and returns a transcript of the reply. */
   async say(...parts: Buffer[]): Promise<string[]> {
     this.#feed(Buffer.concat(parts), (part) => {
       this.engine.fromClient(part);
@@ -215,7 +217,7 @@ export class Bench {
   }
 }
 
-/** The session's own statements under short names. */
+/** Abbreviates the statements that the proxy adds to `probe` and `PREPARE`. */
 export function shorten(executed: readonly string[]): string[] {
   const asks = /if_assigned|multimaster\.probe\(/;
   return executed.map((sql) => (asks.test(sql) ? 'probe' : sql.startsWith('PREPARE') ? 'PREPARE' : sql));

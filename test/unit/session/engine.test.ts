@@ -141,7 +141,7 @@ describe('a session, with its bytes cut at every place', () => {
       expect(await bench.say()).toEqual([]);
       decide(outcome === 'committed' ? bench.outcome : { type: 'aborted', error: new PgError('40001', 'lost') });
       expect(await bench.say()).toEqual([outcome === 'committed' ? 'C INSERT 0 1' : 'E ERROR 40001 lost', 'Z I']);
-      // The session says in its own words that the server is gone.
+      // The server's FATAL is not forwarded, so the session reports the lost server with an error of its own.
       expect(bench.engine.hasForwardedFatal).toBe(false);
     }
   });
@@ -215,7 +215,7 @@ describe('a session, with its bytes cut at every place', () => {
       'C INSERT 0 1',
       'Z I',
     ]);
-    // The same where the node does not serve.
+    // The same applies when the node refuses reads.
     const refusal = new PgError('57P03', 'not now');
     bench.readRefusal = () => refusal;
     expect(await bench.say(copy)).toEqual(['E ERROR 57P03 not now']);
@@ -283,7 +283,7 @@ describe('a session, with its bytes cut at every place', () => {
     const bench = new Bench();
     bench.server.held.push('SET');
     await bench.say(send.query('SELECT UNARMED'));
-    // By statement_timeout, for one.
+    // Cancel the proxy's SET, as statement_timeout could.
     bench.interrupt();
     await bench.say(send.query('SELECT 1'));
     const sent = bench.server.executed.filter((sql) => !sql.includes('read_level'));

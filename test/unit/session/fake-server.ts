@@ -12,12 +12,12 @@ import { Frontend } from '../../../src/wire/codes.ts';
 import type { TransactionStatus } from '../../../src/wire/codes.ts';
 import { PgError } from '../../../src/runtime/errors.ts';
 
-/** PostgreSQL ignores the empty statement and the comment. */
+/** Removes the proxy's mark, an empty statement and a comment that PostgreSQL ignores. */
 const withoutMark = (sql: string): string => sql.replace(PROXY_MARK, '');
 
 const empty = (type: string): Buffer => message(type);
 
-/** Of less than 252 bytes. */
+/** Builds a protocol message. The body must be shorter than 252 bytes. */
 function message(type: string, ...parts: readonly Buffer[]): Buffer {
   const body = Buffer.concat(parts);
   return Buffer.concat([Buffer.from(type), Buffer.from([0, 0, 0, body.length + 4]), body]);
@@ -26,7 +26,7 @@ function message(type: string, ...parts: readonly Buffer[]): Buffer {
 const field = (text: string): Buffer => Buffer.concat([Buffer.from([0, 0, 0, text.length]), Buffer.from(text)]);
 
 const WRITTEN_OID = 16_400;
-/** What a FunctionCall of it stands as among the statements. */
+/** The text under which a FunctionCall of the probe appears in `executed`. */
 const WRITTEN_CALL = 'SELECT multimaster.probe()';
 
 /** NotificationResponse: process 1, channel c, no payload. */
@@ -36,8 +36,8 @@ const NOTIFICATION = Buffer.from('A\0\0\0\x0b\0\0\0\x01c\0\0', 'latin1');
 const READ_SETTINGS = Buffer.from('D\0\0\0\x19\0\x03\0\0\0\x05local\0\0\0\0\0\0\0\x02on', 'latin1');
 
 /**
- * As much of PostgreSQL as the session's steps need: transaction status, whether something was written, the extended
- * protocol's skipping after an error. Statements are judged by their first word.
+ * A minimal fake of PostgreSQL for session tests. It tracks the transaction status and whether anything was written,
+ * and skips to Sync after an error in the extended protocol. Statements are classified by their first word.
  */
 export class FakeServer {
   /** Texts in the order of execution. */
@@ -46,11 +46,11 @@ export class FakeServer {
   readonly rows = new Map<string, readonly string[]>();
   /** SQLSTATEs with which the next INSERTs fail. */
   readonly failures: string[] = [];
-  /** So many of the next INSERTs wait until they are interrupted. */
+  /** The number of upcoming INSERTs that block until they are cancelled. */
   waits = 0;
   /**
-   * First words of statements, or Close and a name for that message, of which the next ones don't begin until they are
-   * interrupted or let go.
+   * The upcoming statements before which the server pauses until `interrupt` or `proceed` is called. An element is a
+   * statement's first word, or `Close NAME` for a Close message.
    */
   readonly held: string[] = [];
   #heldText = '';
@@ -80,7 +80,7 @@ export class FakeServer {
     return Buffer.concat(out);
   }
 
-  /** A cancel request has arrived. */
+  /** Handles a cancel request, and returns the server's output. */
   interrupt(): Buffer {
     const how = this.#waiting;
     this.#waiting = undefined;
@@ -91,7 +91,7 @@ export class FakeServer {
     return Buffer.concat([...out, this.receive(Buffer.alloc(0))]);
   }
 
-  /** What is held begins, and ends, after all. */
+  /** Runs the paused statement, and returns the server's output. */
   proceed(): Buffer {
     const how = this.#waiting;
     this.#waiting = undefined;
@@ -154,7 +154,7 @@ export class FakeServer {
   #query(text: string): Buffer[] {
     const sql = withoutMark(text);
     const out: Buffer[] = [];
-    // A block has semicolons of its own.
+    // A DO block is not split, because its body contains semicolons.
     const statements = sql.startsWith('DO ') ? [sql] : sql.split(';').map((part) => part.trim());
     for (const statement of statements) {
       const answer = this.#run(statement);
@@ -240,7 +240,7 @@ export class FakeServer {
     }
   }
 
-  /** What comes before the end of an answer, as the statement asks for it. */
+  /** Returns the messages that precede CommandComplete. Keywords in the statement select them. */
   #extras(sql: string): Buffer[] {
     const out: Buffer[] = [];
     if (sql.includes('NOTICE')) out.push(noticeResponse(new PgError('00000', 'heed', { severity: 'NOTICE' })));
@@ -263,7 +263,7 @@ export class FakeServer {
       return [message('D', Buffer.from([0, 2]), written, field(String(WRITTEN_OID))), commandComplete('SELECT 1')];
     if (!sql.includes('if_assigned')) {
       const { description, row } = textRow('c', 'value');
-      // As a function can.
+      // UNARMED simulates a function that turns default_transaction_read_only off.
       const report = sql.includes('UNARMED') ? [parameterStatus('default_transaction_read_only', 'off')] : [];
       return [description, row, commandComplete('SELECT 1'), ...report];
     }

@@ -26,7 +26,7 @@ function benchWithReach(): Bench {
   return bench;
 }
 
-/** What the session's first question has for the sequences of a confined transaction. */
+/** Returns the argument of the first probe that lists the sequences of a fast-path transaction. */
 const confinedTo = ({ server }: Bench): string | undefined =>
   /multimaster\.probe\('.*?', \w+, (.*?)\)/.exec(server.executed.join('\n'))?.[1];
 

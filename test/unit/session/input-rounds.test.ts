@@ -30,7 +30,7 @@ it('lets nobody be read from any more when one go takes too long, and then some 
   expect(held.size).toBe(100);
   await vi.advanceTimersToNextTimerAsync();
   expect([held.size, released.at(-1)]).toEqual([68, 31]);
-  // They take too long again, and go to the end of the line.
+  // The resumed readers take too long again, and move to the end of the queue.
   clock.now = 250;
   rounds.worked();
   expect(held.size).toBe(100);

@@ -8,7 +8,7 @@ beforeAll(loadParser);
 
 const ON = 'SET default_transaction_read_only = on';
 
-/** What the client believes the setting to be. */
+/** Returns default_transaction_read_only as the client sees it. */
 async function setting(bench: Bench): Promise<string | undefined> {
   const told = await bench.say(send.query('SHOW default_transaction_read_only'));
   return told.find((line) => line.startsWith('D |'))?.slice(3);

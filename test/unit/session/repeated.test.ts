@@ -22,7 +22,7 @@ const losing = (losses: number, options: ConstructorParameters<typeof Bench>[0] 
 
 const runs = (bench: Bench): number => bench.server.executed.filter((sql) => sql.startsWith('INSERT')).length;
 
-/** What a client says, and what it must hear, however often the statement lost. */
+/** A client's messages and the expected reply, which must not depend on the number of retries. */
 const REPEATED: Record<string, { say: Buffer[]; told: string[] }> = {
   'a Query': { say: [send.query('INSERT 1')], told: ['C INSERT 0 1', 'Z I'] },
   'a Query with rows and notices': {
@@ -191,7 +191,7 @@ describe('an abort that hits what the session itself has sent', () => {
     bench.engine.abort(OVERRULED);
     await bench.say();
     expect(bench.server.executed.at(-1)).toBe('ROLLBACK');
-    // What it is in the way of looks again, and it still is.
+    // The blocked replay checks again, finds the same blocker, and aborts it a second time.
     bench.engine.abort(OVERRULED);
     expect(await bench.say()).toEqual([]);
     bench.proceed();
@@ -352,7 +352,7 @@ describe('a statement that waits for its turn to be run again', () => {
 
   it('is run when it comes', async () => {
     const { bench, grant } = await waiting([send.query('INSERT 1')]);
-    // It has nothing that could be in another's way.
+    // The abort has no effect, because a session in the retry queue holds no locks.
     bench.engine.abort(new PgError('40001', 'too late'));
     grant();
     expect(await bench.say()).toEqual(['C INSERT 0 1', 'Z I']);

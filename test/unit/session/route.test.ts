@@ -41,7 +41,7 @@ const CLASSIFIER = {
   unsafeSince: new UnsafeSince(),
 };
 
-/** Frozen, so that a route that changes it throws. */
+/** Builds a frozen state, so that routing throws if it modifies the state. */
 const stateOf = (status: TransactionStatus, more: Partial<RouteState> = {}): RouteState =>
   Object.freeze({
     link: Object.freeze({ status, clientReadOnly: false }),

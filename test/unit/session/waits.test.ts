@@ -55,7 +55,7 @@ const unforeseen = (ready: boolean): Partial<LockSession> => ({
 
 interface Case {
   readonly endsBy: readonly ('cancel' | 'timeout')[];
-  /** The last one waits. */
+  /** The queries to send. The last query waits. */
   readonly queries: readonly string[];
   readonly arrange: (bench: Bench, timeouts: Timeouts) => unknown;
 }

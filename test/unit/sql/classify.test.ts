@@ -7,7 +7,10 @@ import { loadParser, parse } from '../../../src/sql/parser.ts';
 
 beforeAll(loadParser);
 
-/** postgres/table-locks.test.ts compares the foreseen locks with those of a server. */
+/**
+ * Classifies a statement and omits its predicted table locks, which postgres/table-locks.test.ts compares with a real
+ * server's.
+ */
 function kindOf(sql: string): StatementKind {
   const statement = classify(sql)?.at(0);
   if (statement === undefined) throw new Error(`not parsed: ${sql}`);
@@ -15,7 +18,7 @@ function kindOf(sql: string): StatementKind {
   return kind;
 }
 
-/** Replayed on the other nodes. */
+/** Statements that are replayed on the other nodes. */
 const REPLAYED = [
   'create table t (a int primary key, b serial, c timestamptz default now())',
   'create table t (like u including all)',
@@ -137,10 +140,10 @@ const REPLAYED = [
   'alter table t enable replica rule x',
 ];
 
-/** Refused with 0A000. */
+/** Statements that are refused with 0A000. */
 const REFUSED = ["security label on large object 1 is 'x'", 'create event trigger e on login execute function f()'];
 
-/** What they do in detail stands in jobs.test.ts. */
+/** Statements that run as jobs. jobs.test.ts checks the details. */
 const JOBS = [
   'create database d',
   'drop database d',
@@ -190,7 +193,10 @@ const WRITES = [
   ...['merge into t using s on true when matched then do nothing', 'explain analyze insert into t values (1)'],
 ];
 
-/** Run in another form, which the other nodes can do the same by, and answered as themselves. */
+/**
+ * Statements that the proxy rewrites into a form that the other nodes can replay, each with the original command tag
+ * that the client gets.
+ */
 const INSTEAD = [
   ['alter table all in tablespace a set tablespace b', 'ALTER TABLE'],
   ['alter index all in tablespace a owned by x, current_user set tablespace b nowait', 'ALTER INDEX'],
@@ -301,7 +307,7 @@ describe('what becomes of a statement', () => {
       ),
     );
     const missing = Object.keys(DDL_RULES).filter((name) => !seen.has(name));
-    // Written by no statement of this grammar version as a node of its own.
+    // No statement parses to this node type in this version of the grammar.
     expect(missing).toEqual(['CreatePLangStmt']);
   });
 });

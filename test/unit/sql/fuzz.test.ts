@@ -18,7 +18,7 @@ const NAMES = hashNames({
   hidesLocks: false,
 });
 
-/** What makes a lexer lose its way, between words that matter once it has. */
+/** Fragments that can confuse a lexer, mixed with keywords that a confused lexer would misread. */
 const FRAGMENTS = [
   ...['select ', 'SELECT 1', 'select * from t ', 'insert into t values (1)', 'delete from t', 'begin', 'commit', 'x'],
   ...[
@@ -70,7 +70,9 @@ const sql = fc.array(fc.constantFrom(...FRAGMENTS), { maxLength: 12 }).map((part
 
 const whole = (bytes: Buffer) => [bytes, 0, bytes.length] as const;
 
-/** Undefined where the grammar refuses it, and so PostgreSQL, or can't tell. */
+/**
+ * Returns undefined if the text has a syntax error, which PostgreSQL would also report, or if the parser itself fails.
+ */
 function parsed(bytes: Buffer): RawStatement[] | undefined {
   try {
     return parseBytes(bytes, 'utf8');
@@ -128,10 +130,10 @@ describe('the text of a Query', () => {
       const reading = { encoding: 'UTF8', standardStrings: true };
       const long = refusedProperly(() => classifyLong(bytes, reading, { hashes: NAMES, hidden: undefined }));
       const all = refusedProperly(() => classify(bytes));
-      // A run of plain statements is one there.
+      // `classifyLong` merges consecutive plain statements into one write, so compare only results without writes.
       if (long !== undefined && long.every(({ kind }) => kind.type !== 'write'))
         expect(kinds(long)).toEqual(kinds(all));
-      // PostgreSQL gets such a text whole, and refuses it.
+      // A text with a syntax error is sent to PostgreSQL in one piece, and refused there.
       if (all === undefined) expect(kinds(long)?.every((kind) => kind === 'write') ?? true).toBe(true);
     });
   });

@@ -14,7 +14,7 @@ describe('the grammar', () => {
   it('goes on with a fresh parser where one has run out of stack, however often', async () => {
     for (let i = 0; i < 20; i++) {
       expect(() => kindOf(deep)).toThrow(GrammarFailure);
-      // At once, with no time to load another.
+      // The next parse must work immediately, before another parser instance can be loaded.
       expect(kindOf('ROLLBACK')).toBe('TransactionStmt');
       await grammar.load();
     }

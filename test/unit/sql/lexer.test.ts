@@ -125,7 +125,7 @@ describe('the lexer', () => {
 describe('the lexer against the parser', () => {
   beforeAll(loadParser);
 
-  /** Fragments that make every construct meet every other one. */
+  /** Fragments whose combinations put every lexical construct next to every other. */
   const FRAGMENTS = [
     ...["'", '"', '$$', '$a$', '--', '/*', '*/', '\n', ';', ' ', '\\', "E'", "''", '(', ')', ',', '.', '1', '$1', 'x'],
     ...[

@@ -18,7 +18,7 @@ const EXCEPTIONS = blocksOf('docs/reference/statements.md', 'sql')[0]
 const REPLICATED = read('test/unit/sql/replicated-statements.txt').trim().split('\n');
 const ROWS = [...EXCEPTIONS, ...REPLICATED.map((sql) => [sql, 'replicated'] as const)];
 
-/** Nodes of the grammar that no text of a statement gives. */
+/** Parse node types that never occur as a top-level statement. */
 const NO_STATEMENT = new Set(
   'RawStmt PlannedStmt ReplicaIdentityStmt SetOperationStmt ReturnStmt PLAssignStmt CreatePLangStmt'.split(' '),
 );
@@ -30,7 +30,7 @@ function outcome(kind: StatementKind): string {
   if (kind.type === 'write' && (kind.temporary !== undefined || kind.listens === true)) return 'local';
   if (kind.type === 'write' && !kind.certain) return 'replicated where it writes';
   if (kind.type === 'job' && kind.job.action === 'subscription') return 'replicated; a proxy runs it';
-  // Described to the other nodes by what it has made, not announced.
+  // A write counts as replicated too: the other nodes receive its effects instead of its text.
   if (kind.type === 'ddl' || kind.type === 'write') return 'replicated';
   return kind.type === 'unsupported' ? `refused: ${kind.reason}` : kind.type;
 }

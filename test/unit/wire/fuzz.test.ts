@@ -46,7 +46,8 @@ const messages = fc
   .map((all) => Buffer.concat(all));
 
 /**
- * What a stream exposes of these bytes; CopyData may come in parts. Ends where the stream finds an impossible length.
+ * Returns the messages that a ClientStream reads from these pieces, up to the first invalid length. CopyData may come
+ * in parts.
  */
 function exposed(pieces: readonly Buffer[]): string[] {
   const stream = new ClientStream(1000);

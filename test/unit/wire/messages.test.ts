@@ -6,7 +6,7 @@ import { ProtocolViolation } from '../../../src/wire/codes.ts';
 import * as backend from '../../../src/wire/backend-messages.ts';
 import { cancelRequest, readStartupPacket, startupMessage, takeSetting } from '../../../src/wire/startup-packet.ts';
 
-/** The driver's own parser reads what is written here. */
+/** Parses the bytes with the parser of node-postgres, as an independent check. */
 async function oracle(bytes: Buffer): Promise<Record<string, unknown>[]> {
   const seen: Record<string, unknown>[] = [];
   await parse(Readable.from([bytes]), (message) => seen.push(message as unknown as Record<string, unknown>));

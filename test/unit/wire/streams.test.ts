@@ -11,7 +11,7 @@ function message(type: string, body: string | Buffer): Buffer {
   return Buffer.concat([head, bytes]);
 }
 
-/** Every way to cut into three. */
+/** Yields every pair of offsets that splits `length` bytes into three parts. */
 function* cuts(length: number): Generator<[number, number]> {
   for (let a = 0; a <= length; a++) for (let b = a; b <= length; b++) yield [a, b];
 }
@@ -48,7 +48,7 @@ describe('the stream from a client', () => {
         stream.push(chunk);
         while (stream.peek() !== undefined && stream.next())
           bytes += stream.bytes.toString('latin1', stream.start, stream.end);
-        // All but a header that is not there yet.
+        // The stream buffers at most an incomplete header.
         expect(stream.buffered).toBeLessThan(5);
       }
       expect(bytes).toBe(data.toString('latin1'));

@@ -9,7 +9,7 @@ interface Served {
   fail(error: Error): Promise<void>;
 }
 
-/** Two ends, between which frames travel byte by byte. */
+/** Creates the two ends of a channel, between which frames travel byte by byte. */
 function pair(): { near: Channel<object, Served>; notes: unknown[]; frames: Buffer[] } {
   const [notes, frames, answers] = [[] as unknown[], [] as Buffer[], [] as Buffer[]];
   const failed = (error: unknown): never => expect.fail(String(error));

@@ -22,7 +22,7 @@ function parse(text: string): (string | null)[][] {
     });
 }
 
-/** Those that the format gives a meaning, those that escapes are made of, and some others. */
+/** The special characters of COPY's text format, the letters of its escapes, and some ordinary characters. */
 const CHARACTERS = ['\\', '\t', '\n', '\r', 'N', '.', 'n', 't', 'r', '"', 'a', '\u00e9', '\u0001'];
 
 const ROWS = fc.integer({ min: 1, max: 5 }).chain((columns) =>
@@ -35,7 +35,7 @@ const ROWS = fc.integer({ min: 1, max: 5 }).chain((columns) =>
   ),
 );
 
-/** `behind`: what follows the row's record. */
+/** Adds a row to the COPY data. `behind` gives the bytes that follow the row's record in the buffer. */
 function add(copy: CopyText, row: readonly (string | null)[], behind = ''): void {
   const [bytes, places] = [Buffer.concat([insert(1, row), Buffer.from(behind)]), new TupleOffsets()];
   places.read(bytes, 6);

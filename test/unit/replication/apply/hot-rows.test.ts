@@ -13,7 +13,7 @@ const gid = (node: number, sequence = 1): Gid =>
 
 const COLUMNS = [{ name: 'a', key: true }, { name: 'b', key: true }, { name: 'n' }];
 const WANTED = { quoted: '"public"."t"', shown: 't' };
-/** Each node has its own object ids. */
+/** Builds a Relation message. The OID is a parameter because it differs between nodes. */
 const table = (id: number, name = 't', identity = 'd'): Buffer => m.relation(id, 'public', name, COLUMNS, identity);
 const changes = (...messages: Buffer[]): Buffer => Buffer.concat(messages.map(m.record));
 const FIRST = changes(table(1), m.update(1, ['1', '23', 'x']));

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { waitsOf } from '../../../../src/replication/apply/wait-graph.ts';
 
-/** Each waiting backend with whom it waits for; 0 stands for a prepared transaction. */
+/** Builds a map from each waiting backend to its blockers. The PID 0 means a prepared transaction. */
 const graph = (edges: Record<number, number[]>) => new Map(Object.entries(edges).map(([pid, to]) => [Number(pid), to]));
 const backend = (pid: number, ...between: number[]) => ({ root: 1, end: { type: 'backend', pid }, between });
 const prepared = (waiter: number, ...between: number[]) => ({ root: 1, end: { type: 'prepared', waiter }, between });

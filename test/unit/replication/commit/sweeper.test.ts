@@ -20,7 +20,7 @@ it('rolls back what is found prepared twice and nobody knows, though PostgreSQL 
   });
   await sweeper.sweep();
   expect([...prepared]).toEqual(['left', 'known']);
-  // It is another one's turn.
+  // The next sweep visits another database.
   key = 'other';
   await sweeper.sweep();
   key = 'postgres';

@@ -39,7 +39,7 @@ describe('the databases of the cluster', () => {
     const created = one('store', { key: CREATED });
     expect(choose([one('postgres'), created], ['postgres'])).toEqual(['postgres', `${CREATED} store`]);
     expect(isCreated(CREATED)).toBe(true);
-    // One that only has its former name is another one.
+    // A database that reuses the former name of a renamed database does not belong to the cluster.
     expect(choose([one('postgres'), one('app2', { key: 'app' }), one('app')], ['postgres', 'app'])).toEqual([
       'postgres',
       'app app2',

@@ -7,7 +7,7 @@ import type { Gid } from '../../../../src/runtime/ids.ts';
 
 afterEach(() => vi.useRealTimers());
 
-/** `onQuery` is told of each text. */
+/** Creates a KnownSchema on a fake connection, which calls `onQuery` for each query. */
 async function knownSchema(onQuery: (sql: string, schema: KnownSchema) => void): Promise<KnownSchema> {
   const query = (asked: string | { text: string }) => {
     const sql = typeof asked === 'string' ? asked : asked.text;

@@ -8,7 +8,8 @@ import { createLogger } from '../../../../src/runtime/log.ts';
 
 beforeEach(() => {
   vi.useFakeTimers();
-  // The length of a rest is drawn: two short ones would fit where the tests expect one.
+  // The reader suspends for a random time. Fix that time, or two short suspensions could occur where the tests expect
+  // one.
   vi.spyOn(Math, 'random').mockReturnValue(0.5);
 });
 afterEach(() => {
@@ -16,11 +17,11 @@ afterEach(() => {
   vi.restoreAllMocks();
 });
 
-/** A reader whose decoders have read everything at once. */
+/** Creates a reader whose fake decoders reach the end of the WAL immediately. */
 function setUp({ maySuspend = true } = {}) {
   const state = {
     wal: 100n,
-    /** Of a walsender that is behind. */
+    /** The LSN that the walsender has sent, if it lags behind `wal`. */
     sent: undefined as bigint | undefined,
     changedRows: null as string | null,
     asked: 0,

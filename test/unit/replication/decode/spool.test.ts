@@ -140,7 +140,7 @@ describe('TransactionSpool', () => {
 
   it('reports a disk that takes nothing to the readers of that transaction alone', async () => {
     const spool = await open();
-    // Stands for a full disk: no file can be made in what is none.
+    // Simulate a full disk by replacing the spool directory with a file, so that no spool file can be created.
     removeTempDir(`${directory}/spool`);
     writeFileSync(`${directory}/spool`, '');
     spool.begin(GID);

@@ -4,7 +4,9 @@ import { StreamedTransactions } from '../../../../src/replication/decode/streame
 import type { Gid } from '../../../../src/runtime/ids.ts';
 import * as m from '../messages.ts';
 
-/** A message as it comes within a stream: behind its type stands the transaction, or subtransaction, that it is of. */
+/**
+ * Converts a message to its streamed form, in which the XID of its transaction or subtransaction follows the type byte.
+ */
 function within(xid: number, message: Buffer): Buffer {
   const head = Buffer.alloc(5);
   head[0] = message[0];
@@ -81,7 +83,7 @@ describe('transactions that are decoded while they run', () => {
     void streams.abort(control('A', 10, 12), 0);
     piece(10, within(10, row('3')));
     void streams.abort(control('A', 10, 99), 0);
-    // Described once more: it could have been what was taken back.
+    // The Relation message is repeated, because the rollback could have removed the first copy.
     expect(end(10)).toEqual([relation, row('1'), row('2'), relation, row('3')].map(String));
     expect(end(20)).toEqual([relation, row('other')].map(String));
   });

@@ -5,7 +5,7 @@ describe('asking until the locks of a PREPARE are handed over', () => {
   beforeEach(() => void vi.useFakeTimers());
   afterEach(() => void vi.useRealTimers());
 
-  /** A backend that is still preparing for so many questions. */
+  /** A fake backend that is still preparing during the first `questions` polls. */
   function backend(questions: number): { asked: number; isPreparing: () => Promise<boolean> } {
     const state = {
       asked: 0,

@@ -123,7 +123,10 @@ describe('each method of pg_hba.conf for the client, beside each for its proxy',
     ...['trust', 'reject', 'password', 'md5', 'scram-sha-256', 'ldap', 'radius', 'pam', 'bsd', 'oauth'],
     ...['gss', 'sspi', 'ident', 'peer', 'cert', 'md5 clientcert=verify-ca', 'of-a-later-version'],
   ];
-  /** The methods for the proxy with which a client is let in. With any other it is refused. */
+  /**
+   * For each authentication method of the client's rule, the methods of the proxy's rule under which the client is
+   * admitted. All other combinations are refused.
+   */
   const ADMITTED: Readonly<Partial<Record<string, readonly string[]>>> = {
     trust: METHODS.filter((method) => method !== 'reject'),
     password: ['password', 'md5', 'scram-sha-256', 'md5 clientcert=verify-ca'],
@@ -155,13 +158,13 @@ describe('rules that are looked at before a client comes', () => {
     );
 
   it('are found wanting where PostgreSQL asks the proxy for less', () => {
-    // As Debian makes it.
+    // Debian's default pg_hba.conf.
     expect(
       look(
         rules('local all postgres peer', 'local all all peer', 'host all all 127.0.0.1 255.255.255.255 scram-sha-256'),
       ),
     ).toEqual(['less 3 1 for all', 'less 3 2 for all']);
-    // As the Docker image makes it.
+    // The default pg_hba.conf of the Docker image.
     const docker = rules(
       'local all all trust',
       'host all all 127.0.0.1 255.255.255.255 trust',
