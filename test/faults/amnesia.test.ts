@@ -15,7 +15,7 @@ import { waitFor } from '../support/wait-for.ts';
 const run = promisify(execFile);
 const PATIENCE = { timeoutMs: 90_000 };
 
-describe('a node whose memory is not its own', () => {
+describe('a node whose data or log has been lost or replaced', () => {
   let cluster: TestCluster;
   let next = 0;
 

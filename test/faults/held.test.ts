@@ -53,7 +53,7 @@ it.each([
   { point: 'coordinator.origin.lent', what: 'proxy', held: byFunction, rows: 1 },
   { point: 'coordinator.origin.lent', what: 'postgres', held: byProcedure, rows: 1 },
 ] as const)(
-  'a held transaction ends alike on all nodes when its $what dies at $point',
+  'an unprepared transaction ends alike on all nodes when its $what dies at $point',
   async ({ point, what, held, rows }) => {
     const file = join(faults, '1');
     writeFileSync(file, what === 'proxy' ? point : `${point} ${cluster.node(1).pids.postgres}`);
@@ -66,7 +66,7 @@ it.each([
   },
 );
 
-it('a node that was away gets held transactions from the others', async () => {
+it('a node that was away gets unprepared transactions from the others', async () => {
   await cluster.dev('kill', '3');
   last += 1;
   for (const node of [1, 2])

@@ -113,7 +113,7 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     written.push(...load.ids);
   });
 
-  it('begins the copy anew, also when its only member is killed', async () => {
+  it('restarts the copy, also when its only member is killed', async () => {
     expect(await enter(two)).toContain('start the proxy');
     await midCopy(two, [one]);
     await one.stopProxy('SIGKILL');

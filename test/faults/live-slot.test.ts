@@ -51,7 +51,7 @@ describe('a node whose live slot is lost', () => {
     expect(report.differences).toEqual([]);
   }
 
-  it('begins it anew when it was dropped in between, and says what nobody has looked at', async () => {
+  it('re-creates the slot if it was dropped in between, and reports the unchecked WAL', async () => {
     expect(await unseen()).toEqual([]);
     await cluster.dev('kill', '3', 'proxy');
     await waitFor('the others go on', () => insert(1).then(() => true), PATIENCE);
@@ -63,7 +63,7 @@ describe('a node whose live slot is lost', () => {
     await expectSame();
   });
 
-  it('begins it anew when it is dropped at work; a transaction that began before can not be committed', async () => {
+  it('re-creates a slot that is dropped while in use, and aborts a transaction that began before', async () => {
     const client = new pg.Client({ connectionString: cluster.node(3).uri });
     client.on('error', () => undefined);
     await client.connect();
@@ -86,7 +86,7 @@ describe('a node whose live slot is lost', () => {
     await expectSame();
   });
 
-  it('begins it anew when its WAL is gone, and settles before what is prepared', async () => {
+  it('re-creates the slot when its WAL is removed, after resolving prepared transactions', async () => {
     await cluster.dev('kill', '3', 'proxy');
     await waitFor('the others go on', () => insert(1).then(() => true), PATIENCE);
     await direct(`BEGIN; INSERT INTO t VALUES (-1, 'in doubt'); PREPARE TRANSACTION 'pgmm:dev:2:1:1:1'`);

@@ -51,7 +51,7 @@ describe('the outcome of a transaction', () => {
 
   const code = (error: unknown) => (error as pg.DatabaseError).code;
 
-  it('is told by every node, before, during and after', async () => {
+  it('is reported by every node, before, during and after the commit', async () => {
     const client = await connect(2);
     const gid = await begin(client, 1);
     expect(gid).toMatch(/^pgmm:dev:2:/);
@@ -70,7 +70,7 @@ describe('the outcome of a transaction', () => {
     await client.end();
   });
 
-  it('stands beside views of nodes, conflicts and events', async () => {
+  it('is accompanied by views of nodes, conflicts and events', async () => {
     const ask = async (sql: string) => (await clients[1].query<Record<string, unknown>>(sql)).rows;
     const nodes = [1, 2, 3].map((id) => ({ id, state: 'member', reachable: true }));
     expect(await ask('SELECT id, state, reachable FROM multimaster.nodes ORDER BY id')).toEqual(nodes);
@@ -85,7 +85,7 @@ describe('the outcome of a transaction', () => {
     ]);
   });
 
-  it('counts one conflict for a transaction that is slow to give way', async () => {
+  it('counts one conflict for a transaction that is slow to abort', async () => {
     await clients[0].query('CREATE TABLE slow (id int PRIMARY KEY)');
     const client = await connect(2);
     await client.query('BEGIN');

@@ -143,7 +143,7 @@ describe.runIf(has('redis-server'))('a Redis that will do', () => {
     }
   });
 
-  it('is found right by pgmm check, and what is wrong is told with its cure', async () => {
+  it('passes pgmm check, which reports each problem with its fix', async () => {
     const settings = { url: redis.url, timeout: 1000, trustSettings: false };
     expect(await checkReferee({ referee: settings })).toMatchObject([{ name: 'referee', status: 'ok' }]);
     await redis.ask('CONFIG', 'SET', 'appendfsync', 'no');
@@ -193,7 +193,7 @@ describe.runIf(has('redis-server'))('a Redis that will not do', () => {
     await expect(RefereeConnection.open(serverOf(redis))).rejects.toThrow(reason);
   });
 
-  it('is taken with settings that cannot be asked for only on the operator’s word', async () => {
+  it('is accepted with unreadable settings only if the operator trusts them', async () => {
     redis = await TestRedis.start({}, ['--rename-command', 'CONFIG', '']);
     await expect(RefereeConnection.open(serverOf(redis))).rejects.toThrow(
       'does not permit CONFIG GET, so its settings cannot be checked',

@@ -87,7 +87,7 @@ describe('a node that is away while PostgreSQL throws away what was kept for it'
     expect(cluster.log(node, 'proxy')).not.toContain("re-creating this node's decoding slot");
   }
 
-  it('is told so, and copies another one', { timeout: 600_000 }, async () => {
+  it('learns of the loss, and copies another node', { timeout: 600_000 }, async () => {
     await cluster.dev('kill', '3', 'both');
     await waitFor('the others go on', () => write(1, 1).then(() => true), PATIENCE);
     for (const node of [1, 2]) await loseHistorySlot(node);

@@ -82,7 +82,7 @@ describe('a member whose votes take longer than member.vote_timeout', () => {
     expect(refused).toBe(0);
   });
 
-  it('is let in later and later when it is heard and its votes come late', { timeout: 300_000 }, async () => {
+  it('is readmitted after growing delays when its votes come late', { timeout: 300_000 }, async () => {
     await othersGoOn();
     await cluster.dev('delay', String(SLOW), '900');
     const epochs = new Set<number>();

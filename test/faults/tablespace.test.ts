@@ -43,7 +43,7 @@ describe('tablespaces, of which each node has its own', () => {
     if (process.getuid?.() === 0) chownSync(location(node), uid, gid);
   }
 
-  it('are made on no node where one has no directory for them', async () => {
+  it('are created on no node if one node has no directory for them', async () => {
     const refusal: unknown = await on(cluster.node(1).uri, `CREATE TABLESPACE fast LOCATION '/fast'`).catch(
       (error: unknown) => error,
     );

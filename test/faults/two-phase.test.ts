@@ -46,7 +46,7 @@ afterAll(async () => {
   removeTempDir(faults);
 });
 
-it('is gone when its origin dies before the proposal', async () => {
+it('is rolled back when its origin dies before the proposal', async () => {
   await diesAt('coordinator.proposal.before-send', 'BEGIN', add(1), "PREPARE TRANSACTION 'x'");
   expect(await nodes.on(2, "COMMIT PREPARED 'x'")).toBe('42704');
   await start('1');
@@ -141,7 +141,7 @@ it('reaches a holder whose data were replaced by a copy of its origin', async ()
   await expectValue(7, 1);
 });
 
-it('is not said to be gone by a node without a majority', async () => {
+it('is not reported as missing by a node without a majority', async () => {
   await nodes.prepare(1, 'x', add(6));
   for (const node of ['1', '2']) await cluster.dev('kill', node, 'proxy');
   for (const sql of [LIST, "COMMIT PREPARED 'unheard of'"])

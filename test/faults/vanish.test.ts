@@ -24,7 +24,7 @@ const KEEPALIVE = { idle: '1s', interval: '1s', count: 2, user_timeout: '3s' };
  */
 const NOTICED_WITHIN = { timeoutMs: 14_000, everyMs: 50 };
 
-describe.runIf(has('psql', 'network namespaces (root and ip)'))('machines that vanish without a word', () => {
+describe.runIf(has('psql', 'network namespaces (root and ip)'))('machines that vanish silently', () => {
   let cluster: TestCluster;
   let cable: Cable;
   let plan: PortPlan;

@@ -109,7 +109,7 @@ describe('two nodes and a witness', () => {
     expect(report.differences).toEqual([]);
   });
 
-  it('begins anew when its data_dir went back, as the others remember more of it', { timeout: 300_000 }, async () => {
+  it('starts a new log when its data_dir is older than its peers recorded', { timeout: 300_000 }, async () => {
     const directory = join(cluster.dir, `node${WITNESS}`, 'pgmm');
     const notes = (of: string) =>
       JSON.parse(readFileSync(join(of, 'identity.json'), 'utf8')) as {

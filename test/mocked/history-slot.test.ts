@@ -10,7 +10,7 @@ vi.mock('../../src/runtime/durable-file.ts', { spy: true });
 
 const RETENTION = { wal: 1 << 30, time: 3_600_000 };
 
-describe('the note of what a history slot has', () => {
+describe('the state file of a history slot', () => {
   let directory: string;
   beforeEach(() => {
     directory = makeTempDir('history-slot');
@@ -55,7 +55,7 @@ describe('the note of what a history slot has', () => {
     return { done, server, options };
   }
 
-  it('is gone for good before the slot is made, and there for good before it moves on: never does it promise too much', async () => {
+  it('is durably removed before the slot is created, and durably written before the slot advances', async () => {
     const { done, server, options } = await setUp();
     const slot = await HistorySlot.open(options);
     expect(done.splice(0)).toEqual(['no note', 'made', 'note']);

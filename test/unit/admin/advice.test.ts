@@ -80,7 +80,7 @@ describe('advice', () => {
     expect(advise({ ...HEALTHY, nodes: five })).toHaveLength(1);
   });
 
-  it('tells how to replace data that are too old', () => {
+  it('explains how to replace data that are too old', () => {
     const reclone = { state: 'held', method: null, donor: null, bytes: 0, total: 0, problem: 'reclone.mode is manual' };
     expect(advise({ ...HEALTHY, ...REFUSES, reclone } as ClusterStatus)[0]).toContain('"pgmm reclone" here');
   });

@@ -31,7 +31,7 @@ it('counts the tables of each database apart, until it is dropped', () => {
   expect(log.list).toMatchObject([{ database: 'name of a' }]);
 });
 
-it('learns the table from what the client is told', () => {
+it('learns the table from the error that the client gets', () => {
   const gid = formatGid({ cluster: 'test', node: nodeId(2), epoch: epoch(1), sequence: 1, clock: 1 });
   const parts = parseGid(gid)!;
   expect(tableOf(lostConflict(gid, parts, 'public.a "b"'))).toBe('public.a "b"');

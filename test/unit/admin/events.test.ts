@@ -12,7 +12,7 @@ describe('the event log', () => {
     expect(log.list[49].node).toBe(11);
   });
 
-  it('puts what the decision log tells at a start before what was seen since', () => {
+  it('orders events read from the decision log at startup before later events', () => {
     const log = new EventLog(1, () => 1000);
     log.leader(3);
     log.membership({ type: 'admit', node: 2, time: 10 });
@@ -20,13 +20,13 @@ describe('the event log', () => {
     expect(kinds(log)).toEqual(['leader 3', 'excluded 2', 'admitted 2']);
   });
 
-  it('notes a leader once', () => {
+  it('records a leader once', () => {
     const log = new EventLog(1);
     for (const leader of [null, 2, 2, null, 3]) log.leader(leader);
     expect(kinds(log)).toEqual(['leader 3', 'no-leader null', 'leader 2']);
   });
 
-  it('notes when writes are refused and accepted again, and no countdown', () => {
+  it('records when writes are refused and accepted again, but no countdown', () => {
     const log = new EventLog(1);
     log.writable([]);
     expect(log.list).toEqual([]);

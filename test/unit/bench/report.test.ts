@@ -59,7 +59,7 @@ describe('the report', () => {
     expect(phaseRows([{ ...RESULT, series: { plain: RESULT.series.plain! } }])).toEqual([]);
   });
 
-  it('tells each error once', () => {
+  it('reports each error once', () => {
     expect(errorLines([RESULT])).toEqual(['update, 8 clients, one node: FATAL: gone']);
   });
 

@@ -8,7 +8,7 @@ const differing = (kind: Difference['kind'], ...values: string[]): Difference =>
   nodes: Object.fromEntries(values.map((value, index) => [`node ${index + 1}`, value])),
 });
 
-describe('the cure that verify names', () => {
+describe('the fix that verify suggests', () => {
   it('does not prefer the majority', () => {
     expect(fixesFor([differing('data', '20 rows', '0 rows', '0 rows')])).toEqual([
       expect.stringContaining('a majority can be wrong'),

@@ -20,7 +20,7 @@ describe('the order of commits, compared', () => {
     expect(differences(...histories)).toEqual([]);
   });
 
-  it('compares nothing when one node has let go of all of it', () => {
+  it('compares nothing when one node has discarded all of its history', () => {
     expect(differences(history('a', []), history('b', [8]), history('c', []))).toEqual([]);
   });
 

@@ -4,7 +4,7 @@ import { Admission } from '../../../src/cluster/core/admission.ts';
 const VOTE_TIMEOUT = 10_000;
 const RESEND = 500;
 
-describe('when a node may ask to be let in', () => {
+describe('when a node may ask for admission', () => {
   let admission: Admission;
 
   beforeEach(() => {

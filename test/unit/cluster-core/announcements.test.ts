@@ -37,7 +37,7 @@ test('a decision that takes long holds up nobody', () => {
   expect(own.next(anyone, 50)).toEqual([b]);
 });
 
-test('groups wait while two entries of this node stand in line for their commit, but not for ever', () => {
+test('groups wait for a limited time while two entries of this node are queued for commit', () => {
   own.release(a);
   own.decided(c, logIndex(7), 0);
   own.decided(d, logIndex(9), 0);
@@ -68,7 +68,7 @@ test('a group waits for the client of the one before, and goes when that is back
   expect([own.next(anyone, 12), own.waitsUntil]).toEqual([[b, c], undefined]);
 });
 
-test('after a wait in vain the next group goes at the decision before it', () => {
+test('after a useless wait, the next group is sent when the previous group is decided', () => {
   commitFirst();
   expect(own.next(anyone, 30)).toEqual([b]);
   own.send(b, 30);
@@ -86,7 +86,7 @@ test('a single client never waits', () => {
   expect(own.next(anyone, 11)).toEqual([b]);
 });
 
-test('what must not go with others goes at once, and what is of another database by itself', () => {
+test('an ungroupable transaction is sent at once, and one of another database separately', () => {
   decode(b);
   decode(c, 'app', true);
   decode(d, 'other');

@@ -23,7 +23,7 @@ describe('a silent member', () => {
     expect(excludedAt(every(interval, 0))).toBe(TIMEOUT);
   });
 
-  it('has two thirds of the timeout to be heard after a stall of the leader', () => {
+  it('has two thirds of the timeout to send a heartbeat after a stall of the leader', () => {
     expect(excludedAt(every(100, 60_000))).toBe(62_000);
   });
 
@@ -32,7 +32,7 @@ describe('a silent member', () => {
   });
 });
 
-it('a parked transaction is not committed before a holder has confirmed its epoch', () => {
+it('a client-prepared transaction is not committed before a holder has confirmed its epoch', () => {
   const duties = new LeaderDuties(SETTINGS, 1, new LogState(), 0);
   const admit = (node: NodeId, previous: number) =>
     duties.append({ type: 'admit', node, previous: previous as Epoch, time: 0 }, 0) as number as Epoch;

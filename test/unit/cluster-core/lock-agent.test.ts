@@ -67,7 +67,7 @@ class Bench {
 }
 
 describe('a node’s agent for advisory locks', () => {
-  it('proposes until the log has it, to whoever leads', () => {
+  it('repeats a proposal to the current leader until the log has it', () => {
     const bench = new Bench();
     bench.agent.tick(0);
     bench.acquire(1, 'x');
@@ -82,7 +82,7 @@ describe('a node’s agent for advisory locks', () => {
     expect(bench.told()).toEqual([`1 granted until ${LEASE}`, 'confirm 300']);
   });
 
-  it('tells of a lock when what came before it is committed here', () => {
+  it('reports a grant once the earlier entries are committed locally', () => {
     const bench = new Bench();
     bench.agent.tick(0);
     bench.committed = logIndex(10);
@@ -108,7 +108,7 @@ describe('a node’s agent for advisory locks', () => {
     expect(bench.agent.validUntil).toBe(600 + LEASE);
   });
 
-  it('ends sessions whose lease is over, and lets go of what they had', () => {
+  it('ends sessions whose lease has expired, and releases their locks', () => {
     const bench = new Bench();
     bench.agent.tick(0);
     bench.acquire(1, 'x');
@@ -124,7 +124,7 @@ describe('a node’s agent for advisory locks', () => {
     expect(bench.told()).toEqual([`2 granted until ${LEASE * 2}`]);
   });
 
-  it('tells again of a lock that was granted too late', () => {
+  it('reports a grant again if it arrived too late', () => {
     const bench = new Bench();
     bench.agent.tick(0);
     bench.other('lock', 'x');
@@ -140,7 +140,7 @@ describe('a node’s agent for advisory locks', () => {
     expect(bench.told()).toEqual([`1 granted until ${2000 + LEASE}`]);
   });
 
-  it('tells the log who waits in PostgreSQL for a session that waits, if it holds a lock and that is news', () => {
+  it('proposes changes of the PostgreSQL waiters of a waiting session, if they hold locks', () => {
     const bench = new Bench();
     bench.agent.tick(0);
     const blocks = (session: number, waiters: number[]) => {
@@ -222,7 +222,7 @@ describe('a node’s agent for advisory locks', () => {
     expect(bench.told()).toEqual([]);
   });
 
-  it('lets go of what was granted when it had been withdrawn', () => {
+  it('releases a lock that was granted after the request was withdrawn', () => {
     const bench = new Bench();
     bench.agent.tick(0);
     bench.acquire(1, 'x');

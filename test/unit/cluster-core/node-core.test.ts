@@ -142,7 +142,7 @@ test('what other nodes committed before an admission is caught up first, and onl
   expect(story.core.refusal).toBeUndefined();
 });
 
-test('a snapshot that hides commits keeps the node out until a donor has told of them', () => {
+test('a snapshot that hides commits keeps the node out until a donor has listed them', () => {
   const story = new Story().join();
   const snapshot = { index: logIndex(9), members: [], lastEpochs: [], lastCommit: logIndex(8) };
   expect(types(story.step({ type: 'install', snapshot }))).toContain('recover');
@@ -190,7 +190,7 @@ test('a leader whose entry Raft refused takes proposals again', () => {
   expect(propose()).toMatchObject([{ type: 'append', index: 2 }]);
 });
 
-test('what an origin says of a transaction waits until it is known what a snapshot hides', () => {
+test('an answer from an origin is deferred until the commits that a snapshot hides are known', () => {
   const story = new Story().join();
   story.admit(2);
   const theirs = gid(2, 2);
@@ -236,7 +236,7 @@ test('what the log commits is not abandoned, although nothing but the queue know
   expect(story.core.isAbandoned(gid)).toBe(false);
 });
 
-test('a backend that locks whole tables gives way to older transactions only, and to what is decided', () => {
+test('a backend that locks whole tables loses only to older or decided transactions', () => {
   const named = (node: number, at: number, sequence: number, clock: number): Gid =>
     formatGid({ cluster: 'test', node: nodeId(node), epoch: epoch(at), sequence, clock: clock * STEPS });
   const precedence = named(1, 1, 1, 5);
@@ -266,7 +266,7 @@ test('a backend that locks whole tables gives way to older transactions only, an
   expect(blocked(behind, decided)).toMatchObject([overruled]);
 });
 
-test('what all members have committed is not told before the members are known that a snapshot brought', () => {
+test('the index committed by all members is not reported until the members of a snapshot are known', () => {
   const story = new Story().join();
   story.admit(2);
   const own = gid(1, 1);
@@ -284,7 +284,7 @@ test('what all members have committed is not told before the members are known t
   expect(reports(three)).toContain('answer');
 });
 
-test('a node whose missing entries nobody has any more does not ask to be let in, however few they are', () => {
+test('a node does not ask for admission if no donor has its missing entries, however few they are', () => {
   const story = new Story();
   story.postgresUp();
   story.admit(2);
@@ -329,7 +329,7 @@ test('a node whose writes would reach nobody takes none, and is a member that vo
   expect(story.core.refusal).toBeUndefined();
 });
 
-test('a node that has lost its leader takes writes for the next one, until that is too long in coming', () => {
+test('a node that has lost its leader accepts writes until the wait for the next leader times out', () => {
   const story = new Story();
   story.join();
   story.step({ type: 'committed', index: logIndex(1) });

@@ -26,7 +26,7 @@ test('clients that come back are awaited by every group, from the end of a rest 
   expect(rounds(clients, 6, true)).toEqual([3, 4, 5]);
 });
 
-test('waits in vain are forgotten when many have paid, and not before', () => {
+test('useless waits are forgotten only after many useful waits', () => {
   const after = (paid: number): number[] => {
     const clients = new ReturningClients(100);
     rounds(clients, 14, false);

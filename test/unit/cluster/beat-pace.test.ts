@@ -11,7 +11,7 @@ const state = (change: Partial<HeartbeatState> = {}): HeartbeatState => ({
   ...change,
 });
 
-it('what is new is told at the next interval, and nothing new eight times in each timeout', () => {
+it('a change is sent at the next interval, and an unchanged heartbeat eight times per timeout', () => {
   const pace = new HeartbeatPace(100, 2000);
   expect(pace.isDue(state(), 0)).toBe(true);
   const quiet = Array.from({ length: 20 }, (_, i) => (i + 1) * 100).filter((now) => pace.isDue(state(), now));
@@ -21,14 +21,14 @@ it('what is new is told at the next interval, and nothing new eight times in eac
   expect(pace.isDue(state({ postgres: false, needed: 3 as LogIndex }), 2030)).toBe(false);
 });
 
-it('a peer that can be reached again is told at once', () => {
+it('a peer that is reachable again gets a heartbeat at once', () => {
   const pace = new HeartbeatPace(100, 2000);
   pace.isDue(state(), 0);
   pace.forceNext();
   expect(pace.isDue(state(), 1)).toBe(true);
 });
 
-it('looks less often when nothing has happened for a while, until something does', () => {
+it('polls less often while idle, until something happens', () => {
   const pace = new HeartbeatPace(100, 2000);
   const looks = Array.from({ length: 22 }, () => pace.next());
   expect(looks.slice(0, 20)).toEqual(Array.from({ length: 20 }, () => 100));
@@ -37,7 +37,7 @@ it('looks less often when nothing has happened for a while, until something does
   expect(pace.next()).toBe(100);
 });
 
-it('a node that sleeps tells it a little early when it is awake anyway', () => {
+it('an idle node sends its heartbeat a little early when it is awake anyway', () => {
   const pace = new HeartbeatPace(100, 2000);
   pace.isDue(state(), 0);
   expect(pace.isNearlyDue(200)).toBe(false);

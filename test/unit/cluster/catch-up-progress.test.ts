@@ -10,7 +10,7 @@ const at = (seconds: number, decided: number, committed: number, isMember = fals
 });
 
 describe('the progress of catching up', () => {
-  it('tells what is left, at the rate by which the distance shrinks', () => {
+  it('estimates the remaining time from the rate at which the lag shrinks', () => {
     const progress = new CatchUpProgress();
     progress.sample(at(0, 1000, 100));
     expect(progress.progress).toMatchObject({ remaining: 900, done: 0, secondsLeft: null });

@@ -17,7 +17,7 @@ describe('why a node gets on no further with catching up', () => {
     return { clock, changes, troubles };
   }
 
-  it('tells each problem once', () => {
+  it('reports each problem once', () => {
     const { troubles, changes } = setUp();
     expect(troubles.failed('a', 'nobody is there', NOBODY)).toBe(true);
     expect(troubles.failed('a', 'nobody is there', NOBODY)).toBe(false);

@@ -212,7 +212,7 @@ describe('a node that comes back', () => {
     if (inOrder) await waitFor('everything is replayed', proxy.isDone);
   });
 
-  it('replays again what was under way when the connection to PostgreSQL was lost', async () => {
+  it('repeats the replays that were in progress when the connection to PostgreSQL was lost', async () => {
     const history = [transaction(101, 16), transaction(102, 16)];
     let first = true;
     const lost = () => {
@@ -258,7 +258,7 @@ describe('a node that comes back', () => {
     ]);
   });
 
-  it('is told again what the donor knows to be lost', async () => {
+  it('receives again what the donor knows to be lost', async () => {
     const server = startDonor({ a: [transaction(101, 3 * PART)] });
     const request = { database: 'a', after: START, limit: PART, headersOnly: false };
     const offset = async () => (await server.read(reader, request)).pieces.at(0)?.offset;

@@ -10,7 +10,7 @@ describe('a node that is stopped on purpose', () => {
   beforeEach(() => void vi.useFakeTimers());
   afterEach(() => void vi.useRealTimers());
 
-  it('is gone within seconds, however long the timeouts are', async () => {
+  it('leaves within seconds, however long the timeouts are', async () => {
     const node = {
       core: { hasLeft: false, logState: { members: new Map() } },
       step: () => undefined,

@@ -30,7 +30,7 @@ describe('the log that belongs to a node', () => {
     expect(validateLog(undefined, logIndex(0), true)).toBeUndefined();
   });
 
-  it('is missed even before anything was decided, once its voice counts', () => {
+  it('is missed even before anything was decided, once the node has its voting right', () => {
     const fresh = newIdentity('dev', nodeId(2));
     expect(validateLog(fresh, logIndex(0), true)).toBeUndefined();
     const counting = { ...fresh, voice: { counts: true, founders: null } };

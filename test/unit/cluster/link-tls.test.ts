@@ -166,7 +166,7 @@ describe('the files of a certificate', () => {
     expect(problems).toEqual([expect.stringContaining(`${files.key} cannot be read`)]);
   });
 
-  it('are read anew when they have changed, and kept while they are of no use', async () => {
+  it('are read again when they change, and kept while the new files are unusable', async () => {
     const files = await authority.issue('one.test', { file: 'changing' });
     const problems: string[] = [];
     const tls = new TlsFiles(filesOf(files), LINK_TLS, (problem) => problems.push(problem));
@@ -198,7 +198,7 @@ describe('the files of a certificate', () => {
     expect(() => readCredentials(filesOf(files()))).toThrow(message);
   });
 
-  it("are judged as the other nodes' would judge them", async () => {
+  it('are validated as the other nodes would validate them', async () => {
     const judge = (files: CertificateFiles, name: string) =>
       ownCertificateProblem(readCredentials(filesOf(files)), 1, name);
     expect(await judge(good, 'one.test')).toBeUndefined();

@@ -9,7 +9,7 @@ let directory: string;
 beforeEach(() => (directory = makeTempDir('node-identity')));
 afterEach(() => removeTempDir(directory));
 
-test('that the log went back is news until it is noted down, and is found by the next run', async () => {
+test('a rewound log is reported until that is persisted, and the next run detects it', async () => {
   const identity = new NodeIdentity(directory, 'test', nodeId(1));
   rmSync(directory, { recursive: true });
   await expect(identity.persistRegression(logIndex(9))).rejects.toThrow('ENOENT');
@@ -22,7 +22,7 @@ test('that the log went back is news until it is noted down, and is found by the
   expect(next.logRefusal(logIndex(9), false)).toBeUndefined();
 });
 
-test('what could not be noted down is noted down the next time, though it has not changed since', async () => {
+test('a state that could not be persisted is written the next time, even if unchanged', async () => {
   const identity = new NodeIdentity(directory, 'test', nodeId(1));
   const none = { committed: logIndex(0), flushed: lsn(0x10n), mark: undefined };
   await identity.adopt({ systemIdentifier: '1', timeline: 1, inRecovery: false, ...none });

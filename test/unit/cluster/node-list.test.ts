@@ -78,7 +78,7 @@ describe('the list of nodes', () => {
     expect([voters, observers]).toEqual([[one, two, three], []]);
   });
 
-  it('takes a new node for a voter when all know it, its own voice counts and it has its data', () => {
+  it('makes a new node a voter when all nodes know it, and it has its voting right and its data', () => {
     expect(list.objection(four)).toBeUndefined();
     add(four);
     expect([voters, observers]).toEqual([[one, two, three], [four]]);

@@ -60,7 +60,7 @@ describe('advisory locks of the sessions of a node', () => {
     expect(asked).toEqual([`SELECT pg_catalog.pg_try_advisory_lock('${key}'::pg_catalog.int8) AS c0`]);
   });
 
-  it('are not told of when the lease is over', () => {
+  it('are not reported after the lease has expired', () => {
     const { events, locks } = setUp();
     const wait = locks.open('a', () => undefined).acquire('1', false, NO_TIMEOUTS, () => undefined);
     locks.perform({ type: 'lock-answer', session: 1, answer: { type: 'granted', until: 0 } });
@@ -115,7 +115,7 @@ describe('advisory locks of the sessions of a node', () => {
     expect(lost).toMatchObject([{ sqlstate: '57P01', severity: 'FATAL', detail: 'This node: it is gone.' }]);
   });
 
-  it('ask for the read index, and tell when that was', async () => {
+  it('ask for the read index, and report the time of the request', async () => {
     const { events, locks } = setUp();
     locks.perform({ type: 'confirm-locks', sentAt: 5 });
     await Promise.resolve().then(() => Promise.resolve());

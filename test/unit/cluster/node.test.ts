@@ -155,7 +155,7 @@ describe('a node that takes an event', () => {
 });
 
 describe('a node that reads the log', () => {
-  it('tells who was admitted and excluded, and why', () => {
+  it('reports admissions and exclusions with their reasons', () => {
     const { node, done } = setUp();
     const admit = { type: 'admit', node: peer, previous: 0 as Epoch, time: 5 } as const;
     const exclude = { type: 'exclude', node: peer, epoch: 1 as Epoch, reason: 'silent', time: 6 } as const;
@@ -186,7 +186,7 @@ describe('a node as a donor', () => {
     expect(done).toEqual([['bulk', peer, { id: 7, pieces: [], end: true }]]);
   });
 
-  it('reads anew what a node can not have got', async () => {
+  it('reads again the changes that a peer cannot have received', async () => {
     const { node, done } = setUp({ isBulkUp: false });
     node.onMessage(peer, request);
     await settle();

@@ -34,7 +34,7 @@ function setUp(firstIndex = logIndex(1)) {
 }
 
 describe('the outcome of a transaction', () => {
-  it('is told when the log has been read up to the moment of the question', async () => {
+  it('is reported once the log has been read up to the time of the request', async () => {
     const { log, outcomes } = setUp();
     const answer = outcomes.outcome(gid);
     await Promise.resolve();
@@ -52,7 +52,7 @@ describe('the outcome of a transaction', () => {
     ]);
   });
 
-  it('is told by the next leader, if one is to be expected', async () => {
+  it('is reported by the next leader, if a leader is expected', async () => {
     const { log, outcomes } = setUp();
     log.leader = null;
     await expect(outcomes.readIndex()).rejects.toThrow(new OutcomeUnavailable(NO_LEADER));

@@ -68,7 +68,7 @@ describe('the links between two nodes', () => {
     };
   }
 
-  it('refuse the node that shows less of its log than the other one remembers, and tell it what it had', async () => {
+  it('refuse a node whose log is shorter than its peer recorded, and report the recorded index', async () => {
     const start = await pair();
     const logs = new PeerLogs({ 2: { log: 'b', decided: logIndex(50), former: [] } });
     const first = await start(1, { name: 'a', last: logIndex(60) }, logs);
@@ -85,7 +85,7 @@ describe('the links between two nodes', () => {
     expect(first.wentBack).toEqual([]);
   });
 
-  it('write a broadcast before the turn of the event loop ends', async () => {
+  it('write a broadcast before the event-loop iteration ends', async () => {
     const start = await pair();
     const first = await start(1, { name: 'a', last: logIndex(0) }, new PeerLogs());
     const second = await start(2, { name: 'b', last: logIndex(0) }, new PeerLogs());
@@ -121,7 +121,7 @@ describe('the links between two nodes', () => {
     await waitFor('node 2 is reported again', () => first.stopped.length > reported);
   });
 
-  it('note down the log of whoever has proven that it knows the secret', async () => {
+  it('record the log of an authenticated peer', async () => {
     const start = await pair();
     const logs = new PeerLogs();
     const first = await start(1, { name: 'a', last: logIndex(60) }, logs);
@@ -132,7 +132,7 @@ describe('the links between two nodes', () => {
     expect(logs.records).toEqual({ 2: { log: 'b', decided: 49, former: [] } });
   });
 
-  it('take the word of nobody who does not know the secret', async () => {
+  it('trust no peer that does not know the secret', async () => {
     const start = await pair();
     const logs = new PeerLogs({ 2: { log: 'b', decided: logIndex(50), former: [] } });
     await start(1, { name: 'a', last: logIndex(60) }, logs, { secret: 'another secret' });
@@ -169,7 +169,7 @@ describe('the links between two nodes', () => {
     await waitFor('the second one takes its place', () => reached(again));
   });
 
-  it('tell whether a message got away, also when the other one resets the connection instead of reading it', async () => {
+  it('report whether a message was sent, also when the peer resets the connection without reading', async () => {
     const start = await pair();
     const { links, peers, warnings } = await start(2, { name: 'b', last: logIndex(0) }, new PeerLogs());
     const accepted: net.Socket[] = [];

@@ -13,7 +13,7 @@ function remembering(): PeerLogs {
 }
 
 describe("what a node remembers of its peers' decision logs", () => {
-  it('takes any log of a peer that it has never heard of', () => {
+  it('accepts any log of an unknown peer', () => {
     expect(new PeerLogs().checkerFor(three)(shown('a', 0))).toBeUndefined();
   });
 
@@ -30,7 +30,7 @@ describe("what a node remembers of its peers' decision logs", () => {
     expect(logs.checkerFor(three)(shown('a', 400))).toBeUndefined();
   });
 
-  it('holds nothing against a log that was heard of only after it was to be shown', () => {
+  it('ignores progress of a log that was reported after the handshake began', () => {
     const logs = remembering();
     const judge = logs.checkerFor(three);
     logs.onHeartbeat(three, logIndex(500), true);
@@ -60,12 +60,12 @@ describe("what a node remembers of its peers' decision logs", () => {
     expect(logs.checkerFor(three)(shown('a', 119))).toMatchObject({ had: 120 });
   });
 
-  it('goes on from what was noted down', () => {
+  it('continues from the persisted state', () => {
     const notes: unknown = JSON.parse(JSON.stringify(remembering().records));
     expect(new PeerLogs(notes as PeerLogs['records']).checkerFor(three)(shown('a', 7))).toMatchObject({ had: 120 });
   });
 
-  it('gives the same notes until there is news', () => {
+  it('returns the same state until it changes', () => {
     const logs = remembering();
     const { records } = logs;
     logs.onHandshake(three, shown('a', 130));

@@ -89,7 +89,7 @@ describe('advisory locks in the log', () => {
     expect(story.unlock('c1')).toEqual(['c2 granted']);
   });
 
-  it('may be held in both modes, and let go of one by one', () => {
+  it('may be held in both modes, and released one by one', () => {
     const story = new Story();
     story.lock('a1', 'x', { shared: true });
     expect(story.lock('a1', 'x')).toEqual(['a1 granted']);
@@ -108,7 +108,7 @@ describe('advisory locks in the log', () => {
     expect(story.unlock('b1')).toEqual(['a1 granted']);
   });
 
-  it('find circles of any length, and only those', () => {
+  it('find cycles of any length, and only those', () => {
     const story = new Story();
     for (const [who, lock] of [
       ['a1', 'x'],
@@ -125,7 +125,7 @@ describe('advisory locks in the log', () => {
     expect(story.unlock('b1')).toEqual(['a1 granted']);
   });
 
-  it('find the circle of two that share a lock and both want it alone', () => {
+  it('find the cycle of two sessions that share a lock and both want it exclusively', () => {
     const story = new Story();
     story.lock('a1', 'x', { shared: true });
     story.lock('b1', 'x', { shared: true });
@@ -133,7 +133,7 @@ describe('advisory locks in the log', () => {
     expect(story.lock('b1', 'x')).toEqual(['b1 deadlock']);
   });
 
-  it('find circles that go through PostgreSQL, on one node or on two', () => {
+  it('find cycles that go through PostgreSQL, on one node or on two', () => {
     const story = new Story();
     story.lock('a1', 'x');
     story.lock('a2', 'x');
@@ -168,7 +168,7 @@ describe('advisory locks in the log', () => {
     }
   });
 
-  it('find a circle through PostgreSQL when its last request comes', () => {
+  it('find a cycle through PostgreSQL when its last request comes', () => {
     const story = new Story();
     story.lock('a1', 'x');
     story.lock('b1', 'y');
@@ -199,7 +199,7 @@ describe('advisory locks in the log', () => {
     expect(story.state).toEqual(['x: a1 | b1', 'y: b1 | a2', 'z: a1 |']);
   });
 
-  it('are told of waits in PostgreSQL once', () => {
+  it('need only one report of waits in PostgreSQL', () => {
     const story = new Story();
     const waits = { type: 'lock-waits', node: nodeId(1), epoch: epoch(1), session: 2 } as const;
     story.lock('a1', 'x');
@@ -225,7 +225,7 @@ describe('advisory locks in the log', () => {
     expect(story.locks.isEmpty).toBe(true);
   });
 
-  it('let a withdrawn request go, and whoever waited behind it on', () => {
+  it('remove a withdrawn request, and grant the requests behind it', () => {
     const story = new Story();
     story.lock('a1', 'x', { shared: true });
     story.lock('b1', 'x');
@@ -288,7 +288,7 @@ describe('advisory locks in the log', () => {
     }
   });
 
-  it('stand in the log, and are read back', () => {
+  it('are encoded for the log, and decoded again', () => {
     const head = { node: nodeId(3), epoch: epoch(70), session: 4, request: 9 };
     const commands: LogCommand[] = [
       { type: 'lock', ...head, lock: 'app:-5', shared: true, wait: false },

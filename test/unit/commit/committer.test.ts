@@ -99,7 +99,7 @@ describe('the committer', () => {
     expect(batches('app 0')).toEqual([[1, 2]]);
   });
 
-  it('held, ends what was begun and begins nothing more, then goes on from there', async () => {
+  it('when paused, finishes the commits in progress and begins no others until resumed', async () => {
     const { committer, connections, reported, batches } = setUp(2);
     for (const index of [1, 2]) committer.commit(entry(index));
     await turns();
@@ -125,7 +125,7 @@ describe('the committer', () => {
     expect(batches('app 1')).toEqual([[1], [3]]);
   });
 
-  it('tells that a hold was in vain when it was stopped meanwhile, and is held no more', async () => {
+  it('reports that a pause failed when it was stopped meanwhile, and is no longer paused', async () => {
     const { committer, batches } = setUp(1);
     const hold = committer.pause();
     await committer.stop();
@@ -148,7 +148,7 @@ describe('the committer', () => {
     expect(reported).toEqual([1, 2]);
   });
 
-  it('begins nothing more in any lane once one has failed, and waits for what is under way', async () => {
+  it('begins nothing more in any lane once one has failed, and waits for the commits in progress', async () => {
     const { committer, connections, reported, failures, batches } = setUp(2);
     for (const index of [1, 2]) committer.commit(entry(index));
     await turns();

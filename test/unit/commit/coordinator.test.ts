@@ -157,7 +157,7 @@ test('a vote counts under the epoch that it was given in, and no other', () => {
   expect(check(3)).toBeUndefined();
 });
 
-test('a client is told of an abort though PostgreSQL cannot roll back, and once', () => {
+test('an abort is reported to the client once, even if PostgreSQL cannot roll back', () => {
   const coordinator = new Coordinator({ self: one, resendAfter: 100, voteTimeout: 1000, decisionTimeout: 2000 });
   coordinator.step({ type: 'members', members: new Map([one, two].map((node) => [node, epoch(node)])) });
   coordinator.step({ type: 'begin', gid, database: 'app', everywhere: false, dependsOn: logIndex(0), now: 0 });
@@ -243,7 +243,7 @@ test('every client of a decided group is answered, and after a crash only what i
   expect(coordinator.has(group)).toBe(false);
 });
 
-test('a vote for a held transaction waits for its session, which is not taken for the voter being slow', () => {
+test('a vote for an unprepared transaction waits for its session, without the voter counting as slow', () => {
   const coordinator = proposing();
   const held = formatGid({ cluster: 'test', node: one, epoch: epoch(1), sequence: 2, clock: 2 });
   const vote = { gid: held, node: two, epoch: epoch(2) };

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { Heap } from '../../../src/commit/core/heap.ts';
 
 describe('a priority queue', () => {
-  it('gives what has the lowest key, and of that what came first, up to a key', () => {
+  it('returns items up to a key, ordered by key and then by arrival', () => {
     const step = fc.oneof(
       fc.record({ push: fc.integer({ min: 0, max: 20 }) }),
       fc.record({ pop: fc.integer({ min: 0, max: 20 }) }),

@@ -36,7 +36,7 @@ function parkedAnd(...later: LogCommand[]): LogState {
 const verdict = (state: LogState, command: LogCommand, asOf: number = state.index): string | undefined =>
   state.check(command, state.members, logIndex(asOf), 1)?.type;
 
-it('parks nothing before all nodes can read that', () => {
+it('accepts no PARK entry before all nodes can read it', () => {
   expect(verdict(new LogState(), PARK)).toBe('too-early');
 });
 
@@ -50,7 +50,7 @@ it('admits no holder that has yet to read of what it holds', () => {
   expect(verdict(parkedAnd(), admit(two), 2)).toBeUndefined();
 });
 
-it('commits nothing while the holders are away, and all but the parked one when they have lost it', () => {
+it('commits nothing while the holders are away, and all but the client-prepared one when they lost it', () => {
   const away = parkedAnd(admit(two), EXCLUDE_ONE);
   expect([verdict(away, WRITE), verdict(away, COMMIT_PREPARED)]).toEqual(['holders-away', 'holders-away']);
   const lost = parkedAnd(admit(two), admit(one, [gid]));

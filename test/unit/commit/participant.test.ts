@@ -57,7 +57,7 @@ test('elsewhere a group is prepared under its own name', () => {
   expect(other.gidsToCommit(group)).toEqual([group]);
 });
 
-test('a copy of what the origin had prepared gives way to the group that it is announced in', () => {
+test('a copy of a prepared transaction is replaced by the group in which it is announced', () => {
   const copy = participant(two, [members[0]]);
   const announced = { type: 'announced', gid: group, members, database: 'app', dependsOn: logIndex(0) } as const;
   expect(copy.step(announced)).toMatchObject([
@@ -76,7 +76,7 @@ test('what was voted for by its own name stays when the announcement of its diss
   expect(other.state(members[0])).toBe('prepared');
 });
 
-test('a copy that may yet give way to its group is not voted for unasked', () => {
+test('a copy that its group may still replace gets no unsolicited vote', () => {
   const copy = participant(two, members.slice(0, 2));
   copy.step({ type: 'announced', gid: members[1], database: 'app', dependsOn: logIndex(0) });
   expect(copy.step({ type: 'admitted' })).toEqual([{ type: 'vote', to: one, gid: members[1] }]);

@@ -6,7 +6,7 @@ import { epoch, nodeId } from '../../../src/runtime/ids.ts';
 const lostAt = (clock: number) => formatGid({ cluster: 'c', node: nodeId(1), epoch: epoch(1), sequence: 1, clock });
 const PATIENCE = 2000;
 
-describe('turns of clients that lost a conflict', () => {
+describe('retry slots of clients that lost a conflict', () => {
   let turns: RetryQueue;
   let woken: number[];
   const enter = (seniority: number): RetrySlot => turns.enter(lostAt(seniority), () => woken.push(seniority));
@@ -62,7 +62,7 @@ describe('turns of clients that lost a conflict', () => {
     expect(third.granted).toBe(true);
   });
 
-  it('are not held for longer than a second, and not waited for beyond the patience', () => {
+  it('last at most a second, and are awaited only until the timeout', () => {
     narrow();
     enter(1);
     const waiting = [2, 3, 4, 5].map(enter);
@@ -74,7 +74,7 @@ describe('turns of clients that lost a conflict', () => {
     expect(waiting.map(({ granted }) => granted)).toEqual([true, true, true, true]);
   });
 
-  it('are for everyone where there is no patience', () => {
+  it('are granted to every client if the timeout is zero', () => {
     turns = new RetryQueue(0);
     expect(Array.from({ length: 20 }, (_, n) => enter(n).granted)).not.toContain(false);
   });

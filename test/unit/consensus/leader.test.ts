@@ -38,7 +38,7 @@ test('what a voter acknowledged before its vote counted is asked for again once 
   expect(sent.filter(({ to, message }) => to === two && message.type === 'append')).toEqual([]);
 });
 
-test('a follower that infers commits is told how far the disk is, and not what is committed', () => {
+test('a follower that infers commits is sent the stored index instead of the commit index', () => {
   const sent: Message[] = [];
   const leader = new Leader(config, 1, new RaftLog(null, []), (to, message) => to === two && sent.push(message));
   const { noop } = leader;
@@ -54,7 +54,7 @@ test('a follower that infers commits is told how far the disk is, and not what i
   expect(leader.takeConfirmedReads()).toEqual([]);
 });
 
-test('a follower that does not know how to infer is told every commit', () => {
+test('a follower that cannot infer commits is sent every commit', () => {
   const sent: Message[] = [];
   const log = new RaftLog(null, []);
   const leader = new Leader(config, 1, log, (to, message) => to === two && sent.push(message));
@@ -66,7 +66,7 @@ test('a follower that does not know how to infer is told every commit', () => {
   expect(sent.slice(1)).toEqual([commit]);
 });
 
-test('a follower that has lost its memory is told every commit again, though it inferred them before', () => {
+test('a follower that has lost its state is sent every commit again, though it inferred them before', () => {
   const sent: Message[] = [];
   const log = new RaftLog(null, []);
   const leader = new Leader(config, 1, log, (to, message) => to === two && sent.push(message));

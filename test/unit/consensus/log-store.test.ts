@@ -67,7 +67,7 @@ describe('on a real file system', () => {
   });
 });
 
-test('requests of one turn share a sync, and so do those made while it runs', async () => {
+test('requests of one event-loop iteration share a sync, and so do those made while it runs', async () => {
   const disk = new FakeDisk(1);
   const { store } = await reopen(disk, 1 << 16);
   const before = disk.syncs;

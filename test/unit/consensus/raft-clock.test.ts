@@ -52,7 +52,7 @@ it('counts the time before a message before it', () => {
   expect(voter.acted).toEqual([450]);
 });
 
-it('has less time when what it was told says so', () => {
+it('times out earlier when an event shortens its deadline', () => {
   const voter = new Voter();
   const clock = start(voter);
   clock.catchUp();

@@ -52,7 +52,7 @@ test('an append vouches only for what it covers: not for a suffix that may confl
   expect(core.lastIndex).toBe(4);
 });
 
-test('a commit message moves nothing if the logs differ where it looks', () => {
+test('a commit message has no effect if the logs differ at its index', () => {
   const core = restored(4, entries(1, 2, 3, 3));
   const commit = { type: 'commit', term: 5, commit: logIndex(4) } as const;
   expect(receive(core, { ...commit, prevIndex: logIndex(4), prevTerm: 5 })).toEqual([]);
@@ -70,7 +70,7 @@ test('an old append below the commit index is acknowledged up to there, and take
   expect(core.lastIndex).toBe(4);
 });
 
-test('what is on the disks of a follower and its leader is committed among three, without being told', () => {
+test('among three voters, a follower infers the commit of entries that it and the leader have stored', () => {
   const core = restored(4, entries(1));
   const { persist } = core.step({
     type: 'message',
@@ -101,7 +101,7 @@ test('two leaders in one term stop the node', () => {
   expect(() => core.step({ type: 'tick' })).toThrow('already failed');
 });
 
-test('messages of strangers are not heard', () => {
+test('messages from unknown nodes are ignored', () => {
   const core = restored(4, entries(1));
   expect(receive(core, { ...append(1, 1, [], 1), term: 9 }, 4)).toEqual([]);
   expect(core.term).toBe(4);

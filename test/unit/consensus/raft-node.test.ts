@@ -130,7 +130,7 @@ test('a leader confirms a read, a follower refuses it', async () => {
   await expect(leader.node.readIndex()).rejects.toThrow('not-leader');
 });
 
-test('proposals made in one turn, and from inside a handler, share syncs and keep their order', async () => {
+test('proposals of one event-loop iteration, and from a handler, share syncs and keep their order', async () => {
   const all = await startCluster(1);
   const leader = await ready(all);
   const before = leader.disk.syncs;

@@ -20,7 +20,7 @@ test.each([
   ['Valkey', { server_name: 'valkey', server_mode: 'standalone' }, undefined],
   ['Valkey Cluster', { server_name: 'valkey', server_mode: 'cluster' }, 'Cluster'],
   ['a server that does not say', {}, 'does not report'],
-])('%s is judged by its mode', (_, mode, reason) => {
+])('%s is classified by its mode', (_, mode, reason) => {
   const info = new Map(Object.entries({ ...ALONE, ...mode }));
   const problem = problemOf({ info, settings: RIGHT, clients: [] }, false);
   if (reason === undefined) expect(problem).toBeUndefined();

@@ -96,7 +96,7 @@ class Walk {
   }
 }
 
-test('the two nodes never rely on different memories', () => {
+test('the two nodes never rely on different referee records', () => {
   let used = 0;
   for (let seed = 1; seed <= RUNS; seed++) {
     const walk = new Walk(seed);
@@ -111,7 +111,7 @@ test('the two nodes never rely on different memories', () => {
   expect(used).toBeGreaterThan(RUNS * 10);
 });
 
-test('a memory that went back is not relied upon', () => {
+test('a referee record that went back is not relied upon', () => {
   const at = (term: number, lastTerm: number, index: number) => ({
     id: 'a',
     term,

@@ -140,7 +140,7 @@ test('a voter that counts has shared its majority with every one that counts lat
   expect(founded).toBeGreaterThan(500);
 });
 
-test('without losses of memory, all voters begin with the same list', () => {
+test('if no voter loses its state, all voters begin with the same list', () => {
   for (let seed = 1; seed <= 500; seed++) {
     const run = new Run(seed);
     for (let i = 0; i < 600; i++) run.step(false);
@@ -151,7 +151,7 @@ test('without losses of memory, all voters begin with the same list', () => {
   }
 });
 
-test('one that forgot is told apart from one that begins, also by a voter that had not begun to count', () => {
+test('a voter that lost its state is distinguished from a founder, also by a voter without a voting right', () => {
   const ids = [1, 2, 3].map(nodeId);
   const [a, b, c] = ids.map((id) => new VotingRight(id, ids, fresh(`${id}.1`)));
   const ask = (who: VotingRight, from: NodeId, whom: VotingRight, to: NodeId) => {

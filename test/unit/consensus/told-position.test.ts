@@ -37,7 +37,7 @@ describe('how far the referee is taken', () => {
     expect(told.at(300)).toEqual(entry(2, 8));
   });
 
-  it('is patient anew after an idle time', () => {
+  it('restarts its timeout after an idle period', () => {
     const told = new RefereePosition(PATIENCE);
     told.stored(entry(2, 5), 0);
     told.accepted(2, logIndex(5), 1);

@@ -40,7 +40,7 @@ describe('histories with known anomalies', () => {
     expect(kinds(texts, {}, outcomes)).toEqual(expected);
   });
 
-  it('tells an acknowledged append that is gone, and forgives one of unknown outcome', () => {
+  it('reports a lost append if it was acknowledged, but not if its outcome is unknown', () => {
     const final = new Map([['a', [] as number[]]]);
     expect(countKinds(check({ transactions: [transaction(1, 'a+1')], final }))).toEqual({ 'lost-append': 1 });
     expect(check({ transactions: [transaction(1, 'a+1', { outcome: 'unknown' })], final })).toEqual([]);
@@ -69,7 +69,7 @@ describe('histories with known anomalies', () => {
     expect(check(history(10), { realtime: true })).toEqual([]);
   });
 
-  it('holds to the order of time whoever is strict, and nobody else', () => {
+  it('requires real-time order only of strict transactions', () => {
     const history = (strict: number) => ({
       transactions: [
         transaction(1, 'a+1', { begun: 0, ended: 10 }),
@@ -83,7 +83,7 @@ describe('histories with known anomalies', () => {
     expect(check(history(3))).toEqual([]);
   });
 
-  it('lets edges of time that lead to a strict one stand, though others ended in between', () => {
+  it('keeps real-time edges to a strict transaction, though others ended in between', () => {
     const transactions = [
       transaction(1, 'a+1', { begun: 0, ended: 10 }),
       transaction(2, 'b=', { begun: 11, ended: 20 }),
@@ -93,7 +93,7 @@ describe('histories with known anomalies', () => {
     expect(countKinds(check({ transactions }))).toEqual({ 'G-single-realtime': 1, 'stale-read': 1 });
   });
 
-  it('takes the word of the cluster for what became of one of unknown outcome, and holds it to that', () => {
+  it('checks a transaction of unknown outcome against the outcome that the cluster reports', () => {
     const told = (outcome: Outcome) => transaction(1, 'a+1', { outcome, ended: Infinity });
     const final = (...values: number[]) => new Map([['a', values]]);
     expect(check({ transactions: [told('committed')], final: final(1) })).toEqual([]);

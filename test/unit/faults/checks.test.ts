@@ -5,8 +5,8 @@ import type { Answer, Operation } from '../../faults/operations.ts';
 const operation = (id: number, answer: Answer): Operation => ({ id, kind: 'insert', node: 1, answer });
 const holding = (...insert: number[]) => ({ transfer: [], append: [], insert });
 
-describe('what clients were told, against what is there', () => {
-  it('accepts what agrees, and either end of what is unknown', () => {
+describe('the answers to clients, compared with the data', () => {
+  it('accepts consistent data, and either result for an unknown outcome', () => {
     const operations = [
       operation(1, 'committed'),
       operation(2, 'failed'),

@@ -138,7 +138,7 @@ describe('ServerConnection', () => {
     expect((await answer)[0]?.[0]).toHaveLength(size);
   });
 
-  it('fails what is under way, and everything after, when the server goes away', async () => {
+  it('fails current and later queries when the server disconnects', async () => {
     let socket: Socket | undefined;
     const c = await connect((s) => (socket = s));
     const closed = new Promise<PgError>((resolve) => c.onClose(resolve));

@@ -27,7 +27,7 @@ describe('the nodes that a copy can be taken of', () => {
     ['that is named as a member, and does not take part', { lastHeartbeatOf: says({ epoch: 0 as Epoch }) }],
   ])('has no node %s', (_what, more) => expect(donors(more)).toEqual([FOUR, TWO]));
 
-  it('tells whose data have writes that no other node has', () => {
+  it('reports which nodes have writes that no other node has', () => {
     const found = donorsAmong([THREE, FOUR], cluster({ lastHeartbeatOf: says({ bypassed: true }) }));
     expect(found).toEqual([
       { node: THREE, committed: 9, bypassed: true },

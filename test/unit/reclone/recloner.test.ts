@@ -183,7 +183,7 @@ describe('when a copy is made', () => {
     await waitFor('nothing is held', () => recloner?.status === null);
   });
 
-  it('is of another kind where the donor is too different for the first one, and held where that is so of all', async () => {
+  it('uses another method if the donor is incompatible with the first, and waits if no method fits', async () => {
     let difference: (method: unknown) => string | undefined = (method) =>
       method === 'physical' ? 'is older' : undefined;
     const target = new PhysicalTarget(new DataDirectory(join(root, 'pg')), ['postgres'], (found) =>
@@ -226,7 +226,7 @@ describe('when a copy is made', () => {
   });
 });
 
-describe('the record of writes past the proxy', () => {
+describe('the record of writes that bypassed the proxy', () => {
   let root: string;
   beforeEach(() => (root = makeTempDir('bypasses')));
   afterEach(() => {

@@ -75,7 +75,7 @@ describe('what PostgreSQL sends of a transaction', () => {
     });
   });
 
-  it('takes no memory on the strength of a count', () => {
+  it('allocates no memory for an unverified count', () => {
     const many = truncate([1], 0);
     many.writeUInt32BE(0xfffffff0, 1);
     expect(() => readTruncate(many)).toThrow('damaged');
@@ -100,7 +100,7 @@ describe('the changes of a transaction', () => {
     });
   });
 
-  it('are judged though somebody damaged them', async () => {
+  it('are classified even if they are damaged', async () => {
     await holds(damaged(records), (bytes) => {
       refusedProperly(() => isUngroupable(bytes));
       refusedProperly(() => sessionsOf(bytes));

@@ -12,20 +12,20 @@ describe('the live slot', () => {
     expect(checkLiveSlot(found, false)).toBeUndefined();
   });
 
-  it('is made at the first start, and nothing is missed by that', () => {
+  it('is created at the first start, without a gap', () => {
     expect(checkLiveSlot(undefined, false)).toEqual({ unseen: undefined });
   });
 
-  it('begins anew when it was dropped: what is missed is not known', () => {
+  it('is re-created after it was dropped, with a gap of unknown start', () => {
     expect(checkLiveSlot(undefined, true)).toEqual({ unseen: { from: undefined } });
   });
 
-  it('begins anew when PostgreSQL has given it up: what is missed begins where it had come to', () => {
+  it('is re-created after PostgreSQL invalidated it, with a gap from its last position', () => {
     expect(checkLiveSlot({ isLost: true, confirmed: AT }, true)).toEqual({ unseen: { from: AT } });
     expect(checkLiveSlot({ isLost: true, confirmed: ZERO_LSN }, false)).toEqual({ unseen: { from: undefined } });
   });
 
-  it('begins anew when its making was interrupted', () => {
+  it('is re-created if its creation was interrupted', () => {
     const found = { isLost: false, confirmed: ZERO_LSN };
     expect(isUsable(found)).toBe(false);
     expect(checkLiveSlot(found, false)).toEqual({ unseen: undefined });

@@ -47,7 +47,7 @@ describe('the hybrid clock', () => {
     expect(Math.abs(right.clock.next() - ahead.clock.next())).toBeLessThan(1024);
   });
 
-  it('begins behind the others after a restart with a wrong clock, for no longer than until it hears of them', () => {
+  it('lags after a restart with a wrong clock only until it receives a reading from a peer', () => {
     const others = new Machine();
     const restarted = new Machine();
     restarted.wall -= 5 * HOURS;

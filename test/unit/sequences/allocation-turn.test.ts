@@ -19,7 +19,7 @@ function start(allocate: () => Promise<string>) {
   return { events, result, grant: () => open.mock.calls[0][1]({ type: 'granted', request: 1, isHeld: true }) };
 }
 
-it('allocates after the grant, and keeps the turn until a slow allocation has ended', async () => {
+it('allocates after the grant, and keeps the scope until a slow allocation has ended', async () => {
   const { events, result, grant } = start(() => new Promise((resolve) => setTimeout(resolve, 10_000, 'block')));
   await vi.advanceTimersByTimeAsync(1000);
   expect(events).toEqual(['ask']);
@@ -30,14 +30,14 @@ it('allocates after the grant, and keeps the turn until a slow allocation has en
   expect([await result, events.at(-1)]).toEqual(['block', 'end']);
 });
 
-it('ends the turn of an allocation that fails', async () => {
+it('releases the scope of an allocation that fails', async () => {
   const { events, result, grant } = start(() => Promise.reject(new Error('conflict')));
   grant();
   await expect(result).rejects.toThrow('conflict');
   expect(events).toEqual(['ask', 'allocate', 'end']);
 });
 
-it('logs that a turn has not come, and allocates without it', async () => {
+it('logs that the scope was not granted, and allocates without it', async () => {
   const { events, result } = start(() => Promise.resolve('block'));
   await vi.runAllTimersAsync();
   expect(await result).toBe('block');

@@ -112,7 +112,7 @@ describe('a session, with its bytes cut at every place', () => {
     }
   });
 
-  it('tells aborted and unknown outcomes in place of the completion', async () => {
+  it('reports aborted and unknown outcomes in place of the completion', async () => {
     const bench = new Bench();
     bench.outcome = { type: 'aborted', error: new PgError('40001', 'lost') };
     expect(await bench.say(send.query('INSERT 1'))).toEqual(['E ERROR 40001 lost', 'Z I']);
@@ -126,7 +126,7 @@ describe('a session, with its bytes cut at every place', () => {
     expect(await bench.say(send.query('INSERT 1'))).toEqual(['E ERROR 08007 unknown', 'Z I']);
   });
 
-  it('tells the outcome of a prepared transaction first when the server ends the session meanwhile', async () => {
+  it('reports the outcome of a prepared transaction first when the server ends the session meanwhile', async () => {
     for (const outcome of ['committed', 'aborted'] as const) {
       const bench = new Bench();
       let decide: (outcome: CommitOutcome) => void = () => undefined;
@@ -193,7 +193,7 @@ describe('a session, with its bytes cut at every place', () => {
       ['gid-1 0/10'],
     ],
     ['nowhere', [send.query('INSERT 1')], []],
-  ])('tells what carries locks that they were taken %s', async (_where, say, carried) => {
+  ])('reports locks for replication that were taken %s', async (_where, say, carried) => {
     const bench = new Bench();
     await bench.say(...say);
     expect(bench.begun).toHaveLength(1);
@@ -266,7 +266,7 @@ describe('a session, with its bytes cut at every place', () => {
     },
   );
 
-  it('keeps little of what a client sends that has not been let in', async () => {
+  it('buffers little input from a client that is not authenticated', async () => {
     const unfinished = (type: string): Buffer =>
       Buffer.concat([Buffer.from(type), Buffer.from([0x3f, 0, 0, 0]), Buffer.alloc(200_000)]);
     for (const type of ['p', 'Q']) {
@@ -312,7 +312,7 @@ describe('a session, with its bytes cut at every place', () => {
     expect(bench.carried).toEqual(carried);
   });
 
-  it('tells since when a transaction runs that locks after it has written', async () => {
+  it('reports the start of a transaction that locks after it has written', async () => {
     const bench = new Bench();
     await bench.say(...['BEGIN', 'INSERT 1'].map((sql) => send.query(sql)));
     bench.position = 0x20;

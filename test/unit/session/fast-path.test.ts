@@ -52,7 +52,7 @@ describe('the question whether a transaction wrote', () => {
     }
   });
 
-  it('takes nothing for confined whose statements have met two schemas', async () => {
+  it('does not use the fast path for statements that ran under two schema versions', async () => {
     const bench = benchWithReach();
     await bench.say(send.query('BEGIN'), send.query('INSERT INTO t VALUES (1)'));
     bench.names = known();

@@ -20,7 +20,7 @@ function setUp(count: number) {
   return { clock, held, released, rounds, readers };
 }
 
-it('lets nobody be read from any more when one go takes too long, and then some at a time, in turn', async () => {
+it('pauses all readers when an iteration takes too long, and resumes them in batches', async () => {
   const { clock, held, released, rounds, readers } = setUp(100);
   clock.now = 99;
   rounds.worked();

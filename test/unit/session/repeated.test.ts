@@ -62,7 +62,7 @@ describe('a statement that is the whole of a transaction and loses a conflict', 
     }
   });
 
-  it('is run again as often as is set, and then the client is told', async () => {
+  it('is retried up to the configured limit, and then the client gets the error', async () => {
     const bench = losing(4);
     expect(await bench.say(send.query('INSERT 1 RETURNING 1'))).toEqual(['D |x', 'E ERROR 40001 lost', 'Z I']);
     expect(runs(bench)).toBe(4);
@@ -119,7 +119,7 @@ describe('a statement that is the whole of a transaction and loses a conflict', 
     expect(runs(bench)).toBe(1);
   });
 
-  it('hears of notifications that came during an attempt', async () => {
+  it('receives notifications that arrived during an attempt', async () => {
     const bench = losing(1);
     const heard = await bench.say(send.query('INSERT 1 NOTIFIED NOTICE'));
     const lines = heard.map(([type]) => type);
@@ -172,7 +172,7 @@ describe('an abort that hits what the session itself has sent', () => {
       ['BEGIN', 'CREATE TABLE t ()'],
       'SELECT pg_catalog.encode(multimaster.to_utf8(current_user',
     ],
-  ])('%s: the client is told of the conflict, once', async (_name, statements, held) => {
+  ])('%s: the conflict is reported to the client once', async (_name, statements, held) => {
     const bench = losing(0);
     bench.server.held.push(held);
     await bench.say(...statements.map((sql) => send.query(sql)));
@@ -183,7 +183,7 @@ describe('an abort that hits what the session itself has sent', () => {
     expect(next.join()).not.toContain('40001');
   });
 
-  it.each(PROTOCOLS)('ROLLBACK: one that comes once more is no news until it has ended, %s', async (_name, say) => {
+  it.each(PROTOCOLS)('ROLLBACK: a second abort is ignored until it has ended, %s', async (_name, say) => {
     const bench = losing(0);
     bench.server.waits = 1;
     bench.server.held.push('ROLLBACK');
@@ -284,7 +284,7 @@ describe('what is not run again', () => {
     expect(bench.events).not.toContain('repeated');
   });
 
-  it('a statement that has changed a setting of the session, which the client hears of', async () => {
+  it('a statement that has changed a setting that is reported to the client', async () => {
     const bench = losing(1);
     expect(await bench.say(send.query('INSERT 1 REPORT'))).toEqual(['E ERROR 40001 lost', 'Z I']);
     expect(bench.said.toString('latin1')).toContain('TimeZone');
@@ -296,7 +296,7 @@ describe('what is not run again', () => {
     expect(runs(bench)).toBe(1);
   });
 
-  it('a statement whose client has gone while it was being committed', async () => {
+  it('a statement whose client disconnected during the commit', async () => {
     const bench = losing(0);
     let decide: (outcome: CommitOutcome) => void = () => undefined;
     bench.later = new Promise((resolve) => (decide = resolve));
@@ -307,7 +307,7 @@ describe('what is not run again', () => {
     expect(runs(bench)).toBe(1);
   });
 
-  it('a statement whose server is gone', async () => {
+  it('a statement whose server has disconnected', async () => {
     const bench = losing(0);
     let decide: (outcome: CommitOutcome) => void = () => undefined;
     bench.later = new Promise((resolve) => (decide = resolve));
@@ -324,7 +324,7 @@ describe('what is not run again', () => {
     expect(await bench.say(send.query('INSERT 1'))).toEqual(['E ERROR 40001 lost', 'Z I']);
   });
 
-  it('a statement of which the server said goodbye, which the client hears', async () => {
+  it('a statement during which the server ended the session, which is reported to the client', async () => {
     const bench = losing(0);
     bench.server.waits = 1;
     await bench.say(send.query('INSERT 1 NOTICE'));
@@ -336,7 +336,7 @@ describe('what is not run again', () => {
   });
 });
 
-describe('a statement that waits for its turn to be run again', () => {
+describe('a statement that waits in the retry queue', () => {
   const waiting = async (say: Buffer[]): Promise<{ bench: Bench; grant: () => void }> => {
     const bench = losing(1);
     const turn = { granted: false, end: () => undefined };

@@ -30,7 +30,7 @@ describe('the ledger', () => {
     ['unknown', ['a', 'a'], []],
     ['unknown', ['', ''], []],
     ['unknown', ['', 'a'], ['lost-write']],
-  ])('judges a write of "a" that is %s, where the nodes have %j', async (outcome, contents, kinds) => {
+  ])('classifies a write of "a" that is %s, where the nodes have %j', async (outcome, contents, kinds) => {
     const ledger = new Ledger();
     await ledger.write({ transact: () => Promise.resolve(outcome) }, 'a', () => Promise.resolve());
     const nodes = contents.map((content) => (content === '' ? [] : [{ id: 1, content }]));

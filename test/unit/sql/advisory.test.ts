@@ -60,7 +60,7 @@ describe('calls that lock', () => {
     expect(read("SELECT pg_advisory_lock(hashtext('t'::regclass::text))").calls).toHaveLength(1);
   });
 
-  it('are told in their order, with the parameters that they need', () => {
+  it('are listed in order, with the parameters that they need', () => {
     const locks = read('SELECT $1::text, pg_advisory_lock($4, $2), pg_try_advisory_lock(abs($2))');
     expect(locks.calls.map(({ name }) => name)).toEqual(['pg_advisory_lock', 'pg_try_advisory_lock']);
     expect(locks.parameters).toEqual([4, 2]);
@@ -69,7 +69,7 @@ describe('calls that lock', () => {
     );
   });
 
-  it('are replaced where they stand, whatever the characters before', () => {
+  it('are replaced in place, whatever characters precede them', () => {
     const sql = "SELECT 'é😀', pg_try_advisory_lock(1), pg_try_advisory_lock(2)::text AS x;";
     const [statement] = classify(sql, HIDDEN)!;
     const text = Buffer.from(sql).toString('utf8', statement.start, statement.end);
@@ -169,7 +169,7 @@ describe('the classifier', () => {
     expect(classify('SELECT pg_advisory_lock(id) FROM t')?.[0].kind.type).not.toBe('unsupported');
   });
 
-  it('forgets what it judged when functions change', () => {
+  it('discards its classifications when functions change', () => {
     let current: typeof names | undefined = {
       ...names,
       hiddenAdvisory: NOTHING_HIDDEN as typeof HIDDEN,

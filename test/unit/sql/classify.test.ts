@@ -354,7 +354,7 @@ describe('the classifier', () => {
     expect(classifier.examine(other, 0, other.length)).toBe('read');
   });
 
-  it('tells syntax errors, and texts that it would hold everybody up with', () => {
+  it('detects syntax errors, and texts that would take too long to parse', () => {
     const typeOf = (sql: string) => classifier.classify(Buffer.from(sql)).type;
     expect(typeOf('selec 1')).toBe('syntax-error');
     expect(typeOf('')).toBe('statements');

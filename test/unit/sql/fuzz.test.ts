@@ -123,7 +123,7 @@ describe('the text of a Query', () => {
     });
   });
 
-  it('is judged piece by piece as it is in one', async () => {
+  it('is classified the same in pieces as in one', async () => {
     const kinds = (statements: readonly Statement[] | undefined) => statements?.map(({ kind }) => kind.type);
     const statements = fc.array(sql, { maxLength: 4 }).map((all) => Buffer.from(all.join(';')));
     await holds(statements, (bytes) => {

@@ -25,7 +25,7 @@ describe('statements that every node runs for itself', () => {
     expect(kindOf(sql)?.type).toBe('local');
   });
 
-  it('finds the place for a name, and the table, whatever stands around them', () => {
+  it('finds the place for a name, and the table, whatever surrounds them', () => {
     const sql = 'create index /* concurrently on x */ concurrently on only "é"."on" (a)';
     expect(withIndexName(sql, 'n')).toBe('create index /* concurrently on x */ concurrently "n" on only "é"."on" (a)');
     expect(onOtherTable(sql, 'pg_temp."on"')).toBe('create index /* concurrently on x */  on only pg_temp."on" (a)');

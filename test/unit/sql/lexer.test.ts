@@ -115,7 +115,7 @@ describe('the lexer', () => {
     expect(judge(sql)).toBe('parse');
   });
 
-  it('never looks beyond its range', () => {
+  it('never reads beyond its range', () => {
     const bytes = Buffer.from("select 1'; delete from t");
     expect(examine(bytes, 0, 8, names)).toBe('read');
     for (let end = 0; end <= bytes.length; end++) examine(bytes, 0, end, names);

@@ -10,7 +10,7 @@ it.each([
   [`LISTEN "it's ä"`, 'LISTEN', '+6974277320c3a4', "it's ä"],
   ['UNLISTEN jobs', 'UNLISTEN', '-6a6f6273', 'jobs'],
   ['UNLISTEN *', 'UNLISTEN', '-', ''],
-])('%s is noted down, and its channel read again', (sql, tag, change, channel) => {
+])('%s is recorded, and its channel read again', (sql, tag, change, channel) => {
   const [{ kind }] = classify(sql) ?? [];
   expect(kind).toMatchObject({ type: 'write', certain: false, listens: true, instead: { tag } });
   expect(JSON.stringify(kind)).toContain(`'${change}'`);

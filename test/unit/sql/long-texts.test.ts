@@ -46,7 +46,7 @@ describe('a long text', () => {
     expect(judge('BEGIN; INSERT INTO t VALUES (1); COMMIT; SELEC 1')).toBeUndefined();
   });
 
-  it('knows how many characters stand before each statement', () => {
+  it('knows how many characters precede each statement', () => {
     const text = Buffer.from("SELECT 'é😀'; COMMIT");
     const names = { hashes: hashNames(NAMES), hidden: undefined };
     expect(classifyLong(text, UTF8, names)?.map(({ before }) => before)).toEqual([0, 13]);
@@ -87,7 +87,7 @@ describe('the thread for long texts', () => {
   const judgeLater = async (sql: string): Promise<readonly string[] | undefined> =>
     (await classifier.classifyLater(Buffer.from(sql), UTF8))?.map(({ kind }: Statement) => kind.type);
 
-  it('judges what is nested more deeply than any server takes', async () => {
+  it('classifies text that is nested more deeply than any server accepts', async () => {
     const terms = (count: number, term: string, by: string): string => Array(count).fill(term).join(by);
     expect(await judgeLater(`CREATE VIEW v AS ${terms(20_000, 'SELECT 1', ' UNION ALL ')}; ROLLBACK`)).toEqual([
       'ddl',

@@ -24,7 +24,7 @@ describe('DROP … IF EXISTS', () => {
     'drop schema if exists multimaster, s',
     'drop function if exists multimaster.is_active()',
     'drop view if exists multimaster.v',
-  ])('is judged by PostgreSQL: %s', (sql) => {
+  ])('is left to PostgreSQL: %s', (sql) => {
     expect(kindOf(sql)).toMatchObject({ type: 'ddl' });
   });
 });

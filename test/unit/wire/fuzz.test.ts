@@ -75,7 +75,7 @@ describe('what clients send', () => {
     });
   });
 
-  it('takes no memory on the strength of a length', () => {
+  it('allocates no memory for an unverified length', () => {
     const stream = new ClientStream();
     const before = process.memoryUsage();
     for (const type of 'QPBp') {
@@ -117,7 +117,7 @@ describe('a startup packet', () => {
     }),
   );
 
-  it('says the same again when it is written anew', async () => {
+  it('keeps its meaning when it is serialized again', async () => {
     await holds(parameters, (given) => {
       const bytes = startupMessage(196608, given);
       expect(readStartupPacket(bytes)).toEqual({

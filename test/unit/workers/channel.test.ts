@@ -34,7 +34,7 @@ function pair(): { near: Channel<object, Served>; notes: unknown[]; frames: Buff
   return { near, notes, frames };
 }
 
-test('what is told in one turn travels in one frame, and before what is asked', async () => {
+test('messages of one event-loop iteration travel in one frame, and before a request', async () => {
   const { near, notes, frames } = pair();
   near.notify('note', 1);
   near.notify('note', 2);
@@ -54,7 +54,7 @@ test("PostgreSQL's errors, sets and large numbers arrive as what they are", asyn
   await expect(near.request('fail', error)).rejects.toStrictEqual(error);
 });
 
-test('requests are rejected when the other side is gone', async () => {
+test('requests are rejected when the other side has closed', async () => {
   const { near } = pair();
   const before = near.request('echo', 1);
   near.close(new Error('gone'));

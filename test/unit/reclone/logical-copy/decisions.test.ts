@@ -96,7 +96,7 @@ describe('whether a copy can be loaded', () => {
   };
   const here = { major: 15, databases: ['app'], extensions: new Set(['hstore']) };
 
-  it('is told beforehand', () => {
+  it('is reported beforehand', () => {
     expect(validateHeader(header, here)).toBeUndefined();
     expect(validateHeader(header, { ...here, major: 18 })).toBeUndefined();
     expect(validateHeader({ ...header, major: 16 }, here)).toContain('PostgreSQL 16');
@@ -157,7 +157,7 @@ describe('a database', () => {
   const options = (all: object) =>
     new Map(databaseOptions({ owner: 'o"k', encoding: 'UTF8', all: { ...common, ...all } }));
 
-  it('is made as it was, whichever version tells of it', () => {
+  it('is re-created unchanged, whichever version describes it', () => {
     expect([...options({ datlocprovider: 'c' })]).toEqual([
       ['OWNER', '"o""k"'],
       ['ENCODING', "'UTF8'"],

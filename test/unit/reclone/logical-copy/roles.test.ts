@@ -28,7 +28,7 @@ const found = (names: readonly string[], more: Partial<FoundRoles> = {}): FoundR
 });
 
 describe('roles', () => {
-  it('that are missing are made without any rights', () => {
+  it('that are missing are created without any privileges', () => {
     const statements = missingRoles([role('a'), role('b')], found(['a']));
     expect(statements[0]).toBe('CREATE ROLE "b" NOLOGIN');
     expect(statements).toHaveLength(2);

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { BackendProgress } from '../../../../src/replication/apply/backend-progress.ts';
 import type { ControlClient } from '../../../../src/postgres/control-client.ts';
 
-it('tells backends that use processor time from those that hang, and from those that nobody can tell of', async () => {
+it('distinguishes backends that use CPU time, that hang, and whose state is unknown', async () => {
   const times = new Map<number, [user: number, system: number] | undefined>([
     [1, [10, 5]],
     [2, [10, 5]],

@@ -49,7 +49,7 @@ it('escapes what the format gives a meaning, and nothing else', () => {
   expect(copy.take().toString()).toBe('a\\tb\\nc\\rd\\\\e\t\\N\t\t\\\\N\té\b\v\n\\\\.\n');
 });
 
-it('gives back every row, whatever stands behind its record', () => {
+it('preserves every row, whatever bytes follow its record', () => {
   fc.assert(
     fc.property(ROWS, fc.string({ unit: fc.constantFrom(...CHARACTERS), maxLength: 5 }), (rows, behind) => {
       const copy = new CopyText();

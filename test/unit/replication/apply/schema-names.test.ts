@@ -35,7 +35,7 @@ describe('SchemaNames', () => {
     expect([names.currentName('a'), names.currentName('b')]).toEqual(['b', 'a']);
   });
 
-  it('does not take one that the transaction made for the one that had its name', () => {
+  it('distinguishes a schema that the transaction created from the schema that had its name', () => {
     expect(namesAfter(['a', 'b'], ['a', 'c']).currentName('a')).toBe('b');
   });
 });

@@ -143,7 +143,7 @@ describe('foreign key checks', () => {
     return { before: sink.prepared.mock.calls.length, keys };
   };
 
-  it('look at each key that was inserted once, and at no NULL', () => {
+  it('check each inserted key once, and no NULL', () => {
     const messages = [
       ['1', '5'],
       ['2', '5'],

@@ -27,7 +27,7 @@ async function knownSchema(onQuery: (sql: string, schema: KnownSchema) => void):
   return schema;
 }
 
-it('looks at the schema once for all that changed during the look before', async () => {
+it('reads the schema once for all changes made during the previous read', async () => {
   let looks = 0;
   const schema = await knownSchema((sql) => (looks += Number(sql.includes('AS callers'))));
   const changes = Array.from({ length: 300 }, (_, i) => `change ${i}` as Gid);

@@ -76,7 +76,7 @@ function setUp({ maySuspend = true } = {}) {
 
 const seconds = (count: number) => vi.advanceTimersByTimeAsync(count * 1000);
 
-it('is not at work while nobody writes, but for a look now and then, and at once when somebody does', async () => {
+it('is suspended without writes, except for occasional polls, and resumes at once for a write', async () => {
   const { state, reader } = setUp();
   await reader.begin('slot');
   expect(reader.hasReadWal).toBe(true);
@@ -95,7 +95,7 @@ it('is not at work while nobody writes, but for a look now and then, and at once
   reader.stop();
 });
 
-it('stays at work for what is under way', async () => {
+it('stays active while transactions are in progress', async () => {
   const { state, reader } = setUp();
   await reader.begin('slot');
   state.hasWriters = true;
@@ -115,7 +115,7 @@ it('stays at work for what is under way', async () => {
   home.reader.stop();
 });
 
-it('waits for a walsender where all are at work', async () => {
+it('waits for a walsender when all are in use', async () => {
   const { state, reader } = setUp();
   await reader.begin('slot');
   await seconds(11);

@@ -167,7 +167,7 @@ describe('TransactionSpool', () => {
     expect(spool.usage).toEqual({ memory: 0, disk: 0 });
   });
 
-  it('empties what an earlier run left, and begins a transaction anew', async () => {
+  it('removes the files of an earlier run, and can restart a transaction', async () => {
     const first = await open();
     first.begin(GID);
     first.append(GID, Buffer.alloc(3 << 20, 1));

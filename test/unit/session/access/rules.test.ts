@@ -157,7 +157,7 @@ describe('rules that are looked at before a client comes', () => {
       [problem, own.line, applied?.line ?? '-', isForAll ? 'for all' : users.join()].join(' '),
     );
 
-  it('are found wanting where PostgreSQL asks the proxy for less', () => {
+  it('are reported where PostgreSQL requires weaker authentication of the proxy', () => {
     // Debian's default pg_hba.conf.
     expect(
       look(
