@@ -9,7 +9,7 @@
 -- Whether the session has ever created a temporary object.
 {{was_ever_set(multimaster.has_temporary)}}
 
--- @define has_had_own_kind
+-- @define has_had_true_temporary
 -- Whether the session has ever created a native temporary object, as opposed to one that the proxy emulates. PostgreSQL
 -- cannot prepare a transaction that uses a native temporary object.
 {{was_ever_set(multimaster.own_temporary)}}

@@ -173,7 +173,7 @@ BEGIN
   is_own_kind := NOT {{has_temporary_schema}};
   -- If the session has a partitioned temporary table, the new table may be attached to it later. A partition must then
   -- be a true temporary table, like its parent.
-  IF NOT is_own_kind AND at_commit OPERATOR(pg_catalog.=) '' AND {{has_had_own_kind}} THEN
+  IF NOT is_own_kind AND at_commit OPERATOR(pg_catalog.=) '' AND {{has_had_true_temporary}} THEN
     is_own_kind := multimaster.has_temporary_parent();
   END IF;
   IF is_own_kind THEN

@@ -72,9 +72,9 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.held_mark(savepoints boolean) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF NOT {{has_had_own_kind}} AND NOT {{uses_postgres_fdw}} THEN RETURN ''; END IF;
+  IF NOT {{has_had_true_temporary}} AND NOT {{uses_postgres_fdw}} THEN RETURN ''; END IF;
   IF current_setting('multimaster.touches_own', true) IS DISTINCT FROM 'on' THEN
-    IF NOT ({{has_had_own_kind}} AND multimaster.may_use_own_kind(savepoints)) AND NOT EXISTS (
+    IF NOT ({{has_had_true_temporary}} AND multimaster.may_use_own_kind(savepoints)) AND NOT EXISTS (
       SELECT FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
       WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND (c.relpersistence = 't' OR c.relkind = 'f')
     ) THEN RETURN ''; END IF;
