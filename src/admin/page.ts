@@ -10,7 +10,7 @@ const SCRIPT = ['dom.js', 'samples.js', 'plots.js', 'show.js', 'poll.js']
   .replaceAll(/^\/\/# sourceMappingURL=.*/gm, '');
 
 /**
- * The status page: one file, no resources from elsewhere. Everything it shows comes from /status and is set as text.
+ * The status page, as one self-contained file. Its data comes from /status, and is inserted as text, never as HTML.
  */
 export const STATUS_PAGE = `<!doctype html>
 <html lang="en">
@@ -26,7 +26,7 @@ ${MARKUP}<script type="module">${SCRIPT}</script>
 </html>
 `;
 
-/** The page is self-contained: nothing but its own style and script runs, and it talks to nobody but its own server. */
+/** The Content-Security-Policy: it allows only the page's own style and script, and requests to its own server. */
 export const PAGE_POLICY = [
   "default-src 'none'",
   `style-src ${hashOf(STYLE)}`,

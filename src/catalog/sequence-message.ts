@@ -4,7 +4,7 @@ import { signed, verified } from './signature.ts';
 
 /**
  * The allocations that multimaster.claim_values() and multimaster.extend_values() return for the other nodes
- * (sql/sequences/blocks.sql). `blocks` lists the values of the sequence that each node has.
+ * (catalog/sql/sequences/blocks.sql). `blocks` lists the values of the sequence that each node has.
  */
 const ALLOCATIONS = z.array(
   z.object({
@@ -12,8 +12,8 @@ const ALLOCATIONS = z.array(
     fresh: z.boolean(),
     blocks: z.array(z.tuple([z.int(), z.string(), z.boolean()])),
     /**
-     * In a handover, the node that continues the sender's block (sql/sequences/order.sql). Sent from protocol version 8
-     * on.
+     * In a handover, the node that continues the sender's block (catalog/sql/sequences/order.sql). Sent from protocol
+     * version 8 on.
      */
     recipient: z.int().optional(),
   }),

@@ -11,7 +11,10 @@ import type { ClaimsMessage, RulingsMessage } from './core/lease/claim.ts';
  */
 export type PeerMessage =
   | { readonly t: 'raft'; readonly m: unknown }
-  /** A heartbeat. Sent to every peer when its contents change, and often enough to prove liveness; see heartbeat-pace.ts. */
+  /**
+   * A heartbeat. Sent to every peer when its contents change, and often enough to prove liveness; see
+   * heartbeat-pace.ts.
+   */
   | ({ readonly t: 'beat' } & Heartbeat)
   /** Announces a prepared transaction. Its changes are in `data`, or must be fetched piece by piece. */
   | {
@@ -187,7 +190,10 @@ export interface CopyRequest {
 /** `unknown` means that the transaction is older than the retained part of the decision log. */
 export type TransactionOutcome = 'committed' | 'aborted' | 'in progress' | 'unknown';
 
-/** The messages that determine a transaction's outcome (outcomes.ts). A reply has the `id` of its request. */
+/**
+ * The messages that determine a transaction's outcome (cluster/clients/outcomes.ts). A reply has the `id` of its
+ * request.
+ */
 export type OutcomeMessage =
   /** Asks the leader for a log index that covers every entry decided so far. */
   | { readonly t: 'read-index'; readonly id: number }
@@ -258,7 +264,10 @@ export interface Heartbeat {
   readonly needed?: LogIndex | undefined;
   /** The last log index that the sender has on disk and knows to be decided. Not sent by older versions. */
   readonly decided?: LogIndex;
-  /** The highest protocol version that the sender can read (protocol-version.ts). Not sent by the first version. */
+  /**
+   * The highest protocol version that the sender can read (commit/core/protocol-version.ts). Not sent by the first
+   * version.
+   */
   readonly version?: number;
   /**
    * The IDs of all nodes in the sender's configuration, in the format of `formatNodeIds`. Not sent by older versions.

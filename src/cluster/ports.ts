@@ -65,7 +65,10 @@ export interface Replica {
   release(gid: Gid): void;
   /** Reads a piece of a local transaction's changes. */
   readChanges(gid: Gid, offset: number, limit: number): Promise<Pick<Chunk, 'bytes' | 'last'>>;
-  /** Reads what was committed after an index, for a node that was away. Rejects if this node cannot supply it. */
+  /**
+   * Reads the transactions committed after an index, for a node that catches up. Rejects if this node cannot supply
+   * them.
+   */
   readHistory(
     reader: NodeId,
     request: Extract<PeerMessage, { t: 'history' }>,

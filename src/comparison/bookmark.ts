@@ -8,7 +8,7 @@ import type { Range } from './chunk.ts';
 /** The start of a chunk. */
 export type ChunkStart = Omit<Range, 'through'>;
 
-/** Either the chunk that a pass has reached, or when the pause before a pass began, in milliseconds since 1970. */
+/** During a pass, the chunk that it has reached. Between passes, the start of the pause, in milliseconds since 1970. */
 export type Progress = ChunkStart | { readonly pausedAt: number };
 
 const PROGRESS: z.ZodType<Progress> = z.union([

@@ -60,7 +60,7 @@ export function drained(stream: EventEmitter): Promise<void> {
   });
 }
 
-/** Sets keepalive and TCP_USER_TIMEOUT on a connected TCP socket. Does nothing on a unix socket. */
+/** Sets keepalive and TCP_USER_TIMEOUT on a connected TCP socket. Does nothing on a Unix-domain socket. */
 export function tuneSocket(socket: Socket, settings: KeepaliveSettings): void {
   if (socket.remoteFamily === undefined) return;
   socket.setKeepAlive(true, settings.idle);

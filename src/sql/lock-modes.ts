@@ -13,8 +13,8 @@ export interface NamedLock {
   /** True if the statement also locks the partitions and child tables. */
   readonly recurses: boolean;
   /**
-   * Which related tables the statement also locks: the table of an index (`indexed`), tables that lose a partition or
-   * foreign key through DROP TABLE (`dropped`) or DROP CONSTRAINT (`constraint`), or tables that TRUNCATE CASCADE
+   * The related tables that the statement also locks: the table of an index (`indexed`), tables that lose a partition
+   * or foreign key through DROP TABLE (`dropped`) or DROP CONSTRAINT (`constraint`), or tables that TRUNCATE CASCADE
    * empties (`referencing`).
    */
   readonly related?: 'indexed' | 'dropped' | 'constraint' | 'referencing';

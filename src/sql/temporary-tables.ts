@@ -93,7 +93,7 @@ function needsNativeTemporary({ name, node }: StatementNode, created: RangeVar):
 }
 
 /**
- * Makes the rewrite of a table with INHERITS depend on its parents. The child of a permanent table must be a native
+ * Makes the rewrite of a table with INHERITS depend on its parents. The child of a permanent table must be a true
  * temporary table, or other sessions would see its rows through the parent.
  */
 function withInheritance(rewritten: StatementKind, node: CreateStmt, rest: Source): StatementKind {
@@ -122,7 +122,7 @@ const startOf = (relation: RangeVar, source: Source): number =>
 const afterName = (relation: RangeVar, source: Source): Source =>
   source.from(nameEnd(source, startOf(relation, source)));
 
-/** Returns the text after the relation's name without ON COMMIT, which only native temporary tables accept. */
+/** Returns the text after the relation's name without ON COMMIT, which only true temporary tables accept. */
 function withoutClause(rest: Source, clause: OnCommitAction = 'ONCOMMIT_NOOP', at = 0): ClientFragment {
   const words = clause === 'ONCOMMIT_NOOP' ? 0 : clause === 'ONCOMMIT_DROP' ? 3 : 4;
   return { words: rest.without(at, at + words), asWritten: rest.between(0), before: rest.before(0) };

@@ -87,7 +87,7 @@ function checkLimits(
   ];
 }
 
-/** Reports how many more databases can be created before slots, WAL senders, origins or connections run out. */
+/** Reports how many more databases can be created before slots, walsenders, origins or connections run out. */
 function checkDatabaseCapacity(
   settings: Settings,
   need: RequiredResources,

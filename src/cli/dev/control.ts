@@ -13,8 +13,8 @@ import type { ServiceState } from './service.ts';
 import { shellWord } from '../../runtime/command-text.ts';
 
 /**
- * The `pgmm dev` commands control the running playground over a Unix socket. Each request and each reply is one line of
- * JSON.
+ * The `pgmm dev` commands control the running playground over a Unix-domain socket. Each request and each reply is one
+ * line of JSON.
  */
 const node = z.number().int();
 export const COMPONENTS = ['proxy', 'postgres', 'both'] as const;
@@ -57,14 +57,14 @@ export type Reply =
   | { readonly ok: true; readonly text: string; readonly status: PlaygroundStatus }
   | { readonly ok: false; readonly error: string };
 
-/** The path of a Unix socket must fit into sun_path: 108 bytes on Linux and 104 elsewhere, including the NUL. */
+/** The path of a Unix-domain socket must fit into sun_path: 108 bytes on Linux and 104 elsewhere, including the NUL. */
 const MAX_SOCKET_PATH = 100;
 
 function fitsSocketPath(path: string): boolean {
   return Buffer.byteLength(path) <= MAX_SOCKET_PATH;
 }
 
-/** Creates a temporary directory whose path is short enough to contain Unix sockets. */
+/** Creates a temporary directory whose path is short enough to contain Unix-domain sockets. */
 export function shortTempDirectory(reachable: (directory: string) => boolean = () => true): string {
   const parent = [tmpdir(), '/tmp'].find(
     (path) => fitsSocketPath(join(path, 'pgmm-XXXXXX/.s.PGSQL.65535')) && reachable(path),

@@ -12,7 +12,7 @@ export interface Leftover {
   readonly name: string;
   readonly kind: 'proxy' | 'postgres';
   readonly process: ProcessRef;
-  /** The temporary directory that contains the server's Unix socket. */
+  /** The temporary directory that contains the server's Unix-domain socket. */
   readonly socketDir?: string | undefined;
 }
 

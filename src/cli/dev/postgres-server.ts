@@ -29,7 +29,7 @@ export interface PostgresServerOptions {
   readonly dataDir: string;
   readonly logFile: string;
   readonly port: number;
-  /** The directory for the server's Unix socket, or undefined for no socket. */
+  /** The directory for the server's Unix-domain socket, or undefined for no socket. */
   readonly socketDir: string | undefined;
   readonly settings: Readonly<Record<string, string>>;
 }
@@ -70,7 +70,7 @@ export class PostgresServer extends Service {
     this.port = options.port;
   }
 
-  /** The host for the node's own proxy. A Unix socket is preferred, because it has less overhead than TCP. */
+  /** The host for the node's own proxy. A Unix-domain socket is preferred, because it has less overhead than TCP. */
   get localHost(): string {
     return this.#options.socketDir ?? HOST;
   }

@@ -20,7 +20,8 @@ export async function fitToServer(written: WrittenConfig, postgres: PostgresConf
   const clients = number('max_connections') - number('superuser_reserved_connections') - number('reserved_connections');
   const fitted = { ...written, tls: certificateOf(settings), maxConnections: written.maxConnections ?? clients };
 
-  // Debian's pg_hba.conf uses peer authentication on the Unix socket, and accepts passwords on the loopback address.
+  // Debian's pg_hba.conf uses peer authentication on the Unix-domain socket, and accepts passwords on the loopback
+  // address.
   const loopback = { session_host: '127.0.0.1' };
   const hasLoopback =
     postgres.host.startsWith('/') &&

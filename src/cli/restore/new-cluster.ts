@@ -11,7 +11,7 @@ const LOCAL = 'SET session_replication_role = replica; SET synchronous_commit = 
 
 /**
  * Drops the replication origins that store positions in the former decision log, and the server's membership. The
- * origins that identify databases (known-databases.ts) are kept.
+ * origins that identify databases (replication/databases/known-databases.ts) are kept.
  */
 const FORGET_LOG = `
 SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname ~ '^pgmm_(commit|apply|lanes)_';

@@ -43,9 +43,9 @@ export interface NodeLocksOptions {
 const WAIT_CHECKS = [20, 50, 100, 250];
 
 /**
- * Connects this node's sessions to the core's agent for advisory locks (lock-agent.ts). It numbers the sessions,
- * enforces their timeouts, and fetches the read index that renews the lease on their locks. It also reports waits
- * inside PostgreSQL, which can be part of a deadlock with advisory locks.
+ * Connects this node's sessions to the core's agent for advisory locks (cluster/core/lock-agent.ts). It numbers the
+ * sessions, enforces their timeouts, and fetches the read index that renews the lease on their locks. It also reports
+ * waits inside PostgreSQL, which can be part of a deadlock with advisory locks.
  */
 export class NodeLocks implements ClusterLocks {
   readonly #options: NodeLocksOptions;

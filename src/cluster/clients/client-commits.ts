@@ -185,7 +185,7 @@ export class ClientCommits implements Commits {
     return this.#options.node();
   }
 
-  /** Why this node takes no writes now; undefined when it does. */
+  /** The reason why this node refuses writes, or undefined if it accepts them. */
   get unwritable(): string | undefined {
     const { replica, catchUp } = this.#options;
     const reason = this.#node.core.refusal;
@@ -201,7 +201,8 @@ export class ClientCommits implements Commits {
 
   readRefusal(): PgError | undefined {
     if (!this.#options.refuseReads) return undefined;
-    // A write can wait for the next leader, and fail. What is read may be outdated by then.
+    // Unlike writes, reads also need a leader. A write waits for the next leader and can still fail, whereas a read
+    // would already have returned stale data.
     const reason = this.unwritable ?? (this.#node.core.hasLeader ? undefined : reports.NO_LEADER);
     return reason === undefined ? undefined : toPgError(reports.notReadable(reason, this.#options.self));
   }

@@ -25,7 +25,7 @@ export interface Finished {
 
 interface FinisherView {
   readonly logState: () => LogState;
-  /** Whether this node's PostgreSQL has carried out the entry that ends the transaction. */
+  /** Whether this node's PostgreSQL has applied the log entry that ends the transaction. */
   readonly isDone: (gid: Gid, index: LogIndex) => boolean;
   readonly wall: () => number;
   readonly propose: (command: LogCommand) => void;

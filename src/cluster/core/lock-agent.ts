@@ -114,8 +114,8 @@ const RENEWALS = 8;
 
 /**
  * Manages the advisory locks of this node's sessions. It proposes their requests to the leader, and answers them with
- * the outcomes in the log (advisory-locks.ts). A grant is delivered only after this node has committed all earlier
- * entries, so that the session sees the previous holder's changes.
+ * the outcomes in the log (commit/core/advisory-locks.ts). A grant is delivered only after this node has committed all
+ * earlier entries, so that the session sees the previous holder's changes.
  *
  * A lock must not be granted elsewhere while a local session still relies on it. Locks are therefore valid only for a
  * limited time after the last moment at which this node was certainly a member. That is the moment at which it sent a

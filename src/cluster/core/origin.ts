@@ -83,7 +83,8 @@ export class Origin {
     const isAlone = alone || parseGid(gid)?.epoch !== membership.epoch || leases.long.own.has(gid);
     if (!this.#coordinator.isUndecided(gid) || !this.#announcements.complete(gid, database, data, isAlone))
       this.#node.emit({ type: 'release', gid });
-    else if (this.#announcements.get(gid) !== undefined) this.#announceToAll(gid); // sent early, or decoded again
+    // An announcement already exists if it was sent early, or if the transaction was decoded again.
+    else if (this.#announcements.get(gid) !== undefined) this.#announceToAll(gid);
   }
 
   onDecided(gid: Gid, index: LogIndex): void {

@@ -2,7 +2,9 @@ import { VotingRight, type VoterState, type VotingRightMessage } from '../../con
 import type { NodeId } from '../../runtime/ids.ts';
 import type { NodeEffect } from './types.ts';
 
-/** Exchanges the messages that obtain this node's voting right in Raft. consensus/core/voting-right.ts has the rules. */
+/**
+ * Exchanges the messages that obtain this node's voting right in Raft. consensus/core/voting-right.ts has the rules.
+ */
 export class VotingAgent {
   readonly #self: NodeId;
   readonly #voters: readonly NodeId[];

@@ -130,7 +130,7 @@ const COMMANDS: Variants<LogCommand, 'type'> = {
 };
 /**
  * Unknown command types are invalid, because a leader must not append a command that it cannot read. Newer proxies do
- * not propose such commands until all nodes can read them: see protocol-version.ts.
+ * not propose such commands until all nodes can read them: see commit/core/protocol-version.ts.
  */
 const command = closedUnion(COMMANDS);
 

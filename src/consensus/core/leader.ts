@@ -82,7 +82,7 @@ export class Leader {
     const progress = this.#followers.get(from);
     if (progress === undefined) return;
     recordVoterReply(progress);
-    // The follower has hintTerm at hintIndex; positions where this log has a higher term can't match it.
+    // The follower has hintTerm at hintIndex; positions where this log has a higher term cannot match it.
     const hint = this.#log.lastNotAfter(reply.hintIndex, reply.hintTerm);
     progress.rejected(reply.prevIndex, hint.index);
   }

@@ -86,7 +86,7 @@ export type RaftEvent =
   | { readonly type: 'compact'; readonly index: LogIndex; readonly state: Uint8Array }
   /** Asks the leader to transfer its leadership (section 3.10). This can fail, so watch `effects.leadership`. */
   | { readonly type: 'transferLeadership'; readonly to: NodeId }
-  /** Campaign now, as if the election timeout had passed. Still asks for pre-votes first. */
+  /** Starts an election as if the election timeout had passed, beginning with the pre-vote. */
   | { readonly type: 'campaign' }
   /** The process of `voter` has ended. The event repeats while it is down. A false report only causes an election. */
   | { readonly type: 'stopped'; readonly voter: NodeId }
@@ -136,7 +136,7 @@ export type RejectReason =
   | 'not-leader'
   /** This node is the leader, but the no-op of its term is not delivered yet. */
   | 'not-ready'
-  /** `expectedTerm` isn't the leader's term. */
+  /** `expectedTerm` is not the leader's term. */
   | 'wrong-term'
   /** Leadership is being handed over. */
   | 'transferring'

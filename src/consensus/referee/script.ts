@@ -5,7 +5,8 @@ import type { LogIndex } from '../../runtime/ids.ts';
 /**
  * The Lua script that makes every change to the referee's state, atomically. The state is one Redis hash, KEYS[1]. ARGV
  * has the operation, the owner token, the state's id, and the further arguments from `argumentsOf`. The script returns
- * a verdict and the resulting state. A test compares it with a TypeScript model, `referee-model.ts`.
+ * a verdict and the resulting state. A test compares it with a TypeScript model,
+ * `test/unit/consensus/referee-model.ts`.
  *
  * The field `voted` is a node ID, empty before the term's vote, or `*` if no vote may be granted in this term. The
  * field `lease` is the time, on the Redis clock, until which the leader is assumed to be alive. It can only withhold

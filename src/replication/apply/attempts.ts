@@ -7,7 +7,7 @@ import type { RowWriter } from './role.ts';
 export interface Attempt {
   /** True if every result is checked before PREPARE TRANSACTION is sent. That costs a round trip. */
   readonly careful: boolean;
-  /** Which changes of a large transaction are combined into one statement. */
+  /** Selects the changes of a large transaction that are combined into one statement. */
   readonly batching: Batching;
   readonly writer: RowWriter;
 }

@@ -29,7 +29,7 @@ export class LockQueries {
     if (running.size === 0) return [];
     const found = await findBlockers(this.#client, [...running.keys()]);
     return found.flatMap((blocked) => {
-      // The session may have gone on to another transaction since.
+      // The apply session may have begun another transaction during the query.
       const gid = this.#pool.gidOf(blocked.pid);
       return gid !== undefined && gid === running.get(blocked.pid) ? [{ gid, blocked }] : [];
     });

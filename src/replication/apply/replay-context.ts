@@ -43,7 +43,9 @@ export interface ReplayMode {
   readonly careful: boolean;
   /** True if the transaction's changes are fetched in pieces. */
   readonly large: boolean;
-  /** Which changes are combined into one statement. Undefined if the transaction is too small for batching. */
+  /**
+   * Selects the changes that are combined into one statement. Undefined if the transaction is too small for batching.
+   */
   readonly batching: Batching | undefined;
   /**
    * True if the decision log has already committed the transaction, so its foreign keys have been validated. This node

@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises';
 import type { RelationFile } from './wal-record.ts';
 
-/** FOR KEY SHARE, FOR SHARE, FOR NO KEY UPDATE, FOR UPDATE, in this order. */
+/** The strength of a row lock: 0 is FOR KEY SHARE, 1 FOR SHARE, 2 FOR NO KEY UPDATE, and 3 FOR UPDATE. */
 export type LockStrength = 0 | 1 | 2 | 3;
 export const NO_LOCK = -1;
 /** The weakest lock that two transactions cannot share. */
@@ -31,7 +31,7 @@ export interface RowLock {
   readonly multixacts: Multixacts | undefined;
 }
 
-/** Which rows to list. */
+/** Selects the locked rows to list. */
 export interface RowChoice {
   /** Whether to include the locks that UPDATE and DELETE take implicitly. */
   readonly withChanged: boolean;

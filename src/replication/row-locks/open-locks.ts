@@ -52,7 +52,10 @@ export class OpenTransactionLocks {
     this.#from = from;
   }
 
-  /** With `isComplete`, the records repeat the locks of earlier lists. Rejects if the locks cannot be determined. */
+  /**
+   * Lists the transaction's locks. With `isComplete`, the records repeat the locks of earlier lists. Rejects if the
+   * locks cannot be determined.
+   */
   list(isComplete: boolean): Promise<ListedLocks> {
     const next = async (): Promise<ListedLocks> => {
       const surveys = this.#surveys();

@@ -40,7 +40,7 @@ export interface Prepared extends Demand {
   readonly text: ClientText | undefined;
   /**
    * The text of a read. It is kept because the functions that it calls may be replaced later; see
-   * advisory-locks/unchecked-calls.ts.
+   * session/features/advisory-locks/unchecked-calls.ts.
    */
   readonly readText?: Buffer | undefined;
   /** The hashes of the statement's words, if it is a query that the lexer understands. Empty for BEGIN and COMMIT. */

@@ -34,7 +34,10 @@ export type Probe = Pick<InjectedSegment, 'done' | 'failed' | 'rows'>;
 export interface Written {
   readonly type: 'written';
   readonly level: CommitLevel;
-  /** True if the probe skipped its scan of the catalogs, because side-effect analysis (sql/side-effects.ts) allowed that. */
+  /**
+   * True if the probe skipped its scan of the catalogs, because side-effect analysis (sql/side-effects.ts) allowed
+   * that.
+   */
   readonly isFastPath: boolean;
   readonly isSerializable: boolean;
   /** True if there are signs that PREPARE TRANSACTION would fail (catalog/sql/transactions/unprepared.sql). */

@@ -79,7 +79,7 @@ function* keepBackendActive(
       context.hooks.log.warn({ err: call.error }, 'could not show a session that waits for a job as active');
       return;
     }
-    // The call was canceled. Cancel the job too, unless the cause is statement_timeout, which the job enforces itself.
+    // The call was cancelled. Cancel the job too, unless the cause is statement_timeout, which the job enforces itself.
     if (performance.now() - began < statementTimeout) wait.cancel();
   }
 }

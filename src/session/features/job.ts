@@ -74,7 +74,7 @@ export function* runJob(
 
 /**
  * Runs a job's statement on this node only, because it concerns temporary tables. No other session uses them, so
- * CONCURRENTLY is dropped, as PostgreSQL does for its native temporary tables.
+ * CONCURRENTLY is dropped, as PostgreSQL does for true temporary tables.
  */
 function* runOnTemporary(
   context: Context,

@@ -109,7 +109,7 @@ class TableWait {
   }
 
   /**
-   * Waits for the locks in PostgreSQL's lock queue. LOCK TABLE runs in a savepoint, so that it can be canceled without
+   * Waits for the locks in PostgreSQL's lock queue. LOCK TABLE runs in a savepoint, so that it can be cancelled without
    * failing the transaction when the queue keeps another node from getting the lease.
    */
   *#queue(locks: readonly RelationLock[]): Procedure<MigrationStep | PgError> {

@@ -49,7 +49,8 @@ export function takeScopes(context: Context, demand: Demand): boolean {
 
 /**
  * Waits for a statement's scopes as if for a lock. Returns the error that has ended the wait, if any. The wait also
- * ends, without an error, if an earlier statement has failed. `cut` ends the extended-protocol batch in progress.
+ * ends, without an error, if an earlier statement has failed. `awaitReplies` ends the extended-protocol batch in
+ * progress.
  */
 export function* awaitScopes(
   context: Context,

@@ -58,7 +58,7 @@ const SET_CONFIG = 2077;
  */
 export type Dispatched = 'passed' | 'wait' | Procedure;
 
-/** Takes the client's messages while no procedure is running, and carries out the route of each (route.ts). */
+/** Handles the client's messages while no procedure is running, each according to its route (route.ts). */
 export class Dispatcher {
   readonly #context: Context;
   readonly #retryBytes: number;

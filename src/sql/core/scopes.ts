@@ -25,7 +25,7 @@ export interface Scope {
   readonly isExact: boolean;
   /** The values of the row's other unique keys, if the equalities select one row and the session has read them. */
   readonly otherKeys?: readonly Equality[];
-  /** What the statement does about a locked row, instead of waiting. */
+  /** Set if the statement does not wait for a locked row, but fails or skips the row. */
   readonly policy?: 'nowait' | 'skip locked';
   /** True for a `key` that the statement skips if it already exists, as with ON CONFLICT DO NOTHING. */
   readonly isOptional?: boolean;
@@ -100,7 +100,10 @@ export function covers(held: Scope, wanted: Scope): boolean {
   return held.equalities.every(([column, values]) => valuesOf(wanted, column)?.every((one) => values.includes(one)));
 }
 
-/** Returns what a transaction with `held` has to ask for, widened as far as the limit on its scopes requires. */
+/**
+ * Returns the scopes that a transaction must request in addition to `held`. They are widened if the transaction would
+ * otherwise exceed the limit on its number of scopes.
+ */
 export function missingScopes(held: readonly Scope[], wanted: readonly Scope[]): readonly Scope[] {
   const missing = wanted.filter((scope) => !held.some((one) => covers(one, scope)));
   if (missing.length === 0 || held.length + missing.length <= MAX_SCOPES) return missing;

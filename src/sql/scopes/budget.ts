@@ -1,4 +1,4 @@
-/** A unit is about the work for one node of a parse tree. */
+/** The limit on the work of one analysis. A unit is about the work for one node of a parse tree. */
 const MAX_UNITS = 300_000;
 /** The number of characters that cost one unit to copy or scan. */
 const CHARACTERS_PER_UNIT = 16;

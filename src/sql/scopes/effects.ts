@@ -192,7 +192,7 @@ export class Effects {
     this.insert(table, part(row, [...table.columns.keys()]), ifChanged);
   }
 
-  /** Follows the code that a write runs, and returns the values after defaults, triggers and generated columns. */
+  /** Analyzes the code that a write runs, and returns the values after defaults, triggers and generated columns. */
   #write(table: Table, event: number, given: Row, manner: Manner): Row {
     this.plan.writes = true;
     this.budget.spend(table.columns.size + table.triggers.length);

@@ -14,7 +14,7 @@ export interface Shape {
   readonly literals: readonly string[];
 }
 
-/** Reading the words of a longer text would delay the other sessions of the thread. */
+/** The size of the longest text to scan. Scanning a longer text would delay the other sessions of the thread. */
 export const MAX_SCANNED = 8 * 1024 * 1024;
 const MAX_WORDS = 200_000;
 const MAX_DEPTH = 100;

@@ -10,8 +10,8 @@
 {{was_ever_set(multimaster.has_temporary)}}
 
 -- @define has_had_true_temporary
--- Whether the session has ever created a native temporary object, as opposed to one that the proxy emulates. PostgreSQL
--- cannot prepare a transaction that uses a native temporary object.
+-- Whether the session has ever created a true temporary object, as opposed to one that the proxy emulates. PostgreSQL
+-- cannot prepare a transaction that uses a true temporary object.
 {{was_ever_set(multimaster.own_temporary)}}
 
 -- @define uses_postgres_fdw

@@ -5,9 +5,9 @@
 --
 -- An unannounced statement runs inside a function, a DO block, a trigger or a query, and its text is taken from the
 -- call stack. When the statement has succeeded, the text is inserted into `multimaster.statement` and deleted at once.
--- The decoder finds that row in the WAL, in order with the transaction's other changes (nested-statement.ts), unless a
--- rollback to a savepoint has discarded it. Only a superuser can write to the table, so other roles cannot forge
--- statements. Statements that affect only temporary objects are not sent.
+-- The decoder finds that row in the WAL, in order with the transaction's other changes (catalog/nested-statement.ts),
+-- unless a rollback to a savepoint has discarded it. Only a superuser can write to the table, so other roles cannot
+-- forge statements. Statements that affect only temporary objects are not sent.
 --
 -- `multimaster.ddl_stack` has one letter for each statement in progress:
 --
@@ -250,7 +250,7 @@ BEGIN
     END IF;
     RETURN;
   END IF;
-  -- A concurrent refresh uses native temporary tables internally, and no event trigger fires for them.
+  -- A concurrent refresh uses true temporary tables internally, and no event trigger fires for them.
   IF tg_tag = 'REFRESH MATERIALIZED VIEW' AND called ~* '\mconcurrently\M|\nSQL function' THEN
     PERFORM multimaster.mark_own_kind();
   END IF;
@@ -278,7 +278,7 @@ BEGIN
         -- The functions that temporary/functions.sql emulates do not prevent PREPARE TRANSACTION.
         AND called !~ 'multimaster\.create_temporary_function'
     ) THEN
-      -- The object is a native temporary object, so the transaction cannot be prepared (transactions/unprepared.sql).
+      -- The object is a true temporary object, so the transaction cannot be prepared (transactions/unprepared.sql).
       PERFORM multimaster.mark_own_kind(), set_config('multimaster.touches_own', 'on', true);
     END IF;
     PERFORM multimaster.refuse_mixed(c.objid) FROM pg_event_trigger_ddl_commands() c

@@ -1,5 +1,5 @@
--- Reads the source of functions inside a client's transaction. Unlike the proxy's analysis (safety.ts), these queries
--- see the functions that the transaction itself has created or replaced.
+-- Reads the source of functions inside a client's transaction. Unlike the proxy's analysis (catalog/safety.ts), these
+-- queries see the functions that the transaction itself has created or replaced.
 
 -- @install
 

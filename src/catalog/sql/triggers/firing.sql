@@ -104,8 +104,8 @@ BEGIN
 END
 $function$;
 
--- Adds not_replayed to every user trigger that needs it. Only the tables of those triggers are locked; see fixExisting
--- in catalog/install.ts.
+-- Adds not_replayed to every user trigger that needs it. Only the tables of those triggers are locked; see
+-- adaptExistingRelations in catalog/install.ts.
 CREATE OR REPLACE FUNCTION multimaster.fix_all_firing() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

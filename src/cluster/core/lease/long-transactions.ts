@@ -304,7 +304,7 @@ export class LongTransactions {
 
 const isGid = (name: string): name is Gid => parseGid(name) !== undefined;
 
-/** Returns a cycle of waits from `start` back to it through older transactions only, so each cycle has one victim. */
+/** Returns a cycle of waits in which `start` is the youngest transaction, so that each cycle has only one victim. */
 export function cycleOfOlder(start: string, waits: readonly Wait[]): string[] | undefined {
   const own = parseGid(start);
   const isOlder = (gid: string): boolean => {

@@ -61,7 +61,10 @@ export type Verdict =
 /** Whether the scope's statement uses NOWAIT or SKIP LOCKED. */
 export const neverWaits = ({ policy }: Scope): boolean => policy !== undefined;
 
-/** Decides whether a request may be granted despite a holder, or which step comes first. */
+/**
+ * Decides whether a request may be granted although another transaction holds an overlapping scope. If not, returns the
+ * step that must come first.
+ */
 export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances: Circumstances): Verdict {
   const { locks, keys, wanted, held } = conflict;
   const { running } = holder.claim;

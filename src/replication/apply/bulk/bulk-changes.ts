@@ -23,7 +23,9 @@ const MAX_COLUMNS = 1660;
 const mayMerge = ({ info }: TableStatements, type: number): boolean =>
   info.hasChecksums !== true || type === Message.delete;
 
-/** Which updates and deletes may be combined into one statement. The others are applied one by one, in order. */
+/**
+ * Selects the updates and deletes that may be combined into one statement. The others are applied one by one, in order.
+ */
 export type Batching = 'all' | 'keyless' | 'none';
 
 /**

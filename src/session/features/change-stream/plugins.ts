@@ -15,7 +15,7 @@ const has = (bytes: Buffer, at: number, text: string): boolean =>
 
 function pgoutput(): PluginReader {
   const own = new Set<number>();
-  // Between Stream Start and Stream Stop every change begins with a transaction id.
+  // Between Stream Start and Stream Stop every change begins with a transaction ID.
   let isStreamed = false;
   return (head) => {
     const body = head.subarray(isStreamed ? 5 : 1);
