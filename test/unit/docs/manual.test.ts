@@ -1,5 +1,4 @@
 import { spawnSync } from 'node:child_process';
-import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
@@ -9,7 +8,7 @@ import { parseConfig } from '../../../src/config/load.ts';
 import { configSchema } from '../../../src/config/schema.ts';
 import { has } from '../../support/programs.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
-import { blocksOf, exampleConfig, filesIn, PAGES, read, ROOT } from './pages.ts';
+import { blocksOf, exampleConfig, exists, filesIn, PAGES, read, ROOT } from './pages.ts';
 
 const program = await loadProgram();
 
@@ -63,16 +62,7 @@ describe('the manual', () => {
   it.each(PAGES)('links from %s to files and headings that exist', (page) => {
     const broken = [...read(page).matchAll(/\]\((?!https?:)([^)\s]+)\)/g)]
       .map(([, link]) => link)
-      .filter((link) => {
-        const target = new URL(link, new URL(page, ROOT));
-        if (!existsSync(target)) return true;
-        if (target.hash === '') return false;
-        const headings =
-          read(target.href)
-            .toLowerCase()
-            .match(/(?<=^#+ ).*/gm) ?? [];
-        return !headings.some((title) => `#${title.replaceAll(/[^\w -]/g, '').replaceAll(' ', '-')}` === target.hash);
-      });
+      .filter((link) => !exists(new URL(link, new URL(page, ROOT))));
     expect(broken).toEqual([]);
   });
 

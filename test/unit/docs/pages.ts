@@ -1,8 +1,17 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 
 export const ROOT = new URL('../../../', import.meta.url);
 
 export const read = (path: string): string => readFileSync(new URL(path, ROOT), 'utf8');
+
+/** Whether the file exists, and has the heading that the URL's fragment names, if any. */
+export function exists(target: URL): boolean {
+  if (!existsSync(target)) return false;
+  if (target.hash === '') return true;
+  const text = read(target.href).toLowerCase();
+  const headings = text.match(/(?<=^#+ ).*/gm) ?? [];
+  return headings.some((title) => `#${title.replaceAll(/[^\w -]/g, '').replaceAll(' ', '-')}` === target.hash);
+}
 
 /** The files below a folder of the repository whose names end so. */
 export const filesIn = (folder: string, ending: string): string[] =>
