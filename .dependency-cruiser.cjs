@@ -21,14 +21,14 @@ module.exports = {
   forbidden: [
     {
       name: 'no-cycles',
-      comment: 'Two modules that need each other are one module, or hide a third.',
+      comment: 'Merge modules that import each other, or move their shared part to a third module.',
       severity: 'error',
       from: {},
       to: { circular: true },
     },
     {
       name: 'core-is-pure',
-      comment: 'A core imports types, other cores, and the pure helpers that runtime and gid.ts are. No I/O.',
+      comment: 'A core does no I/O. It imports only types, other cores, and the pure helpers in runtime and gid.ts.',
       severity: 'error',
       from: { path: '^src/[^/]+/core/' },
       to: {
@@ -38,21 +38,21 @@ module.exports = {
     },
     {
       name: 'core-has-no-packages',
-      comment: 'Not even for types: a type of net or pg in a core would make I/O part of its interface.',
+      comment: 'A core must not import even a type from net or pg, which would make I/O part of its interface.',
       severity: 'error',
       from: { path: '^src/[^/]+/core/' },
       to: { dependencyTypes: ['core', 'npm', 'npm-dev', 'npm-optional', 'npm-peer', 'npm-unknown'] },
     },
     {
       name: 'leaves',
-      comment: 'wire, sql and runtime know nothing of the rest; runtime is what they may share.',
+      comment: 'wire, sql and runtime import from no other folder, except runtime.',
       severity: 'error',
       from: { path: '^src/(wire|sql|runtime)/' },
       to: { path: '^src/', pathNot: ['^src/$1/', '^src/runtime/'] },
     },
     {
       name: 'admin-reads-interfaces',
-      comment: 'Metrics and pages see types of the parts they show; the composition root hands them the values.',
+      comment: 'Metrics and pages import only types from the parts that they show. proxy/ passes them the values.',
       severity: 'error',
       from: { path: '^src/admin/' },
       to: { path: '^src/', pathNot: ['^src/admin/', '^src/runtime/'], dependencyTypesNot: ['type-only'] },
@@ -78,7 +78,7 @@ module.exports = {
     },
     {
       name: 'no-undeclared-packages',
-      comment: 'What is imported at run time must be installed with the program.',
+      comment: 'A package that is imported at run time must be installed with the program.',
       severity: 'error',
       from: { path: '^src/' },
       to: { dependencyTypes: ['npm-dev', 'npm-no-pkg', 'unknown'], dependencyTypesNot: ['type-only'] },

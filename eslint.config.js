@@ -22,26 +22,26 @@ export default tseslint.config(
         'error',
         { considerDefaultExhaustiveForUnions: true, requireDefaultForNonUnion: true },
       ],
-      // Numbers, bigints and brands of them read well in messages; objects and undefined stay refused.
+      // Numbers, bigints and their branded types print well in messages. Objects and undefined are not allowed.
       '@typescript-eslint/restrict-template-expressions': ['error', { allowNumber: true, allowBoolean: true }],
       // `while (true)` with one exit inside is clearer than a condition that repeats the exit.
       '@typescript-eslint/no-unnecessary-condition': [
         'error',
         { allowConstantLoopConditions: 'only-allowed-literals' },
       ],
-      // Listeners are arrow functions that only call something; `return f();` ends a function early that returns nothing.
+      // Allow `() => f()` as a listener, and `return f();` as an early exit from a void function.
       '@typescript-eslint/no-confusing-void-expression': [
         'error',
         { ignoreArrowShorthand: true, ignoreVoidReturningFunctions: true },
       ],
-      // A position that a length check has already proven is asserted with `!`; the compiler can't follow the proof.
+      // Allow `!` on an element after a length check, from which the compiler cannot infer that the element exists.
       '@typescript-eslint/no-non-null-assertion': 'off',
       // An unused name that the signature demands starts with an underscore.
       '@typescript-eslint/no-unused-vars': ['error', { argsIgnorePattern: '^_', varsIgnorePattern: '^_' }],
     },
   },
   {
-    // The cores are pure: time and randomness are inputs (style: "*/core/**").
+    // The cores are pure: time and randomness are inputs.
     files: ['src/**/core/**/*.ts'],
     rules: {
       'no-restricted-globals': [
@@ -68,12 +68,12 @@ export default tseslint.config(
     rules: { 'no-restricted-globals': ['error', 'Buffer', 'global', 'process', 'require', 'setImmediate'] },
   },
   {
-    // What is printed is the purpose of a command, a test run or a benchmark.
+    // Commands, tests and benchmarks print their results to the console.
     files: ['src/cli/**/*.ts', 'src/main.ts', 'test/**/*.ts', 'bench/**/*.ts'],
     rules: { 'no-console': 'off' },
   },
   {
-    // Mocks and stand-ins often are async only because the interface is.
+    // A test double is often async only because its interface requires that.
     files: ['test/**/*.ts', 'bench/**/*.ts'],
     rules: { '@typescript-eslint/require-await': 'off' },
   },

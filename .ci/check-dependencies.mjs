@@ -1,6 +1,6 @@
 /**
- * Runs dependency-cruiser over src and fails on a violation, or when fewer modules were read than src has files: with a
- * compiler that dependency-cruiser does not know it reads none, and says that all is well.
+ * Runs dependency-cruiser over src and fails on a violation. Also fails if fewer modules were read than src has files,
+ * because with an unsupported TypeScript version dependency-cruiser reads no module and reports success.
  */
 import { readdirSync } from 'node:fs';
 import { cruise, format } from 'dependency-cruiser';

@@ -1,5 +1,6 @@
 #!/usr/bin/env node
-// What `pgmm` starts. Installed from a git URL, the program is built by the script `prepare`; where npm was told to run no scripts, this says so.
+// The entry point of `pgmm`. An installation from a git URL is built by the npm script `prepare`. If npm ran with
+// scripts disabled, this file reports that the build is missing.
 import { existsSync } from 'node:fs';
 
 const program = new URL('../dist/main.js', import.meta.url);

@@ -2,19 +2,21 @@
 #
 #   docker compose -f docker/compose.yaml up --build
 #   psql postgresql://postgres:change-me@127.0.0.1:6001/app     6002 and 6003: the other nodes
-#   http://127.0.0.1:3000                                       the dashboard; http://127.0.0.1:6301 is node 1's own page
+#   http://127.0.0.1:3000                                       the dashboard; http://127.0.0.1:6301 is node 1's own
+#   page
 #
-# Everything is published on 127.0.0.1 alone. Passwords and the secret stand here and in node1.yaml to node3.yaml: change them in both.
+# All ports are published on 127.0.0.1 only. The passwords and the secret are in this file and in node1.yaml to
+# node3.yaml; change them in all these files.
 name: pg-multimaster
 
 x-postgres: &postgres
   image: postgres:18
-  # Everything else that a node needs is PostgreSQL's default: docs/how-to/install-from-npm.md.
+  # PostgreSQL's defaults suffice for all other settings (docs/how-to/install-from-npm.md).
   command: [postgres, -c, wal_level=logical, -c, max_prepared_transactions=240]
   environment: { POSTGRES_DB: app, POSTGRES_PASSWORD: change-me }
   restart: unless-stopped
   healthcheck:
-    # By TCP, as the server that sets up the database listens on a socket only.
+    # Check over TCP, to ignore the temporary server that initializes the database: it has only a Unix-domain socket.
     test: [CMD, pg_isready, -h, 127.0.0.1, -U, postgres]
     interval: 2s
     retries: 30

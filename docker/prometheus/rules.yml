@@ -17,7 +17,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations: { summary: 'No node takes writes.' }
-      # A node that was cut off still takes itself for a member: one other node that knows better is enough.
+      # A partitioned node still reports itself as a member, so the alert fires if any node reports its exclusion.
       - alert: PgmmNotMember
         expr: min by (job, node) (pgmm_member) == 0
         for: 5m
@@ -51,7 +51,7 @@ groups:
           summary: >-
             Database {{ $labels.database }} at {{ $labels.instance }} differs from that of node {{ $labels.node }}:
             pgmm status names the tables.
-      # The series of a database begins with its first such write, at 1, which is no increase to Prometheus.
+      # A database's series starts at 1 with the first bypassing write, which Prometheus does not count as an increase.
       - alert: PgmmBypassed
         expr: >-
           increase(pgmm_bypassing_transactions_total[10m]) > 0

@@ -3,7 +3,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata: { name: pgmm }
 data:
-  # Each pod puts its own `node` in front.
+  # Each pod prepends its own `node` setting to this file.
   common.yaml: |
     cluster: { name: app, secret_file: /secrets/secret }
     data_dir: /var/lib/pgmm/data
@@ -63,7 +63,7 @@ spec:
           env:
             - { name: POSTGRES_DB, value: app }
             - { name: POSTGRES_PASSWORD_FILE, value: /secrets/password }
-            # The proxy's connections for its clients must not be trusted.
+            # The connections that the proxy opens for its clients must not get `trust` authentication.
             - { name: POSTGRES_INITDB_ARGS, value: --auth-host=scram-sha-256 }
           volumeMounts:
             - { name: postgres, mountPath: /var/lib/postgresql }
