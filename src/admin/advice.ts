@@ -103,7 +103,8 @@ function adviseInDoubt({ inDoubt }: ClusterStatus): string[] {
   if (late.length === 0) return [];
   const oldest = late.reduce((a, b) => (a.ageMs >= b.ageMs ? a : b));
   return [
-    `Transactions in doubt for more than ${LONG_IN_DOUBT / 1000} s: ${late.length}. The oldest waits for ${oldest.waitsFor.join(', ')}. They hold their locks until then.`,
+    `Transactions in doubt for more than ${LONG_IN_DOUBT / 1000} s: ${late.length}. ` +
+      `The oldest waits for ${oldest.waitsFor.join(', ')}. They hold their locks until then.`,
   ];
 }
 

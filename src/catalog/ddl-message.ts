@@ -86,7 +86,8 @@ export function replayStatements(ddl: DdlStatement): string[] {
     `SELECT pg_catalog.set_config(v.name, v.setting, true) FROM (VALUES ${values}) v (name, setting) WHERE ${exists}`,
     ...(storesRole(ddl.statement) ? unrestricted(ddl, path) : restricted(ddl, path)),
     // A null value resets a setting to the value that it had at the start of the session.
-    `SELECT pg_catalog.set_config(v.name, NULL, true) FROM pg_catalog.unnest(${literal(`{${names}}`)}::pg_catalog.text[]) v (name) WHERE ${exists}`,
+    `SELECT pg_catalog.set_config(v.name, NULL, true)
+     FROM pg_catalog.unnest(${literal(`{${names}}`)}::pg_catalog.text[]) v (name) WHERE ${exists}`,
     `SELECT pg_catalog.set_config('${SEQUENCES}', '', true)`,
   ];
 }
@@ -98,7 +99,8 @@ function restricted({ statement, role, sessionRole }: DdlStatement, path: string
   const statements = [...readyForBounds(statement).map((call) => `SELECT ${call}`), statement];
   return [
     `SELECT FROM multimaster.run_as(${literal(role)}, ARRAY[${statements.map(literal).join(', ')}],
-      slot => pg_catalog.current_setting('${SLOT}'), session_role => ${literal(sessionRole)}, path => ${literal(path)})`,
+      slot => pg_catalog.current_setting('${SLOT}'), session_role => ${literal(sessionRole)},
+      path => ${literal(path)})`,
     'SELECT pg_catalog.pg_advisory_unlock_all()',
   ];
 }

@@ -185,7 +185,8 @@ async function recordInstallation(client: ClientBase, { nodeId, stride }: Catalo
 async function ensureTrigger(client: ClientBase, trigger: (typeof EVENT_TRIGGERS)[number]): Promise<void> {
   const wanted = trigger.always ? 'A' : 'O';
   const { rows } = await client.query<{ evtenabled: string; right: boolean }>(
-    `SELECT e.evtenabled, e.evtevent = $2 AND e.evtfoid = $3::regprocedure AS right FROM pg_event_trigger e WHERE e.evtname = $1`,
+    `SELECT e.evtenabled, e.evtevent = $2 AND e.evtfoid = $3::regprocedure AS right FROM pg_event_trigger e
+     WHERE e.evtname = $1`,
     [trigger.name, trigger.event, `multimaster.${trigger.calls}()`],
   );
   if (rows[0]?.right && rows[0].evtenabled === wanted) return;
@@ -236,7 +237,8 @@ async function adaptExistingRelations(client: ClientBase, isNewNode: boolean): P
   await client.query(
     `SELECT multimaster.fix_identity(c.oid::regclass), multimaster.fix_deferrable(c.oid::regclass) FROM pg_class c
      WHERE c.relkind = 'r' AND c.relpersistence <> 't' AND c.oid >= 16384
-       AND c.relnamespace NOT IN ('multimaster'::regnamespace, 'pg_catalog'::regnamespace, 'information_schema'::regnamespace)
+       AND c.relnamespace NOT IN
+         ('multimaster'::regnamespace, 'pg_catalog'::regnamespace, 'information_schema'::regnamespace)
        AND c.relnamespace::regnamespace::text NOT LIKE 'pg\\_temp\\_%'`,
   );
   await client.query(
@@ -254,7 +256,8 @@ async function adaptExistingRelations(client: ClientBase, isNewNode: boolean): P
   );
   if (!isNewNode) return;
   await client.query(
-    `SELECT multimaster.adopt_sequence(b.sequence) FROM multimaster.sequence_block b JOIN pg_class c ON c.oid = b.sequence
+    `SELECT multimaster.adopt_sequence(b.sequence) FROM multimaster.sequence_block b
+     JOIN pg_class c ON c.oid = b.sequence
      WHERE b.node = 0 AND NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = b.sequence)`,
   );
 }

@@ -4,13 +4,20 @@ import { ROW_EXPRESSIONS, sessionDependence } from './sql/fragments.ts';
 
 /** SQL for a fingerprint of catalog rows, which changes whenever one of the rows is inserted, updated or deleted. */
 const fingerprintOf = (rows: readonly string[]): string =>
-  `(SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtidextended(ctid, xmin::pg_catalog.text::pg_catalog.int8)))
+  `(SELECT pg_catalog.concat(pg_catalog.count(*), ' ',
+     pg_catalog.sum(pg_catalog.hashtidextended(ctid, xmin::pg_catalog.text::pg_catalog.int8)))
     FROM (${rows.map((which) => `SELECT ctid, xmin FROM pg_catalog.${which}`).join(' UNION ALL ')}) r)`;
 
 const USER_DEFINED = 'WHERE oid >= 16384';
 const FINGERPRINTS = `SELECT
   ${fingerprintOf([`pg_proc ${USER_DEFINED}`])} AS functions,
-  ${fingerprintOf([`pg_rewrite ${USER_DEFINED}`, 'pg_policy', 'pg_constraint WHERE contypid > 0', `pg_cast ${USER_DEFINED}`, `pg_operator ${USER_DEFINED}`])} AS callers`;
+  ${fingerprintOf([
+    `pg_rewrite ${USER_DEFINED}`,
+    'pg_policy',
+    'pg_constraint WHERE contypid > 0',
+    `pg_cast ${USER_DEFINED}`,
+    `pg_operator ${USER_DEFINED}`,
+  ])} AS callers`;
 
 const VERSIONS = {
   name: 'expressions',

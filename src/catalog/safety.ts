@@ -48,7 +48,8 @@ const FUNCTIONS = `
 SELECT p.oid::int8::float8 AS oid, p.proname AS name,
   CASE WHEN p.prokind = 'a' THEN EXISTS (
     SELECT FROM pg_catalog.pg_aggregate a JOIN pg_catalog.pg_proc f
-      ON f.oid IN (a.aggtransfn, a.aggfinalfn, a.aggcombinefn, a.aggserialfn, a.aggdeserialfn, a.aggmtransfn, a.aggminvtransfn, a.aggmfinalfn)
+      ON f.oid IN (a.aggtransfn, a.aggfinalfn, a.aggcombinefn, a.aggserialfn, a.aggdeserialfn, a.aggmtransfn,
+        a.aggminvtransfn, a.aggmfinalfn)
     WHERE a.aggfnoid = p.oid AND f.provolatile = 'v' AND f.oid >= 16384
   ) ELSE ${MAY_WRITE} END AS volatile,
   CASE WHEN p.provolatile <> 'v' AND l.lanname NOT IN ('c', 'internal') THEN
@@ -67,7 +68,8 @@ WITH expression (source, owner, content) AS (
   UNION ALL
   SELECT 'relation', p.polrelid, pg_catalog.concat(p.polqual::text, p.polwithcheck::text) FROM pg_catalog.pg_policy p
   UNION ALL
-  SELECT 'type', k.contypid, k.conbin::text FROM pg_catalog.pg_constraint k WHERE k.contypid <> 0 AND k.conbin IS NOT NULL
+  SELECT 'type', k.contypid, k.conbin::text FROM pg_catalog.pg_constraint k
+  WHERE k.contypid <> 0 AND k.conbin IS NOT NULL
 )
 SELECT DISTINCT e.source, e.owner::int8::float8 AS owner, m[1] AS kind, m[2]::int8::float8 AS oid
 FROM expression e,
@@ -89,7 +91,8 @@ FROM pg_catalog.pg_operator o JOIN pg_catalog.pg_namespace n ON n.oid = o.oprnam
 const HIDES_LOCKS = `
 SELECT EXISTS (
   SELECT FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
-  WHERE p.oid >= ${FIRST_USER_OID} AND ${NOT_BUILT_IN} AND (p.prosrc OPERATOR(pg_catalog.~*) '\\mfor\\s+(update|share|no\\s+key|key\\s+share)\\M|\\mlock\\M'
+  WHERE p.oid >= ${FIRST_USER_OID} AND ${NOT_BUILT_IN}
+    AND (p.prosrc OPERATOR(pg_catalog.~*) '\\mfor\\s+(update|share|no\\s+key|key\\s+share)\\M|\\mlock\\M'
     OR p.prosqlbody::text OPERATOR(pg_catalog.~) ':rowMarks \\(')
 ) OR EXISTS (
   SELECT FROM pg_catalog.pg_rewrite r
@@ -161,9 +164,11 @@ WHERE l.lanname NOT IN ('c', 'internal') AND p.prokind <> 'a' AND ${NOT_BUILT_IN
  */
 const IMPLICITLY_CALLED = `
 SELECT DISTINCT p.proname AS name FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_proc p ON p.oid = d.refobjid
-WHERE d.refclassid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.classid <> 'pg_catalog.pg_proc'::pg_catalog.regclass
+WHERE d.refclassid = 'pg_catalog.pg_proc'::pg_catalog.regclass
+  AND d.classid <> 'pg_catalog.pg_proc'::pg_catalog.regclass
   AND d.deptype IN ('n', 'a') AND NOT EXISTS (
-    SELECT FROM pg_catalog.pg_rewrite r WHERE d.classid = 'pg_catalog.pg_rewrite'::pg_catalog.regclass AND r.oid = d.objid AND r.ev_type = '1'
+    SELECT FROM pg_catalog.pg_rewrite r WHERE d.classid = 'pg_catalog.pg_rewrite'::pg_catalog.regclass
+      AND r.oid = d.objid AND r.ev_type = '1'
   )`;
 
 /** Finds the functions that call an advisory lock function, directly or indirectly, and the views that use them. */

@@ -46,7 +46,8 @@ WITH RECURSIVE function AS (
 ), leads (source, target) AS (
   SELECT inhparent, inhrelid FROM pg_catalog.pg_inherits
   UNION ALL SELECT inhrelid, inhparent FROM pg_catalog.pg_inherits
-  UNION ALL SELECT confrelid, conrelid FROM pg_catalog.pg_constraint WHERE confupdtype IN ('c', 'n') OR confdeltype IN ('c', 'n')
+  UNION ALL SELECT confrelid, conrelid FROM pg_catalog.pg_constraint
+  WHERE confupdtype IN ('c', 'n') OR confdeltype IN ('c', 'n')
 ), relation (oid) AS (
   SELECT e.relation FROM expression e, pg_catalog.regexp_matches(e.tree, ':funcid (\d+)', 'g') m
     WHERE m[1]::oid IN (SELECT oid FROM function)

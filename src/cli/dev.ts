@@ -230,7 +230,8 @@ function describe({ phase, dir, partition, nodes }: PlaygroundStatus): string {
   const cut =
     partition === null
       ? 'none'
-      : `${partition.groups.map((group) => group.join(',')).join(partition.oneWay ? ' → ' : ' | ')}${partition.reset ? ' (reset)' : ''}`;
+      : partition.groups.map((group) => group.join(',')).join(partition.oneWay ? ' → ' : ' | ') +
+        (partition.reset ? ' (reset)' : '');
   return [
     `playground ${dir}: ${phase}, partition: ${cut}`,
     ...nodes.map(({ id, proxy, postgres, uri, metrics }) =>

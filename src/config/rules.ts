@@ -43,7 +43,9 @@ function checkNodes({ node, nodes, sequences }: FileConfig): SettingProblem[] {
         message: `expected a unique address, got that of nodes[${samePeer}]`,
       });
     if (entry.id > sequences.stride) {
-      const message = `expected at most sequences.stride (${sequences.stride}), got ${entry.id}: there would be no sequence values for this node`;
+      const message =
+        `expected at most sequences.stride (${sequences.stride}), got ${entry.id}: ` +
+        'there would be no sequence values for this node';
       problems.push({ path: [...path, 'id'], message });
     }
     if (entry.witness && nodes.every(({ witness }) => witness))
@@ -122,7 +124,8 @@ function checkListeners(config: FileConfig): SettingProblem[] {
 function checkTimes({ heartbeat, election }: FileConfig): SettingProblem[] {
   const problems: SettingProblem[] = [];
   if (heartbeat.timeout < 3 * heartbeat.interval) {
-    const message = `expected at least three times heartbeat.interval (${heartbeat.interval}ms), got ${heartbeat.timeout}ms`;
+    const { interval, timeout } = heartbeat;
+    const message = `expected at least three times heartbeat.interval (${interval}ms), got ${timeout}ms`;
     problems.push({ path: ['heartbeat', 'timeout'], message });
   }
   if (election.timeout < 2 * heartbeat.interval) {

@@ -82,7 +82,8 @@ const createIndex: Action = {
 async function canonicalName(session: WorkSession, relation: string | undefined): Promise<string | undefined> {
   const rows = await session.run<{ name: string }>(
     `SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name
-     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = pg_catalog.to_regclass($1)`,
+     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+     WHERE c.oid = pg_catalog.to_regclass($1)`,
     [relation ?? null],
   );
   return rows.at(0)?.name;
@@ -97,7 +98,8 @@ const dropIndex: Action = {
     const index = qualifiedName(await find(session, job.target ?? ''));
     const [row] = await session.run<{ table: string }>(
       `SELECT pg_catalog.quote_ident(n.nspname) || '.' || pg_catalog.quote_ident(c.relname) AS table
-       FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+       FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indrelid
+       JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
        WHERE i.indexrelid = pg_catalog.to_regclass($1)`,
       [index],
     );
@@ -140,8 +142,10 @@ const detachPartition: Action = {
 
 /** Finds the invalid indexes that an interrupted REINDEX CONCURRENTLY leaves behind. */
 const LEFTOVERS = `
-SELECT i.indexrelid::pg_catalog.text AS oid, pg_catalog.quote_ident(n.nspname) || '.' || pg_catalog.quote_ident(c.relname) AS name
-FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+SELECT i.indexrelid::pg_catalog.text AS oid,
+  pg_catalog.quote_ident(n.nspname) || '.' || pg_catalog.quote_ident(c.relname) AS name
+FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid
+JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE NOT i.indisvalid AND c.relname ~ '_cc(new|old)[0-9]*$' AND c.relkind = 'i'`;
 
 /** Returns the names of the leftover indexes that did not exist before this job. */

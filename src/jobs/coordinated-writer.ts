@@ -71,7 +71,9 @@ export class CoordinatedWriter {
     const { commits, messages } = this.#options;
     const message = messages.encode(gid, 0, { statement: sql, role: '', sessionRole: '', settings: {}, own: true });
     const connection = await this.#connect();
-    const emit = `SELECT pg_catalog.pg_logical_emit_message(true, ${literal(DDL_PREFIX)}, pg_catalog.decode('${Buffer.from(message).toString('hex')}', 'hex'))`;
+    const hex = Buffer.from(message).toString('hex');
+    const emit = `SELECT pg_catalog.pg_logical_emit_message(true, ${literal(DDL_PREFIX)},
+        pg_catalog.decode('${hex}', 'hex'))`;
     const name = `SELECT pg_catalog.pg_logical_emit_message(true, ${literal(GID_PREFIX)}, ${literal(gid)})`;
     try {
       await connection.query(`BEGIN; ${emit}; ${sql}; ${name}`);

@@ -106,7 +106,8 @@ export const changeDatabase: Action = {
   async note(session, command) {
     const { name, newName = '' } = sharedOf(command);
     const [found] = await session.run<{ tablespace: string }>(
-      `SELECT t.spcname AS tablespace FROM pg_catalog.pg_database d JOIN pg_catalog.pg_tablespace t ON t.oid = d.dattablespace WHERE d.datname = $1`,
+      `SELECT t.spcname AS tablespace FROM pg_catalog.pg_database d
+       JOIN pg_catalog.pg_tablespace t ON t.oid = d.dattablespace WHERE d.datname = $1`,
       [name],
     );
     const tablespace = (found as { tablespace: string } | undefined)?.tablespace ?? null;
@@ -147,7 +148,8 @@ export const changeDatabase: Action = {
     if (typeof tablespace !== 'string') return;
     const present = newName !== undefined && taken !== true && (await exists(session, newName)) ? newName : name;
     const inOriginalTablespace = await session.run(
-      `SELECT FROM pg_catalog.pg_database d JOIN pg_catalog.pg_tablespace t ON t.oid = d.dattablespace WHERE d.datname = $1 AND t.spcname = $2`,
+      `SELECT FROM pg_catalog.pg_database d JOIN pg_catalog.pg_tablespace t ON t.oid = d.dattablespace
+       WHERE d.datname = $1 AND t.spcname = $2`,
       [present, tablespace],
     );
     if (present === name && inOriginalTablespace.length > 0) {

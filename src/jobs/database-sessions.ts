@@ -31,7 +31,8 @@ export async function rolesIn(session: WorkSession, database: string): Promise<n
 const USERS = `
 SELECT (SELECT pg_catalog.count(*) FROM pg_catalog.pg_stat_activity WHERE ${IS_USER})::pg_catalog.int4 AS sessions,
   pg_catalog.count(*) FILTER (WHERE gid NOT LIKE 'pgmm:%')::pg_catalog.int4 AS prepared,
-  pg_catalog.count(*) FILTER (WHERE gid LIKE 'pgmm:%' AND pg_catalog.split_part(gid, ':', 3) = $2)::pg_catalog.int4 AS undecided
+  pg_catalog.count(*) FILTER (WHERE gid LIKE 'pgmm:%' AND pg_catalog.split_part(gid, ':', 3) = $2)::pg_catalog.int4
+    AS undecided
 FROM pg_catalog.pg_prepared_xacts WHERE database = $1`;
 
 async function pause(session: WorkSession): Promise<void> {

@@ -15,7 +15,8 @@ import type { WorkSession } from './work-session.ts';
 const INVALID = `
 SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name, pg_catalog.pg_get_indexdef(i.indexrelid) AS definition,
   coalesce((SELECT s.spcname FROM pg_catalog.pg_tablespace s WHERE s.oid = c.reltablespace), '') AS tablespace
-FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid
+JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE NOT i.indisvalid AND c.relkind = 'i' AND n.nspname !~ '^pg_(toast|temp_)'`;
 
 export async function invalidIndexes(session: WorkSession): Promise<InvalidIndex[]> {
@@ -43,7 +44,8 @@ export async function invalidateAgain(session: WorkSession, note: JobNote): Prom
 /** Marks an index as neither valid nor ready. Does nothing if the index does not exist. */
 export async function invalidate(session: WorkSession, name: string): Promise<void> {
   const rows = await session.run<{ table: string; isValid: boolean; isTable: boolean }>(
-    `SELECT i.indrelid::pg_catalog.regclass::pg_catalog.text AS table, i.indisvalid AS "isValid", t.relkind = 'r' AS "isTable"
+    `SELECT i.indrelid::pg_catalog.regclass::pg_catalog.text AS table, i.indisvalid AS "isValid",
+       t.relkind = 'r' AS "isTable"
      FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class t ON t.oid = i.indrelid
      WHERE i.indexrelid = pg_catalog.to_regclass($1) AND (i.indisvalid OR i.indisready)`,
     [name],
@@ -54,7 +56,8 @@ export async function invalidate(session: WorkSession, name: string): Promise<vo
     const lock = isValid && isTable ? `SET LOCAL lock_timeout = '200ms'; LOCK TABLE ONLY ${table};` : '';
     // The no-op update of the table's pg_class row invalidates the cached plans of every session.
     await session.run(`${lock}
-      UPDATE pg_catalog.pg_index SET indisvalid = false, indisready = false WHERE indexrelid = ${literal(name)}::pg_catalog.regclass;
+      UPDATE pg_catalog.pg_index SET indisvalid = false, indisready = false
+      WHERE indexrelid = ${literal(name)}::pg_catalog.regclass;
       UPDATE pg_catalog.pg_class SET relname = relname WHERE oid = ${literal(table)}::pg_catalog.regclass`);
   }
 }

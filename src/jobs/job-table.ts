@@ -19,8 +19,10 @@ interface Row {
 }
 
 const JOBS = `
-SELECT j.id, j.number::pg_catalog.text AS number, j.origin, j.command, j.goal, j.outcome, j.ended, s.note, s.goal AS reached, s.failure,
-  (SELECT coalesce(pg_catalog.jsonb_agg(pg_catalog.to_jsonb(r)), '[]') FROM multimaster.job_report r WHERE r.job = j.id) AS reports
+SELECT j.id, j.number::pg_catalog.text AS number, j.origin, j.command, j.goal, j.outcome, j.ended, s.note,
+  s.goal AS reached, s.failure,
+  (SELECT coalesce(pg_catalog.jsonb_agg(pg_catalog.to_jsonb(r)), '[]') FROM multimaster.job_report r
+  WHERE r.job = j.id) AS reports
 FROM multimaster.job j LEFT JOIN multimaster.job_state s ON s.job = j.id`;
 
 const read = (text: string | null): unknown => (text === null ? undefined : JSON.parse(text));
@@ -65,7 +67,8 @@ export class JobTable {
   /** Persists the job's note before any work begins, so that the job can be resumed or undone after a crash. */
   async saveNote(id: string, note: JobNote): Promise<void> {
     await this.#client.ask(
-      `INSERT INTO multimaster.job_state (job, note) VALUES ($1, $2) ON CONFLICT (job) DO UPDATE SET note = excluded.note`,
+      `INSERT INTO multimaster.job_state (job, note) VALUES ($1, $2)
+       ON CONFLICT (job) DO UPDATE SET note = excluded.note`,
       [id, JSON.stringify(note)],
     );
   }
@@ -81,7 +84,8 @@ export class JobTable {
   /** Deletes ended jobs, except the most recent ones. The deletion is not replicated: each node does its own. */
   async deleteOld(): Promise<void> {
     await this.#client.ask(
-      `WITH old AS (DELETE FROM multimaster.job WHERE ended AND number < (SELECT last - 100 FROM multimaster.job_count) RETURNING id)
+      `WITH old AS (DELETE FROM multimaster.job
+         WHERE ended AND number < (SELECT last - 100 FROM multimaster.job_count) RETURNING id)
        DELETE FROM multimaster.job_state s USING old WHERE s.job = old.id`,
     );
   }

@@ -7,7 +7,8 @@ const VERSION = `pg_catalog.current_setting('server_version_num')::pg_catalog.in
 const OWNS_DATABASE = `pg_catalog.pg_has_role(
   (SELECT d.datdba FROM pg_catalog.pg_database d WHERE d.datname = pg_catalog.current_database()), 'USAGE')`;
 /** The role pg_maintain and the MAINTAIN privilege exist only from PostgreSQL 17 on. */
-const MAINTAINS_ALL = `CASE WHEN ${VERSION} >= 170000 THEN pg_catalog.pg_has_role('pg_maintain', 'USAGE') ELSE false END`;
+const MAINTAINS_ALL = `CASE WHEN ${VERSION} >= 170000 THEN pg_catalog.pg_has_role('pg_maintain', 'USAGE')
+  ELSE false END`;
 const MAINTAINS = `CASE WHEN ${VERSION} >= 170000 THEN pg_catalog.has_table_privilege(c.oid, 'MAINTAIN')
   ELSE pg_catalog.pg_has_role(c.relowner, 'USAGE') END`;
 
@@ -33,7 +34,8 @@ export async function impliedTables(session: WorkSession, tag: string, sweep: Sw
   const rows = await session.askAsClient<{ name: string }>(
     `SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name
      FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-     WHERE c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND n.nspname <> 'multimaster' AND n.nspname !~ '^pg_temp_'
+     WHERE c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND n.nspname <> 'multimaster'
+       AND n.nspname !~ '^pg_temp_'
        AND ${conditions.join(' AND ')}
      ORDER BY n.nspname = 'pg_catalog', n.nspname, c.relname`,
   );
@@ -45,7 +47,8 @@ async function checkReindex(session: WorkSession, { schema, database }: Sweep): 
   const owns =
     schema === undefined
       ? OWNS_DATABASE
-      : `(SELECT pg_catalog.pg_has_role(n.nspowner, 'USAGE') FROM pg_catalog.pg_namespace n WHERE n.nspname = ${textOf(schema)})`;
+      : `(SELECT pg_catalog.pg_has_role(n.nspowner, 'USAGE') FROM pg_catalog.pg_namespace n
+           WHERE n.nspname = ${textOf(schema)})`;
   const [{ current, isOwner, maintains }] = await session.askAsClient<{
     current: string;
     isOwner: boolean | null;

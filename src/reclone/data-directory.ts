@@ -11,8 +11,10 @@ import { checkFile, exists, filesBelow, forEachFile, sync } from './files.ts';
 import { discardStaged, removeFormer, stagedFiles, stageTablespaces, swapTablespaces } from './tablespace-files.ts';
 
 /** Matches the top-level entries of a data directory that PostgreSQL manages. All others belong to the operator. */
-const POSTGRES_FILES =
-  /^(base|global|pg_(?!hba\.conf$|ident\.conf$).*|PG_VERSION|postmaster\..*|backup_(label|manifest).*|tablespace_map.*|current_logfiles|(standby|recovery)\.signal|logs?)$/;
+const POSTGRES_FILES = new RegExp(
+  String.raw`^(base|global|pg_(?!hba\.conf$|ident\.conf$).*|PG_VERSION|postmaster\..*|` +
+    String.raw`backup_(label|manifest).*|tablespace_map.*|current_logfiles|(standby|recovery)\.signal|logs?)$`,
+);
 /** Milliseconds that PostgreSQL may take to stop, or to start including recovery. */
 const COMMAND_TIMEOUT = 120_000;
 

@@ -532,7 +532,8 @@ export class DatabaseReplica {
   /** Returns the gids of the transactions that the proxy has prepared in this database. */
   async preparedGids(): Promise<string[]> {
     const { rows } = await this.#control.ask<{ gid: string }>(
-      `SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database() AND gid LIKE 'pgmm:%'`,
+      `SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database()
+         AND gid LIKE 'pgmm:%'`,
     );
     return rows.map(({ gid }) => gid);
   }

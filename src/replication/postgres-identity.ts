@@ -38,7 +38,8 @@ FROM pg_catalog.pg_current_wal_flush_lsn() flushed`;
 
 const UNTOUCHED = `
 SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_replication_origin WHERE pg_catalog.starts_with(roname, 'pgmm_'))
-  AND NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE pg_catalog.starts_with(slot_name, 'pgmm_')) AS untouched`;
+  AND NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots
+    WHERE pg_catalog.starts_with(slot_name, 'pgmm_')) AS untouched`;
 
 /** Reads the server's identity. This writes nothing, and works before the proxy's schema is installed. */
 export async function readPostgresIdentity(client: ControlClient): Promise<FoundPostgres> {

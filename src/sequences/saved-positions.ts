@@ -74,7 +74,8 @@ export class SavedSequencePositions {
   async #restoreInBlock(client: ControlClient, name: string, { last, ascending }: Position): Promise<boolean> {
     const { rows } = await client.ask<{ own: boolean }>(
       `SELECT b.node = $2 AND b.used AND b.held @> $3::pg_catalog.numeric AS own FROM multimaster.sequence_block b
-       WHERE b.sequence = pg_catalog.to_regclass($1) AND NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = b.sequence)`,
+       WHERE b.sequence = pg_catalog.to_regclass($1)
+         AND NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = b.sequence)`,
       [name, this.#node, ascending ? last : (-BigInt(last)).toString()],
     );
     if (rows.some(({ own }) => own))
@@ -116,11 +117,13 @@ type SavedPositions = z.infer<typeof FILE_SCHEMA>;
 
 /** Reads the positions of the sequences that have been used. CYCLE sequences are omitted: they repeat values anyway. */
 const POSITIONS = `
-SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name, p.last::pg_catalog.text AS last, s.seqincrement > 0 AS ascending
+SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name, p.last::pg_catalog.text AS last,
+  s.seqincrement > 0 AS ascending
 FROM pg_catalog.pg_sequence s
 JOIN pg_catalog.pg_class c ON c.oid = s.seqrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace,
   LATERAL (SELECT pg_catalog.pg_sequence_last_value(c.oid) AS last) p
-WHERE c.relpersistence <> 't' AND c.oid >= 16384 AND n.nspname <> 'multimaster' AND n.nspname NOT LIKE 'pg\\_temp\\_%' AND NOT s.seqcycle AND p.last IS NOT NULL`;
+WHERE c.relpersistence <> 't' AND c.oid >= 16384 AND n.nspname <> 'multimaster' AND n.nspname NOT LIKE 'pg\\_temp\\_%'
+  AND NOT s.seqcycle AND p.last IS NOT NULL`;
 
 function further(a: Position, b: Position | undefined): Position {
   return b === undefined || (a.ascending ? BigInt(a.last) > BigInt(b.last) : BigInt(a.last) < BigInt(b.last)) ? a : b;
@@ -128,7 +131,8 @@ function further(a: Position, b: Position | undefined): Position {
 
 async function advance(client: ControlClient, name: string, { last, ascending }: Position, align: boolean) {
   const { rows } = await client.ask<{ low: string; high: string; as_noted: boolean }>(
-    `SELECT s.seqmin::pg_catalog.text AS low, s.seqmax::pg_catalog.text AS high, (s.seqincrement > 0) = $2 AND NOT s.seqcycle AS as_noted
+    `SELECT s.seqmin::pg_catalog.text AS low, s.seqmax::pg_catalog.text AS high,
+       (s.seqincrement > 0) = $2 AND NOT s.seqcycle AS as_noted
      FROM pg_catalog.pg_sequence s WHERE s.seqrelid = pg_catalog.to_regclass($1)`,
     [name, ascending],
   );

@@ -298,7 +298,7 @@ const OID_TYPE = /^(?:oid|reg[a-z]+)$/;
 
 /** The functions that return an OID. */
 const OID_FUNCTION =
-  /^(?:(?:to_)?reg(?:class|proc|procedure|oper|operator|type|role|namespace|collation)|oid|pg_typeof|pg_relation_filenode)$/;
+  /^((to_)?reg(class|proc|procedure|oper|operator|type|role|namespace|collation)|oid|pg_typeof|pg_relation_filenode)$/;
 
 function derivesKeyFromOid(call: FuncCall): boolean {
   const casts = [...descendants(call, 'TypeCast')];
@@ -344,7 +344,8 @@ export const DENIED_SETTING = 'multimaster.denied_locks';
 export function withDenials(sql: string, { calls }: LockStatement): string {
   return replaceCalls(sql, calls, (call, number) =>
     call.effect === 'try'
-      ? `CASE WHEN pg_catalog.strpos(pg_catalog.current_setting('${DENIED_SETTING}', true), ',${number},') > 0 THEN false ELSE ${sql.slice(call.start, call.end)} END`
+      ? `CASE WHEN pg_catalog.strpos(pg_catalog.current_setting('${DENIED_SETTING}', true), ',${number},') > 0 ` +
+        `THEN false ELSE ${sql.slice(call.start, call.end)} END`
       : undefined,
   );
 }
@@ -381,7 +382,8 @@ export function keysSql({ calls }: LockStatement): string {
   );
   const timeouts = ['lock_timeout', 'statement_timeout', 'deadlock_timeout'].map(
     (name) =>
-      `pg_catalog.date_part('epoch', pg_catalog.current_setting('${name}')::pg_catalog.interval) OPERATOR(pg_catalog.*) 1000`,
+      `pg_catalog.date_part('epoch', pg_catalog.current_setting('${name}')::pg_catalog.interval) ` +
+      'OPERATOR(pg_catalog.*) 1000',
   );
   const idle = `pg_catalog.current_setting('idle_in_transaction_session_timeout')`;
   return `SELECT ${[...keys, idle, ...timeouts, 'pg_catalog.pg_backend_pid()'].join(', ')}`;

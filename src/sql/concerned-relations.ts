@@ -95,7 +95,10 @@ function ofRelation(relation: RangeVar | undefined): string {
 function ofSchema(name: string): string {
   if (!/^pg_temp_\d+$/.test(name)) return '';
   const schema = `pg_catalog.to_regnamespace('${name}')`;
-  return `(SELECT pg_catalog.min(r.oid) FROM pg_catalog.pg_class r WHERE r.relnamespace OPERATOR(pg_catalog.=) ${schema})`;
+  return (
+    '(SELECT pg_catalog.min(r.oid) FROM pg_catalog.pg_class r ' +
+    `WHERE r.relnamespace OPERATOR(pg_catalog.=) ${schema})`
+  );
 }
 
 function ofRowType(type: TypeName | undefined): string {
@@ -110,7 +113,8 @@ function ofRowType(type: TypeName | undefined): string {
  */
 function ofFunction(name: string | undefined): string {
   if (name === undefined) return '';
-  return `(SELECT pg_catalog.min(t.relation) FROM pg_catalog.pg_proc p LEFT JOIN multimaster.passing_functions() t ON t.function OPERATOR(pg_catalog.=) p.oid
+  return `(SELECT pg_catalog.min(t.relation) FROM pg_catalog.pg_proc p
+      LEFT JOIN multimaster.passing_functions() t ON t.function OPERATOR(pg_catalog.=) p.oid
     WHERE p.proname OPERATOR(pg_catalog.=) ${plainLiteral(name)} HAVING pg_catalog.bool_and(t.relation IS NOT NULL))`;
 }
 
@@ -125,5 +129,8 @@ function ofStatistics(names: readonly string[]): string {
     schema === undefined
       ? 'pg_catalog.pg_statistics_obj_is_visible(s.oid)'
       : `s.stxnamespace OPERATOR(pg_catalog.=) pg_catalog.to_regnamespace(${plainLiteral(quote(schema))})`;
-  return `(SELECT s.stxrelid FROM pg_catalog.pg_statistic_ext s WHERE s.stxname OPERATOR(pg_catalog.=) ${plainLiteral(name)} AND ${place})`;
+  return (
+    '(SELECT s.stxrelid FROM pg_catalog.pg_statistic_ext s ' +
+    `WHERE s.stxname OPERATOR(pg_catalog.=) ${plainLiteral(name)} AND ${place})`
+  );
 }

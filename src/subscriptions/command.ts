@@ -138,7 +138,8 @@ export class SubscriptionCommand {
   }
 
   #takeOverSql(tables: string): string {
-    return `SELECT multimaster.take_subscription(${plainLiteral(this.#options.statement.name)}, '${this.#key}', ${tables})`;
+    const name = plainLiteral(this.#options.statement.name);
+    return `SELECT multimaster.take_subscription(${name}, '${this.#key}', ${tables})`;
   }
 
   #commit(statements: readonly string[]): Promise<void> {

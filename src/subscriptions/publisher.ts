@@ -28,10 +28,12 @@ WITH published AS MATERIALIZED (
 SELECT p.schemaname, p.tablename, p.relkind,
   string_agg('(' || coalesce(p.more ->> 'rowfilter', 'true') || ')', ' OR '),
   min((SELECT coalesce(json_agg(a.attname ORDER BY a.attnum), '[]')::text FROM pg_attribute a
-    WHERE a.attrelid = p.oid AND a.attnum > 0 AND NOT a.attisdropped AND coalesce(p.more -> 'attnames' ? a.attname, true)
+    WHERE a.attrelid = p.oid AND a.attnum > 0 AND NOT a.attisdropped
+      AND coalesce(p.more -> 'attnames' ? a.attname, true)
       AND (a.attgenerated = '' OR ${version >= 180_000})))
 FROM published p
-WHERE NOT EXISTS (SELECT FROM pg_partition_ancestors(p.oid) a WHERE a.relid <> p.oid AND a.relid IN (SELECT oid FROM published))
+WHERE NOT EXISTS (SELECT FROM pg_partition_ancestors(p.oid) a
+  WHERE a.relid <> p.oid AND a.relid IN (SELECT oid FROM published))
 GROUP BY 1, 2, 3`;
 
 /** Leaves `role` unset, because the publisher's administrator decides under which role a subscriber reads. */

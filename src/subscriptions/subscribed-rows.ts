@@ -94,7 +94,8 @@ export class SubscribedRows {
     for (const relation of relations) tables.push(await this.#table(relation));
     await this.settle();
     await this.#connection.query(`SET CONSTRAINTS ALL IMMEDIATE;
-      ${truncate(tables, { restartIdentity, cascade: false, ignoresReferences: false })}; SET CONSTRAINTS ALL DEFERRED`);
+      ${truncate(tables, { restartIdentity, cascade: false, ignoresReferences: false })};
+      SET CONSTRAINTS ALL DEFERRED`);
   }
 
   /** Waits until all changes are written. Statements are prepared again afterwards, because column types may change. */

@@ -16,7 +16,8 @@ export const MARKUP = `<header>
 <tbody id="nodes"></tbody></table></section>
 <section aria-labelledby="h-plots"><h2 id="h-plots">The last five minutes</h2><div id="plots"></div></section>
 <section aria-labelledby="h-work"><h2 id="h-work">Under way</h2><ul id="work" class="list"></ul></section>
-<section aria-labelledby="h-doubt"><h2 id="h-doubt">Transactions in doubt</h2><ul id="doubt" class="list"></ul></section>
+<section aria-labelledby="h-doubt"><h2 id="h-doubt">Transactions in doubt</h2>
+<ul id="doubt" class="list"></ul></section>
 <section aria-labelledby="h-conflicts"><h2 id="h-conflicts">Conflicts by table</h2>
 <ul id="conflicts" class="list"></ul></section>
 <section aria-labelledby="h-events"><h2 id="h-events">Events</h2><ol id="events" class="list"></ol></section>

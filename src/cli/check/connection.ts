@@ -5,7 +5,8 @@ export function hbaLine({ host, user, ssl }: PostgresConfig, database: string): 
   if (host.startsWith('/')) return `local  ${quoteIdentifier(database)}  ${quoteIdentifier(user)}  scram-sha-256`;
   const loopback = ['localhost', '127.0.0.1', '::1'].includes(host);
   const address = loopback ? 'samehost' : "<the proxy's address>/32";
-  return `${ssl === 'disable' ? 'host' : 'hostssl'}  ${quoteIdentifier(database)}  ${quoteIdentifier(user)}  ${address}  scram-sha-256`;
+  const type = ssl === 'disable' ? 'host' : 'hostssl';
+  return `${type}  ${quoteIdentifier(database)}  ${quoteIdentifier(user)}  ${address}  scram-sha-256`;
 }
 
 /** Returns the advice for the operator after a failed connection attempt. */

@@ -18,7 +18,9 @@ export async function checkDumpTools(client: pg.Client, { reclone }: Config): Pr
   } catch (error) {
     const { message } = error as Error;
     if (reclone.method === 'auto') return [ok('pg_dump', `other nodes can take physical copies only: ${message}`)];
-    const fix = `Install the client programs of PostgreSQL ${major} here, or name their directory in reclone.tools_directory.`;
+    const fix =
+      `Install the client programs of PostgreSQL ${major} here, ` +
+      'or name their directory in reclone.tools_directory.';
     return [warning('pg_dump', message, fix)];
   }
 }

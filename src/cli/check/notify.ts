@@ -9,7 +9,8 @@ SELECT p.oid::pg_catalog.regprocedure::pg_catalog.text AS name, pg_catalog.pg_ge
   pg_catalog.format('SELECT pg_get_functiondef(%L::regprocedure)', p.oid::pg_catalog.regprocedure) AS again
 FROM pg_catalog.pg_proc p WHERE p.prosrc ~* '[[:<:]]notify[[:>:]]'
 UNION ALL
-SELECT pg_catalog.format('rule %I of %s', r.rulename, r.ev_class::pg_catalog.regclass), pg_catalog.pg_get_ruledef(r.oid),
+SELECT pg_catalog.format('rule %I of %s', r.rulename, r.ev_class::pg_catalog.regclass),
+  pg_catalog.pg_get_ruledef(r.oid),
   pg_catalog.format($$SELECT 'CREATE OR REPLACE' || substr(pg_get_ruledef(oid), 7) FROM pg_rewrite $$
     || 'WHERE rulename = %L AND ev_class = %L::regclass', r.rulename, r.ev_class::pg_catalog.regclass)
 FROM pg_catalog.pg_rewrite r WHERE r.ev_action::pg_catalog.text LIKE '%{NOTIFY%'

@@ -24,6 +24,7 @@ export async function checkPeerTls({ peerTls, node, nodes }: Config): Promise<Ch
   const fix = `Put a certificate for "${name}" into ${peerTls.certFile}, from an authority in ${peerTls.caFile}.`;
   if (problem !== undefined) return [(peerTls.mode === 'require' ? failed : warning)(title, problem, fix)];
   const end = new Date(credentials.own?.validTo ?? 0);
-  const found = `${peerTls.mode}; ${peerTls.certFile} names "${name}" and is valid to ${end.toISOString().slice(0, 10)}`;
+  const lastDay = end.toISOString().slice(0, 10);
+  const found = `${peerTls.mode}; ${peerTls.certFile} names "${name}" and is valid to ${lastDay}`;
   return [end.getTime() - Date.now() < EXPIRY_WARNING_DAYS * DAY ? warning(title, found, fix) : ok(title, found)];
 }

@@ -10,7 +10,8 @@ export function formatStatus(status: ClusterStatus): string[] {
   return [
     `node ${node} of cluster "${cluster}" (${headcount(status)}): ${writes}`,
     `  decision log   ${role}, term ${term}, ${leads}; ${log.committed} entries decided`,
-    `  PostgreSQL     ${postgres.address === 'none' ? 'none' : `${postgres.state} (${postgres.address}), ${clients} clients`}`,
+    '  PostgreSQL     ' +
+      (postgres.address === 'none' ? 'none' : `${postgres.state} (${postgres.address}), ${clients} clients`),
     ...describeLease(status.lease).map((line) => `  write lease    ${line}`),
     ...describeVotes(status).map((line) => `  votes          ${line}`),
     ...(status.witnesses ?? []).map(describeWitness),

@@ -40,7 +40,8 @@ SELECT pg_get_userbyid(c.relowner) AS owner, pg_has_role(c.relowner, current_use
   ) AS has_code,
   NOT pg_is_in_recovery() AND EXISTS (
     SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace JOIN pg_roles r ON r.oid = p.proowner
-    WHERE n.nspname = 'multimaster' AND p.proname = 'ask_owner' AND r.rolsuper AND has_function_privilege(p.oid, 'EXECUTE')
+    WHERE n.nspname = 'multimaster' AND p.proname = 'ask_owner' AND r.rolsuper
+      AND has_function_privilege(p.oid, 'EXECUTE')
   ) AS can_ask
 FROM pg_class c WHERE c.oid = $1::regclass`;
 

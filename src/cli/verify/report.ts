@@ -39,7 +39,8 @@ export function formatReport(report: VerifyReport): string[] {
   const lines: string[] = [];
   for (const { name, tables, rows, objects, commits } of report.databases) {
     lines.push(
-      `database ${name}: ${tables} tables with ${rows} rows, ${objects} objects of its schema, ${commits} commits in WAL`,
+      `database ${name}: ${tables} tables with ${rows} rows, ${objects} objects of its schema, ` +
+        `${commits} commits in WAL`,
     );
   }
   lines.push(...report.notes.map((note) => `note: ${note}`));

@@ -16,12 +16,14 @@ const all = (...parts: string[]): string => `concat_ws(' ', ${parts.join(', ')})
 const named = (label: string, value: string): string => `'${label}=' || nullif((${value})::text, '')`;
 
 const schemas = `
-SELECT 'schema ' || quote_ident(n.nspname) AS object, ${all(named('owner', owner('n.nspowner')), named('acl', acl('n.nspacl')))} AS definition
+SELECT 'schema ' || quote_ident(n.nspname) AS object,
+  ${all(named('owner', owner('n.nspowner')), named('acl', acl('n.nspacl')))} AS definition
 FROM pg_namespace n WHERE ${USER_SCHEMA}`;
 
 const relations = `
 SELECT CASE c.relkind WHEN 'r' THEN 'table' WHEN 'p' THEN 'table' WHEN 'v' THEN 'view' WHEN 'm' THEN 'materialized view'
-    WHEN 'S' THEN 'sequence' WHEN 'f' THEN 'foreign table' ELSE 'composite type' END || ' ' || c.oid::regclass AS object,
+    WHEN 'S' THEN 'sequence' WHEN 'f' THEN 'foreign table' ELSE 'composite type' END
+    || ' ' || c.oid::regclass AS object,
   ${all(
     named('kind', 'c.relkind'),
     named('persistence', 'c.relpersistence'),
@@ -37,7 +39,8 @@ SELECT CASE c.relkind WHEN 'r' THEN 'table' WHEN 'p' THEN 'table' WHEN 'v' THEN 
     named('partitioned', "CASE WHEN c.relkind = 'p' THEN pg_get_partkeydef(c.oid) END"),
     named(
       'inherits',
-      `SELECT string_agg(i.inhparent::regclass::text, ',' ORDER BY i.inhseqno) FROM pg_inherits i WHERE i.inhrelid = c.oid`,
+      `SELECT string_agg(i.inhparent::regclass::text, ',' ORDER BY i.inhseqno) FROM pg_inherits i
+       WHERE i.inhrelid = c.oid`,
     ),
     named('query', "CASE WHEN c.relkind IN ('v', 'm') THEN pg_get_viewdef(c.oid) END"),
     named('populated', "CASE WHEN c.relkind = 'm' THEN c.relispopulated END"),
@@ -50,7 +53,8 @@ const columns = `
 SELECT 'column ' || c.oid::regclass || '.' || quote_ident(a.attname) AS object, ${all(
   named(
     'position',
-    '(SELECT count(*) FROM pg_attribute b WHERE b.attrelid = a.attrelid AND b.attnum BETWEEN 1 AND a.attnum AND NOT b.attisdropped)',
+    `(SELECT count(*) FROM pg_attribute b WHERE b.attrelid = a.attrelid AND b.attnum BETWEEN 1 AND a.attnum
+       AND NOT b.attisdropped)`,
   ),
   named('type', 'format_type(a.atttypid, a.atttypmod)'),
   named('collation', 'CASE WHEN a.attcollation NOT IN (0, 100) THEN a.attcollation::regcollation END'),
@@ -66,11 +70,19 @@ SELECT 'column ' || c.oid::regclass || '.' || quote_ident(a.attname) AS object, 
 )} AS definition
 FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
-WHERE a.attnum > 0 AND NOT a.attisdropped AND c.relkind IN ('r', 'p', 'v', 'm', 'f', 'c') AND c.relpersistence <> 't' AND ${USER_SCHEMA}`;
+WHERE a.attnum > 0 AND NOT a.attisdropped AND c.relkind IN ('r', 'p', 'v', 'm', 'f', 'c') AND c.relpersistence <> 't'
+  AND ${USER_SCHEMA}`;
 
 const indexes = `
 SELECT 'index ' || i.indexrelid::regclass AS object,
-  ${all('pg_get_indexdef(i.indexrelid)', named('valid', 'i.indisvalid'), named('primary', 'i.indisprimary'), named('immediate', 'i.indimmediate'), named('clustered', 'i.indisclustered'), named('identity', 'i.indisreplident'))} AS definition
+  ${all(
+    'pg_get_indexdef(i.indexrelid)',
+    named('valid', 'i.indisvalid'),
+    named('primary', 'i.indisprimary'),
+    named('immediate', 'i.indimmediate'),
+    named('clustered', 'i.indisclustered'),
+    named('identity', 'i.indisreplident'),
+  )} AS definition
 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relpersistence <> 't' AND ${USER_SCHEMA}`;
 
@@ -78,8 +90,13 @@ WHERE c.relpersistence <> 't' AND ${USER_SCHEMA}`;
  * NOT NULL constraints are omitted. They are compared with the columns, and are in pg_constraint only since version 18.
  */
 const constraints = `
-SELECT 'constraint ' || quote_ident(k.conname) || ' on ' || CASE WHEN k.conrelid <> 0 THEN k.conrelid::regclass::text ELSE k.contypid::regtype::text END AS object,
-  ${all('pg_get_constraintdef(k.oid)', named('validated', 'k.convalidated'), named('inherited', 'k.coninhcount'))} AS definition
+SELECT 'constraint ' || quote_ident(k.conname) || ' on '
+    || CASE WHEN k.conrelid <> 0 THEN k.conrelid::regclass::text ELSE k.contypid::regtype::text END AS object,
+  ${all(
+    'pg_get_constraintdef(k.oid)',
+    named('validated', 'k.convalidated'),
+    named('inherited', 'k.coninhcount'),
+  )} AS definition
 FROM pg_constraint k JOIN pg_namespace n ON n.oid = k.connamespace
 WHERE k.contype <> 'n' AND (k.conrelid <> 0 OR k.contypid <> 0) AND ${USER_SCHEMA}
   -- Skip the child constraints of a foreign key to a partitioned table: PostgreSQL 15 and 18 name them differently.
@@ -91,7 +108,8 @@ SELECT 'trigger ' || quote_ident(t.tgname) || ' on ' || t.tgrelid::regclass AS o
 FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE NOT t.tgisinternal AND c.relpersistence <> 't' AND ${USER_SCHEMA}
 UNION ALL
-SELECT 'rule ' || quote_ident(r.rulename) || ' on ' || r.ev_class::regclass, ${all('pg_get_ruledef(r.oid)', named('enabled', 'r.ev_enabled'))}
+SELECT 'rule ' || quote_ident(r.rulename) || ' on ' || r.ev_class::regclass,
+  ${all('pg_get_ruledef(r.oid)', named('enabled', 'r.ev_enabled'))}
 FROM pg_rewrite r JOIN pg_class c ON c.oid = r.ev_class JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE r.rulename <> '_RETURN' AND c.relpersistence <> 't' AND ${USER_SCHEMA}
 UNION ALL
@@ -104,12 +122,20 @@ SELECT 'policy ' || quote_ident(p.polname) || ' on ' || p.polrelid::regclass, ${
   named('check', 'pg_get_expr(p.polwithcheck, p.polrelid)'),
 )} FROM pg_policy p
 UNION ALL
-SELECT 'event trigger ' || quote_ident(e.evtname), ${all('e.evtevent', 'e.evtfoid::regprocedure', 'e.evtenabled', "array_to_string(e.evttags, ',')", owner('e.evtowner'))}
+SELECT 'event trigger ' || quote_ident(e.evtname), ${all(
+  'e.evtevent',
+  'e.evtfoid::regprocedure',
+  'e.evtenabled',
+  "array_to_string(e.evttags, ',')",
+  owner('e.evtowner'),
+)}
 FROM pg_event_trigger e WHERE e.evtname NOT LIKE 'multimaster\\_%'`;
 
 const functions = `
 SELECT 'function ' || p.oid::regprocedure AS object, ${all(
-  `CASE WHEN p.prokind = 'a' THEN (SELECT concat_ws(' ', a.aggkind, a.aggtransfn, a.aggfinalfn, a.aggcombinefn, a.aggtranstype::regtype, a.agginitval, a.aggsortop::regoperator)
+  `CASE WHEN p.prokind = 'a'
+     THEN (SELECT concat_ws(' ', a.aggkind, a.aggtransfn, a.aggfinalfn, a.aggcombinefn, a.aggtranstype::regtype,
+       a.agginitval, a.aggsortop::regoperator)
     FROM pg_aggregate a WHERE a.aggfnoid = p.oid) ELSE pg_get_functiondef(p.oid) END`,
   named('owner', owner('p.proowner')),
   named('acl', acl('p.proacl')),
@@ -121,7 +147,8 @@ SELECT 'type ' || t.oid::regtype AS object, ${all(
   't.typtype',
   named(
     'labels',
-    `SELECT string_agg(quote_literal(e.enumlabel), ',' ORDER BY e.enumsortorder) FROM pg_enum e WHERE e.enumtypid = t.oid`,
+    `SELECT string_agg(quote_literal(e.enumlabel), ',' ORDER BY e.enumsortorder) FROM pg_enum e
+     WHERE e.enumtypid = t.oid`,
   ),
   named('base', 'CASE WHEN t.typbasetype <> 0 THEN format_type(t.typbasetype, t.typtypmod) END'),
   named('not null', "CASE WHEN t.typtype = 'd' THEN t.typnotnull END"),
@@ -157,7 +184,8 @@ SELECT 'sequence definition ' || s.seqrelid::regclass AS object, ${all(
     'owned by',
     `SELECT string_agg(d.refobjid::regclass || '.' || quote_ident(a.attname), ',') FROM pg_depend d
      JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
-     WHERE d.classid = 'pg_class'::regclass AND d.objid = s.seqrelid AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')`,
+     WHERE d.classid = 'pg_class'::regclass AND d.objid = s.seqrelid AND d.refclassid = 'pg_class'::regclass
+       AND d.deptype IN ('a', 'i')`,
   ),
 )} AS definition
 FROM pg_sequence s JOIN pg_class c ON c.oid = s.seqrelid JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -228,13 +256,21 @@ SELECT 'role ' || quote_ident(r.rolname) AS object, ${all(
   named('password', 'CASE WHEN a.rolpassword IS NOT NULL THEN 1 END'),
 )} AS definition FROM pg_roles r JOIN pg_authid a ON a.oid = r.oid WHERE r.oid >= 16384
 UNION ALL
-SELECT 'membership of ' || ${owner('m.member')} || ' in ' || ${owner('m.roleid')}, ${all('m.admin_option')} FROM pg_auth_members m WHERE m.member >= 16384
+SELECT 'membership of ' || ${owner('m.member')} || ' in ' || ${owner('m.roleid')}, ${all('m.admin_option')}
+FROM pg_auth_members m WHERE m.member >= 16384
 UNION ALL
-SELECT 'settings of ' || concat_ws(' in ', CASE WHEN s.setrole <> 0 THEN 'role ' || ${owner('s.setrole')} END, CASE WHEN s.setdatabase <> 0 THEN 'database' END), array_to_string(s.setconfig, ', ')
+SELECT 'settings of ' || concat_ws(' in ', CASE WHEN s.setrole <> 0 THEN 'role ' || ${owner('s.setrole')} END,
+  CASE WHEN s.setdatabase <> 0 THEN 'database' END), array_to_string(s.setconfig, ', ')
 FROM pg_db_role_setting s LEFT JOIN pg_database d ON d.oid = s.setdatabase
 WHERE d.datname = current_database() OR s.setdatabase = 0
 UNION ALL
-SELECT 'database', ${all(named('owner', owner('d.datdba')), named('acl', acl('d.datacl')), named('encoding', 'pg_encoding_to_char(d.encoding)'), named('collate', 'd.datcollate'), named('ctype', 'd.datctype'))}
+SELECT 'database', ${all(
+  named('owner', owner('d.datdba')),
+  named('acl', acl('d.datacl')),
+  named('encoding', 'pg_encoding_to_char(d.encoding)'),
+  named('collate', 'd.datcollate'),
+  named('ctype', 'd.datctype'),
+)}
 FROM pg_database d WHERE d.datname = current_database()`;
 
 /** The queries that are the same for every server. */

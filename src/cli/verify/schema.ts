@@ -23,7 +23,8 @@ export async function compareSchemas(
     });
   const notes = mixed
     ? [
-        `PostgreSQL ${[...majors].sort().join(' and ')} print some definitions differently: compared without qualifiers`,
+        `PostgreSQL ${[...majors].sort().join(' and ')} print some definitions differently: ` +
+          'compared without qualifiers',
         'the versions and objects of extensions are not compared between major versions',
       ]
     : [];

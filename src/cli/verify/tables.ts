@@ -29,7 +29,8 @@ SELECT format('%I.%I', n.nspname, c.relname) AS name, c.relpersistence = 'u' AS 
   ${comparedRow('c.oid')} AS row
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND (c.relkind = 'r' OR c.relispopulated)
-  AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast', 'multimaster') AND n.nspname NOT LIKE 'pg\\_temp\\_%'
+  AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast', 'multimaster')
+  AND n.nspname NOT LIKE 'pg\\_temp\\_%'
 UNION ALL SELECT 'pg_catalog.pg_largeobject', false, 'r', 'ROW(data, loid, pageno)'
 UNION ALL SELECT 'pg_catalog.pg_largeobject_metadata', false, 'r',
   'ROW(oid, pg_catalog.pg_get_userbyid(lomowner), lomacl, pg_catalog.obj_description(oid, ''pg_largeobject''))'

@@ -44,7 +44,8 @@ const CALLS_PER_QUERY = 1000;
 
 /** Backends that wait for one of this connection's locks, in the order in which they will get it. */
 const WAITERS = `SELECT l.pid, ${LOCK_TEXT} AS lock FROM pg_catalog.pg_locks l
-WHERE l.locktype = 'advisory' AND NOT l.granted AND pg_catalog.pg_backend_pid() = ANY (pg_catalog.pg_blocking_pids(l.pid))
+WHERE l.locktype = 'advisory' AND NOT l.granted
+  AND pg_catalog.pg_backend_pid() = ANY (pg_catalog.pg_blocking_pids(l.pid))
 ORDER BY l.waitstart, l.pid`;
 
 /**

@@ -82,8 +82,9 @@ function settingsProblem(
     return {
       reason: `Redis does not permit ${command}, so its settings cannot be checked`,
       fix:
-        'Let the user of referee.url use CONFIG GET and CLIENT LIST; or make sure of appendonly yes, appendfsync always, ' +
-        'no-appendfsync-on-rewrite no and a server without failover, and set referee.trust_settings: true.',
+        'Let the user of referee.url use CONFIG GET and CLIENT LIST; or make sure of appendonly yes, ' +
+        'appendfsync always, no-appendfsync-on-rewrite no and a server without failover, ' +
+        'and set referee.trust_settings: true.',
     };
   }
   if (settings === null) return undefined;

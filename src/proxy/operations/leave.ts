@@ -67,7 +67,8 @@ export async function leave(
     return [
       ...(prepared.length === 0 ? [] : [`rolled back ${prepared.length} prepared transactions`]),
       left.length === 0 ? 'no database contains objects of pgmm' : `removed from ${left.join(', ')}`,
-      `PostgreSQL at ${config.postgres.host}:${config.postgres.port} is an ordinary server now; ${config.dataDir} can be deleted`,
+      `PostgreSQL at ${config.postgres.host}:${config.postgres.port} is an ordinary server now; ` +
+        `${config.dataDir} can be deleted`,
       'server settings such as wal_level and max_prepared_transactions remain, as do databases named …_pgmm_old_…',
     ];
   } finally {

@@ -64,8 +64,8 @@ export class BaseBackup implements CopySource {
     if (tablespaces.length > 0) this.#tablespaceFrame = Buffer.from(`t${JSON.stringify(tablespaces)}`);
     const kilobytes = Math.min(1024 * 1024, Math.max(32, Math.floor(rate / 1024)));
     const command =
-      "BASE_BACKUP (LABEL 'pgmm', PROGRESS, CHECKPOINT 'fast', WAL, WAIT 0, MANIFEST 'yes', MANIFEST_CHECKSUMS 'SHA256', " +
-      `MAX_RATE ${kilobytes})`;
+      "BASE_BACKUP (LABEL 'pgmm', PROGRESS, CHECKPOINT 'fast', WAL, WAIT 0, MANIFEST 'yes', " +
+      `MANIFEST_CHECKSUMS 'SHA256', MAX_RATE ${kilobytes})`;
     server.request(new FrontendWriter().query(command).take(), {
       message: (type, bytes, start, end) => this.#message(type, bytes, start, end),
       done: (error) => this.#done(error),

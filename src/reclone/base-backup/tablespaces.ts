@@ -9,8 +9,8 @@ export interface Tablespace {
 }
 
 /** Lists the user-defined tablespaces, as the rows that `readTablespaces` expects. */
-export const TABLESPACES =
-  "SELECT oid::pg_catalog.text, spcname, pg_catalog.pg_tablespace_location(oid) FROM pg_catalog.pg_tablespace WHERE spcname NOT IN ('pg_default', 'pg_global') ORDER BY 1";
+export const TABLESPACES = `SELECT oid::pg_catalog.text, spcname, pg_catalog.pg_tablespace_location(oid)
+FROM pg_catalog.pg_tablespace WHERE spcname NOT IN ('pg_default', 'pg_global') ORDER BY 1`;
 
 const format = z.array(z.tuple([z.string().regex(/^\d+$/), z.string(), z.string()]));
 

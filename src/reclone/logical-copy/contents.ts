@@ -22,7 +22,8 @@ const USER_SCHEMA = `n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_t
  * because the function may return a different result outside the session that wrote the row.
  */
 const IS_USER_GENERATED = `a.attgenerated = 's' AND (
-  SELECT ${callsUserFunction('f.adbin')} FROM pg_catalog.pg_attrdef f WHERE f.adrelid = a.attrelid AND f.adnum = a.attnum)`;
+  SELECT ${callsUserFunction('f.adbin')} FROM pg_catalog.pg_attrdef f
+  WHERE f.adrelid = a.attrelid AND f.adnum = a.attnum)`;
 
 /** A table whose rows are copied, with the details that only the donor needs. */
 export interface SourceTable extends CopiedTable {
@@ -42,7 +43,8 @@ export interface SourceTable extends CopiedTable {
  * filter. Unlogged tables are omitted, because each node has its own rows in them.
  */
 const TABLES = `
-SELECT n.nspname AS schema, c.relname AS name, CASE c.relkind WHEN 'm' THEN 'materialized view' ELSE 'table' END AS kind,
+SELECT n.nspname AS schema, c.relname AS name,
+  CASE c.relkind WHEN 'm' THEN 'materialized view' ELSE 'table' END AS kind,
   pg_catalog.pg_table_size(c.oid) AS size, e.condition, c.oid::pg_catalog.int8 AS oid,
   c.relkind = 'r' AND coalesce(e.condition, '') = '' AND NOT EXISTS (
     SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND NOT a.attisdropped AND ${IS_USER_GENERATED}
@@ -76,7 +78,8 @@ export async function readTables(connection: ServerConnection): Promise<SourceTa
 export async function readEmptyTables(connection: ServerConnection): Promise<string[]> {
   const rows = await ask<{ schema: string; name: string }>(
     connection,
-    `SELECT n.nspname AS schema, c.relname AS name FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+    `SELECT n.nspname AS schema, c.relname AS name FROM pg_catalog.pg_class c
+     JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
      WHERE (c.relkind = 'p' OR c.relkind = 'r' AND c.relpersistence = 'u') AND ${USER_SCHEMA}`,
   );
   return rows.map(({ schema, name }) => `${quote(schema)}.${quote(name)}`);
@@ -92,13 +95,15 @@ export async function invalidIndexes(connection: ServerConnection): Promise<Sche
     connection,
     `SELECT i.indexrelid::pg_catalog.regclass AS name, pg_catalog.pg_get_indexdef(i.indexrelid) AS definition,
        h.inhparent::pg_catalog.regclass AS parent
-     FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+     FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid
+     JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
      LEFT JOIN pg_catalog.pg_inherits h ON h.inhrelid = c.oid
      WHERE NOT i.indisvalid AND c.relkind = 'i' AND ${USER_SCHEMA}`,
   );
   const created = rows.map(
     ({ name, definition }) => `${definition};
-      UPDATE pg_catalog.pg_index SET indisvalid = false, indisready = false WHERE indexrelid = ${literal(name)}::pg_catalog.regclass;`,
+      UPDATE pg_catalog.pg_index SET indisvalid = false, indisready = false
+      WHERE indexrelid = ${literal(name)}::pg_catalog.regclass;`,
   );
   const attached = rows.flatMap(({ name, parent }) =>
     parent === null ? [] : [`ALTER INDEX ${parent} ATTACH PARTITION ${name};`],
@@ -114,7 +119,8 @@ export async function sentGeneratedColumns(connection: ServerConnection): Promis
   const rows = await ask<{ relation: string; name: string }>(
     connection,
     `SELECT c.oid::pg_catalog.regclass AS relation, a.attname AS name
-     FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_class c ON c.oid = a.attrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+     FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_class c ON c.oid = a.attrelid
+     JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
      WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND ${USER_SCHEMA} AND ${IS_USER_GENERATED}`,
   );
   const mark = (generated: string): string =>
@@ -136,7 +142,8 @@ const PROXY_TABLES: readonly SourceTable[] = [
     size: 0,
     isLockable: false,
     columns: ['relation', 'original'],
-    query: `SELECT relation, original FROM multimaster.identity WHERE relation IN (SELECT oid FROM pg_catalog.pg_class)`,
+    query: `SELECT relation, original FROM multimaster.identity
+      WHERE relation IN (SELECT oid FROM pg_catalog.pg_class)`,
   },
   {
     schema: 'multimaster',
@@ -160,7 +167,8 @@ const SEQUENCE_BLOCKS: SourceTable = {
   size: 0,
   isLockable: false,
   columns: ['sequence', 'node', 'held', 'used'],
-  query: `SELECT sequence, node, held, used FROM multimaster.sequence_block WHERE sequence IN (SELECT oid FROM pg_catalog.pg_class)`,
+  query: `SELECT sequence, node, held, used FROM multimaster.sequence_block
+    WHERE sequence IN (SELECT oid FROM pg_catalog.pg_class)`,
 };
 
 const SUBSCRIPTIONS = Object.entries({
@@ -317,7 +325,8 @@ export async function readGlobals(
        pg_catalog.substr(c, pg_catalog.strpos(c, '=') + 1) AS value
      FROM pg_catalog.pg_db_role_setting s CROSS JOIN LATERAL pg_catalog.unnest(s.setconfig) c
      LEFT JOIN pg_catalog.pg_database d ON d.oid = s.setdatabase LEFT JOIN pg_catalog.pg_roles r ON r.oid = s.setrole
-     WHERE (s.setdatabase = 0 OR d.datname IN (${databases.map(literal).join(', ')})) AND (s.setrole = 0 OR r.rolname IS NOT NULL)`,
+     WHERE (s.setdatabase = 0 OR d.datname IN (${databases.map(literal).join(', ')}))
+       AND (s.setrole = 0 OR r.rolname IS NOT NULL)`,
   );
   return { roles, memberships, settings };
 }

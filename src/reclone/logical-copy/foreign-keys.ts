@@ -3,7 +3,8 @@ import type { ServerConnection } from '../../postgres/connection.ts';
 
 /** Returns an SQL expression for the statement with which pg_dump adds constraint `k`. */
 const addConstraintSql = (k: string): string => `pg_catalog.format(E'ALTER TABLE %s%s\\n    ADD CONSTRAINT %I %s',
-    (SELECT 'ONLY ' FROM pg_catalog.pg_class WHERE oid = ${k}.conrelid AND relkind = 'r'), ${k}.conrelid::pg_catalog.regclass,
+    (SELECT 'ONLY ' FROM pg_catalog.pg_class WHERE oid = ${k}.conrelid AND relkind = 'r'),
+    ${k}.conrelid::pg_catalog.regclass,
     ${k}.conname, pg_catalog.pg_get_constraintdef(${k}.oid))`;
 
 /** Lists each validated foreign key once for every table that stores its rows: its own table or each leaf partition. */
@@ -24,7 +25,8 @@ const ADDS_CONSTRAINT = /^(ALTER TABLE (ONLY )?.+\n {4}ADD CONSTRAINT .+);$/gm;
  */
 const markValid = (table: string, name: string): string => `
 WITH RECURSIVE part (id) AS (
-  SELECT k.oid FROM pg_catalog.pg_constraint k WHERE k.conrelid = ${literal(table)}::pg_catalog.regclass AND k.conname = ${literal(name)}
+  SELECT k.oid FROM pg_catalog.pg_constraint k WHERE k.conrelid = ${literal(table)}::pg_catalog.regclass
+    AND k.conname = ${literal(name)}
   UNION ALL SELECT k.oid FROM pg_catalog.pg_constraint k JOIN part ON k.conparentid = part.id)
 UPDATE pg_catalog.pg_constraint SET convalidated = true WHERE oid IN (SELECT id FROM part);`;
 

@@ -111,7 +111,8 @@ function alterRole({ name, attributes, password, validUntil, comment }: CopiedRo
     `ALTER ROLE ${quote(name)} WITH ${attributes} PASSWORD ${secret}`,
     // ALTER ROLE cannot reset VALID UNTIL to null, so update the catalog.
     validUntil === null
-      ? `UPDATE pg_catalog.pg_authid SET rolvaliduntil = NULL WHERE rolname = ${literal(name)} AND rolvaliduntil IS NOT NULL`
+      ? `UPDATE pg_catalog.pg_authid SET rolvaliduntil = NULL
+         WHERE rolname = ${literal(name)} AND rolvaliduntil IS NOT NULL`
       : `ALTER ROLE ${quote(name)} VALID UNTIL ${literal(validUntil)}`,
     `COMMENT ON ROLE ${quote(name)} IS ${comment === null ? 'NULL' : literal(comment)}`,
   ];

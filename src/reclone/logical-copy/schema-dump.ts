@@ -83,11 +83,15 @@ async function runTool(
  * names contain the donor's OIDs.
  */
 export function wantedEntries(list: string): string {
-  const unwanted =
-    / (EVENT TRIGGER - multimaster_\d|(COMMENT|ACL) - EVENT TRIGGER multimaster_\d|PUBLICATION - pgmm |TRIGGER .* (PK|Unique|RI)_ConstraintTrigger_)/;
+  const unwanted = [
+    / EVENT TRIGGER - multimaster_\d/,
+    / (COMMENT|ACL) - EVENT TRIGGER multimaster_\d/,
+    / PUBLICATION - pgmm /,
+    / TRIGGER .* (PK|Unique|RI)_ConstraintTrigger_/,
+  ];
   return list
     .split('\n')
-    .filter((line) => line.startsWith(';') || !unwanted.test(line))
+    .filter((line) => line.startsWith(';') || !unwanted.some((pattern) => pattern.test(line)))
     .join('\n');
 }
 

@@ -52,7 +52,8 @@ WITH gone AS (
   DELETE FROM pg_catalog.pg_shdepend p USING gone
   WHERE p.classid = 'pg_catalog.pg_subscription'::pg_catalog.regclass AND p.objid = gone.oid
 )
-SELECT pg_catalog.pg_replication_origin_drop(o.roname) FROM gone JOIN pg_catalog.pg_replication_origin o ON o.roname = 'pg_' || gone.oid`;
+SELECT pg_catalog.pg_replication_origin_drop(o.roname) FROM gone
+JOIN pg_catalog.pg_replication_origin o ON o.roname = 'pg_' || gone.oid`;
 
 /** Drops the staging databases of an incomplete copy, and the roles that were created for them. */
 export async function dropCopies(server: TargetServer): Promise<void> {
@@ -239,8 +240,10 @@ async function endSessions(client: ControlClient, database: string): Promise<voi
 async function dropObsoleteOrigins(client: ControlClient): Promise<void> {
   await client.ask(
     `SELECT pg_catalog.pg_replication_origin_drop(o.roname) FROM pg_catalog.pg_replication_origin o
-     LEFT JOIN pg_catalog.pg_database d ON d.oid::pg_catalog.text = pg_catalog.substring(o.roname, '^pgmm_[a-z]+_([0-9]+)')
-     WHERE o.roname ~ '^pgmm_(left-out|former)_' OR (o.roname ~ '^pgmm_(commit|apply|lanes)_[0-9]+' AND (d.oid IS NULL OR NOT d.datallowconn))`,
+     LEFT JOIN pg_catalog.pg_database d
+       ON d.oid::pg_catalog.text = pg_catalog.substring(o.roname, '^pgmm_[a-z]+_([0-9]+)')
+     WHERE o.roname ~ '^pgmm_(left-out|former)_'
+       OR (o.roname ~ '^pgmm_(commit|apply|lanes)_[0-9]+' AND (d.oid IS NULL OR NOT d.datallowconn))`,
   );
 }
 

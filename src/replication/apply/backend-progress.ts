@@ -1,7 +1,8 @@
 import type { ControlClient } from '../../postgres/control-client.ts';
 
 /** Reads /proc/PID/stat of each backend through PostgreSQL; see proc_pid_stat(5). NULL if the server has no /proc. */
-const STAT = `SELECT pid, pg_catalog.pg_read_file('/proc/' || pid || '/stat', 0, 4096, true) AS stat FROM pg_catalog.unnest($1::pg_catalog.int4[]) pid`;
+const STAT = `SELECT pid, pg_catalog.pg_read_file('/proc/' || pid || '/stat', 0, 4096, true) AS stat
+FROM pg_catalog.unnest($1::pg_catalog.int4[]) pid`;
 
 /** Returns utime + stime. Fields are counted from the last ")", because the command name can contain any character. */
 function processorTime(stat: string): number {

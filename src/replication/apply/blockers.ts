@@ -36,7 +36,8 @@ SELECT b.pid, b.blockers, a.wait_event = 'relation' AS of_table, t.quoted,
 FROM (
   SELECT pid, pg_catalog.pg_blocking_pids(pid) AS blockers FROM pg_catalog.unnest($1::pg_catalog.int4[]) pid OFFSET 0
 ) b, pg_catalog.pg_stat_get_activity(b.pid) a, LATERAL (
-  SELECT CASE WHEN $2 AND a.wait_event IN ('transactionid', 'tuple') THEN pg_catalog.substring(a.query, '${REPLAYS_ROWS}') END OFFSET 0
+  SELECT CASE WHEN $2 AND a.wait_event IN ('transactionid', 'tuple')
+    THEN pg_catalog.substring(a.query, '${REPLAYS_ROWS}') END OFFSET 0
 ) t (quoted)
 WHERE pg_catalog.cardinality(b.blockers) > 0
   AND a.wait_event_type = 'Lock' AND a.wait_event NOT IN ('extend', 'page', 'frozenid', 'spectoken')`;

@@ -22,8 +22,8 @@ export class FilledViews {
   open(name: string): void {
     if (this.#open.has(name)) return;
     this.#open.add(name);
-    this.#sink
-      .once(`UPDATE pg_catalog.pg_class SET relkind = 'r', relhasrules = false, relreplident = CASE relreplident WHEN 'i' THEN 'i' ELSE 'f' END::"char"
+    this.#sink.once(`UPDATE pg_catalog.pg_class SET relkind = 'r', relhasrules = false,
+          relreplident = CASE relreplident WHEN 'i' THEN 'i' ELSE 'f' END::"char"
       WHERE oid = ${literal(name)}::pg_catalog.regclass AND relkind = 'm'`);
   }
 

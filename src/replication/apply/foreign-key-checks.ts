@@ -188,7 +188,8 @@ export async function functionsMaySkipChecks(connection: ServerConnection): Prom
 }
 
 const TABLE_OF = `SELECT n.nspname, c.relname FROM pg_catalog.pg_constraint k
-  JOIN pg_catalog.pg_class c ON c.oid = k.conrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE k.oid = `;
+  JOIN pg_catalog.pg_class c ON c.oid = k.conrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+  WHERE k.oid = `;
 
 /** Reloads a foreign key and its table by the constraint's OID. Returns undefined if the constraint was dropped. */
 async function reloadForeignKey(

@@ -15,7 +15,8 @@ const MISSING_TABLE_ERRORS = 'undefined_table OR invalid_schema_name OR wrong_ob
  * the replayed transaction has renamed or dropped the table, and so already holds a lock on it.
  */
 export function lockTable(name: string, mode: string): string {
-  return `DO ${literal(`BEGIN LOCK TABLE ONLY ${name} IN ${mode} MODE; EXCEPTION WHEN ${MISSING_TABLE_ERRORS} THEN NULL; END`)}`;
+  const body = `BEGIN LOCK TABLE ONLY ${name} IN ${mode} MODE; EXCEPTION WHEN ${MISSING_TABLE_ERRORS} THEN NULL; END`;
+  return `DO ${literal(body)}`;
 }
 
 /** Builds a Relation for a table with locked rows. It has only the columns that identify those rows. */

@@ -26,12 +26,15 @@ export type RowWriter = 'client' | 'proxy';
 const SET_SETTINGS = `
 SELECT pg_catalog.set_config(s.key, s.value, true) FROM pg_catalog.json_each_text($1::pg_catalog.json) s
 WHERE CASE WHEN s.key OPERATOR(pg_catalog.~) '[.]' THEN
-    NOT EXISTS (SELECT FROM pg_catalog.pg_settings p WHERE pg_catalog.lower(p.name) OPERATOR(pg_catalog.=) s.key AND p.context OPERATOR(pg_catalog.<>) 'user')
+    NOT EXISTS (SELECT FROM pg_catalog.pg_settings p WHERE pg_catalog.lower(p.name) OPERATOR(pg_catalog.=) s.key
+      AND p.context OPERATOR(pg_catalog.<>) 'user')
     AND NOT EXISTS (
-      SELECT FROM (SELECT l.lanname FROM pg_catalog.pg_language l UNION ALL SELECT e.extname FROM pg_catalog.pg_extension e) m (name)
+      SELECT FROM (SELECT l.lanname FROM pg_catalog.pg_language l
+        UNION ALL SELECT e.extname FROM pg_catalog.pg_extension e) m (name)
       WHERE pg_catalog.starts_with(m.name::pg_catalog.text, pg_catalog.split_part(s.key, '.', 1))
     ) AND s.key OPERATOR(pg_catalog.!~) '^multimaster[.]'
-  ELSE s.key OPERATOR(pg_catalog.=) ANY ($2::pg_catalog.text[]) AND pg_catalog.current_setting(s.key, true) IS NOT NULL END`;
+  ELSE s.key OPERATOR(pg_catalog.=) ANY ($2::pg_catalog.text[])
+    AND pg_catalog.current_setting(s.key, true) IS NOT NULL END`;
 
 /**
  * The built-in settings that are copied from the client. They do not affect how replayed values are parsed, because
@@ -44,7 +47,8 @@ const CLIENT_SETTINGS = [
 ];
 
 /** Undoes SET_SETTINGS. Passing NULL to set_config() restores the value that the session started with. */
-const RESET_SETTINGS = `SELECT pg_catalog.set_config(key, NULL, true) FROM pg_catalog.json_object_keys($1::pg_catalog.json) key WHERE pg_catalog.current_setting(key, true) IS NOT NULL`;
+const RESET_SETTINGS = `SELECT pg_catalog.set_config(key, NULL, true)
+FROM pg_catalog.json_object_keys($1::pg_catalog.json) key WHERE pg_catalog.current_setting(key, true) IS NOT NULL`;
 
 /** The privileges needed to replay each type of change. SELECT is needed to find the row by its columns. */
 const PRIVILEGES = { insert: '{INSERT}', update: '{SELECT,INSERT,UPDATE,DELETE}', delete: '{SELECT,DELETE}' };
@@ -54,7 +58,8 @@ const RUN_FOR_ORIGIN = 'SELECT multimaster.run_for_origin($1)';
 function generatedKey({ relation }: TableStatements, key: string): PgError {
   return new PgError('0A000', `cannot check foreign key "${key}" of table "${relation.name}" on the other nodes`, {
     detail:
-      'The key has a generated column, the table calls a user-defined function, and another role owns the referenced table.',
+      'The key has a generated column, the table calls a user-defined function, ' +
+      'and another role owns the referenced table.',
     hint: 'Give both tables the same owner, or make the column an ordinary one.',
   });
 }

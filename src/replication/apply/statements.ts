@@ -240,7 +240,10 @@ export class TableStatements {
   #newValue(i: number, sent: string, now: string): string {
     const { base, type } = this.#column(i) ?? {};
     if (typeof base !== 'string') return sent;
-    return `CASE WHEN ${now}::${base}::pg_catalog.text COLLATE pg_catalog."C" IS NOT DISTINCT FROM ${sent}::${base}::pg_catalog.text THEN ${now} ELSE ${sent}::${base}::${type} END`;
+    return (
+      `CASE WHEN ${now}::${base}::pg_catalog.text COLLATE pg_catalog."C" ` +
+      `IS NOT DISTINCT FROM ${sent}::${base}::pg_catalog.text THEN ${now} ELSE ${sent}::${base}::${type} END`
+    );
   }
 
   #isIdentityAlways(i: number): boolean {

@@ -30,8 +30,10 @@ export function truncate(tables: readonly Pick<TableStatements, 'name' | 'only'>
     emptied := ARRAY(SELECT named FROM pg_catalog.unnest(ARRAY[${oids}]) named
       UNION SELECT t.relid FROM pg_catalog.unnest(ARRAY[${oids}]) named, pg_catalog.pg_partition_tree(named) t);
     hidden := ARRAY(SELECT c.oid FROM pg_catalog.pg_class c WHERE c.oid = ANY (emptied) AND c.relhastriggers AND (
-      EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND t.tgenabled IN ('A', 'R') AND NOT t.tgisinternal)
-      OR ${options.ignoresReferences} AND EXISTS (SELECT FROM pg_catalog.pg_constraint k WHERE k.confrelid = c.oid AND k.contype = 'f')));
+      EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND t.tgenabled IN ('A', 'R')
+        AND NOT t.tgisinternal)
+      OR ${options.ignoresReferences} AND EXISTS (SELECT FROM pg_catalog.pg_constraint k
+        WHERE k.confrelid = c.oid AND k.contype = 'f')));
     UPDATE pg_catalog.pg_class SET relhastriggers = false WHERE oid = ANY (hidden);
     IF ${options.cascade} AND NOT EXISTS (
       SELECT FROM pg_catalog.pg_constraint k WHERE k.confrelid = ANY (emptied) AND k.conrelid <> ALL (emptied))

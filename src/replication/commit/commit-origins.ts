@@ -104,7 +104,8 @@ export async function prepareLanes(control: ControlClient, oid: string, lanes: n
 export async function hasRoomForLanes(control: ControlClient, lanes: number, databases: number): Promise<boolean> {
   const { rows } = await control.ask<{ name: string | null; most: number }>(
     `SELECT o.external_id AS name, s.setting::pg_catalog.int4 AS most
-     FROM (SELECT setting FROM pg_catalog.pg_settings WHERE name IN ('max_active_replication_origins', 'max_replication_slots')
+     FROM (SELECT setting FROM pg_catalog.pg_settings
+       WHERE name IN ('max_active_replication_origins', 'max_replication_slots')
        ORDER BY name LIMIT 1) s
      LEFT JOIN pg_catalog.pg_replication_origin_status o ON true`,
   );

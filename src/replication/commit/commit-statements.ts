@@ -19,7 +19,8 @@ const FLUSH_COUNTS = 'pg_catalog.pg_stat_force_next_flush()';
  * a session that runs COMMIT PREPARED has no transaction ID and so does not count as a sibling.
  */
 const setDelay = (delay: string, siblings: string): string =>
-  `pg_catalog.set_config('commit_delay', ${delay}, false), pg_catalog.set_config('commit_siblings', ${siblings}, false)`;
+  `pg_catalog.set_config('commit_delay', ${delay}, false),
+     pg_catalog.set_config('commit_siblings', ${siblings}, false)`;
 
 const TEXTS = {
   begin: 'BEGIN',
@@ -28,7 +29,8 @@ const TEXTS = {
   undelayed: `SELECT ${setDelay('NULL', 'NULL')}`,
   entry: `SELECT ${SET_POSITION}, ${FLUSH_COUNTS}`,
   // The message is non-transactional, so it is in the WAL before the COMMIT PREPARED that follows.
-  group: `SELECT ${SET_POSITION}, ${FLUSH_COUNTS}, pg_catalog.pg_logical_emit_message(false, '${GROUP_PREFIX}', $3::pg_catalog.text)`,
+  group: `SELECT ${SET_POSITION}, ${FLUSH_COUNTS},
+    pg_catalog.pg_logical_emit_message(false, '${GROUP_PREFIX}', $3::pg_catalog.text)`,
   commit: 'COMMIT',
 };
 

@@ -23,7 +23,8 @@ export async function lendOrigin(
 /** Reacquires a lent replication origin, after the borrowing session has committed and released it. */
 export async function reclaimOrigin(committer: ServerConnection, origin: string): Promise<void> {
   await committer.query(
-    `BEGIN; SET LOCAL synchronous_commit = off; DELETE FROM multimaster.lent_origin WHERE origin = ${literal(origin)}; COMMIT;
+    `BEGIN; SET LOCAL synchronous_commit = off;
+     DELETE FROM multimaster.lent_origin WHERE origin = ${literal(origin)}; COMMIT;
      SELECT pg_catalog.pg_replication_origin_session_setup(${literal(origin)})`,
   );
 }
@@ -56,7 +57,8 @@ DECLARE
 BEGIN
   FOR lent IN SELECT * FROM multimaster.lent_origin LOOP
     IF pg_catalog.pg_xact_status(lent.xid) = 'in progress' THEN
-      PERFORM pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE backend_xid = lent.xid::pg_catalog.xid;
+      PERFORM pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity
+      WHERE backend_xid = lent.xid::pg_catalog.xid;
       RAISE EXCEPTION 'transaction % still has replication origin "%"', lent.xid, lent.origin USING ERRCODE = '55006';
     END IF;
     IF pg_catalog.pg_xact_status(lent.xid) = 'aborted' THEN

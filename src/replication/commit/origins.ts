@@ -77,7 +77,8 @@ export async function holdOrigin(connection: ServerConnection, control: ControlC
   const name = literal(origin);
   try {
     await connection.query(
-      `SELECT pg_catalog.pg_replication_origin_create(${name}) WHERE pg_catalog.pg_replication_origin_oid(${name}) IS NULL`,
+      `SELECT pg_catalog.pg_replication_origin_create(${name})
+       WHERE pg_catalog.pg_replication_origin_oid(${name}) IS NULL`,
     );
   } catch (error) {
     // Another session may have created the origin concurrently.

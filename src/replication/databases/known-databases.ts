@@ -57,7 +57,8 @@ const FOUND = `
 SELECT d.datname AS name, d.datallowconn AS allowed, d.datistemplate AS template, l.label FROM pg_catalog.pg_database d
 LEFT JOIN LATERAL (
   SELECT pg_catalog.substr(o.roname, pg_catalog.length(p.prefix) + 1) AS label
-  FROM (SELECT '${LABEL}' || d.oid || '_' AS prefix) p JOIN pg_catalog.pg_replication_origin o ON pg_catalog.starts_with(o.roname, p.prefix)
+  FROM (SELECT '${LABEL}' || d.oid || '_' AS prefix) p
+  JOIN pg_catalog.pg_replication_origin o ON pg_catalog.starts_with(o.roname, p.prefix)
   LIMIT 1
 ) l ON true ORDER BY d.oid`;
 
@@ -65,7 +66,8 @@ const NAMES = `
 SELECT o.roname AS name FROM pg_catalog.pg_replication_origin o 
 WHERE o.roname ~ '^(${FORMER}|${LEFT_OUT}|${PENDING_DROP})' OR (
   pg_catalog.starts_with(o.roname, '${LABEL}')
-  AND NOT EXISTS (SELECT FROM pg_catalog.pg_database d WHERE pg_catalog.starts_with(o.roname, '${LABEL}' || d.oid || '_')))`;
+  AND NOT EXISTS (SELECT FROM pg_catalog.pg_database d
+    WHERE pg_catalog.starts_with(o.roname, '${LABEL}' || d.oid || '_')))`;
 
 /** A database that exists on the server. `key` is undefined if no key is recorded for it. */
 export interface FoundDatabase {
@@ -169,7 +171,8 @@ export async function recordKey(client: ControlClient, { key, name }: KnownDatab
 
 async function createMarker(client: ControlClient, origin: string): Promise<void> {
   await client.ask(
-    `SELECT pg_catalog.pg_replication_origin_create($1) WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_replication_origin WHERE roname = $1)`,
+    `SELECT pg_catalog.pg_replication_origin_create($1)
+     WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_replication_origin WHERE roname = $1)`,
     [origin],
   );
 }
@@ -190,7 +193,8 @@ export const markPendingDrop = (client: ControlClient, key: string): Promise<voi
 
 export async function clearPendingDrop(client: ControlClient, keys: readonly string[]): Promise<void> {
   await client.ask(
-    'SELECT pg_catalog.pg_replication_origin_drop(roname) FROM pg_catalog.pg_replication_origin WHERE roname = ANY ($1)',
+    `SELECT pg_catalog.pg_replication_origin_drop(roname) FROM pg_catalog.pg_replication_origin
+     WHERE roname = ANY ($1)`,
     [keys.map((key) => PENDING_DROP + toHex(key))],
   );
 }
@@ -199,7 +203,8 @@ export async function clearPendingDrop(client: ControlClient, keys: readonly str
 export async function forgetKey(client: ControlClient, name: string): Promise<void> {
   await client.ask(
     `SELECT pg_catalog.pg_replication_origin_drop(o.roname) FROM pg_catalog.pg_replication_origin o
-     JOIN pg_catalog.pg_database d ON pg_catalog.starts_with(o.roname, '${LABEL}' || d.oid || '_') WHERE d.datname = $1`,
+     JOIN pg_catalog.pg_database d ON pg_catalog.starts_with(o.roname, '${LABEL}' || d.oid || '_')
+     WHERE d.datname = $1`,
     [name],
   );
 }

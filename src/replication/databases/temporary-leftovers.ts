@@ -30,7 +30,8 @@ BEGIN
     SELECT n.nspname, d.classid, d.objid FROM pg_namespace n
     JOIN pg_depend d ON d.refclassid = 'pg_namespace'::regclass AND d.refobjid = n.oid
     WHERE n.nspname ~ '^pg_temp_[0-9]+$'
-      AND NOT EXISTS (SELECT FROM pg_depend p WHERE p.classid = d.classid AND p.objid = d.objid AND p.objsubid = 0 AND p.deptype IN ('i', 'e'))
+      AND NOT EXISTS (SELECT FROM pg_depend p WHERE p.classid = d.classid AND p.objid = d.objid AND p.objsubid = 0
+        AND p.deptype IN ('i', 'e'))
     ORDER BY d.objid DESC
   LOOP
     IF one.nspname = ANY (${literal(`{${blockingSchemas.join(',')}}`)}::name[]) AND one.nspname <> ALL (ended) THEN

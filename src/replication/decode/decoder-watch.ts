@@ -18,7 +18,8 @@ export interface DecoderWatchOptions {
 
 const INTERVAL = 1000;
 
-const POSITION = `SELECT w.sent_lsn::pg_catalog.text AS sent, pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS flushed
+const POSITION = `SELECT w.sent_lsn::pg_catalog.text AS sent,
+  pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS flushed
   FROM pg_catalog.pg_get_replication_slots() s JOIN pg_catalog.pg_stat_get_wal_senders() w ON w.pid = s.active_pid
   WHERE s.slot_name = $1 AND w.sent_lsn IS NOT NULL`;
 

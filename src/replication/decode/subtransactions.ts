@@ -34,7 +34,8 @@ WHERE pg_catalog.pg_xact_status((next + (((xid - next) << 32) >> 32))::pg_catalo
 const SEGMENT = `SELECT pg_catalog.pg_size_bytes(pg_catalog.current_setting('wal_segment_size')) AS bytes`;
 const WORDS = `
 SELECT pg_catalog.pg_read_binary_file('pg_wal/' || f.file_name, f.file_offset, 8) AS word
-FROM pg_catalog.unnest($1::pg_catalog.pg_lsn[]) WITH ORDINALITY p (position, n), pg_catalog.pg_walfile_name_offset(p.position) f
+FROM pg_catalog.unnest($1::pg_catalog.pg_lsn[]) WITH ORDINALITY p (position, n),
+  pg_catalog.pg_walfile_name_offset(p.position) f
 ORDER BY p.n`;
 
 /**

@@ -62,7 +62,8 @@ const MAX_BACKOFF = 600_000;
  * ID.
  */
 const SAMPLE_QUERY = `
-SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS position, oldest::pg_catalog.text, pg_catalog.age(oldest::pg_catalog.xid)
+SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS position, oldest::pg_catalog.text,
+  pg_catalog.age(oldest::pg_catalog.xid)
 FROM pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot()) oldest`;
 
 /**

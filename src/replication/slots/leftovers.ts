@@ -14,7 +14,8 @@ interface Origin {
 
 const ORIGINS = `
 SELECT o.roname AS name, pg_catalog.pg_replication_origin_progress(o.roname, true)::pg_catalog.text AS position,
-  NOT EXISTS (SELECT FROM pg_catalog.pg_database d WHERE d.oid::pg_catalog.text = pg_catalog.split_part(o.roname, '_', 3)) AS unused
+  NOT EXISTS (SELECT FROM pg_catalog.pg_database d
+    WHERE d.oid::pg_catalog.text = pg_catalog.split_part(o.roname, '_', 3)) AS unused
 FROM pg_catalog.pg_replication_origin o WHERE o.roname ~ '^pgmm_(commit|apply|lanes)_[0-9]+_'`;
 
 /** Drops the slots of databases that have left the cluster. Without a reader, they would retain WAL forever. */

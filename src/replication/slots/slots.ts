@@ -89,7 +89,8 @@ export class SlotCreator {
     try {
       await takeOver(this.#watch, () =>
         connection.query(
-          `SELECT pg_catalog.pg_drop_replication_slot(slot_name) FROM pg_catalog.pg_replication_slots WHERE slot_name = ${literal(name)}`,
+          `SELECT pg_catalog.pg_drop_replication_slot(slot_name) FROM pg_catalog.pg_replication_slots
+           WHERE slot_name = ${literal(name)}`,
         ),
       );
       const creation = connection.query(
@@ -110,7 +111,8 @@ export class SlotCreator {
     try {
       const { rows } = await this.#watch.ask<{ pid: number; prepared: string[]; own: boolean }>(
         `SELECT DISTINCT pid, CASE WHEN pid = 0 THEN ARRAY(
-           SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE gid NOT LIKE 'pgmm:%' ORDER BY gid) ELSE '{}' END AS prepared,
+           SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE gid NOT LIKE 'pgmm:%' ORDER BY gid)
+             ELSE '{}' END AS prepared,
            pid IN (SELECT a.pid FROM pg_catalog.pg_stat_activity a
              WHERE a.usename = SESSION_USER AND a.application_name LIKE '${APPLICATION_NAME} %') AS own
          FROM pg_catalog.unnest(pg_catalog.pg_blocking_pids($1)) pid`,

@@ -96,8 +96,13 @@ function adviceOn({ problem, own, applied, users, isForAll }: Finding, { postgre
     }
     case 'less': {
       const line = applied === undefined ? 'another line' : locationOf(applied);
-      const found = `${asks}, and ${line}, which PostgreSQL applies to the proxy's connection for them, for ${applied === undefined ? 'less' : describeMethod(applied)}: they are refused (${whom})`;
-      const cure = `Let ${line} ask for ${own.method}, ${RELOAD}\nThe proxy's own role (${postgres.user}) needs postgres.password or postgres.password_file then, or a separate line above.`;
+      const found =
+        `${asks}, and ${line}, which PostgreSQL applies to the proxy's connection for them, ` +
+        `for ${applied === undefined ? 'less' : describeMethod(applied)}: they are refused (${whom})`;
+      const cure =
+        `Let ${line} ask for ${own.method}, ${RELOAD}\n` +
+        `The proxy's own role (${postgres.user}) needs postgres.password or postgres.password_file then, ` +
+        'or a separate line above.';
       return isForAll ? failed(found, cure) : warning(found, cure);
     }
   }
@@ -110,7 +115,9 @@ function adviseOnUnlisted(rules: readonly HbaRule[]): Advice[] {
   if (rules.some(({ type, address }) => type === 'host' && address === 'all')) return [];
   const found =
     'clients without a matching line are admitted with the password that PostgreSQL requests from the proxy';
-  const cure = `Add a line for each network that clients come from, such as\n  host  all  all  10.0.0.0/8  scram-sha-256\n${RELOAD} Set session.unlisted_clients to refuse when all have one.`;
+  const cure =
+    'Add a line for each network that clients come from, such as\n  host  all  all  10.0.0.0/8  scram-sha-256\n' +
+    `${RELOAD} Set session.unlisted_clients to refuse when all have one.`;
   return [warning(found, cure)];
 }
 

@@ -40,7 +40,8 @@ const FILE = `pg_catalog.current_setting('hba_file')`;
 export async function readRules(connection: Queries): Promise<ServerRules> {
   const file = connection.serverVersion >= PATTERNS_SINCE ? 'file_name' : FILE;
   const rows = await connection.query(
-    `SELECT pg_catalog.row_to_json(r) FROM (SELECT ${file} AS file, line_number AS line, type, database AS databases, user_name AS users, address, netmask,
+    `SELECT pg_catalog.row_to_json(r) FROM (SELECT ${file} AS file, line_number AS line, type,
+       database AS databases, user_name AS users, address, netmask,
        auth_method AS method, coalesce(options, '{}') AS options, error FROM pg_catalog.pg_hba_file_rules) r`,
   );
   const lines = rows.map(

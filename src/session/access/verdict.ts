@@ -64,7 +64,9 @@ const unsupportedMethod = (own: HbaRule): PgError =>
 
 const weakerMethod = (own: HbaRule, applied: HbaRule): PgError =>
   invalidAuthorization('PostgreSQL would request weaker authentication than required through pg-multimaster', {
-    detail: `${capital(locationOf(own))} asks the client for ${describeMethod(own)}, and ${locationOf(applied)}, which PostgreSQL applies to the proxy's connection, for ${describeMethod(applied)}.`,
+    detail:
+      `${capital(locationOf(own))} asks the client for ${describeMethod(own)}, and ${locationOf(applied)}, ` +
+      `which PostgreSQL applies to the proxy's connection, for ${describeMethod(applied)}.`,
     hint: 'Connect as another role, or use the same method in both lines.',
   });
 

@@ -124,9 +124,12 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
   const noteRoles = `multimaster.note_roles(multimaster.from_utf8(pg_catalog.decode('${names}', 'hex')))`;
   // First handle the unannounced catalog changes of earlier functions and DO blocks. After the statement, they could
   // not be distinguished from its own changes.
+  const calls = [WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)];
   const announced = context.inject(
     style,
-    `${PROXY_MARK}SELECT ${[WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.schema.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${setToken} IS NULL END`,
+    `${PROXY_MARK}SELECT ${calls.join(', ')}, multimaster.tell_owners(), ` +
+      `CASE WHEN multimaster.changed_shared_objects(${context.transaction.schema.sharedRows ?? 'NULL'}) THEN true ` +
+      `ELSE ${announcement} IS NULL OR ${setToken} IS NULL END`,
   );
   yield* answered(announced);
   if (announced.failed !== undefined) return failureOf(context, announced.failed);
@@ -151,12 +154,18 @@ const asServerReads = ({ bytes, encoding }: ClientText): string =>
  * Enables triggers for one schema statement if the client has set session_replication_role to replica, because the
  * proxy's event triggers must still see the statement.
  */
-const WITH_TRIGGERS = `CASE WHEN pg_catalog.current_setting('session_replication_role') = 'replica' THEN multimaster.switch_triggers('origin') END`;
+const WITH_TRIGGERS =
+  `CASE WHEN pg_catalog.current_setting('session_replication_role') = 'replica' ` +
+  `THEN multimaster.switch_triggers('origin') END`;
 /**
  * The query that follows a schema statement. It also forces a flush of statistics: another backend runs the commit, so
  * this backend's pending counts for a dropped table or index would otherwise keep its statistics entry alive.
  */
-const END_SQL = `SELECT multimaster.shared_rows(), pg_catalog.pg_stat_force_next_flush(), pg_catalog.set_config('multimaster.ddl', '', true), multimaster.emit_message('pgmm:end', ''), CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' THEN multimaster.switch_triggers('replica') END`;
+const END_SQL =
+  'SELECT multimaster.shared_rows(), pg_catalog.pg_stat_force_next_flush(), ' +
+  `pg_catalog.set_config('multimaster.ddl', '', true), multimaster.emit_message('pgmm:end', ''), ` +
+  `CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' ` +
+  `THEN multimaster.switch_triggers('replica') END`;
 
 const SETTLE_SQL = `${PROXY_MARK}SELECT multimaster.settle_new_tables()`;
 

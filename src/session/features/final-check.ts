@@ -45,7 +45,9 @@ export function fireLockingTriggers(context: Context, style: Style): InjectedSeg
   return context.inject(style, sql);
 }
 
-const TAKE_LATE_SEQUENCES = `SELECT pg_catalog.current_setting('${LATE_SEQUENCES}', true), pg_catalog.set_config('${LATE_SEQUENCES}', '', false)`;
+const TAKE_LATE_SEQUENCES =
+  `SELECT pg_catalog.current_setting('${LATE_SEQUENCES}', true), ` +
+  `pg_catalog.set_config('${LATE_SEQUENCES}', '', false)`;
 
 /**
  * After a commit, allocates to this node the sequence values that deferred triggers have used, so that no other node

@@ -28,7 +28,9 @@ const JOB_SETTINGS = [...TIMEOUTS, 'client_min_messages'];
  * the job, and this backend's pending counts for the table must not be added after it.
  */
 const JOB_SETTINGS_SQL = `SELECT ${JOB_SETTINGS.map((name) => `pg_catalog.current_setting('${name}')`).join(', ')},
-  ${TIMEOUTS.map((name) => `1000 * pg_catalog.date_part('epoch', pg_catalog.current_setting('${name}')::pg_catalog.interval)`).join(', ')},
+  ${TIMEOUTS.map(
+    (name) => `1000 * pg_catalog.date_part('epoch', pg_catalog.current_setting('${name}')::pg_catalog.interval)`,
+  ).join(', ')},
   pg_catalog.pg_stat_force_next_flush()`;
 
 /**

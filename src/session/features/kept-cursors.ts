@@ -14,8 +14,10 @@ export interface KeptCursor {
   readonly statements: readonly string[];
 }
 
-const NEW_CURSORS = `SELECT pg_catalog.encode(pg_catalog.convert_to(name, pg_catalog.pg_client_encoding()), 'hex'), is_binary, is_scrollable
-FROM pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()
+const NEW_CURSORS = `SELECT pg_catalog.encode(pg_catalog.convert_to(name, pg_catalog.pg_client_encoding()), 'hex'),
+  is_binary, is_scrollable
+FROM pg_catalog.pg_cursors
+WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()
   AND NOT pg_catalog.current_setting('transaction_read_only')::pg_catalog.bool`;
 const HAS_WRITTEN =
   ' AND pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND NOT multimaster.changes_only_temporary()';
@@ -61,7 +63,9 @@ export function* keepCursors(context: Context, style: Style): Procedure<readonly
     yield* answered(described);
     if (described.failed !== undefined) return described.failed;
     const columns = readRowDescription(described.description);
-    const shape = `'{${columns.map(({ type }) => type).join()}}', '{${columns.map(({ modifier }) => modifier).join()}}'`;
+    const types = columns.map(({ type }) => type);
+    const modifiers = columns.map(({ modifier }) => modifier);
+    const shape = `'{${types.join()}}', '{${modifiers.join()}}'`;
     const table = `multimaster.create_cursor_table(${number}, ${shape})`;
     const keep = `multimaster.keep_cursor(${plainLiteral(name)}, ${scrolls === 't'}, ${number}, ${table})`;
     const stored = context.inject(style, `${PROXY_MARK}SELECT ${keep}`);
@@ -70,7 +74,8 @@ export function* keepCursors(context: Context, style: Style): Procedure<readonly
     const options = `${binary === 't' ? 'BINARY ' : ''}${scrolls === 't' ? '' : 'NO '}SCROLL`;
     const list = columns.map((column, i) => `k."${i + 1}" AS ${quote(decode(column.name))}`).join(', ');
     const statements = [
-      `DECLARE ${quote(name)} ${options} CURSOR WITH HOLD FOR SELECT ${list} FROM pg_temp.pgmm_cursor_${number} k ORDER BY k.place`,
+      `DECLARE ${quote(name)} ${options} CURSOR WITH HOLD FOR SELECT ${list} FROM pg_temp.pgmm_cursor_${number} k ` +
+        'ORDER BY k.place',
       `MOVE FORWARD ${stored.rows[0][0] ?? 0} FROM ${quote(name)}`,
       ...['BEGIN READ WRITE', `SELECT multimaster.drop_cursor_table(${number})`, 'COMMIT'],
     ];

@@ -43,7 +43,8 @@ function settingsExpression({ classifier }: Context): string | undefined {
 const CHANGES_SETTINGS = /(?:^|[;\n]|\*\/)\s*(?:set|reset|discard)\b|set_config/i;
 
 /** Reports to the other nodes whether foreign keys were checked for the rows written since the previous report. */
-const REPORT_CHECKS = `multimaster.emit_message(CASE WHEN pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
+const REPORT_CHECKS = `multimaster.emit_message(CASE
+  WHEN pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
   THEN 'pgmm:unchecked' ELSE 'pgmm:checked' END, '')::pg_catalog.text`;
 
 /**

@@ -7,7 +7,8 @@ import type { SharedObjects } from '../../ports/schema.ts';
 import { waitForResult } from '../wait.ts';
 
 const CANNOT_REPLICATE = refused(
-  'roles, databases and other objects of the whole server cannot be changed inside a function, a DO block or another statement',
+  'roles, databases and other objects of the whole server cannot be changed inside a function, ' +
+    'a DO block or another statement',
   'Send CREATE ROLE, GRANT, ALTER DATABASE and similar statements separately.',
 );
 

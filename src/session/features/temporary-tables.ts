@@ -106,7 +106,10 @@ export function* concernsTemporary(context: Context, style: Style, text: ClientT
   if (relations.length === 0) return false;
   const query = context.inject(
     style,
-    `SELECT pg_catalog.bool_or(${IS_OWN}), CASE WHEN pg_catalog.bool_or(${IS_OWN}) THEN pg_catalog.set_config('multimaster.of_temporary', CASE WHEN pg_catalog.bool_and(${IS_OWN}) THEN 'on' ELSE 'some' END, true) END, pg_catalog.set_config('multimaster.ddl', '', true) FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) ANY (ARRAY[${relations.join(', ')}]::pg_catalog.oid[])`,
+    `SELECT pg_catalog.bool_or(${IS_OWN}), CASE WHEN pg_catalog.bool_or(${IS_OWN}) ` +
+      `THEN pg_catalog.set_config('multimaster.of_temporary', CASE WHEN pg_catalog.bool_and(${IS_OWN}) THEN 'on' ` +
+      `ELSE 'some' END, true) END, pg_catalog.set_config('multimaster.ddl', '', true) FROM pg_catalog.pg_class c ` +
+      `WHERE c.oid OPERATOR(pg_catalog.=) ANY (ARRAY[${relations.join(', ')}]::pg_catalog.oid[])`,
   );
   yield* answered(query);
   const concerns = query.rows.at(0)?.at(0) === 't';

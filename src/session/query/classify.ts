@@ -183,7 +183,8 @@ function refineByNames(state: ClassifyState, statement: Statement, text: Buffer)
 }
 
 const MISREAD = refused(
-  'this statement is not supported with backslashes in non-standard strings, or with these characters in this client_encoding',
+  'this statement is not supported with backslashes in non-standard strings, ' +
+    'or with these characters in this client_encoding',
   `Write such strings as E'...', or set client_encoding to UTF8.`,
 );
 

@@ -5,8 +5,10 @@ import type { Context } from '../context.ts';
 import { asksPrepared } from './prepared-view.ts';
 
 const MARK = new Needle('multimaster');
-const FUNCTION =
-  /\bmultimaster"?\s*\.\s*"?(outcome|current_gid|in_doubt|token|nodes|transactions|lease|table_waits|conflicts|events|settings)\b/;
+const FUNCTION = new RegExp(
+  String.raw`\bmultimaster"?\s*\.\s*"?` +
+    String.raw`(outcome|current_gid|in_doubt|token|nodes|transactions|lease|table_waits|conflicts|events|settings)\b`,
+);
 /** The views that need the overview of the cluster. */
 const VIEW = /\bmultimaster"?\s*\.\s*"?(nodes|lease|table_waits|conflicts|events|settings)\b/;
 const GID = /pgmm:[a-z0-9_-]+:\d+:[0-9a-z]+:[0-9a-z]+:[0-9a-z]+/g;

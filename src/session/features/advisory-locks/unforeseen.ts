@@ -152,7 +152,9 @@ const UNTRACKED_LOCK = refused(
 
 const conflict = (lock?: HeldLock): PgError =>
   new PgError('40001', 'could not serialize access due to concurrent use of an advisory lock', {
-    detail: `Another node took ${lock === undefined ? 'an advisory lock' : `advisory lock ${lock.key}`} at the same time.`,
+    detail:
+      `Another node took ${lock === undefined ? 'an advisory lock' : `advisory lock ${lock.key}`} at the ` +
+      'same time.',
     hint: 'Retry the transaction.',
   });
 
