@@ -149,7 +149,7 @@ export const MUTATIONS: readonly Mutation[] = [
       [
         PARTICIPANT,
         "    t.state = 'applying';\n",
-        "    t.state = 'applying';\n    this.#emit({ type: 'vote', to: t.name.node, gid: t.gid });\n",
+        "    t.state = 'applying';\n    this.#emit({ type: 'vote', to: t.gidParts.node, gid: t.gid });\n",
       ],
     ],
   },
@@ -254,8 +254,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       [
         COORDINATOR,
-        "if (!repeated && (t.phase !== 'collecting' || this.#missingVoters(t).length > 0 || this.#isBehindUnprepared(t))) return;",
-        "if ((!repeated && t.phase !== 'collecting') || this.#missingVoters(t).length > 0 || this.#isBehindUnprepared(t)) return;",
+        "if (!repeated && (t.phase !== 'collecting' || this.#missingVoters(t).length > 0 || this.#isBehindUnprepared(t)))",
+        "if ((!repeated && t.phase !== 'collecting') || this.#missingVoters(t).length > 0 || this.#isBehindUnprepared(t))",
       ],
     ],
   },
