@@ -17,18 +17,21 @@ interface Statement {
   readonly change: Change | undefined;
 }
 
-/** How often in a row a transaction that stands may lose: each time it is older, and has fewer to lose to. */
+/**
+ * The most conflicts that an exclusive transaction may lose in a row. A retry keeps its priority, so each attempt has
+ * fewer older transactions to lose to.
+ */
 const MOST_LOSSES = 40;
-/** What a lost conflict or a deadlock is told as; a transaction that stands is run again then. */
+/** The SQLSTATEs of a lost conflict or a deadlock, after which an exclusive transaction is retried. */
 const LOST = new Set(['40001', '40P01', '57014']);
-/** Milliseconds between two transactions of those that write without a pause. */
+/** The mean pause of a client between two transactions, in milliseconds, during the phase of steady writes. */
 const STEADY = 0.5;
 
 const update =
   (f: (value: string) => string): Change =>
   (value) => ({ op: value === undefined ? 'insert' : 'update', value: f(value ?? '0') });
 
-/** One client of a node's proxy: a transaction after the other. */
+/** A client of a node's proxy, which runs one transaction at a time. */
 class Client {
   readonly #node: SimNode;
   readonly #name: string;
@@ -36,23 +39,23 @@ class Client {
   #backend: Backend | undefined;
   #life = 0;
   #count = 0;
-  /** Another node's transaction won: this one has to be rolled back, if it has not come to PREPARE. */
+  /** Whether the transaction has lost a conflict before PREPARE, and must be rolled back. */
   #overruled = false;
   #gid: Gid | undefined;
-  /** PREPARE TRANSACTION is not answered yet; the outcome may be known before. */
+  /** Whether the reply to PREPARE TRANSACTION is outstanding. The outcome may arrive before that reply. */
   #preparing = false;
   #answered = false;
-  /** The first that lost a conflict since a commit; its priority is kept. */
+  /** The first transaction that lost a conflict since the client's last commit. Later ones inherit its priority. */
   #senior: Gid | undefined;
   #everywhere = false;
-  /** It is SERIALIZABLE: when it began, and what of the log it can have seen. */
+  /** The start time of a SERIALIZABLE transaction, and the log index that its node had committed by then. */
   #serializable: { readonly since: number; readonly seen: LogIndex } | undefined;
   /**
-   * It is as good as a lock of whole tables, has its name from the beginning, and gives way to older ones only
-   * (session/features/exclusive.ts).
+   * Whether the transaction models a lock on whole tables (session/features/exclusive.ts). Such a transaction gets its
+   * gid at the start, and loses conflicts only to older transactions.
    */
   #stands = false;
-  /** What it will run again, and how often it has lost since it began to. */
+  /** The statements of the exclusive transaction, kept for a retry. */
   #again: readonly Statement[] | undefined;
   #losses = 0;
   #isLeased = false;
@@ -83,7 +86,7 @@ class Client {
     const pause = world.precedence === undefined ? world.settings.thinkTime : STEADY;
     world.loop.in(this.#node.process, world.rng.wait(pause), () => {
       if (life !== this.#life || !world.acceptsWork) return;
-      // A node that takes no writes refuses such a statement before it has a name.
+      // A node that accepts no writes refuses an exclusive statement before allocating a gid.
       const canStand = this.#node.core.refusal === undefined;
       if (canStand && (this.#again !== undefined || this.#isToStand()))
         this.begin(this.#again ?? this.#wholeTables(), true);
@@ -117,7 +120,7 @@ class Client {
       if (isSerializable) this.#serializable = { since: this.#node.now, seen: core.committed };
       this.#run(statements, 0);
     };
-    // Some SERIALIZABLE ones do not wait, and learn at COMMIT that another node has the lease.
+    // Some SERIALIZABLE transactions do not wait, and find at COMMIT that another node holds the lease.
     const waits = this.#isLeased || (isSerializable && core.refusal === undefined && world.rng.chance(0.7));
     if (!waits) return run();
     this.#gid ??= this.#node.allocate(this.#senior);
@@ -210,13 +213,13 @@ class Client {
     });
   }
 
-  /** Something that PostgreSQL does not prepare. The proxy notices some time later that the session is gone. */
+  /** Registers an unprepared transaction. If its session ends, the proxy notices only after a delay. */
   #hold(gid: Gid, backend: Backend): void {
     const { world, replica, process } = this.#node;
     world.count('held by their sessions');
     world.oracle.held.add(gid);
     replica.hold(gid, backend);
-    // They hold it for a moment only, which faults at random times seldom hit.
+    // An unprepared transaction awaits its outcome so briefly that faults at random times seldom hit it.
     if (world.hasFaults && world.rng.chance(0.1)) world.later(world.rng.wait(8), () => this.#node.clients.killHolder());
     backend.gone = () =>
       world.loop.in(process, world.rng.wait(20), () => {
@@ -244,7 +247,7 @@ class Client {
     if (!this.#preparing) this.#end();
   }
 
-  /** A replay needs a lock that this transaction holds. Too late for one that has sent PREPARE. */
+  /** Aborts the transaction because a replay needs one of its locks. Has no effect once PREPARE has been sent. */
   overrule(): void {
     if (this.committing || this.#overruled) return;
     this.#overruled = true;
@@ -261,7 +264,10 @@ class Client {
     this.#end();
   }
 
-  /** Whoever stands gets through, however steadily others write; but not before an older one that is held up. */
+  /**
+   * Checks that an exclusive transaction does not starve among steady writes. A loss does not count while a stalled or
+   * client-prepared transaction keeps its locks.
+   */
   #noteEnd(sqlstate: string): void {
     if (!this.#stands) return;
     const lost = LOST.has(sqlstate);
@@ -284,7 +290,7 @@ class Client {
   #end(): void {
     const { postgres, replica } = this.#node;
     const backend = this.#backend;
-    // A session that holds its transaction goes on with that, whatever its client was told.
+    // A session with an unprepared transaction stays connected, whatever outcome its client has received.
     const isHeld = this.#gid !== undefined && replica.isHeld(this.#gid);
     if (backend !== undefined && !isHeld)
       this.#node.world.loop.in(postgres.process, 0.2, () => postgres.hangUp(backend));
@@ -294,7 +300,7 @@ class Client {
     this.think();
   }
 
-  /** The proxy died: nobody tells this client anything. */
+  /** Resets the client after a crash of the proxy. The client receives no outcome. */
   lost(): void {
     if (this.committing) this.#node.world.count('clients lost while committing');
     this.#life++;
@@ -303,15 +309,15 @@ class Client {
     this.busy = this.committing = this.#preparing = this.#answered = false;
   }
 
-  // ---- the work
+  // ---- workloads
 
-  /** One row, as quick writers change it. */
+  /** A short transaction that updates one hot row. */
   #hotOne(): Statement[] {
     const { rng, settings } = this.#node.world;
     return [{ key: `a${rng.below(settings.hotKeys + 1)}`, change: update((value) => value) }];
   }
 
-  /** All that is hot, in one order. */
+  /** A transaction that updates all hot account and marker rows, always in the same order. */
   #wholeTables(): Statement[] {
     const mark = `${this.#name}.${++this.#count}`;
     const all = Array.from({ length: this.#node.world.settings.hotKeys + 1 }, (_, i) => i);
@@ -385,8 +391,8 @@ export class Clients {
   overrule(pid: number): void {
     const client = this.#clients.find((one) => one.busy && one.pid === pid);
     if (client !== undefined) return client.overrule();
-    // A stranger's, such as one that an earlier run of the proxy left behind: it may wait for a lock, and notice
-    // nothing.
+    // The backend belongs to no current client; an earlier run of the proxy may have left it behind. While it waits for
+    // a lock it would not notice the closed connection, so terminate it.
     const { postgres, world } = this.#node;
     const backend = postgres.backend(pid);
     if (backend?.isClients !== true) return;
@@ -404,20 +410,20 @@ export class Clients {
     else client.answer(outcome);
   }
 
-  /** For the end of a run: one transaction that has to succeed in the end. */
+  /** Begins a small write, with which the end of a run checks that the node can commit. */
   probe(): void {
     const key = `k${this.#node.id}.0`;
     this.#clients[0].begin([{ key, change: update(() => 'probe') }]);
   }
 
-  /** A client's connection to the server breaks. */
+  /** Kills the backend of a random client, if that client is in a transaction. */
   killOne(): void {
     const client = this.#node.world.rng.pick(this.#clients);
     const backend = client.pid === undefined ? undefined : this.#node.postgres.backend(client.pid);
     if (client.busy && backend !== undefined) this.#node.postgres.breakConnection(backend);
   }
 
-  /** The same of one whose session holds a transaction open until its outcome is known. */
+  /** Kills the backend of a session whose unprepared transaction awaits its outcome. */
   killHolder(): void {
     const { postgres, replica, world } = this.#node;
     const holder = this.#clients.find(({ gid }) => gid !== undefined && replica.isHeld(gid));
@@ -428,8 +434,8 @@ export class Clients {
   }
 
   /**
-   * The connection of a client to the server breaks, and the server goes on with what it was sent: mostly of one that
-   * is at PREPARE.
+   * Breaks a client's connection to the server, preferably during PREPARE. The server still runs the commands that were
+   * sent, after `hold` milliseconds.
    */
   loseOne(hold: number): void {
     const { rng } = this.#node.world;

@@ -9,8 +9,9 @@ export function takeCopy(world: World, node: SimNode): void {
 }
 
 /**
- * Only a node that the log has excluded may lose what it voted for: a while is waited for that. And the donor must be a
- * member at work that has all that the log commits, or the only copy of a commit could be thrown away.
+ * Polls for a limited time until a copy is safe, and restarts the node with or without the copy. Only an excluded node
+ * may lose the transactions that it voted for. The donor must be a running member that has every commit of the log, or
+ * the only copy of a commit could be discarded.
  */
 function copyWhenOut(world: World, node: SimNode, patience: number): void {
   world.loop.after(world.rng.between(10, 60), () => {
@@ -28,6 +29,6 @@ function copyWhenOut(world: World, node: SimNode, patience: number): void {
   });
 }
 
-/** What others can hear of it. */
+/** Whether the node is a member whose proxy and server are running. */
 export const isAtWork = ({ process, postgres, core }: SimNode): boolean =>
   process.alive && postgres.process.alive && core.state === 'member';

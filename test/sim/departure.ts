@@ -1,13 +1,13 @@
 import type { SimNode } from './node.ts';
 
-/** Milliseconds between two looks at what a stop waits for. */
+/** Milliseconds between two checks of a condition that the stop waits for. */
 const LOOK = 3;
-/** Ticks of Raft after which the next node is tried. */
+/** The number of Raft ticks after which the leadership is offered to the next node. */
 const PATIENCE = 8;
 
 /**
- * Stops a proxy on purpose, as cluster/departure.ts does, and calls `gone` when its process has ended by that. It may
- * die before.
+ * Stops a proxy gracefully, as cluster/departure.ts does, and then calls `onStopped`. If the proxy crashes first,
+ * `onStopped` is not called.
  */
 export function stopOnPurpose(node: SimNode, gone: (hasLeft: boolean) => void): void {
   const { world, process } = node;

@@ -1,7 +1,7 @@
 import type { NodeEffect, NodeEvent } from '../../src/cluster/core/types.ts';
 import type { PeerMessage } from '../../src/cluster/messages.ts';
 
-/** Readable forms for the trace. What repeats without news is left out. */
+/** Formats an event for the trace. Returns undefined for routine events, such as ticks and heartbeats. */
 export function describeEvent(event: NodeEvent): string | undefined {
   switch (event.type) {
     case 'tick':

@@ -38,7 +38,7 @@ const FAULTS: Readonly<Record<string, Fault>> = {
     node.crash();
     restartLater(world, node);
   },
-  /** Whatever else happens meanwhile. */
+  /** A graceful stop, which other faults may overlap. */
   'planned stop': (world, node) =>
     stopOnPurpose(node, (hasLeft) => {
       world.count(hasLeft ? 'left on purpose' : 'stopped as a member');
@@ -55,7 +55,7 @@ const FAULTS: Readonly<Record<string, Fault>> = {
     world.later(downtime(world.rng), () => node.postgres.start());
     restartLater(world, node);
   },
-  /** So many may forget that those who don't are a majority: of more, nobody could tell what was decided. */
+  /** A majority of voters must keep their logs. Otherwise no node could know which entries were decided. */
   'emptied disk': (world, node) => {
     const forgetful = world.nodes.filter((one) => one === node || !one.memory.counts);
     if (forgetful.length > world.nodes.length - (Math.floor(world.nodes.length / 2) + 1)) return;
@@ -73,7 +73,10 @@ const FAULTS: Readonly<Record<string, Fault>> = {
       restartLater(world, node);
     }
   },
-  /** What is prepared and was not read yet is not read any more. The proxy notices, as its connection ends. */
+  /**
+   * Prepared transactions that were not decoded yet never will be. The proxy notices the loss because its connection
+   * ends.
+   */
   'live slot lost': (world, node) => {
     node.postgres.slot.lose();
     const { life } = node.postgres.process;
@@ -130,11 +133,11 @@ const FAULTS: Readonly<Record<string, Fault>> = {
     node.skew += world.rng.pick([-1, 1]) * world.rng.wait(3_600_000);
   },
   'killed backend': (_world, node) => node.clients.killOne(),
-  /** Looked for often, as they hold it for a moment only. */
+  /** Makes many attempts, because an unprepared transaction awaits its outcome only briefly. */
   'killed holders': (world, node) => {
     for (let i = 0; i < 20; i++) world.later(i * world.rng.between(1, 20), () => node.clients.killHolder());
   },
-  /** Looked for often, as PREPARE takes a moment only. */
+  /** Makes many attempts, because PREPARE takes only a moment. */
   'lost connections': (world, node) => {
     for (let i = 0; i < 12; i++) {
       const hold = world.rng.chance(0.3) ? 0 : downtime(world.rng);
@@ -156,7 +159,7 @@ const FAULTS: Readonly<Record<string, Fault>> = {
   },
 };
 
-/** A seed's faults: some of the kinds, at some rate. What a run never meets, another one meets often. */
+/** Injects faults. The seed chooses their kinds and rate, so a fault that one run lacks is frequent in another. */
 export class Faults {
   readonly #world: World;
   readonly #kinds: string[];

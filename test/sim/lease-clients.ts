@@ -12,7 +12,7 @@ import { Violation } from './trace.ts';
 const TABLE = 't';
 const WHOLE_TABLE: Scope = { table: TABLE, mode: 'update', equalities: [], isExact: false };
 
-/** No stand-in can lock such a row. */
+/** Whether the key names a newly inserted row, which no stand-in can lock. */
 const isNew = (key: string): boolean => key.startsWith('new');
 
 export const scopeOf = (key: string): Scope => ({
@@ -22,34 +22,35 @@ export const scopeOf = (key: string): Scope => ({
   isExact: true,
 });
 
-/** A transaction that only locks rows. It keeps them in a table of its own, apart from the model of PostgreSQL. */
+/** A transaction that only locks rows. LeaseClients tracks these locks, separately from the model of PostgreSQL. */
 interface Locker {
   readonly gid: Gid;
-  /** The rows that it has yet to lock. */
+  /** The rows that the transaction has yet to lock. */
   readonly keys: string[];
-  /** Milliseconds that it spends after each of them. */
+  /** The pause after each row, in milliseconds. */
   readonly pause: number;
   readonly isRepeated: boolean;
-  /** True if its statements do not show which rows they lock. */
+  /** Whether the statements hide which rows they lock, so that their scope is the whole table. */
   readonly isVague: boolean;
   hasLease: boolean;
   isBlocked: boolean;
-  /** True while it waits in a lock queue as a migration. */
+  /** Whether the transaction is a migration that waits in a lock queue. */
   isQueued?: boolean;
-  /** What it has locked under the lease, which no other node must hand out. */
+  /** The rows locked under the lease, which no transaction on another node may get. */
   readonly protectedKeys: Set<string>;
 }
 
 /**
- * One node's sessions and stand-ins, as the write lease sees them. The transactions of clients.ts only wait for the
- * lease. The lockers here also outlast it, and run when the faults have ended, so that exact rules hold for them.
+ * Models one node's sessions and stand-ins for the write lease. The transactions of clients.ts only wait for the lease.
+ * The lockers of this class can also stay open after the lease has moved. They run after the faults have ended, so that
+ * stricter rules can be checked for them.
  */
 export class LeaseClients {
   readonly #node: SimNode;
   readonly #waiting = new Map<Gid, () => void>();
   readonly #standIns = new Set<Gid>();
   readonly #lockers = new Map<Gid, Locker>();
-  /** The transaction, or the stand-in, that has each row here. */
+  /** The transaction or stand-in that has locked each row on this node. */
   readonly #rows = new Map<string, Gid>();
   readonly #claims = new Map<Gid, SessionClaim>();
   readonly #listeners = new Map<Gid, (notice: ClaimNotice) => void>();
@@ -68,7 +69,10 @@ export class LeaseClients {
     return this.#lockers.size > 0;
   }
 
-  /** The other seeds, among them those that have found its faults, use the whole lease as with an older proxy. */
+  /**
+   * Whether this run uses scopes. Other seeds use the whole lease, as a cluster with an older proxy does. They include
+   * the seeds that have found bugs in the whole lease.
+   */
   get hasScopes(): boolean {
     return [2, 5, 6].includes(this.#node.world.seed % 7) && this.#node.core.logState.version >= SCOPES_SINCE;
   }
@@ -111,12 +115,12 @@ export class LeaseClients {
     if (this.#node.core.leases.has(gid)) this.#node.feed({ type: 'lease-leave', gid });
   }
 
-  /** The proxy has died. */
+  /** Resets the state after a crash of the proxy. */
   lost(): void {
     for (const map of [this.#waiting, this.#lockers, this.#rows, this.#claims, this.#listeners]) map.clear();
   }
 
-  /** Two sessions want one row without a pause, so the node always has a transaction that is running. */
+  /** Starts two sessions that lock the same row repeatedly, so that the node always has a running transaction. */
   startShort(): void {
     this.#isRepeating = true;
     for (let i = 0; i < 2; i++) this.#begin(['hot'], 5, true);
@@ -130,7 +134,10 @@ export class LeaseClients {
     this.#begin(keys, pause, false, isVague);
   }
 
-  /** The locker that has this row is about to lock a table. With `isQueued`, it waits for a user on its own node. */
+  /**
+   * Makes the locker of this row a migration. With `isQueued`, the migration waits in a table's lock queue on its own
+   * node.
+   */
   migrate(key: string, isQueued: boolean): void {
     const locker = this.#lockers.get(this.#rows.get(key)!)!;
     const { gid } = locker;
@@ -207,7 +214,7 @@ export class LeaseClients {
     for (const locker of this.#lockers.values()) if (locker.isBlocked) this.#lock(locker);
   }
 
-  /** To be called at each tick. */
+  /** Reports the lock waits to the core. Must be called at each tick. */
   reportWaits(): void {
     const blocked = [...this.#lockers.values()].filter(({ isBlocked }) => isBlocked);
     const waits = blocked.map(({ gid, keys }): Wait => [gid, this.#rows.get(keys[0])!]);
@@ -262,7 +269,7 @@ export class LeaseClients {
     this.#node.feed({ type: 'locks-listed', gid, database: DATABASE, backend: 0, list });
   }
 
-  /** As in apply-session.ts, a stand-in waits for a locked row, and fails after a timeout. */
+  /** Locks rows for a stand-in. Like apply-session.ts, waits for a locked row and fails after a timeout. */
   #hold(gid: Gid, keys: readonly string[], left = this.#node.world.settings.lease.patience): void {
     this.#later(2, () => {
       const isFree = keys.every((key) => (this.#rows.get(key) ?? gid) === gid);

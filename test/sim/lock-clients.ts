@@ -5,35 +5,35 @@ import type { LogIndex } from '../../src/runtime/ids.ts';
 import type { SimNode } from './node.ts';
 import { Violation } from './trace.ts';
 
-/** The lock that the end of a run is about; load does not use it. */
+/** The lock for the checks at the end of a run. The random load does not use it. */
 const LAST = 'app:last';
-/** Milliseconds. */
+/** The model's deadlock_timeout, in milliseconds. */
 const DEADLOCK_TIMEOUT = 10;
 
 interface Asked {
   readonly lock: string;
   readonly shared: boolean;
   readonly wait: boolean;
-  /** When its statement began, which its PostgreSQL has given the lock to. */
+  /** The start time of the statement, if the local PostgreSQL granted the lock before the cluster was asked. */
   readonly since?: number;
 }
 
-/** When sessions of a node last let go of a lock. */
+/** The time of each lock's last release, by node and mode. */
 export type LockEnds = Map<string, { readonly node: number; readonly shared: boolean; readonly at: number }[]>;
 
-/** One client that takes advisory locks and lets go of them, one session after the other. */
+/** A client that acquires and releases advisory locks, in one session at a time. */
 class LockClient {
   readonly #node: SimNode;
   readonly #name: string;
   readonly #sessionNumber: () => number;
   readonly #neighbours: () => readonly LockClient[];
   session = 0;
-  /** What it believes to hold: true for shared. */
+  /** The locks that the session considers granted. The value is true for a shared lock. */
   readonly held = new Map<string, boolean>();
   #asked: Asked | undefined;
-  /** It waits in PostgreSQL for a row that this one has changed. */
+  /** The client whose row lock this client waits for in PostgreSQL. */
   waitsFor: LockClient | undefined;
-  /** What it does when its request has been answered. */
+  /** The callback for the answer to the current request. */
   #then: ((answer: LockAnswer['type']) => void) | undefined;
   #life = 0;
 
@@ -58,7 +58,7 @@ class LockClient {
 
   think(): void {
     const { world } = this.#node;
-    // Entries of theirs must not make up most of the log, which short ones cannot keep.
+    // Pause longer than other clients. Lock entries must not make up most of the log, whose retention may be short.
     this.#after(world.rng.wait(4 * world.settings.thinkTime), () => {
       if (!world.acceptsWork) return;
       if (this.#node.core.refusal !== undefined) return this.think();
@@ -79,11 +79,11 @@ class LockClient {
     });
   }
 
-  /** Several locks in any order, so that some close a circle. */
+  /** Acquires up to `count` locks in random order, so that some sessions deadlock. */
   #acquire(count: number): void {
     const { rng, settings } = this.#node.world;
     const lock = `app:${rng.below(settings.hotKeys + 1)}`;
-    // PostgreSQL counts what a session has already; the cluster is not asked again.
+    // PostgreSQL itself counts repeated acquisitions by one session, so the cluster is not asked again.
     if (count === 0 || this.held.has(lock)) return this.#hold();
     const then = (answer: LockAnswer['type']): void => {
       if (answer === 'granted') this.#after(rng.between(0.1, 2), () => this.#acquire(count - 1));
@@ -97,14 +97,17 @@ class LockClient {
     }
     const life = this.#life;
     this.ask({ lock, shared: rng.chance(0.3), wait: rng.chance(0.7) }, then);
-    // A timeout, or the user's wish.
+    // Model a timeout or a cancel request.
     if (this.#asked !== undefined && rng.chance(0.15))
       this.#node.world.loop.in(this.#node.process, rng.wait(30), () => {
         if (life === this.#life && this.#asked !== undefined) this.#withdraw();
       });
   }
 
-  /** `since`: what its node had committed when a statement began that was given the lock unforeseen. */
+  /**
+   * Requests a lock. `since` is given if the local PostgreSQL has already granted the lock to a statement. It is the
+   * log index that the node had committed when that statement began.
+   */
   ask(asked: Asked, then: (answer: LockAnswer['type']) => void, since?: LogIndex): void {
     const { lock, shared, wait } = asked;
     this.#asked = asked;
@@ -136,9 +139,7 @@ class LockClient {
     });
   }
 
-  /**
-   * Wants a row of a session that waits for an advisory lock, if there is one: until that one's transaction is over.
-   */
+  /** Waits for a row lock of another session that itself waits for an advisory lock, if such a session exists. */
   #change(): void {
     const { rng } = this.#node.world;
     const others = this.#neighbours().filter((one) => one !== this && one.waits);
@@ -176,13 +177,16 @@ class LockClient {
     const { world, id, now, core } = this.#node;
     const shared = this.held.get(lock) === true;
     this.held.delete(lock);
-    // One that was paused has believed in it no longer than its lease.
+    // A paused proxy's locks ended when their lease expired, so this later time is not recorded as the release.
     if (now >= core.locksValidUntil) return;
     const ends = world.lockEnds.get(lock)?.filter((one) => one.node !== id || one.shared !== shared) ?? [];
     world.lockEnds.set(lock, [...ends, { node: id, shared, at: world.loop.now }]);
   }
 
-  /** Nobody else has had the lock while the statement ran, which would not have seen what he did. */
+  /**
+   * Checks that no other node held a locally granted lock while the statement ran. The statement would not have seen
+   * the changes of that holder.
+   */
   #checkClaim({ lock, shared, since }: Asked): void {
     if (since === undefined) return;
     const { world, id } = this.#node;
@@ -191,7 +195,7 @@ class LockClient {
       throw new Violation('advisory locks', `node ${id} had "${lock}" unforeseen while node ${other.node} had it`);
   }
 
-  /** The session is told that it is over. */
+  /** Ends the session because the proxy has lost its locks. */
   lost(reason: string): void {
     this.#node.world.count(reason.startsWith('it has not heard') ? 'lock leases over' : 'lock sessions ended');
     this.#node.world.note(this.#name, `ended: ${reason}`);
@@ -206,7 +210,7 @@ class LockClient {
     this.think();
   }
 
-  /** It believes nothing any more. */
+  /** Clears the session's state, including its locks. */
   gone(): void {
     this.#life++;
     this.waitsFor = undefined;
@@ -215,13 +219,13 @@ class LockClient {
     this.#asked = this.#then = undefined;
   }
 
-  /** For the end of a run. */
+  /** Requests the lock LAST in a new session, for the checks at the end of a run. */
   takeLast(): void {
     this.#begin();
     this.#askForLast();
   }
 
-  /** Again and again, as it may fail while nobody leads. */
+  /** Retries until the lock is granted, because a request may fail while there is no leader. */
   #askForLast(): void {
     this.ask({ lock: LAST, shared: false, wait: true }, (answer) => {
       if (answer === 'failed') this.#after(50, () => this.#askForLast());
@@ -233,15 +237,15 @@ class LockClient {
   }
 }
 
-/** All sessions of one node that use advisory locks, and what its proxy does for them beside the core. */
+/** Models one node's sessions that use advisory locks, and the proxy's work for them outside the core. */
 export class LockClients {
   readonly #node: SimNode;
   readonly #clients: LockClient[];
   #sessions = 0;
   #questions = 0;
-  /** Questions for the read index under way: when they were asked. */
+  /** The send time of each pending request for the read index. */
   readonly #asked = new Map<number, number>();
-  /** As the leader: whose questions Raft has not answered. */
+  /** The requests for the read index that this node received as leader, and that Raft has yet to answer. */
   readonly #reads = new Map<number, { readonly from: number; readonly id: number }>();
 
   constructor(node: SimNode) {
@@ -258,7 +262,7 @@ export class LockClients {
     this.#look();
   }
 
-  /** What the proxy does when deadlock_timeout is over, for all who wait. */
+  /** Reports which sessions each waiting session blocks, as the proxy does after deadlock_timeout. */
   #look(): void {
     this.#node.world.loop.in(this.#node.process, DEADLOCK_TIMEOUT, () => {
       for (const client of this.#clients) {
@@ -270,7 +274,7 @@ export class LockClients {
     });
   }
 
-  /** The proxy died. */
+  /** Resets the state after a crash of the proxy. */
   lost(): void {
     for (const client of this.#clients) client.gone();
     this.#asked.clear();
@@ -281,14 +285,14 @@ export class LockClients {
     return this.#clients.some((client) => client.busy);
   }
 
-  /** Used by nobody but `#loseOne`. */
+  /** The client that is reserved for `World.#loseOne`. */
   get last(): LockClient {
     return this.#clients[0];
   }
 
   /**
-   * Calls back for what clients believe to hold, as long as the proxy acts for them: a paused one looks at its clock
-   * before it goes on.
+   * Calls `each` for every lock that a client considers granted. Locks whose lease has expired are left out, because a
+   * paused proxy checks its clock before it continues.
    */
   believed(each: (lock: string, shared: boolean, session: number) => void): void {
     if (this.#clients.every(({ held }) => held.size === 0)) return;
@@ -349,7 +353,7 @@ export class LockClients {
   }
 }
 
-/** No two sessions believe at one time to hold locks that exclude each other. Looked at after every step. */
+/** Checks that no two sessions hold conflicting advisory locks at once. Runs after every step. */
 export function checkLocks(nodes: readonly SimNode[]): void {
   const seen = new Map<string, { readonly shared: boolean; readonly session: number; readonly node: number }>();
   for (const node of nodes) {

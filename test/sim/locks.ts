@@ -7,25 +7,25 @@ export interface Write {
   readonly op: 'insert' | 'update' | 'delete';
   readonly base: Gid | null;
   readonly value: string;
-  /** The transaction that made it, where that came as one of a group. */
+  /** The transaction that made the change, if the change is part of a group. */
   readonly by?: Gid;
 }
 
 /** A transaction inside the model PostgreSQL. */
 export interface Tx {
   readonly kind: 'client' | 'replay';
-  /** The backend that runs it. */
+  /** The backend that runs the transaction. */
   readonly pid: number;
-  /** Known from the start for a replay, from PREPARE on for a client's. */
+  /** A replay has its gid from the start, and a client's transaction from PREPARE on. */
   gid: Gid | undefined;
   database: string;
   state: 'open' | 'preparing' | 'prepared' | 'gone';
   readonly writes: Map<string, Write>;
   readonly locks: Set<string>;
   waiting: Waiter | undefined;
-  /** Its session holds it open until the outcome is known. */
+  /** Whether the session keeps the transaction open, unprepared, until the outcome is known. */
   held: boolean;
-  /** Which of the server's slots has all its changes; see LiveSlot. */
+  /** The generation of the live slot that can decode all of the transaction's changes; see LiveSlot. */
   slot: number;
 }
 
@@ -41,7 +41,7 @@ interface Lock {
   readonly queue: Waiter[];
 }
 
-/** Exclusive row locks with queues, and the detection of deadlocks among those who wait. */
+/** Exclusive row locks with wait queues and deadlock detection. */
 export class Locks {
   readonly #loop: Loop;
   readonly #process: Process;
@@ -69,7 +69,7 @@ export class Locks {
     }
   }
 
-  /** Who holds what this transaction waits for. */
+  /** Returns the holder of the lock that `tx` waits for. */
   holderBefore(tx: Tx): Tx | undefined {
     return tx.waiting === undefined ? undefined : this.#locks.get(tx.waiting.key)?.holder;
   }
@@ -102,13 +102,13 @@ export class Locks {
     tx.locks.clear();
   }
 
-  /** A crash: what was prepared holds its locks again, nothing else does. */
+  /** Models crash recovery: only prepared transactions keep their locks. */
   reset(prepared: Iterable<Tx>): void {
     this.#locks.clear();
     for (const tx of prepared) for (const key of tx.locks) this.#locks.set(key, { holder: tx, queue: [] });
   }
 
-  /** PostgreSQL sees no further than to a prepared transaction. */
+  /** Fails the waiter if it is in a cycle. As in PostgreSQL, the search ends at a prepared transaction. */
   #checkDeadlock(waiter: Waiter): void {
     if (waiter.tx.waiting !== waiter) return;
     let tx: Tx | undefined = waiter.tx;

@@ -1,13 +1,14 @@
 /**
- * Virtual time. What happens is an event at a time; events of one time happen in the order they were asked for. An
- * event may belong to a process: it is dropped if the process has died since, and waits while the process is stopped.
+ * An event loop in virtual time. Events with the same time run in the order in which they were scheduled. An event may
+ * belong to a process. Such an event is dropped if the process has died since, and is deferred while the process is
+ * stopped.
  */
 export class Process {
   readonly name: string;
-  /** Rises with every death, so that what was meant for an earlier life reaches nobody. */
+  /** Incremented whenever the process dies, so that events scheduled before then are dropped. */
   life = 0;
   alive = false;
-  /** Stopped (SIGSTOP): its events pile up until it goes on. */
+  /** Whether the process is stopped, as by SIGSTOP. Its events queue up until it resumes. */
   stopped = false;
   stalled: (() => void)[] = [];
 
@@ -42,12 +43,12 @@ export class Loop {
   #order = 0;
   readonly #heap: Scheduled[] = [];
 
-  /** Happens whatever dies. */
+  /** Schedules an event that belongs to no process, and therefore always runs. */
   after(delay: number, run: () => void): void {
     this.#push({ time: this.now + Math.max(0, delay), order: this.#order++, run });
   }
 
-  /** Happens in the process, if that lives on until then. */
+  /** Schedules an event that runs only if the process has not died in the meantime. */
   in(process: Process, delay: number, run: () => void): void {
     const { life } = process;
     const guarded = () => {
@@ -58,14 +59,14 @@ export class Loop {
     this.after(delay, guarded);
   }
 
-  /** What piled up happens now, in order. */
+  /** Resumes a stopped process, and runs its queued events in order. */
   resume(process: Process): void {
     if (!process.stopped) return;
     process.stopped = false;
     for (const run of process.stalled.splice(0)) this.after(0, run);
   }
 
-  /** False when nothing is left. */
+  /** Runs the next event. Returns false if there is none. */
   step(): boolean {
     const next = this.#pop();
     if (next === undefined) return false;

@@ -1,6 +1,7 @@
 /**
- * `npm run sim -- --seed 17 [--verbose]` plays one run again, `--seeds 1..10000` many, on all cores. `--steps` is how
- * long faults go on in each, `--jobs` how many processes work, `--stop` ends at the first failure.
+ * `npm run sim -- --seed 17 [--verbose]` repeats one run, and `--seeds 1..10000` runs many on all cores. `--steps` sets
+ * how long faults are injected in each run. `--jobs` sets the number of processes. `--stop` ends the search at the
+ * first failure.
  */
 import { spawn } from 'node:child_process';
 import { availableParallelism } from 'node:os';
@@ -18,7 +19,7 @@ const { values } = parseArgs({
     jobs: { type: 'string', default: String(availableParallelism()) },
     verbose: { type: 'boolean', default: false },
     stop: { type: 'boolean', default: false },
-    /** Internal: every `stride`-th seed, one JSON line each. */
+    /** An internal option for child processes: run every `stride`-th seed, and print one JSON line for each. */
     stride: { type: 'string' },
   },
 });
@@ -51,7 +52,7 @@ function toLine(result: RunResult): Line {
   return failure === undefined ? line : { ...line, rule: failure.rule, failure: printFailure(result) };
 }
 
-/** What a worker does. */
+/** Runs one child process's share of the seeds. */
 function share(first: number, last: number, stride: number): void {
   for (let seed = first; seed <= last; seed += stride)
     process.stdout.write(`${JSON.stringify(toLine(runSeed(seed, steps)))}\n`);

@@ -11,13 +11,13 @@ export interface Verdict {
   readonly name: string;
   /** The rule that was broken; undefined if no seed broke one. */
   readonly rule: string | undefined;
-  /** How many runs it took. */
+  /** The number of seeds that were run. */
   readonly runs: number;
 }
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
 
-/** The sources with the mutation in them, and the simulator, in a directory of their own. */
+/** Copies the source and the simulator to a temporary directory, and applies the mutation there. */
 async function copyWith(mutation: Mutation): Promise<string> {
   const directory = await mkdtemp(join(tmpdir(), 'sim-mutation-'));
   for (const folder of [
@@ -43,8 +43,8 @@ async function copyWith(mutation: Mutation): Promise<string> {
 }
 
 /**
- * Whether the tests that a mutation names fail with it, and pass without; true if it names none, as there is nothing to
- * notice.
+ * Whether the tests in `noticedBy` pass without the mutation and fail with it. Also true if the mutation names no
+ * tests, which declares that it has no visible effect.
  */
 export async function isNoticedByTests(mutation: Mutation): Promise<boolean> {
   const { noticedBy } = mutation;
@@ -65,7 +65,7 @@ async function passes(mutation: Mutation, tests: string): Promise<boolean> {
   }
 }
 
-/** Runs seeds with the mutated sources until a rule is broken, and one that is `wanted`: a fault may break several. */
+/** Runs seeds on the mutated source until one breaks a rule that matches `wanted`. A fault may break several rules. */
 export async function judge(
   mutation: Mutation,
   seeds: number,

@@ -1,6 +1,6 @@
 /**
- * `npx tsx test/sim/mutations-main.ts [--seeds 3000] [--only TEXT]`: which rule notices each deliberate fault, and
- * after how many runs.
+ * `npx tsx test/sim/mutations-main.ts [--seeds 3000] [--only TEXT]` prints which rule detects each deliberate fault,
+ * and after how many runs.
  */
 import { parseArgs } from 'node:util';
 import { isNoticedByTests, judge } from './mutate.ts';

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { judge } from './mutate.ts';
 import { MUTATIONS } from './mutations.ts';
 
-/** `firstSeed` saves the runs that are known not to notice a fault. */
+/** `firstSeed` skips the seeds that are known not to detect the fault. */
 const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number])[] = [
   ['votes before PREPARE is durable', 'I4'],
   ['commits what is prepared, in any order', 'I3|I7'],

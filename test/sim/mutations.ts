@@ -1,13 +1,13 @@
 import { LEASE_MUTATIONS } from './lease-mutations.ts';
 import { PARKED_MUTATIONS } from './parked-mutations.ts';
 
-/** A deliberate fault: pieces of source text and what to put in their place. */
+/** A deliberate fault, given as replacements in the source text. */
 export interface Mutation {
   readonly name: string;
   readonly edits: readonly (readonly [file: string, from: string, to: string])[];
-  /** Why seeds hardly ever notice it, where that is so. */
+  /** The reason why the simulator rarely or never detects the fault, if that is the case. */
   readonly because?: string;
-  /** The tests that do; without them the fault must change nothing that anybody can see. */
+  /** The tests that detect the fault instead. A fault that has only `because` must have no visible effect. */
   readonly noticedBy?: string;
 }
 
@@ -39,7 +39,7 @@ const GID = 'src/commit/gid.ts';
 const CHECKSUM = 'src/commit/checksum.ts';
 const TENURE = 'src/cluster/core/lease/tenure.ts';
 
-/** Each must be caught by some seed, or explained: a fault that nothing notices is a gap in the checks. */
+/** Each mutation must be detected by some seed, or be explained. An undetected fault shows a gap in the checks. */
 export const MUTATIONS: readonly Mutation[] = [
   ...PARKED_MUTATIONS,
   ...LEASE_MUTATIONS,

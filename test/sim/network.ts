@@ -2,24 +2,24 @@ import type { PeerMessage } from '../../src/cluster/messages.ts';
 import type { Loop, Process } from './loop.ts';
 import type { Rng } from './rng.ts';
 
-/** The receiving and the sending end of links: one node's proxy. */
+/** A node's proxy, as the sender and receiver of messages. */
 export interface Endpoint {
   readonly id: number;
   readonly process: Process;
   onMessage(from: number, message: PeerMessage): void;
-  /** While its proxy is dead: whether its machine answers, with a refusal. */
+  /** Whether the machine refuses connections while its proxy is down, instead of not answering. */
   readonly refuses: boolean;
   onLinkUp(peer: number): void;
   onPeerStopped(peer: number): void;
 }
 
 const RECONNECT = 60;
-/** How long a connection outlives a network that carries nothing. */
+/** The most milliseconds that a connection survives a partition. */
 const SILENCE = 400;
 
 /**
- * One direction between two nodes: a connection that the sender dials. It keeps the order, and loses the end of what
- * was said when it breaks; some of that may still arrive late, beside what the next connection carries.
+ * A one-way connection between two nodes, opened by the sender. Messages arrive in order. When the connection breaks,
+ * the messages in flight are lost, or some of them arrive late among those of the next connection.
  */
 class Link {
   readonly from: Endpoint;
@@ -79,13 +79,16 @@ class Link {
       });
     } else if (this.#stalledSince !== undefined) {
       this.#stalledSince = undefined;
-      // Sent again by TCP, in order.
+      // TCP retransmits the pending messages in order.
       for (const _ of this.#outbox) this.#schedule();
       if (!this.up) this.dial();
     }
   }
 
-  /** The connection ends. What is under way is lost; or some of it comes late, as if read from the old socket. */
+  /**
+   * Ends the connection and drops the messages in flight. With `late`, some still arrive, as if read from the old
+   * socket.
+   */
   break(late = this.#rng.chance(0.3)): void {
     if (this.up && late) {
       let delay = 0;
@@ -100,7 +103,7 @@ class Link {
     this.dial();
   }
 
-  /** Tries until it works; told to the sender. */
+  /** Retries until the connection is established, and then notifies the sender. */
   dial(): void {
     const connection = this.#connection;
     this.#loop.in(this.from.process, this.#rng.between(RECONNECT / 2, RECONNECT * 1.5), () => {
@@ -146,7 +149,7 @@ export class Network {
     if (from !== to) this.link(from, to).send(message);
   }
 
-  /** Cut in the given directions, as `from * 64 + to`; all others are whole. */
+  /** Cuts the given links, each encoded as `from * 64 + to`, and restores all others. */
   partition(cut: ReadonlySet<number>): void {
     for (const [key, link] of this.#links) link.cut(cut.has(key));
   }
@@ -164,7 +167,7 @@ export class Network {
     if (links.length > 0) this.#rng.pick(links).break();
   }
 
-  /** A node's proxy began, or ended: every connection of it begins anew. */
+  /** Breaks all connections of a node whose proxy has started or stopped. */
   reset(node: number): void {
     for (const other of this.#endpoints) {
       if (other.id === node) continue;

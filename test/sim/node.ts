@@ -24,10 +24,10 @@ import { RaftStorage } from './storage.ts';
 import { Violation } from './trace.ts';
 import type { World } from './world.ts';
 
-/** Pieces of a large transaction that are still to be decoded when the members are told of it. */
+/** The number of pieces of a large transaction that remain to be decoded when it is announced to the members. */
 const EARLY_BY = 3;
 
-/** What the nodes can read that are not of an earlier version. */
+/** The protocol version of an up-to-date node. */
 export const NEWEST_VERSION = Math.max(PROTOCOL_VERSION, GROUPS_SINCE);
 
 const encoder = new TextEncoder();
@@ -35,7 +35,7 @@ const decoder = new TextDecoder();
 const encode = (value: unknown): Uint8Array => encoder.encode(JSON.stringify(value));
 const decode = (bytes: Uint8Array): unknown => JSON.parse(decoder.decode(bytes));
 
-/** One node: a proxy, which is the cores with the models of what surrounds them, and its PostgreSQL. */
+/** A simulated node: the real cores of a proxy, models of their surroundings, and a model of PostgreSQL. */
 export class SimNode implements Endpoint {
   readonly id: NodeId;
   readonly world: World;
@@ -49,23 +49,23 @@ export class SimNode implements Endpoint {
   raft!: RaftCore;
   replica!: Replica;
   clock!: HybridClock;
-  /** `nodes` of its configuration. */
+  /** The `nodes` setting of the node's configuration. */
   configured: readonly NodeId[];
-  /** Rises with each start of the proxy. */
+  /** The number of times that the proxy has started. */
   run = 0;
-  /** Of the protocol that the proxy can read. */
+  /** The newest protocol version that the proxy can read. */
   version = NEWEST_VERSION;
   #sequence = 0;
   readonly #events: NodeEvent[] = [];
   #stepping = false;
-  /** Only the last one rings. */
+  /** The number of the latest wake-up timer. Earlier timers are ignored. */
   #alarms = 0;
-  /** How fast this node's clocks run, and how wrong its wall clock is. */
+  /** `drift` is the rate of the node's clocks, and `skew` is the offset of its wall clock. */
   drift = 1;
   skew = 0;
   diskSlowness = 1;
   refuses = false;
-  /** Durable, like the log. */
+  /** The voter state, which survives a crash, as the log does. */
   memory: VoterState;
   #memories = 0;
 
@@ -101,7 +101,7 @@ export class SimNode implements Endpoint {
     this.leases = new LeaseClients(this);
   }
 
-  /** For a run that does not get on: what everything here waits for. */
+  /** Describes what each part of the node waits for, to diagnose a run that makes no progress. */
   describe(): string {
     const { core, postgres, raft, clients } = this;
     return JSON.stringify({
@@ -144,7 +144,7 @@ export class SimNode implements Endpoint {
     return 1_700_000_000_000 + this.now + this.skew;
   }
 
-  // ---- life
+  // ---- start and crash
 
   start(): void {
     const { settings, rng, loop } = this.world;
@@ -216,7 +216,7 @@ export class SimNode implements Endpoint {
     return { name: `n${this.id}.${++this.#memories}`, counts, founders: null };
   }
 
-  /** The log is gone, with what this voter had promised; its server is not. */
+  /** Crashes the proxy, and erases its log and voter state. The data of PostgreSQL remains. */
   emptyDisk(): void {
     this.crash();
     this.storage.empty();
@@ -264,9 +264,10 @@ export class SimNode implements Endpoint {
     });
   }
 
-  /** Only what PostgreSQL has committed, and can be sure to prove, may be forgotten. */
+  /** Compacts the log, but only over entries that PostgreSQL has committed and can prove so after a crash. */
   #compact(): void {
-    // A log this short has nodes replaced by snapshots for being one entry behind, which is a fault of its own.
+    // With so short a log, a node that lags by one entry needs a snapshot. That amounts to a fault, so the calm phase
+    // does not compact.
     if (this.world.isCalm) return;
     const { logState } = this.core;
     const committed = this.replica.noted < logState.lastCommit ? this.replica.noted : this.core.committed;
@@ -312,7 +313,7 @@ export class SimNode implements Endpoint {
 
   // ---- the core
 
-  /** Events that effects bring about at once are taken after the event under way. */
+  /** Passes an event to the core. Events that its effects cause synchronously are queued behind it. */
   feed(event: NodeEvent): void {
     this.#events.push(event);
     if (this.#stepping) return;
@@ -401,7 +402,7 @@ export class SimNode implements Endpoint {
     }
   }
 
-  /** As with a timer of the process: in whole milliseconds, and perhaps a little early. */
+  /** Models a Node.js timer, which counts whole milliseconds and may fire a little early. */
   #wakeAfter(after: number | undefined): void {
     const alarm = ++this.#alarms;
     if (after === undefined) return;
@@ -411,7 +412,7 @@ export class SimNode implements Endpoint {
     });
   }
 
-  /** Acted upon when it is durable; a crash may come before, or between the two. */
+  /** Persists the voting right, and then reports it to Raft. A crash may come before either step. */
   #keepVoice(founders: Founders | null): void {
     const { loop, settings, rng } = this.world;
     const delay = this.diskSlowness * settings.fsync * rng.between(0.5, 1.5);
@@ -454,7 +455,7 @@ export class SimNode implements Endpoint {
     this.feed({ type: 'peer-stopped', peer: nodeId(peer) });
   }
 
-  // ---- names, and the decoder
+  // ---- gids and the decoder
 
   allocate(senior?: Gid, isLeased = false): Gid {
     this.#sequence++;
@@ -468,7 +469,10 @@ export class SimNode implements Endpoint {
     });
   }
 
-  /** The server's WAL tells of a transaction that was prepared here; again after a crash, as positions may go back. */
+  /**
+   * Models the decoding of a locally prepared transaction. After a crash the transaction is decoded again, because the
+   * slot's position can move back.
+   */
   decode(gid: Gid, tx: Tx): void {
     const { loop, oracle, rng, settings } = this.world;
     const { slot } = this.postgres;
@@ -476,8 +480,8 @@ export class SimNode implements Endpoint {
       this.world.count('never decoded');
       return;
     }
-    // A large one comes in pieces, and takes longer than any vote may. Later who waits behind it would not be told from
-    // who starves.
+    // A large transaction is decoded in pieces, which can take longer than the vote timeout. None is large after the
+    // faults have ended, because waiting for it would be mistaken for starvation.
     const pieces = this.world.hasFaults && rng.chance(0.02) ? 2 + rng.below(6) : 0;
     if (pieces > 0) this.world.count('decoded in pieces');
     const alone = tx.held || pieces > 0 || tx.writes.size > settings.hotKeys + 3;

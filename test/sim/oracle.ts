@@ -18,14 +18,15 @@ type Commit = Extract<LogCommand, { type: 'commit' }>;
 interface Logged {
   readonly payload: string;
   readonly command: LogCommand | undefined;
-  /** After this entry: its last COMMIT, and the members with their epochs. */
+  /** The index of the last COMMIT, and the members with their epochs, as of this entry. */
   readonly lastCommit: number;
   readonly members: ReadonlyMap<number, number>;
 }
 
 /**
- * Knows what no node knows: the log as it was first delivered anywhere, what clients were told, and every server's
- * data. Keeps its own account of membership, so that a fault in the cores can't mislead it. Each rule is a method here.
+ * Checks the invariants, with one method for each rule. The oracle has a global view: the log as it was first delivered
+ * on any node, the outcomes that clients received, and every server's data. It tracks membership itself, so that a bug
+ * in the cores cannot mislead it.
  */
 export class Oracle {
   /** Nodes whose port has refused a peer. */
@@ -36,14 +37,14 @@ export class Oracle {
   readonly #commitIndexes: LogIndex[] = [];
   readonly #payloads = new Map<Gid, readonly Write[]>();
   readonly #dependsOn = new Map<Gid, LogIndex>();
-  /** Of two nodes, within a millisecond: which one wins. */
+  /** The node that won a conflict, for each pair of nodes and millisecond of priority. */
   readonly #lots = new Map<string, number>();
   readonly #announced = new Set<Gid>();
-  /** Those that were announced before all of them was decoded, and when the rest is due. */
+  /** The transactions that were announced before they were fully decoded, with the deadline for the rest. */
   readonly partlyDecoded = new Map<Gid, number>();
   /** Transactions that their origin has decoded completely. */
   readonly decoded = new Set<Gid>();
-  /** Those that their sessions hold open: their origin has them, and may lose them. */
+  /** The unprepared transactions. Their origin keeps them only in an open session, and may lose them. */
   readonly held = new Set<Gid>();
   readonly parked = new ParkedOracle(() => this.#nodes());
   readonly #serializable = new Map<Gid, { readonly node: number; readonly seen: LogIndex }>();
@@ -59,7 +60,7 @@ export class Oracle {
     this.#nodes = nodes;
   }
 
-  // ---- what happened
+  // ---- recording
 
   payload(gid: Gid): readonly Write[] {
     return this.#payloads.get(gid) ?? [];
@@ -70,12 +71,15 @@ export class Oracle {
     this.#payloads.set(gid, writes);
   }
 
-  /** Its node's PostgreSQL had committed all up to `seen` when it began. */
+  /** Records a SERIALIZABLE transaction, which began when its node had committed the log up to `seen`. */
   begunSerializable(gid: Gid, node: number, seen: LogIndex): void {
     this.#serializable.set(gid, { node, seen });
   }
 
-  /** PostgreSQL judges them among those of its own server: no two of different nodes may overlap. */
+  /**
+   * Checks that SERIALIZABLE transactions of different nodes do not overlap, because PostgreSQL detects anomalies only
+   * within one server.
+   */
   #apart(gid: Gid, index: number): void {
     const own = this.#serializable.get(gid);
     if (own === undefined) return;
@@ -85,7 +89,7 @@ export class Oracle {
     this.#lastSerializable.set(own.node, index);
   }
 
-  /** A group has the changes of its members. */
+  /** Records the changes of a group, which are those of its members. */
   #grouped(gid: Gid, members: readonly Gid[]): void {
     if (this.#payloads.has(gid)) return;
     this.#payloads.set(
@@ -105,14 +109,14 @@ export class Oracle {
   /** The first COMMIT entry that a server lacks. */
   #firstMissing(postgres: PostgresModel): number | undefined {
     let at = this.#complete.get(postgres) ?? 0;
-    // It can have been cloned from one that has less.
+    // The server may have been recloned from a donor with fewer commits.
     while (at > 0 && !postgres.has(this.#commitIndexes[at - 1])) at--;
     while (at < this.#commitIndexes.length && postgres.has(this.#commitIndexes[at])) at++;
     this.#complete.set(postgres, at);
     return this.#commitIndexes[at];
   }
 
-  /** Whether a server has committed all that the log commits up to an index. */
+  /** Whether a server has applied every COMMIT entry up to `index`. */
   hasAll(postgres: PostgresModel, index: number): boolean {
     const missing = this.#firstMissing(postgres);
     return missing === undefined || missing > index;
@@ -130,7 +134,7 @@ export class Oracle {
     return this.#told.size;
   }
 
-  /** An entry reached a node's state machine. */
+  /** Checks and records an entry that Raft has delivered to a node. */
   delivered(node: SimNode, index: number, payload: string, command: LogCommand | undefined): void {
     if (command !== undefined && !canRead(node.version, command))
       throw new Violation('readable log', `node ${node.id} is of version ${node.version} and is given ${payload}`);
@@ -173,7 +177,10 @@ export class Oracle {
     this.log.push({ payload, command, lastCommit, members });
   }
 
-  /** Decoding can fail, and an absent node could never catch up on such a transaction. */
+  /**
+   * Checks that the transactions of an entry were decoded. Decoding can fail, and an absent node could never catch up
+   * on such a transaction.
+   */
   #wereDecoded(index: number, gids: readonly Gid[]): void {
     const gid = gids.find((one) => !this.decoded.has(one));
     if (gid !== undefined) throw new Violation('decoded', `entry ${index} has ${gid}, which was not decoded`);
@@ -183,7 +190,7 @@ export class Oracle {
     return this.#announced.has(gid);
   }
 
-  /** Nobody is excluded for want of a vote on what nobody has heard of, or of which only a part can be had. */
+  /** Checks that no node is excluded for a missing vote on a transaction that was never announced in full. */
   #wasAsked(index: number, reason: string): void {
     const gid = /^no vote for (\S+) /.exec(reason)?.[1];
     if (gid !== undefined && !this.#announced.has(gid as Gid))
@@ -201,7 +208,7 @@ export class Oracle {
       this.commits.set(name, index);
       this.#apart(name, index);
     }
-    // A node that is the only member announces its groups to nobody.
+    // A sole member does not announce its groups, so `sent` has not recorded them.
     if (command.members !== undefined) this.#grouped(gid, command.members);
     if (this.parked.asked.has(gid)) this.parked.end(gid, true);
     else this.#everyMemberPrepared(index, command, members);
@@ -211,7 +218,7 @@ export class Oracle {
 
   // ---- the rules
 
-  /** What a node takes as decided is on the disks of a majority, or was before one of them was emptied. */
+  /** Checks that a decided entry is on the disks of a majority, or was before one of those disks was erased. */
   durable(index: number, term: number): void {
     const holders = this.#nodes().filter(({ storage }) => storage.had(index, term)).length;
     if (holders * 2 > Math.min(...this.#nodes().map(({ configured }) => configured.length))) return;
@@ -240,7 +247,7 @@ export class Oracle {
     }
   }
 
-  /** I1 and I3: COMMIT PREPARED runs for what the log commits, in its order, with nothing left out. */
+  /** I1 and I3: COMMIT PREPARED runs only for the log's COMMIT entries, in log order and without gaps. */
   committed(node: number, postgres: PostgresModel, entry: HistoryEntry): void {
     const { gid, index } = entry;
     const logged = this.commits.get(gid);
@@ -253,7 +260,10 @@ export class Oracle {
     this.#moneyIsKept(node, postgres, entry);
   }
 
-  /** In log order where there is one committer; else in that of each lane, and none far ahead. */
+  /**
+   * Checks the commit order. A single committer follows the log. With several, each lane follows the log, and no lane
+   * runs further ahead than COMMIT_WINDOW.
+   */
   #inOrder(node: number, postgres: PostgresModel, { index, lanes }: HistoryEntry): void {
     const missing = this.#firstMissing(postgres) ?? Infinity;
     const skipped = this.#commitIndexes.filter((one) => one >= missing && one < index && !postgres.has(one));
@@ -263,7 +273,7 @@ export class Oracle {
   }
 
   #sameChanges(node: number, { gid, writes }: HistoryEntry): void {
-    // Of a group the order says nothing: no two of its transactions change one row.
+    // The order within a group does not matter, because no two of its transactions change the same row.
     const inOrder = (all: readonly Write[]) => JSON.stringify(all.map(({ key, value, op }) => [key, value, op]).sort());
     const same = inOrder(writes);
     const origin = inOrder(this.payload(gid));
@@ -271,7 +281,7 @@ export class Oracle {
       throw new Violation('equal data', `node ${node} commits other changes for ${gid}: ${same}, not ${origin}`);
   }
 
-  /** What a transaction overwrites is the version that its origin computed the new one from. */
+  /** Checks that a transaction overwrites the same row versions as it did on its origin. */
   #noLostUpdate(node: number, postgres: PostgresModel, { gid }: HistoryEntry): void {
     for (const { key, base } of this.payload(gid)) {
       const writer = postgres.rows.get(key)?.writer ?? null;
@@ -309,8 +319,8 @@ export class Oracle {
   }
 
   /**
-   * What the log commits is never rolled back, on any node. (A second copy may be, prepared after the commit because an
-   * announcement came late.)
+   * Checks that no node rolls back a transaction that the log commits. A node may roll back a second copy, which it
+   * prepared after the commit because an announcement came late.
    */
   rolledBack(node: number, gid: Gid): void {
     this.parked.rolledBack(node, gid);
@@ -319,7 +329,7 @@ export class Oracle {
       throw new Violation('I1', `node ${node} rolls back ${gid}, which the log commits at ${this.commits.get(gid)}`);
   }
 
-  /** I4: a yes is given only for what a crash can't take away. */
+  /** I4: a node votes yes only for a transaction that would survive a crash. */
   sent(node: SimNode, message: PeerMessage): void {
     if (message.t === 'announce') {
       if (!this.partlyDecoded.has(message.gid)) this.#announced.add(message.gid);
@@ -330,7 +340,9 @@ export class Oracle {
     throw new Violation('I4', `node ${node.id} votes for ${message.gid}, which is not durably prepared there`);
   }
 
-  /** I6, and that a committed answer means: committed here, or on every member if that was asked for. */
+  /**
+   * Checks I6. Also checks that an acknowledged commit is visible on the origin, or with `everywhere` on every member.
+   */
   answered(node: SimNode, gid: Gid, outcome: CoordinatorOutcome, everywhere: boolean): void {
     const before = this.#told.get(gid);
     if (before !== undefined)
@@ -349,21 +361,21 @@ export class Oracle {
     for (const one of everywhere ? [...node.core.logState.members.keys()] : [node.id]) {
       const { postgres } = this.#nodes()[one - 1];
       if (this.hasAll(postgres, index)) continue;
-      // The others of its group may follow.
+      // The other transactions of the group may commit later.
       if (!everywhere && this.hasAll(postgres, index - 1) && postgres.hasMember(index, gid)) continue;
       throw new Violation('visibility', `the client of ${gid} (${index}) is told committed; node ${one} lacks it`);
     }
   }
 
   /**
-   * Of two that are in each other's way the one with the older clock reading wins, on every node alike. Within one
-   * millisecond it is one of the two nodes, and the same for all transactions of that millisecond.
+   * Checks that the transaction with the older clock reading wins a conflict, on every node. Within one millisecond
+   * either node may win, but the same node must win all of the pair's conflicts of that millisecond.
    */
   #olderWins(gid: Gid, detail: string | undefined): void {
     const winner = /^Transaction "(pgmm:[^"]+)" of node \d+ won/.exec(detail ?? '')?.[1];
     if (winner === undefined) return;
     const keys = new Set(this.payload(gid).map(({ key }) => key));
-    // One that locks whole tables has nothing to show before it is prepared.
+    // An exclusive transaction can win before PREPARE, when its changes are not recorded yet.
     const winning = this.payload(winner as Gid);
     if (winning.length > 0 && !winning.some(({ key }) => keys.has(key)))
       throw new Violation('nobody fails for another', `${gid} gave way to ${winner}, which changes other rows`);
@@ -387,7 +399,7 @@ export class Oracle {
       throw new Violation('older wins', `${gid} gave way to ${winner}, which is the younger`);
   }
 
-  /** I7, after every step: no node claims to have committed what its server has not. */
+  /** I7, checked after every step: no node's committed index covers a commit that its server lacks. */
   check(node: SimNode): void {
     if (!node.process.alive) return;
     const { core, postgres } = node;
@@ -404,7 +416,7 @@ export class Oracle {
     this.#provesNoMore(node.id, postgres);
   }
 
-  /** What the origins prove is there, and no more. */
+  /** Checks that the replication origins show exactly the commits that the server has. */
   #provesNoMore(node: number, postgres: PostgresModel): void {
     const last = postgres.history.at(-1);
     if (last === undefined || this.#judged.get(postgres) === last) return;
@@ -427,11 +439,11 @@ export class Oracle {
     }
   }
 
-  /** Tables must not grow: what is under way is bounded by what clients do at once. */
+  /** Checks that the core's transaction tables do not leak. The number of concurrent clients bounds their size. */
   checkTables(node: SimNode, limit: number): void {
     if (!node.process.alive) return;
     const own = node.core.coordinator.list().length;
-    // What is decided is bounded by the log's retention, not by what is under way.
+    // Decided transactions are not counted, because only the log's retention bounds their number.
     const foreign = node.core.participant
       .list()
       .filter(({ state }) => state !== 'missing' && state !== 'decided').length;
@@ -439,7 +451,7 @@ export class Oracle {
       throw new Violation('bounded tables', `node ${node.id} has ${own} own and ${foreign} foreign transactions`);
   }
 
-  /** At the end: what clients were told is what the log says, on every node. */
+  /** The final check: all nodes are equal, nothing is in progress, and each client's outcome agrees with the log. */
   checkEnd(): void {
     const total = this.#commitIndexes.length;
     const rows = this.#nodes().map(({ postgres }) =>

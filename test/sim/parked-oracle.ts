@@ -3,13 +3,16 @@ import type { Gid } from '../../src/runtime/ids.ts';
 import type { SimNode } from './node.ts';
 import { Violation } from './trace.ts';
 
-/** The oracle's own account of the transactions that clients prepare, and the rules for them. */
+/** The part of the oracle that tracks and checks client-prepared transactions. */
 export class ParkedOracle {
-  /** All that a client has sent PREPARE TRANSACTION for. */
+  /** The transactions for which a client has sent PREPARE TRANSACTION. */
   readonly asked = new Set<Gid>();
-  /** Parked now: the client's name, and the nodes that had it prepared at the PARK entry. */
+  /**
+   * The transactions that the log has not ended yet, each with the name that its client gave it and the nodes that had
+   * it prepared at the PARK entry.
+   */
   readonly open = new Map<Gid, { readonly name: string; readonly holders: readonly number[] }>();
-  /** True for those that were committed. */
+  /** The transactions that the log has ended. The value is true for a commit. */
   readonly ended = new Map<Gid, boolean>();
   readonly #nodes: () => readonly SimNode[];
 
@@ -34,8 +37,8 @@ export class ParkedOracle {
   }
 
   /**
-   * A node that has voted for it and was excluded before the PARK entry may have it still, but nobody can count on
-   * that.
+   * Whether a member at the PARK entry still has the transaction prepared. A node that voted and was excluded before
+   * that entry may have it too, but the cluster cannot rely on that.
    */
   isWithHolder(gid: Gid): boolean {
     const holders = this.open.get(gid)?.holders ?? [];
@@ -47,7 +50,9 @@ export class ParkedOracle {
       throw new Violation('I8', `node ${node} rolls back ${gid}, which is parked`);
   }
 
-  /** The answer to PREPARE TRANSACTION. Of one that somebody has rolled back since, both answers are true. */
+  /**
+   * Checks the answer to PREPARE TRANSACTION. If the transaction has been rolled back since, either answer is valid.
+   */
   answered(gid: Gid, told: CoordinatorOutcome['type']): void {
     if (told === 'unknown' || this.ended.get(gid) === false) return;
     if ((this.open.has(gid) || this.ended.has(gid)) !== (told === 'committed'))

@@ -7,41 +7,42 @@ import type { Rng } from './rng.ts';
 import { LiveSlot } from './slot.ts';
 import { Violation } from './trace.ts';
 
-/** What the history of a server says of one commit: the changes that a donor has to give. */
+/** One commit in a server's history, with the changes that the server supplies as a donor. */
 export interface HistoryEntry {
   readonly index: LogIndex;
   readonly gid: Gid;
-  /** Of a group. */
+  /** The transactions of the group, if the entry is a group. */
   readonly members?: readonly Gid[] | undefined;
   readonly database: string;
   readonly writes: readonly Write[];
-  /** How many committers there were. */
+  /** The number of committers at the time of the commit. */
   readonly lanes: number;
 }
 
-/** One connection of a proxy's, seen from the server. */
+/** The server's side of a connection from a proxy. */
 export interface Backend {
   readonly pid: number;
-  /** Which run of the proxy opened it, and in which life of the server. */
+  /** The values of `SimNode.run` and of the server's `Process.life` when the connection was opened. */
   readonly run: number;
   readonly life: number;
   /**
-   * A client's, or one of the proxy's own: only those does a new run of the proxy end before it looks at the server.
+   * Whether the backend serves a client. A restarted proxy terminates only its own backends, not those of clients,
+   * before it reads the server's state.
    */
   readonly isClients: boolean;
   tx: Tx | undefined;
-  /** Commands that were sent and have not arrived. They are carried out even if the connection breaks meanwhile. */
+  /** The number of commands in flight to the server. They run even if the connection breaks meanwhile. */
   sent: number;
-  /** The server process gets on with nothing before that moment. */
+  /** The time until which the backend is stalled. */
   heldUntil: number;
-  /** Between a command's arrival and its end. */
+  /** Whether a command is running. */
   busy: boolean;
-  /** The proxy is gone: ends when it is idle. */
+  /** Whether the proxy has disconnected. The backend then exits as soon as it is idle. */
   orphaned: boolean;
   closed: boolean;
-  /** Tells the caller of the command under way that the connection broke. */
+  /** Fails the command in progress with a connection error. */
   broken: () => void;
-  /** The connection is gone, whatever was under way. */
+  /** Called when the connection is lost, whether or not a command is in progress. */
   gone: () => void;
 }
 
@@ -50,48 +51,48 @@ export type Reply<T> = (result: Result<T>) => void;
 
 export interface PostgresHooks {
   trace(what: string): void;
-  /** The commit is durable and visible. */
+  /** Called when a commit becomes durable and visible. */
   committed(entry: HistoryEntry): void;
   rolledBack(gid: Gid): void;
   prepared(tx: Tx): void;
 }
 
-/** What waits for the WAL's flush. */
+/** An operation that waits for the WAL flush. */
 interface Unfinished {
   readonly keep: () => void;
   readonly tx: Tx;
   readonly end?: () => void;
 }
 
-/** One COMMIT PREPARED of those that an entry of the log takes. */
+/** One COMMIT PREPARED of a log entry. A group needs several on its origin. */
 export interface CommitPart {
   readonly entry: DecidedCommit;
   readonly name: Gid;
-  /** With it the entry is committed. */
+  /** Whether this part completes the entry. */
   readonly isLast: boolean;
   readonly lanes: number;
 }
 
 export const DATABASE = 'app';
 
-/** An ordinary server: rows, locks, prepared transactions, and the progress of the committer's origin. */
+/** A model of PostgreSQL: rows, locks, prepared transactions, and the committers' replication origins. */
 export class PostgresModel {
   readonly process: Process;
   readonly locks: Locks;
   readonly #loop: Loop;
   readonly #rng: Rng;
   readonly #hooks: PostgresHooks;
-  /** Durable: survives every crash. */
+  /** Rows, prepared transactions and history survive a crash. */
   readonly rows = new Map<string, { value: string; writer: Gid }>();
   readonly prepared = new Map<Gid, Tx>();
   readonly history: HistoryEntry[] = [];
-  /** Up to here the history was lost with the slot that kept it. */
+  /** The log index up to which the history was lost with the history slot. */
   historyFrom = 0 as LogIndex;
   readonly slot = new LiveSlot();
   /** Positions of the committers' origins, by the number of lanes. */
   readonly #origins = new Map<number, LogIndex[]>();
   readonly #committed = new Set<LogIndex>();
-  /** Changes of groups of which some are committed. */
+  /** The committed changes of each group that is only partly committed. */
   readonly #parts = new Map<LogIndex, Write[]>();
   #unfinished = new Set<Unfinished>();
   #finishing = new Set<Gid>();
@@ -100,11 +101,11 @@ export class PostgresModel {
   #pid = 100;
   slowness = 1;
   /**
-   * How often somebody took the committer's origin to see how far it is: a session that was to commit with it before
-   * can't any more.
+   * Incremented whenever the proxy acquires the committer's replication origin to read its position. A session that was
+   * to commit under an earlier generation can no longer do so.
    */
   #looks = 0;
-  /** Sessions that have it, and are committing. */
+  /** The number of sessions that are committing an unprepared transaction under the committer's origin. */
   #committingHeld = 0;
 
   constructor(node: number, loop: Loop, rng: Rng, hooks: PostgresHooks) {
@@ -136,9 +137,7 @@ export class PostgresModel {
     return backend;
   }
 
-  /**
-   * Sends a command. It is carried out even if the caller dies meanwhile; the reply is for the caller's present life.
-   */
+  /** Sends a command. The server runs it even if the caller dies meanwhile, but the reply is then dropped. */
   call<T>(caller: Process, backend: Backend, command: (reply: Reply<T>) => void, reply: Reply<T>): void {
     let done = false;
     const callerLife = caller.life;
@@ -176,14 +175,16 @@ export class PostgresModel {
     this.#loop.in(this.process, this.#rng.between(0.05, 0.4), arrive);
   }
 
-  /** What a proxy does that needs a connection no more. One that broke it can't close: the server has yet to notice. */
+  /**
+   * Closes a connection that the proxy no longer needs. A broken connection stays until the server notices the break.
+   */
   hangUp(backend: Backend): void {
     if (!backend.orphaned) this.close(backend);
   }
 
   /**
-   * The connection breaks, and the server process is held up: what was sent is carried out all the same, if it lives,
-   * when nobody expects it any more.
+   * Breaks the connection, and stalls the backend for `hold` milliseconds. If the backend survives, it then runs the
+   * commands that were sent, although the proxy no longer expects that.
    */
   loseConnection(backend: Backend, hold: number): void {
     backend.heldUntil = this.#loop.now + hold;
@@ -209,7 +210,7 @@ export class PostgresModel {
     this.abort(backend);
   }
 
-  /** The proxy died. Its servers notice when they next read or write. */
+  /** Disconnects the backends of a proxy that has died. Each notices at its next read or write. */
   orphan(run: number): void {
     for (const backend of this.#backends) {
       if (backend.run > run || backend.orphaned) continue;
@@ -219,7 +220,7 @@ export class PostgresModel {
     }
   }
 
-  /** pg_terminate_backend of what earlier runs had for themselves. True when nothing of that is left. */
+  /** Models pg_terminate_backend() for the proxy's own backends from earlier runs. Returns true if none is left. */
   terminateBefore(run: number): boolean {
     let gone = true;
     for (const backend of [...this.#backends]) {
@@ -253,9 +254,8 @@ export class PostgresModel {
   }
 
   /**
-   * Changes one row under its lock. `change` gets the newest committed version (READ COMMITTED looks again after a
-   * wait), or the transaction's own, and says what to write, or the SQLSTATE of an error. An error ends the
-   * transaction.
+   * Locks and changes one row. `change` gets the transaction's own version, or else the newest committed one, as in
+   * READ COMMITTED after a lock wait. It returns the write, or an SQLSTATE that aborts the transaction.
    */
   write(
     backend: Backend,
@@ -297,12 +297,12 @@ export class PostgresModel {
     backend.tx = undefined;
   }
 
-  /** pg_cancel_backend: too late for what is at PREPARE already. */
+  /** Models pg_cancel_backend(), which has no effect once PREPARE has begun. */
   cancel(backend: Backend): void {
     if (backend.tx?.state === 'open') this.abort(backend);
   }
 
-  /** pg_terminate_backend: likewise. */
+  /** Models pg_terminate_backend(), which has no effect once PREPARE has begun. */
   terminate(backend: Backend): void {
     if (backend.tx !== undefined && backend.tx.state !== 'open') return;
     this.close(backend);
@@ -315,7 +315,7 @@ export class PostgresModel {
     this.locks.release(tx);
   }
 
-  /** A peer's transaction, sent in one piece: its rows by key, as they came, then PREPARE. */
+  /** Replays a peer's transaction as one command: changes its rows in order, and then prepares it. */
   replay(backend: Backend, gid: Gid, writes: readonly Write[], reply: Reply<Tx>): void {
     this.begin(backend, 'replay', gid);
     const next = (position: number): void => {
@@ -333,7 +333,7 @@ export class PostgresModel {
     next(0);
   }
 
-  // ---- two phases
+  // ---- two-phase commit
 
   prepare(backend: Backend, gid: Gid, reply: Reply<Tx>): void {
     const { tx } = backend;
@@ -361,7 +361,7 @@ export class PostgresModel {
     );
   }
 
-  /** Instead of PREPARE: the transaction stays as it is, and its changes can be read. */
+  /** Replaces PREPARE for an unprepared transaction, which stays open while its changes are decoded. */
   hold(backend: Backend, gid: Gid, reply: Reply<Tx>): void {
     const { tx } = backend;
     if (tx?.state !== 'open') return reply({ ok: false, sqlstate: '25P02' });
@@ -372,7 +372,7 @@ export class PostgresModel {
     reply({ ok: true, value: tx });
   }
 
-  /** False while a session commits with the committer's origin. */
+  /** Acquires the committer's replication origin. Returns false while a session is committing under it. */
   takeOrigin(): boolean {
     if (this.#committingHeld > 0) return false;
     this.#looks += 1;
@@ -383,7 +383,10 @@ export class PostgresModel {
     return this.#looks;
   }
 
-  /** The session's own COMMIT, with the committer's origin if nobody has taken that since. */
+  /**
+   * Commits an unprepared transaction under the committer's origin. Fails if the proxy has acquired that origin again
+   * in the meantime.
+   */
   commitHeld(backend: Backend, part: CommitPart, looks: number, reply: Reply<null>): void {
     const { tx } = backend;
     if (tx?.state !== 'open' || tx.gid !== part.name || looks !== this.#looks)
@@ -441,7 +444,7 @@ export class PostgresModel {
     return this.#committed.has(index);
   }
 
-  /** Whether this one of a group is committed, while others of it are not. */
+  /** Whether `gid` is a committed member of a group that is only partly committed. */
   hasMember(index: number, gid: Gid): boolean {
     return this.#parts.get(index as LogIndex)?.some(({ by }) => by === gid) ?? false;
   }
@@ -478,7 +481,7 @@ export class PostgresModel {
     this.history.push(entry);
   }
 
-  /** The WAL's flush: a crash before its end keeps the record or loses it. */
+  /** Models a WAL flush. A crash during the flush may keep or lose the record. */
   #sync(unfinished: Unfinished, then: () => void, backend?: Backend): void {
     this.#unfinished.add(unfinished);
     const finish = () => {
@@ -497,17 +500,17 @@ export class PostgresModel {
 
   // ---- slots
 
-  /** What nodes that are away lack has to come from others then. */
+  /** Drops the history, so that absent nodes must catch up from other donors. */
   loseHistory(): void {
     this.historyFrom = this.progress.highest;
   }
 
   /**
-   * Makes the live slot, once all that is under way now has ended. Clients that are in the way are named again and
-   * again until they are not.
+   * Creates the live slot, after all transactions in progress have ended. Calls `inTheWay` repeatedly for each client
+   * backend that delays the creation.
    */
   makeSlot(backend: Backend, inTheWay: (pid: number) => void, reply: Reply<null>): void {
-    // It can be ended at any moment.
+    // The backend can be terminated at any time during the wait.
     backend.busy = false;
     const asked = this.slot.ask();
     const open = [...this.#backends].flatMap(({ tx }) => (tx === undefined ? [] : [tx]));
@@ -525,7 +528,7 @@ export class PostgresModel {
     look();
   }
 
-  // ---- the server's life
+  // ---- start and crash
 
   start(): void {
     if (!this.process.alive) this.process.start();
@@ -538,7 +541,7 @@ export class PostgresModel {
     this.#unfinished = new Set();
     this.#finishing = new Set();
     this.#committingHeld = 0;
-    // In WAL order, so a prefix is kept.
+    // The records are in WAL order, so a prefix of them survives.
     let lost = this.#rng.chance(0.4);
     for (const one of unfinished) {
       lost ||= this.#rng.chance(0.3);
@@ -556,7 +559,7 @@ export class PostgresModel {
     for (const broken of [...this.#calls]) broken();
   }
 
-  /** A stopped server is cloned anew from another one's committed data; what was prepared is gone. */
+  /** Replaces a stopped server's data with the donor's committed data. Prepared transactions are lost. */
   cloneFrom(donor: PostgresModel): void {
     for (const tx of this.prepared.values()) tx.state = 'gone';
     this.prepared.clear();
@@ -573,7 +576,7 @@ export class PostgresModel {
     this.loseHistory();
   }
 
-  /** The connection's server process dies: a PREPARE that it was at is done, or is not. */
+  /** Kills a backend. A PREPARE in progress may or may not take effect. */
   breakConnection(backend: Backend): void {
     for (const one of this.#unfinished) {
       if (one.tx !== backend.tx) continue;

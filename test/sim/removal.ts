@@ -1,4 +1,4 @@
-/** "pgmm nodes remove" on one node, with the product's own list of nodes. */
+/** Connects the real NodeList to a simulated node, to model `pgmm nodes remove`. */
 import { formatNodeIds, type Heartbeat } from '../../src/cluster/messages.ts';
 import { NodeList } from '../../src/cluster/node-list.ts';
 import type { NodeId } from '../../src/runtime/ids.ts';

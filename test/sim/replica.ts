@@ -10,7 +10,7 @@ import { DATABASE, type Backend, type HistoryEntry, type PostgresModel, type Rep
 import { Violation } from './trace.ts';
 import { damageInTransfer } from './transfers.ts';
 
-/** Parked transactions of one run's catch-up that take a donor long to find. */
+/** The number of fetches of client-prepared transactions that are slow in each run of a proxy. */
 const SLOW_FETCHES = 20;
 
 interface CatchUp {
@@ -27,44 +27,54 @@ interface Look {
   readonly hasSlot: boolean;
 }
 
-/** Milliseconds for which a node waits for a donor that has what the others have lost. */
+/**
+ * Milliseconds that a node waits for an absent donor before it reclones, when the other donors have lost the history.
+ */
 const COPY_AFTER = 1000;
 
-/** What one run of a proxy does in its PostgreSQL on behalf of the core: replays, commits, rollbacks, catch-up. */
+/** Performs the core's effects on PostgreSQL during one run of a proxy: replays, commits, rollbacks and catch-up. */
 export class Replica {
   readonly #node: SimNode;
   readonly #run: number;
-  /** In which life of the server this run is connected. */
+  /** The server's `Process.life` when the proxy last connected. */
   #life = -1;
-  /** Commands of this run that the server may still be at: a look has to wait for their end. */
+  /** The number of commands that the server may still be running. Reading its state must wait for them. */
   #inFlight = 0;
   #wantLook = true;
   #looking = false;
-  /** How often the server was looked at: what is heard of a commit that was begun before is no news any more. */
+  /**
+   * The number of times that the server's state was read. The result of a commit that began before the latest read is
+   * ignored, because that read covers it.
+   */
   #looks = 0;
-  /** Rises when the connections to the server break; in which of them the slot is being made. */
+  /**
+   * `#connection` is incremented when the connections to the server break. `#making` is its value when the creation of
+   * the slot began.
+   */
   #connection = 0;
   #making = -1;
   readonly #sources = new Set<Gid>();
   readonly #replays = new Map<Gid, Backend>();
   readonly #catchUps = new Map<Gid, CatchUp>();
-  /** Transactions that their sessions hold open. */
+  /** The backend of each unprepared transaction. */
   readonly #held = new Map<Gid, Backend>();
-  /** When the committer's origin was taken. */
+  /** The generation at which the proxy acquired the committer's replication origin. */
   #origin = 0;
   #parkedFetches = 0;
   readonly #troubles: CatchUpProblems;
   #order: CommitLanes;
   readonly #lanes: { commits: DueCommit[]; committing: boolean }[];
-  /** Everything up to here was seen to be committed, and was noted in the server. */
+  /**
+   * The log index up to which all entries are known to be committed, and the last such index persisted in the server.
+   */
   #lastCommitted = 0 as LogIndex;
   #noted = 0 as LogIndex;
-  /** What the server had when it was last looked at, and what a single lane has committed. */
+  /** The server's progress when its state was last read, and the last index that a single lane has committed. */
   #found = new CommitProgress([]);
   #singly = 0 as LogIndex;
-  /** A commit failed: nothing after it may be tried before the server was looked at. */
+  /** Set when a commit fails. No later commit may start until the server's state has been read again. */
   #stopped = false;
-  /** Found by the last sweep. */
+  /** The abandoned transactions that the last sweep found. */
   #suspects: ReadonlySet<Gid> = new Set();
 
   constructor(node: SimNode) {
@@ -82,7 +92,7 @@ export class Replica {
     );
   }
 
-  /** Whether the server has been looked at in its present life and nothing speaks against it. */
+  /** Whether the server's state has been read since its last start, and no recovery is pending. */
   get isUp(): boolean {
     return !this.#wantLook && this.#life === this.#node.postgres.process.life;
   }
@@ -93,7 +103,7 @@ export class Replica {
     this.#sweepLater();
   }
 
-  /** A command whose end a look waits for. */
+  /** Sends a command that must finish before the server's state is read again. */
   call<T>(backend: Backend, command: (reply: Reply<T>) => void, reply: Reply<T>): void {
     this.#inFlight++;
     this.#node.postgres.call<T>(this.#node.process, backend, command, (result) => {
@@ -106,9 +116,9 @@ export class Replica {
     return this.#node.postgres.connect(this.#run);
   }
 
-  // ---- looking at the server
+  // ---- reading the server's state
 
-  /** The connections to the server's former life broke. */
+  /** Handles the loss of the connections that were opened while the server's `Process.life` was `life`. */
   onServerGone(life: number): void {
     if (life !== this.#life) return;
     this.#connection += 1;
@@ -123,12 +133,14 @@ export class Replica {
     for (const lane of this.#lanes) lane.commits = [];
   }
 
-  /** What the server is sure to prove after whatever may happen. */
+  /** The log index up to which the server can prove its commits after any crash. */
   get noted(): LogIndex {
     return this.#lanes.length === 1 ? this.#found.provenBy(this.#singly) : this.#noted;
   }
 
-  /** One lane proves by itself how far it is. */
+  /**
+   * Occasionally persists the committed index. A single lane needs no such record, because its origin has the index.
+   */
   #note(): void {
     const index = this.#lastCommitted;
     const { postgres, world } = this.#node;
@@ -164,7 +176,8 @@ export class Replica {
         world.loop.in(postgres.process, 1, () => look(reply));
         return;
       }
-      // A server that is ahead of a log that was lost is of no use before the others have sent the log.
+      // After the loss of the log, the server is ahead of it, and cannot be used until the peers have sent the log
+      // again.
       if (postgres.progress.highest > this.#node.raft.durableIndex) return reply({ ok: false, sqlstate: 'log-behind' });
       this.#origin = postgres.looks;
       const prepared = new Map([...postgres.prepared].map(([gid, tx]) => [gid, tx.database]));
@@ -191,7 +204,7 @@ export class Replica {
     });
   }
 
-  /** As DatabaseSlots does, while the node takes part in all but writes of its own. */
+  /** Creates the live slot, as DatabaseSlots does. Meanwhile the node replays and votes, but accepts no writes. */
   #makeSlot(connection: number): void {
     this.#making = connection;
     const { postgres, process, clients, world } = this.#node;
@@ -262,7 +275,7 @@ export class Replica {
     if (backend !== undefined) this.#cancel(backend);
   }
 
-  /** Repeated until it hits: it may overtake the command. */
+  /** Repeats the cancel request until the backend closes, because a request may arrive before the command. */
   #cancel(backend: Backend): void {
     const { world, postgres } = this.#node;
     world.loop.in(postgres.process, world.rng.between(0.1, 1), () => {
@@ -272,7 +285,7 @@ export class Replica {
     });
   }
 
-  /** Looks now and then who holds up the replays. */
+  /** Periodically reports the lock holders that block replays. */
   #watch(): void {
     const { world, postgres, process } = this.#node;
     world.loop.in(process, world.rng.between(8, 30), () => {
@@ -309,7 +322,7 @@ export class Replica {
     }
   }
 
-  /** Several travel at once; the server carries them out one after the other, even if nobody waits any more. */
+  /** Sends a lane's next commits in one pipeline. The server runs them in order, even if the proxy has died. */
   #commitNext(number: number): void {
     const lane = this.#lanes[number];
     if (lane.committing || this.#stopped || lane.commits.length === 0) return;
@@ -321,7 +334,7 @@ export class Replica {
       lane.commits.shift();
       this.#commitHeld(held, first, (isDone) => {
         lane.committing = false;
-        // As LocalReplica does when a commit fails.
+        // Like LocalReplica, treat a failed commit as a lost connection.
         if (!isDone) this.onServerGone(this.#life);
         this.#commitNext(number);
       });
@@ -350,7 +363,7 @@ export class Replica {
     });
   }
 
-  // ---- transactions that their sessions hold
+  // ---- unprepared transactions
 
   hold(gid: Gid, backend: Backend): void {
     this.#held.set(gid, backend);
@@ -375,13 +388,13 @@ export class Replica {
     });
   }
 
-  /** Its client may have heard of an unknown outcome before. */
+  /** Closes the session of an unprepared transaction. Its client may already have left with an unknown outcome. */
   #endHeld(gid: Gid, held: Backend): void {
     this.#held.delete(gid);
     this.#node.postgres.hangUp(held);
   }
 
-  /** The committer lets the session have its origin for that. */
+  /** Commits an unprepared transaction in its own session, which borrows the committer's replication origin. */
   #commitHeld(held: Backend, entry: DueCommit, then: (isDone: boolean) => void): void {
     const { postgres, world } = this.#node;
     const part = { entry, name: entry.gid, isLast: true, lanes: this.#lanes.length };
@@ -397,7 +410,7 @@ export class Replica {
     });
   }
 
-  /** Those of a group in any order, but for the last. */
+  /** Commits the transactions of an entry. The last member of a group commits last, and the others in random order. */
   #commitAll(entry: DueCommit, done: () => void): void {
     const { postgres, world, id } = this.#node;
     const last = entry.names[entry.names.length - 1];
@@ -418,7 +431,7 @@ export class Replica {
       });
   }
 
-  /** A proxy that is dead now hears nothing, nor does the next run of it. */
+  /** Delivers a result to the proxy, unless the proxy has died or restarted. */
   #hear(told: () => void): void {
     const { process, run, world } = this.#node;
     if (run === this.#run && process.alive) world.loop.in(process, 0.2, told);
@@ -460,7 +473,8 @@ export class Replica {
       (result) => {
         postgres.close(backend);
         if (!result.ok && result.sqlstate === '08006') return;
-        // A sweep is at it: one connection carries out all rollbacks, one after the other.
+        // A sweep is rolling back the same transaction. Retry, because the real proxy runs all rollbacks in sequence on
+        // one connection.
         if (!result.ok && result.sqlstate === '55000') {
           world.loop.in(this.#node.process, 0.5, () => this.rollbackPrepared(gid));
           return;
@@ -473,14 +487,16 @@ export class Replica {
     );
   }
 
-  // ---- what nobody waits for
+  // ---- abandoned transactions
 
   #sweepLater(): void {
     const { world, process } = this.#node;
     world.loop.in(process, world.settings.sweepInterval * world.rng.between(0.9, 1.1), () => this.#sweep());
   }
 
-  /** As LocalReplica does: what is found twice in a row, and is abandoned by what the core knows, is rolled back. */
+  /**
+   * Like LocalReplica, rolls back prepared transactions that the core considers abandoned in two consecutive sweeps.
+   */
   #sweep(): void {
     const { postgres, process, core } = this.#node;
     if (!this.isUp) return this.#sweepLater();
@@ -528,7 +544,8 @@ export class Replica {
 
   #fetch(one: CatchUp): void {
     const { world, postgres } = this.#node;
-    // A donor reads its WAL from where a parked transaction began. Later in a long catch-up it has read ahead.
+    // A donor must read its WAL from the start of a client-prepared transaction, which is slow. Later in a long
+    // catch-up, the donor has read ahead.
     const latency = world.oracle.parked.asked.has(one.gid) && this.#parkedFetches++ < SLOW_FETCHES ? 40 : 2;
     world.loop.in(this.#node.process, world.rng.wait(latency), () => {
       if (one.cancelled || postgres.process.life !== this.#life) return;
@@ -562,7 +579,7 @@ export class Replica {
     );
   }
 
-  /** Asks the other nodes, one after the other, for what the log has from `first` on. */
+  /** Asks the other nodes in random order for history that starts at log index `first`. */
   #fromDonors<T>(
     first: number,
     read: (donor: PostgresModel, hasAll: (index: LogIndex) => boolean) => T | undefined,
@@ -591,19 +608,22 @@ export class Replica {
     return this.#troubles.lostHistory !== undefined;
   }
 
-  /** As Recloner does: nobody is left who has what this node lacks, or whoever has it is away for long. */
+  /**
+   * Like Recloner, reclones the node if all donors have lost the history that it needs, or the remaining donors stay
+   * absent for too long.
+   */
   #takeCopyIfHopeless(others: number): void {
     const { world, core, now, id } = this.#node;
     const lost = this.#troubles.lostHistory;
     if (lost === undefined || core.state === 'member') return;
     if (lost.gone.size < others && now - lost.since < COPY_AFTER) return;
-    // The proxy stays there meanwhile, as in a small cluster nothing is decided without it.
+    // Keep the proxy running until a copy is possible, because a small cluster decides nothing without its vote.
     if (world.oracle.members.has(id) || !this.#hasDonor()) return;
     world.count('copies for want of history');
     world.loop.after(0, () => takeCopy(world, this.#node));
   }
 
-  /** Without a leader it is not known who is a member. */
+  /** Whether a running member is reachable. Without a leader, the membership is unknown. */
   #hasDonor(): boolean {
     const { world, raft, id } = this.#node;
     return (

@@ -1,4 +1,4 @@
-/** The only source of chance in a run (mulberry32): what it draws follows from the seed. */
+/** A seeded random number generator (mulberry32), and the only source of randomness in a run. */
 export class Rng {
   #state: number;
 
@@ -6,7 +6,7 @@ export class Rng {
     this.#state = (Math.imul(seed, 0x9e3779b1) ^ 0x5bd1e995) >>> 0;
   }
 
-  /** From [0, 1). */
+  /** A number from [0, 1). */
   next(): number {
     this.#state = (this.#state + 0x6d2b79f5) >>> 0;
     let t = this.#state;
@@ -25,7 +25,7 @@ export class Rng {
     return low + this.next() * (high - low);
   }
 
-  /** Most often short, sometimes very long: exponential, cut at ten times the mean. */
+  /** An exponentially distributed delay, capped at ten times the mean. */
   wait(mean: number): number {
     return Math.min(-Math.log(1 - this.next()) * mean, mean * 10);
   }

@@ -17,7 +17,7 @@ export interface Failure {
   readonly lines: readonly string[];
 }
 
-/** One seed, one run. */
+/** Runs the simulation for one seed. The result is deterministic. */
 export function runSeed(seed: number, steps: number, verbose = false): RunResult {
   const world = new World(seed, verbose);
   let failure: Failure | undefined;
@@ -25,7 +25,7 @@ export function runSeed(seed: number, steps: number, verbose = false): RunResult
     world.run(steps);
   } catch (error) {
     const { message, stack = '' } = error as Error;
-    // The cores' own assertions name the rule first, too.
+    // The message of an assertion in a core also begins with the name of its rule.
     const rule = error instanceof Violation ? error.rule : `assertion: ${message.split(/[:0-9]/)[0].trim()}`;
     failure = { rule, message, stack, lines: world.trace.last() };
   }

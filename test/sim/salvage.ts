@@ -1,4 +1,4 @@
-/** What "pgmm force-quorum" would do if all nodes but one were lost at this moment. */
+/** Checks what `pgmm force-quorum` would do if all nodes but one were lost at this moment. */
 import { planSalvage } from '../../src/commit/core/salvage.ts';
 import type { LogCommand } from '../../src/commit/core/types.ts';
 import { parseGid } from '../../src/commit/gid.ts';
@@ -8,10 +8,10 @@ import type { Oracle } from './oracle.ts';
 import { Violation } from './trace.ts';
 
 const decoder = new TextDecoder();
-/** Older entries were checked before. */
+/** The number of entries to check at the end of the log. Earlier calls have checked the older entries. */
 const RECENT = 30;
 
-/** Every check reads the whole log. */
+/** A cache of parsed commands, because every check reads the whole log. */
 const commands = new WeakMap<Uint8Array, LogCommand>();
 
 function commandOf(payload: Uint8Array): LogCommand | undefined {
@@ -37,7 +37,7 @@ export function checkSalvage(node: SimNode, oracle: Oracle): void {
     if (postgres.has(index)) throw broken(`commit ${gid} twice`);
     if (!isInDoubt && !oracle.commits.has(gid)) throw broken(`commit ${gid}, which the log does not commit`);
   }
-  // What the cluster has committed with this node's vote is committed here, or listed as in doubt.
+  // The plan must commit, or list as in doubt, each transaction that the cluster committed with this node's vote.
   const first = Math.max(storage.durable.snapshot?.index ?? 0, oracle.log.length - RECENT);
   for (const [offset, { command }] of oracle.log.slice(first).entries()) {
     if (command?.type !== 'commit' || postgres.has(logIndex(first + offset + 1))) continue;

@@ -2,7 +2,10 @@ import type { SimNode } from './node.ts';
 import { Violation } from './trace.ts';
 import type { World } from './world.ts';
 
-/** The simulation runs until each condition holds. lease-clients.ts checks that no two transactions have one row. */
+/**
+ * The conditions that the simulation runs to, in order. Meanwhile, lease-clients.ts checks that no two transactions
+ * lock the same row.
+ */
 type Steps = Iterable<readonly [what: string, isSo: () => boolean]>;
 type Scenario = (world: World, one: SimNode, other: SimNode) => Steps;
 
@@ -43,7 +46,7 @@ function* failedStandIn(world: World, one: SimNode, other: SimNode): Steps {
   other.leases.canStandIn = true;
 }
 
-/** Each has the whole table in turn, and the first comes back for the row that the second has taken. */
+/** Two transactions get the scope of the whole table in turn. The first then needs the row that the second locked. */
 function* wideScopes(world: World, one: SimNode, other: SimNode): Steps {
   one.leases.runLong(['a', 'b'], undefined, true);
   yield ['the first has its row', () => one.leases.holds('a')];
@@ -65,7 +68,7 @@ function* newArbiter(world: World, one: SimNode): Steps {
 
 const SCENARIOS: readonly Scenario[] = [unrelatedRows, manyWaiters, newKeys, failedStandIn, wideScopes, newArbiter];
 
-/** Each seed plays one of them after the faults have ended. */
+/** Runs the scenario that the seed selects, after the faults have ended. */
 export function* scopeScenario(world: World, one: SimNode, other: SimNode): Steps {
   yield* SCENARIOS[world.seed % SCENARIOS.length](world, one, other);
   yield ['the transactions with scopes end', () => world.nodes.every((node) => !node.leases.busy)];

@@ -1,17 +1,17 @@
 import type { GroupLimits } from '../../src/cluster/core/announcements.ts';
 import type { Rng } from './rng.ts';
 
-/** What a seed makes of the cluster: its size, its timeouts, its load. Milliseconds. */
+/** The size, timeouts and load of a cluster, as drawn from a seed. Times are in milliseconds. */
 export interface SimSettings {
   readonly nodes: number;
-  /** Whether the voters have nothing that counts yet, so that the cluster begins with this run. */
+  /** Whether the voters start without voting rights, so that the run includes the founding of the cluster. */
   readonly begins: boolean;
   readonly clientsPerNode: number;
   /** Sessions that take advisory locks. */
   readonly lockClientsPerNode: number;
   readonly thinkTime: number;
   readonly hotKeys: number;
-  /** Share of transactions that lock all that is hot, as DDL locks whole tables. */
+  /** Share of transactions that lock all hot rows, as DDL locks whole tables. */
   readonly exclusive: number;
   /** Share of transactions that wait for every member (`remote_apply`). */
   readonly everywhere: number;
@@ -20,7 +20,7 @@ export interface SimSettings {
   readonly lease: { readonly slice: number; readonly patience: number; readonly pairCost?: number };
   /** Share of SERIALIZABLE transactions. */
   readonly serializable: number;
-  /** Share of transactions that their sessions hold, as PostgreSQL does not prepare them. */
+  /** Share of transactions that PostgreSQL cannot prepare. */
   readonly held: number;
   /** Share of transactions that their clients prepare, to be ended through any node. */
   readonly twoPhase: number;
@@ -31,20 +31,20 @@ export interface SimSettings {
   readonly voteTimeout: number;
   readonly decisionTimeout: number;
   readonly minimumMembers: number;
-  /** Between two looks for prepared transactions that nobody waits for. */
+  /** The interval between two scans for abandoned prepared transactions. */
   readonly sweepInterval: number;
-  /** Entries after which a node compacts its log; small ones make snapshots travel. */
+  /** The number of entries after which a node compacts its log. Small values force transfers of snapshots. */
   readonly compactEvery: number;
   readonly retainEntries: number;
   readonly recentCommits: number;
   readonly maxUncommittedBytes: number;
   readonly decodeLatency: number;
   readonly fsync: number;
-  /** Share of the nodes whose proxy is of an earlier version until it is started again. */
+  /** Share of nodes whose proxy has an older version until its first restart. */
   readonly outdated: number;
-  /** How many transactions go together; see Announcements. */
+  /** The limits of a group of transactions; see Announcements. */
   readonly groups: GroupLimits;
-  /** How many commit at a time: each run of a proxy takes one of these. */
+  /** The possible numbers of committers. A proxy picks one at each start. */
   readonly lanes: readonly number[];
 }
 
@@ -65,7 +65,7 @@ export function drawSettings(rng: Rng): SimSettings {
     resendAfter: rng.pick([60, 120, 200]),
     voteTimeout: rng.pick([200, 400, 800]),
     decisionTimeout: rng.pick([500, 1500]),
-    // As for real: of two nodes one may go on.
+    // In a cluster of two, one node may continue alone, as in production.
     minimumMembers: rng.chance(0.7) || nodes <= 2 ? 1 : majority,
     sweepInterval: rng.pick([40, 150, 500]),
     compactEvery: rng.pick([3, 10, 40, 1000]),

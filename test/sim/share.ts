@@ -3,7 +3,7 @@ import { RUN_SEED } from '../support/seed.ts';
 import { printFailure, runSeed, type RunResult } from './run.ts';
 import { Summary } from './summary.ts';
 
-/** How many runs the test files make together, each file its share of them. */
+/** The total number of runs, which the test files divide among themselves. */
 export const SEEDS = Number(process.env['SEEDS'] ?? 100);
 export const STEPS = 2000;
 
@@ -17,8 +17,8 @@ export function runOrThrow(seed: number, steps = STEPS): RunResult {
 }
 
 /**
- * Runs are numbered from 1, and their seeds follow the seed of the test run. Every run keeps every rule, and what is
- * usual has happened in them.
+ * Checks that the runs from `first` to `last` break no rule, and that the usual events occur in them. Runs are numbered
+ * from 1, and a run's seed is RUN_SEED plus its number.
  */
 export function runShare(first: number, last: number): void {
   const summary = new Summary();

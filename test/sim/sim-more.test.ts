@@ -1,4 +1,4 @@
-/** The other half of the runs of sim.test.ts: test files run side by side. */
+/** The second half of the runs of sim.test.ts. A separate file lets both halves run in parallel. */
 import { test } from 'vitest';
 import { runShare, SEEDS } from './share.ts';
 

@@ -1,9 +1,9 @@
 import type { Tx } from './locks.ts';
 
 /**
- * The slot through which a proxy reads its server's WAL at once. Durable; it can be lost. A new one hands over what is
- * prepared when it is there, by transactions that began after it was asked for; of others it has a part of the changes
- * only.
+ * A model of the live slot, which survives a crash but can be lost. A new slot decodes a transaction only if the
+ * transaction began after the slot was requested, and was prepared after the slot was ready. For other transactions the
+ * slot has only part of the changes.
  */
 export class LiveSlot {
   #asked = 1;
@@ -13,18 +13,18 @@ export class LiveSlot {
     return this.#made === this.#asked;
   }
 
-  /** Dropped, or given up by the server. One that is being made is nobody's yet. */
+  /** Drops or invalidates the slot. A creation in progress is not affected. */
   lose(): void {
     this.#made = 0;
   }
 
-  /** Returns what `make` wants to know later. */
+  /** Begins to create a slot. Returns the generation to pass to `make`. */
   ask(): number {
     this.#made = 0;
     return ++this.#asked;
   }
 
-  /** Too late for one that was lost, or asked for again, in between. */
+  /** Completes the creation, unless another slot was requested in the meantime. */
   make(asked: number): void {
     if (asked === this.#asked) this.#made = asked;
   }
@@ -33,7 +33,7 @@ export class LiveSlot {
     tx.slot = this.#asked;
   }
 
-  /** Before it was there nobody read that. */
+  /** A transaction that is prepared while there is no slot is never decoded. */
   prepared(tx: Tx): void {
     if (!this.isThere) tx.slot = 0;
   }

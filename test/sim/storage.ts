@@ -6,8 +6,8 @@ import type { Rng } from './rng.ts';
 type Request = PersistBatch | { readonly seq: null; readonly compact: Snapshot };
 
 /**
- * The disk below one node's Raft log: requests become durable one after the other, each after a while. A crash keeps a
- * prefix of what was under way, cut anywhere between two records.
+ * A model of the disk with a node's Raft log. Requests become durable in order, after a delay. A crash keeps a prefix
+ * of the pending requests, which may end between any two records.
  */
 export class RaftStorage {
   readonly #loop: Loop;
@@ -31,15 +31,15 @@ export class RaftStorage {
     return this.#durable;
   }
 
-  /** The disk is emptied, or replaced by another one. */
+  /** Erases the disk, as if it had been replaced. */
   empty(): void {
     this.#former.push(this.#durable);
     this.#durable = EMPTY;
   }
 
   /**
-   * Whether it is kept here, or was before the disk was emptied: what was acknowledged then may have been counted
-   * later.
+   * Whether the entry is on the disk, or was before the disk was erased. An acknowledgement from before the erasure may
+   * have been counted after it.
    */
   had(index: number, term: number): boolean {
     return [this.#durable, ...this.#former].some((disk) => this.#has(disk, index, term));
@@ -67,7 +67,7 @@ export class RaftStorage {
   #work(): void {
     if (this.#busy || this.#waiting.length === 0) return;
     this.#busy = true;
-    // One sync covers all that was written until it began.
+    // A flush covers all requests that were written before it began.
     const count = this.#waiting.length;
     this.#loop.in(this.#process, this.#latency(), () => {
       this.#busy = false;
@@ -81,7 +81,7 @@ export class RaftStorage {
     });
   }
 
-  /** The first `records` parts of a request, in the order that PersistBatch promises. */
+  /** Persists the first `records` parts of a request, in the order that PersistBatch specifies. */
   #apply(request: Request, records: number): void {
     const durable = this.#durable;
     if (request.seq === null) {

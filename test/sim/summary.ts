@@ -1,4 +1,4 @@
-/** What happened in many runs: a run in which nothing happens proves nothing. */
+/** Counts the events of many runs, to show that the runs exercise what they should. */
 export class Summary {
   runs = 0;
   failures = 0;
@@ -12,7 +12,7 @@ export class Summary {
     for (const [what, count] of counts) this.counts.set(what, (this.counts.get(what) ?? 0) + count);
   }
 
-  /** Whether this is the first run that broke this rule. */
+  /** Records a failure. Returns true if no earlier run broke this rule. */
   fail(seed: number, rule: string): boolean {
     this.failures++;
     const seeds = this.#failed.get(rule);

@@ -1,4 +1,4 @@
-/** What happened, as lines to read and as one number to compare runs by. Only the last lines are kept. */
+/** The number of recent lines that a trace keeps. Its hash, by which runs are compared, covers all lines. */
 const KEEP = 160;
 
 export class Trace {
@@ -33,7 +33,7 @@ export class Trace {
   }
 }
 
-/** A rule was broken, or nothing got on any more. */
+/** The error for a broken rule, including a lack of progress. */
 export class Violation extends Error {
   readonly rule: string;
 

@@ -7,11 +7,11 @@ import type { World } from './world.ts';
 
 const keyOf = ({ id, run }: SimNode, gid: Gid): string => `${id} ${run} ${gid}`;
 
-/** Ends what clients have prepared: sooner or much later, through any node, and at times through two at once. */
+/** Ends client-prepared transactions after a random delay, through any node, and sometimes through two at once. */
 export class TransactionManager {
   /** Whether clients still prepare transactions. */
   isActive = true;
-  /** Nothing is ended meanwhile. */
+  /** While this is true, the manager ends no transactions. */
   isAway = false;
   readonly #world: World;
   readonly #requests = new Map<string, FinishRequest>();
@@ -21,7 +21,7 @@ export class TransactionManager {
     this.#world = world;
   }
 
-  /** The name under which a client prepares this transaction, if it does. Names are few, so that some collide. */
+  /** Decides whether the client prepares this transaction, and if so returns a name. Names are few, so some collide. */
   draw(gid: Gid): ClientName | undefined {
     const { rng, settings, oracle } = this.#world;
     if (!this.isActive || !rng.chance(settings.twoPhase)) return undefined;

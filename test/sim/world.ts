@@ -20,15 +20,15 @@ import { TransactionManager } from './two-phase.ts';
 import { nodeListOf } from './removal.ts';
 import { checkSalvage } from './salvage.ts';
 
-/** Faults go on for at least this much virtual time: several times every timeout. */
+/** The minimum duration of the faults, in virtual milliseconds. It is at least twice as long as each timeout. */
 const CHAOS = 3000;
-/** How long load goes on without faults, and without anything running into a timeout. */
+/** The virtual milliseconds for which the load must run without a timeout after the faults have ended. */
 const CALM = 600;
-/** After the faults have ended, everything must be well within this much virtual time, or this many steps. */
+/** The limits, in virtual milliseconds and in steps, of each wait for a condition after the faults have ended. */
 const PATIENCE = 60_000;
 const MAX_HEALING_STEPS = 400_000;
 
-/** A cluster in a box: everything that happens in it follows from the seed. */
+/** A simulated cluster. The seed determines everything that happens in it. */
 export class World {
   readonly seed: number;
   readonly loop = new Loop();
@@ -43,7 +43,7 @@ export class World {
   readonly manager = new TransactionManager(this);
   readonly #faults: Faults;
   acceptsWork = true;
-  /** The one client that locks all that is hot, again and again, while all others write without a pause. */
+  /** The node whose first client repeatedly locks all hot rows, while all other clients write steadily. */
   precedence: SimNode | undefined;
   readonly lockEnds: LockEnds = new Map();
   #partition = 0;
@@ -63,7 +63,10 @@ export class World {
     this.#faults = new Faults(this);
   }
 
-  /** Faults for so many steps, then none until all is well. Throws a Violation. */
+  /**
+   * Injects faults for at least `steps` steps, and then checks that the cluster recovers. Throws a Violation if a rule
+   * is broken.
+   */
   run(steps: number): void {
     for (const node of this.nodes) {
       node.postgres.start();
@@ -88,7 +91,7 @@ export class World {
     if (this.loop.steps % 128 === 0) for (const node of this.nodes) checkSalvage(node, this.oracle);
   }
 
-  // ---- the end
+  // ---- checks after the faults
 
   #heal(): void {
     this.#hasFaults = false;
@@ -103,7 +106,7 @@ export class World {
       if (!node.postgres.process.alive) node.postgres.start();
       this.startProxy(node);
     }
-    // Load goes on for a while: the nodes have to come back under it.
+    // The load continues, because nodes must be able to rejoin under load.
     const [healed, areMembers] = [this.loop.now, () => this.nodes.every((node) => node.core.state === 'member')];
     this.#until(
       'all nodes are members',
@@ -131,18 +134,18 @@ export class World {
   }
 
   /**
-   * No node has all that the log commits, so none can give a copy, and one needs history that all others have lost. It
-   * may have the only copy of a held transaction; that takes an operator.
+   * Whether recovery needs an operator: a node needs history that all others have lost, and no node has every commit,
+   * so none can be the donor of a copy. The stranded node may have the only copy of an unprepared transaction.
    */
   get #isStranded(): boolean {
     if (this.nodes.some(({ postgres }) => this.oracle.hasAll(postgres, Infinity))) return false;
     return this.nodes.some(({ replica }) => replica.lacksHistory);
   }
 
-  /** The last proxies of an earlier version are replaced, one by one under load; then the log comes to the new one. */
+  /** Upgrades the remaining older proxies one by one under load, and waits until the log has the new version. */
   #upgrade(): void {
     for (const node of this.nodes.filter(({ version }) => version !== NEWEST_VERSION)) {
-      // It may be taking a copy of another node's data, during which both are down.
+      // The node may be in a reclone, during which its proxy and its server are down.
       this.#until('the node is there', () => node.process.alive && node.postgres.process.alive);
       node.crash();
       this.startProxy(node);
@@ -153,8 +156,8 @@ export class World {
   }
 
   /**
-   * Load without faults: conflicts have to be settled by rules, not by timeouts, so nobody is excluded and no client is
-   * refused for lack of a decision. What the faults left behind may take a while.
+   * Checks that, without faults, conflicts are resolved by priority and not by timeouts: no node is excluded, and no
+   * client fails for lack of a decision. Makes several attempts, because the effects of earlier faults may linger.
    */
   #calm(): void {
     const timeouts = (): string =>
@@ -178,7 +181,10 @@ export class World {
     );
   }
 
-  /** Parked transactions stay while the members change under load: some join without them, and their holders may go. */
+  /**
+   * Keeps client-prepared transactions open while the membership changes under load. Some nodes join without these
+   * transactions, and the nodes that have them may leave.
+   */
   #outliveMembers(): void {
     const pass = (time: number): void => {
       const end = this.loop.now + time;
@@ -202,7 +208,7 @@ export class World {
     this.manager.isAway = false;
   }
 
-  /** Steady writes: what locks whole tables gets through all the same, and does not lose for ever. */
+  /** Checks that a transaction that locks whole tables commits despite steady writes. */
   #stand(): void {
     this.precedence = this.rng.pick(this.nodes);
     const before = this.counts.get('stood and committed') ?? 0;
@@ -230,7 +236,10 @@ export class World {
     if (one.leases.hasScopes) for (const [what, isSo] of scopeScenario(this, one, other)) this.#until(what, isSo);
   }
 
-  /** A waiting migration lets the lease go and keeps its row. Readers on all nodes wait for it only for a while. */
+  /**
+   * Checks that a waiting migration gives up the lease but keeps its row lock, and that it delays the readers on all
+   * nodes only for a limited time.
+   */
   #migrate(one: SimNode, other: SimNode): void {
     one.leases.runLong(['m'], Infinity);
     this.#until('a migration has locked a row', () => one.leases.holds('m'));
@@ -243,7 +252,9 @@ export class World {
     this.#until("the migration's row is free", () => !other.leases.busy);
   }
 
-  /** A majority goes on: with one node dead and nobody's transactions under way, the others exclude it and commit. */
+  /**
+   * Kills one node while no commit is in progress. Checks that the majority excludes it, frees its locks, and commits.
+   */
   #loseOne(): void {
     const lost = this.rng.pick(this.nodes);
     const others = this.nodes.filter((node) => node !== lost);
@@ -273,7 +284,9 @@ export class World {
     this.#until('all nodes are members', () => this.nodes.every((node) => node.core.state === 'member'));
   }
 
-  /** One that is stopped on purpose is out of the membership when it is gone: nobody has to find that out. */
+  /**
+   * Checks that a node that stops gracefully is excluded before it exits, so that no peer has to detect its absence.
+   */
   #stopOne(): void {
     const node = this.rng.pick(this.nodes);
     const knowsAll = ({ core }: SimNode) => core.hasLeader && core.logState.members.size === this.nodes.length;
@@ -288,7 +301,9 @@ export class World {
     this.#until('all nodes are members', () => this.nodes.every((one) => one.core.state === 'member'));
   }
 
-  /** The nodes leave one after the other. The others hear of it at different times, and go on committing. */
+  /**
+   * Removes nodes one by one. The remaining nodes learn of each removal at different times, and must keep committing.
+   */
   #removeNodes(): void {
     const lists = new Map(this.nodes.map((node) => [node, nodeListOf(node)]));
     const staying = this.rng.shuffle([...this.nodes]);
@@ -318,7 +333,7 @@ export class World {
     return core.coordinator.list().length === 0 && core.participant.list().length === 0;
   }
 
-  /** New transactions commit on every node. A conflict may make one fail; not for long. */
+  /** Checks that a new transaction commits on the node. Retries, because an attempt may lose a conflict. */
   #probe(node: SimNode): void {
     for (let attempt = 1; attempt <= 20; attempt++) {
       const before = this.counts.get('committed') ?? 0;
@@ -343,9 +358,12 @@ export class World {
     }
   }
 
-  // ---- what faults do
+  // ---- helpers for faults
 
-  /** The later part of a fault: not once all faults have ended, as everything is whole then. */
+  /**
+   * Schedules a later step of a fault. The step is skipped if the faults have ended, because `#heal` repairs
+   * everything.
+   */
   later(delay: number, act: () => void): void {
     this.loop.after(delay, () => {
       if (this.#hasFaults) act();
@@ -371,17 +389,19 @@ export class World {
     if (number === this.#partition) this.network.heal();
   }
 
-  /** Afterwards everything has to come right. */
+  /** Whether faults are still being injected. Afterwards the cluster must recover. */
   get hasFaults(): boolean {
     return this.#hasFaults;
   }
 
-  /** The run checks now that a cluster without faults keeps its members and lets everybody through. */
+  /** Whether the run is checking that a cluster without faults keeps its members and starves no client. */
   get isCalm(): boolean {
     return this.#isCalm;
   }
 
-  /** A transaction keeps its locks that long: its server process is stalled, or the WAL takes its time to tell it. */
+  /**
+   * Records that a transaction keeps its locks for this long, because its backend is stalled or its decoding is slow.
+   */
   holdUp(milliseconds: number): void {
     this.#heldUpUntil = Math.max(this.#heldUpUntil, this.loop.now + milliseconds);
   }
@@ -390,7 +410,7 @@ export class World {
     return this.loop.now <= this.#heldUpUntil;
   }
 
-  // ---- what is written down
+  // ---- trace and counters
 
   note(who: string, what: string): void {
     this.trace.add(this.loop.now, who, what);
@@ -425,7 +445,7 @@ export class World {
     this.note('LOG', `${index} ${command === undefined ? 'no-op' : JSON.stringify(command)}`);
   }
 
-  /** An answer for a client that has gone. It has to be right all the same. */
+  /** Checks an outcome whose client has disconnected. The outcome must still be correct. */
   unheard(node: SimNode, gid: Gid, outcome: CoordinatorOutcome): void {
     this.count('answers unheard');
     this.oracle.answered(node, gid, outcome, false);
