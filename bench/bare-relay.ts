@@ -1,6 +1,7 @@
 /**
- * The least that Node.js can do between a client and PostgreSQL: bytes are passed on unread, by the sockets that the
- * proxy uses. A program of its own, which takes the server's address as JSON and sends its parent the port.
+ * A minimal relay between a client and PostgreSQL, which shows the lowest cost that Node.js allows. It forwards bytes
+ * unparsed, with the proxy's socket class. It runs as a child process, takes the server's address as JSON, and sends
+ * its own port to the parent.
  */
 import { connect, createServer } from 'node:net';
 import type { AddressInfo, NetConnectOpts, Socket } from 'node:net';
@@ -8,7 +9,7 @@ import { DirectSocket } from '../src/runtime/direct-socket.ts';
 
 const address = JSON.parse(process.argv[2]) as NetConnectOpts;
 
-/** Without backpressure: pgbench waits for each answer. */
+/** Forwards bytes in both directions. No backpressure is needed, because pgbench waits for each reply. */
 function join(client: Socket, server: Socket): void {
   const [near, far] = [new DirectSocket(client), new DirectSocket(server)];
   near.readBorrowed((bytes) => far.write(bytes, 0, bytes.length));

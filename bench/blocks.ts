@@ -1,4 +1,4 @@
-/** Workloads that pgbench cannot measure: their clients differ from each other, or count what they were handed. */
+/** Workloads that pgbench cannot run, because their clients differ from each other or count the jobs they receive. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { latency } from './latency.ts';
@@ -8,7 +8,7 @@ export const BLOCK_NAMES = ['beside-slow', 'behind-slow', 'jobs', 'slow-jobs'] a
 export type BlockName = (typeof BLOCK_NAMES)[number];
 
 export interface BlockRun {
-  /** The clients connect to these in turn. */
+  /** The clients are assigned to these ports round-robin. */
   readonly ports: readonly number[];
   /** The number of workers of `jobs`. The other workloads have fixed numbers of clients. */
   readonly clients: number;
@@ -22,13 +22,13 @@ export interface BlockResult extends Pick<Measurement, 'tps' | 'transactions' | 
   readonly twice?: number | undefined;
 }
 
-/** What one client repeats. */
+/** The transaction that one client repeats. */
 interface Block {
   /** Runs between BEGIN and COMMIT. `onJob` takes the name of a job as soon as the client has it. */
   readonly work: (client: pg.Client, onJob: (job: string) => void) => Promise<void>;
   /** Milliseconds between two transactions. */
   readonly pause: number;
-  /** True if the latency includes it. */
+  /** Whether the transaction counts toward the reported latency. */
   readonly isTimed: boolean;
 }
 

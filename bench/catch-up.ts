@@ -6,7 +6,7 @@ import { workload } from './workloads.ts';
 
 export interface CatchUpOptions {
   readonly clients: number;
-  /** For which the node is away. */
+  /** The duration of the node's absence. */
   readonly seconds: number;
   readonly repeats: number;
   readonly scale: number;
@@ -16,7 +16,9 @@ export interface CatchUpOptions {
 
 const NODES = 3;
 
-/** How much sooner a node that returns has the writes that it missed than they were made. Its start counts. */
+/**
+ * Measures a returning node's catch-up rate relative to the original write rate. The time includes the proxy's start.
+ */
 export async function catchUp({ clients, seconds, repeats, scale, ...programs }: CatchUpOptions): Promise<void> {
   const pgbench = await Pgbench.find(programs.pgbench);
   const interrupts = new Interrupts();

@@ -23,16 +23,16 @@ export interface CompareOptions {
   readonly scale: number;
   readonly nodes: number;
   readonly maxTries: number;
-  /** Seconds of work for both sides before anything is measured: the proxies' code is compiled as it is used. */
+  /** Seconds of load before the measurements, so that V8 has compiled the proxies' code. */
   readonly warmUp: number;
   readonly pgbench?: string;
   readonly postgresBin?: string;
   readonly json?: string;
   readonly markdown?: string;
   readonly plot?: string;
-  /** Also one server with prepared transactions, and one with synchronous standbys. */
+  /** Whether to also measure one server with prepared transactions, and one with synchronous standbys. */
   readonly baselines?: true;
-  /** Milliseconds more for every flush. */
+  /** The delay added to every flush, in milliseconds. */
   readonly slowDisk?: number;
   readonly applySessions?: number;
   readonly workers?: number;
@@ -44,13 +44,13 @@ interface Targets {
   readonly standbys: Target | undefined;
 }
 
-/** Before each workload, for caches and plans. */
+/** The warm-up before each workload, which fills the caches of data and plans. */
 const WARM_UP_SECONDS = 1;
-/** Enough to have every node busy at once. */
+/** Enough clients to keep all nodes busy at once. */
 const WARM_UP_CLIENTS = 24;
 const IDLE_SECONDS = 2;
 
-/** Everything from the first server to the last line. */
+/** Starts a plain server and a cluster, runs the workloads on both, and prints the report. */
 export async function compare(options: CompareOptions): Promise<void> {
   const pgbench = await Pgbench.find(options.pgbench);
   const { nodes, scale, seconds, repeats, applySessions, workers } = options;
@@ -82,7 +82,7 @@ export async function compare(options: CompareOptions): Promise<void> {
     try {
       await measureAll({ plain, cluster, standbys }, pgbench, options, interrupts, results);
     } finally {
-      // What was measured before a failure is told all the same.
+      // Report the results so far, even after a failure.
       const given = { nodes, scale, seconds, repeats, applySessions, workers, leader, slowDisk: options.slowDisk };
       if (results.length > 0) tell({ conditions: on, settings: given, idle, results }, options);
     }
@@ -119,7 +119,8 @@ async function warmUp(
   console.log('warming up');
   for (const target of targets) {
     const run = { placement: 'spread', seconds: warmUpSeconds(target, warmUp), scale, maxTries } as const;
-    // Many clients share few decisions, whose code would stay cold: one client on each node makes the most.
+    // Many clients commit in few groups, so the code for decisions would stay cold. One client on each node causes the
+    // most decisions.
     const crowds = target.proxies.length > 0 ? [target.proxies.length, WARM_UP_CLIENTS] : [WARM_UP_CLIENTS];
     for (const clients of crowds) {
       interrupts.check();
@@ -128,7 +129,7 @@ async function warmUp(
   }
 }
 
-/** Each repeat runs every series once, so that what slows the machine for a while slows all of them. */
+/** Measures one workload. Each repeat runs every series once, so that a temporary slowdown affects all series. */
 async function measureOne(
   targets: Targets,
   pgbench: Pgbench,
@@ -160,7 +161,7 @@ async function measureOne(
   return { workload: name, clients, series: Object.fromEntries(chosen.map(({ series, runs }) => [series, runs])) };
 }
 
-/** What heartbeats, decoders and samples cost while nobody asks for anything. */
+/** Measures the processor time that an idle cluster spends on heartbeats, decoders and samples. */
 async function idleCpu(cluster: Target): Promise<Report['idle']> {
   const before = CpuSnapshot.take();
   await sleep(IDLE_SECONDS * 1000);

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { median } from './latency.ts';
 import { ROOT } from './targets.ts';
 
-/** What figures mean nothing without. */
+/** The machine and the versions with which the figures were measured. */
 export interface Conditions {
   readonly date: string;
   readonly commit: string;
@@ -16,9 +16,9 @@ export interface Conditions {
   readonly node: string;
   readonly postgres: string;
   readonly pgbench: string;
-  /** Median milliseconds to make 200 bytes durable where the data is. */
+  /** The median milliseconds to write and flush 200 bytes on the file system of the data. */
   readonly fdatasyncMs: number;
-  /** What others did to the machine in the minute before. */
+  /** The machine's load average over the minute before the benchmark. */
   readonly load: number;
 }
 
@@ -53,7 +53,7 @@ function readVersion(): string {
   return version;
 }
 
-/** As the decision log does it: into a file that has its size already. */
+/** Measures flushes to a preallocated file, which is how the decision log writes. */
 function fdatasyncMs(): number {
   const file = join(tmpdir(), `pgmm-bench-fsync-${process.pid}`);
   const fd = openSync(file, 'w');

@@ -26,7 +26,7 @@ export interface ContentionOptions {
 
 const WITHOUT_LEASE = '-c multimaster.write_lease=off';
 
-/** The first is the base of the ratios. */
+/** Ratios are relative to the first setup. */
 const SETUPS: readonly (Pick<MeasureOptions, 'placement' | 'options'> & { readonly name: string })[] = [
   { name: 'one node', placement: 'one' },
   { name: 'all nodes', placement: 'spread' },

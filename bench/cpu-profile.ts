@@ -3,7 +3,7 @@ import { SourceMap } from 'node:module';
 import { relative, resolve, dirname } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-/** What V8's profiler writes; times in microseconds. */
+/** The output of V8's profiler. Times are in microseconds. */
 export interface CpuProfile {
   readonly nodes: readonly ProfileNode[];
   readonly samples: readonly number[];
@@ -18,7 +18,7 @@ interface ProfileNode {
   readonly children?: readonly number[];
 }
 
-/** Lines and columns from 0. */
+/** A function's position. Lines and columns count from 0. */
 export interface CallFrame {
   readonly functionName: string;
   readonly url: string;
@@ -30,15 +30,15 @@ export interface HotSpot {
   readonly name: string;
   /** `src/a/b.ts:12`, a package, or a module of Node.js. */
   readonly where: string;
-  /** Microseconds in the function itself, and with all that it calls. */
+  /** Microseconds spent in the function itself. `total` includes its callees. */
   readonly self: number;
   readonly total: number;
 }
 
-/** Where a function is in the sources. */
+/** Returns a function's location in the source. */
 export type Locate = (frame: CallFrame) => string;
 
-/** Not work: the event loop waits for something to do. */
+/** V8's name for the time in which the event loop waits. */
 const IDLE = '(idle)';
 
 /** Functions by the time spent in them, most first. A function that calls itself counts once in its total. */
@@ -72,12 +72,12 @@ export function hotSpots(profile: CpuProfile, locate: Locate): HotSpot[] {
   return [...spots.values()].sort((a, b) => b.self - a.self);
 }
 
-/** Microseconds in which the process did something. */
+/** The microseconds in which the process was not idle. */
 export function busyTime(spots: readonly HotSpot[]): number {
   return spots.reduce((sum, spot) => sum + (spot.name === IDLE ? 0 : spot.self), 0);
 }
 
-/** Self time by what it belongs to: a folder of src, a package, Node.js, the garbage collector, system calls. */
+/** Sums self time by area: a folder of src, a package, Node.js, the garbage collector, or system calls. */
 export function byArea(spots: readonly HotSpot[]): { area: string; self: number }[] {
   const areas = new Map<string, number>();
   for (const spot of spots) {
@@ -94,7 +94,7 @@ function areaOf({ name, where }: HotSpot): string {
   return where === '' ? (name.startsWith('(') ? name : 'built in') : where.replace(/:\d+$/, '');
 }
 
-/** Finds functions of the build in the sources that it was made of, by the source maps beside it. */
+/** Maps functions of the build to their TypeScript source, using the source maps. */
 export function locator(root: string): Locate {
   const maps = new Map<string, SourceMap | undefined>();
   const mapOf = (file: string): SourceMap | undefined => {

@@ -1,16 +1,16 @@
 import { readFileSync, readdirSync } from 'node:fs';
 
-/** What the kernel counts in; it is 100 a second on every Linux that Node.js runs on. */
+/** The unit of the times in /proc (USER_HZ), which is the same on every Linux that Node.js supports. */
 const TICKS_PER_SECOND = 100;
 
 interface Times {
   readonly parent: number;
   readonly own: number;
-  /** Of children that have ended and were waited for. */
+  /** The processor seconds of children that have exited and were reaped. */
   readonly ended: number;
 }
 
-/** A line of /proc/PID/stat: `pid (name) state ppid …`, where the name may hold anything, parentheses too. */
+/** Parses /proc/PID/stat: `pid (name) state ppid …`. The name may contain any character, including parentheses. */
 export function parseStat(stat: string): Times {
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
   const seconds = (from: number): number => (Number(fields[from]) + Number(fields[from + 1])) / TICKS_PER_SECOND;
@@ -25,12 +25,12 @@ export class CpuSnapshot {
     this.#processes = processes;
   }
 
-  /** Seconds of the main thread of a process. */
+  /** The processor seconds of a process's main thread. */
   static mainThread(pid: number): number {
     return process.platform === 'linux' ? parseStat(readFileSync(`/proc/${pid}/task/${pid}/stat`, 'utf8')).own : NaN;
   }
 
-  /** Undefined where there is no /proc. */
+  /** Returns undefined on a system without /proc. */
   static take(): CpuSnapshot | undefined {
     if (process.platform !== 'linux') return undefined;
     const processes = new Map<number, Times>();
@@ -39,13 +39,13 @@ export class CpuSnapshot {
       try {
         processes.set(Number(name), parseStat(readFileSync(`/proc/${name}/stat`, 'utf8')));
       } catch {
-        // It ended in between; its parent has its time.
+        // The process has exited meanwhile, and its time is counted for its parent.
       }
     }
     return new CpuSnapshot(processes);
   }
 
-  /** These processes with all their descendants. */
+  /** Returns `roots` and all their descendants. */
   members(roots: readonly number[]): ReadonlySet<number> {
     const members = new Set(roots);
     for (let grown = true; grown;) {
@@ -59,7 +59,7 @@ export class CpuSnapshot {
     return members;
   }
 
-  /** Seconds of these processes with all their descendants, those that have ended included. */
+  /** The processor seconds of `roots` and all their descendants, including those that have exited. */
   family(roots: readonly number[]): number {
     let seconds = 0;
     for (const pid of this.members(roots)) {
@@ -69,7 +69,7 @@ export class CpuSnapshot {
     return seconds;
   }
 
-  /** Seconds of the children of this very process that have ended. */
+  /** The processor seconds of the current process's exited children. */
   endedChildren(): number {
     return this.#processes.get(process.pid)?.ended ?? 0;
   }

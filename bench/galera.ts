@@ -11,13 +11,13 @@ import { BenchError } from './pgbench.ts';
 
 const run = promisify(execFile);
 
-/** Where Debian's mariadb-server and galera-4 install them. */
+/** The paths in Debian's packages mariadb-server and galera-4. */
 const SERVER = '/usr/sbin/mariadbd';
 const PROVIDER = '/usr/lib/galera/libgalera_smm.so';
 const HOST = '127.0.0.1';
 
 export interface MariaDb {
-  /** Of the first node. */
+  /** The port of the first node. */
   readonly port: number;
   stop(): Promise<void>;
 }
@@ -59,7 +59,10 @@ export async function startMariaDb(nodes: number): Promise<MariaDb> {
   return { port: ports[0], stop };
 }
 
-/** The node joins those that listen on `groupPorts`, and adds its own. The first one founds the cluster. */
+/**
+ * Returns the options with which a node joins the nodes on `groupPorts`, and appends the node's own port to that list.
+ * The first node bootstraps the cluster.
+ */
 async function galeraOptions(groupPorts: number[]): Promise<string[]> {
   const members = groupPorts.map((port) => `${HOST}:${port}`).join(',');
   const [group, changes, copy] = [await freePort(), await freePort(), await freePort()];

@@ -1,5 +1,6 @@
 /**
- * Sum and count of histograms, by a short name: `decode` for a phase, else the metric's name without `pgmm_` and unit.
+ * The sum and count of each histogram. The key is the phase, such as `decode`, or else the metric's name without
+ * `pgmm_` and the unit.
  */
 export type Sums = ReadonlyMap<string, { readonly sum: number; readonly count: number }>;
 
@@ -19,7 +20,8 @@ export function readSums(page: string): Sums {
 }
 
 /**
- * The mean of what several proxies have observed between two readings, in milliseconds; without what nobody observed.
+ * Returns each histogram's mean over all proxies between two readings, in milliseconds. Histograms without new
+ * observations are left out.
  */
 export function means(before: readonly Sums[], after: readonly Sums[]): Record<string, number> {
   const names = new Set(after.flatMap((sums) => [...sums.keys()]));
@@ -33,7 +35,7 @@ export function means(before: readonly Sums[], after: readonly Sums[]): Record<s
   return found;
 }
 
-/** The values of a metric without histogram, one for each set of labels. */
+/** The values of a gauge or counter, one for each set of labels. */
 export function values(page: string, metric: string): number[] {
   return page
     .split('\n')

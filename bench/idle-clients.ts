@@ -7,11 +7,13 @@ import { CpuSnapshot } from './cpu.ts';
 import type { Interrupts } from './interrupts.ts';
 import { BenchError } from './pgbench.ts';
 
-/** Clients that connect at a time. */
+/** The number of clients that connect concurrently. */
 const AT_ONCE = 20;
-/** Clients that come and go first, so that the code is compiled and every worker has begun. */
+/**
+ * The number of clients that connect and disconnect first, so that the code is compiled and all workers have started.
+ */
 const WARM_UP = 200;
-/** Connections that PostgreSQL has beyond those of the clients. */
+/** The number of connections allowed in addition to the clients'. */
 const SPARE = 100;
 
 export interface IdleOptions {
@@ -20,7 +22,7 @@ export interface IdleOptions {
   readonly postgresBin?: string | undefined;
 }
 
-/** By how many kilobytes a proxy's resident memory grows for each client that has run a query and stays connected. */
+/** Measures a proxy's resident kilobytes per client that has run a query and stays connected. */
 export async function idleClientMemory(options: IdleOptions, interrupts: Interrupts): Promise<number> {
   const { idleClients, workers, postgresBin } = options;
   const room = Math.max(idleClients, WARM_UP) + SPARE;
@@ -59,7 +61,7 @@ async function makeRoom(cluster: TestCluster, connections: number): Promise<void
   await waitFor('the node is back', isReady, { timeoutMs: 60_000, everyMs: 100 });
 }
 
-/** Answers the client, still connected. */
+/** Runs a query on a new connection, and returns the client, which is still connected. */
 async function query(uri: string, sql: string): Promise<pg.Client> {
   const client = new pg.Client(uri);
   await client.connect();
@@ -67,7 +69,7 @@ async function query(uri: string, sql: string): Promise<pg.Client> {
   return client;
 }
 
-/** Of a proxy with its workers. */
+/** The resident memory of a proxy and its workers. */
 function residentKilobytes(proxy: number): number {
   const pids = CpuSnapshot.take()?.members([proxy]);
   if (pids === undefined) throw new BenchError('memory is read from /proc, which this system has not');

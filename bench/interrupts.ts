@@ -1,6 +1,6 @@
 import { BenchError } from './pgbench.ts';
 
-/** Ctrl-C ends the run at the next step, so that no server is left behind; a second one at once. */
+/** Makes Ctrl-C end the run at the next step, so that no server is left running. A second Ctrl-C exits at once. */
 export class Interrupts {
   #asked = false;
   readonly #onSignal = (): void => {

@@ -7,8 +7,8 @@ export interface Latency {
 }
 
 /**
- * The times of the transactions that went through, in milliseconds, out of a file that `pgbench --log` wrote:
- * `client number time script epoch µs [retries]`. A transaction that failed has a word in place of its time.
+ * Returns the milliseconds of each successful transaction in a file of `pgbench --log`, whose lines are `client number
+ * time script epoch µs [retries]`. A failed transaction has a word in place of its time.
  */
 export function readTimes(log: string): number[] {
   const times: number[] = [];
@@ -21,7 +21,7 @@ export function readTimes(log: string): number[] {
   return times;
 }
 
-/** Undefined when there was nothing. */
+/** Returns undefined if `times` is empty. */
 export function latency(times: Iterable<number>): Latency | undefined {
   const sorted = Float64Array.from(times).sort();
   if (sorted.length === 0) return undefined;
@@ -29,7 +29,7 @@ export function latency(times: Iterable<number>): Latency | undefined {
   return { p50: at(0.5), p95: at(0.95), p99: at(0.99), max: sorted.at(-1)! };
 }
 
-/** The middle one, or the mean of the two in the middle. NaN of nothing. */
+/** Returns NaN if `values` is empty. */
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b);
   const middle = Math.floor(sorted.length / 2);

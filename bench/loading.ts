@@ -18,7 +18,7 @@ const run = promisify(execFile);
 
 export interface LoadingOptions {
   readonly works: readonly LoadingName[];
-  /** Rows of the large works. */
+  /** The number of rows in the bulk operations. */
   readonly rows: number;
   readonly repeats: number;
   readonly nodes: number;
@@ -26,15 +26,15 @@ export interface LoadingOptions {
   readonly postgresBin?: string;
 }
 
-/** One piece of work for one client. */
+/** A bulk operation of one client. */
 interface Work {
   readonly what: string;
-  /** Before it, and not measured. */
+  /** Setup statements, which are not measured. */
   readonly before: readonly string[];
-  /** Run by psql as one command; or pgbench's script, with its arguments. */
+  /** The operation is either one psql `command`, or a pgbench `script` with its arguments. */
   readonly command?: string;
   readonly script?: { readonly text: string; readonly args: readonly string[] };
-  /** Whether others write meanwhile, whose longest wait is told. */
+  /** Whether another client writes concurrently. The report then shows that client's longest write. */
   readonly besides?: true;
 }
 
@@ -43,7 +43,7 @@ const ROW = `SELECT i AS id, i % 1000 AS kind, 'row number ' || i || ' of a tabl
 const TABLE = `CREATE TABLE loaded (id bigint PRIMARY KEY, kind integer, body text, price numeric, at timestamptz)`;
 const KEYLESS = `CREATE TABLE keyless (id integer, place point, body json)`;
 const DROP = 'DROP TABLE IF EXISTS loaded, keyless';
-/** Milliseconds between the writes beside a work: they show whether others are held up, and are to be no load. */
+/** The pause between the concurrent writes, in milliseconds. They should detect blocking without adding load. */
 const BESIDE_PAUSE = 200;
 const SINGLE_INSERTS = 3400;
 const SCHEMA_STATEMENTS = 1000;
@@ -125,16 +125,14 @@ const inserts = (): string =>
 const fillKeyless = (rows: number): string =>
   `INSERT INTO keyless SELECT i, point(i, i), json_build_object('n', i) FROM generate_series(1, ${rows}) i`;
 
-/**
- * Seconds, processor seconds of the servers and proxies, and the longest that another client's write took meanwhile.
- */
+/** The elapsed time, the processor time of servers and proxies, and the longest concurrent write, all in seconds. */
 interface Timing {
   readonly seconds: number;
   readonly processor: number;
   readonly longest: number;
 }
 
-/** One client's bulk work on plain PostgreSQL and on node 1, in turn. */
+/** Measures one client's bulk operations, alternately on plain PostgreSQL and on node 1 of a cluster. */
 export async function loading(options: LoadingOptions): Promise<void> {
   const pgbench = await Pgbench.find(options.pgbench);
   const { nodes, postgresBin, rows, repeats } = options;
@@ -232,7 +230,10 @@ async function measure(target: Target, work: Work, dir: string): Promise<Timing>
   return { seconds, processor, longest };
 }
 
-/** Another client, that changes one row again and again; answers the longest time that this took. */
+/**
+ * Starts a client that updates one row repeatedly. The returned function stops the client, and gives the seconds of its
+ * longest update.
+ */
 function writeBeside(port: number): () => Promise<number> {
   let stopped = false;
   let longest = 0;

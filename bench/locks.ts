@@ -9,7 +9,7 @@ import { PLAIN_SETTINGS } from './targets.ts';
 
 const lockRows = (rows: number): string => `SELECT count(*) FROM (SELECT FROM t WHERE id <= ${rows} FOR UPDATE) l`;
 
-/** By ctid, because PostgreSQL itself takes quadratic time to find such a row by its key. */
+/** Updates one row many times. Uses the ctid, because PostgreSQL takes quadratic time to find such a row by its key. */
 const updateRow = (times: number): string => `DO $$ DECLARE at tid; BEGIN
   SELECT ctid INTO at FROM t WHERE id = 1 FOR UPDATE;
   FOR i IN 1..${times} LOOP UPDATE t SET n = i WHERE ctid = at RETURNING ctid INTO at; END LOOP; END $$`;

@@ -6,7 +6,7 @@ import type { Latency } from './latency.ts';
 import type { Pgbench, PgbenchRun } from './pgbench.ts';
 import type { Target } from './targets.ts';
 
-/** Which nodes the clients connect to. */
+/** Whether the clients connect to the first node, or are spread over all nodes. */
 type Placement = 'one' | 'spread';
 
 /** Processor time per committed transaction in microseconds, all nodes together. */
@@ -14,11 +14,11 @@ interface CpuPerTransaction {
   readonly postgres: number;
   readonly proxies: number;
   readonly pgbench: number;
-  /** Of `proxies`: the main thread of node 1, which limits that node's writes on any machine. */
+  /** The part of `proxies` spent in the main thread of node 1, which limits that node's writes on any machine. */
   readonly core: number;
 }
 
-/** One run of pgbench, or of one per node at the same time. */
+/** The result of one pgbench run, or of concurrent runs on each node. */
 export interface Measurement {
   readonly tps: number;
   readonly transactions: number;
@@ -36,7 +36,7 @@ export interface MeasureOptions extends Omit<PgbenchRun, 'port'> {
   readonly placement: Placement;
 }
 
-/** So many clients for each port, as even as can be; ports without a client are left out. */
+/** Distributes the clients evenly over the ports. Ports without a client are left out. */
 export function share(clients: number, ports: readonly number[]): { port: number; clients: number }[] {
   return ports
     .map((port, index) => ({

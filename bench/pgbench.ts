@@ -10,7 +10,7 @@ const run = promisify(execFile);
 const OLDEST_MAJOR = 15;
 const OUTPUT_LIMIT = 64 << 20;
 
-/** What the person at the terminal can mend: told without a stack. */
+/** An error that the user can fix. It is printed without a stack trace. */
 export class BenchError extends Error {}
 
 export interface PgbenchRun {
@@ -28,12 +28,12 @@ export interface PgbenchResult {
   readonly transactions: number;
   readonly tps: number;
   readonly failed: number;
-  /** Transactions that were tried again, and how often in all. */
+  /** The number of transactions that were retried. `retries` is the total number of their retries. */
   readonly retried: number;
   readonly retries: number;
-  /** Milliseconds of each transaction that went through. */
+  /** The milliseconds of each successful transaction. */
   readonly times: readonly number[];
-  /** What clients ended with before their time. */
+  /** The errors with which clients aborted. */
   readonly errors: readonly string[];
 }
 
@@ -115,7 +115,7 @@ function connection(port: number): string[] {
   return ['-h', '127.0.0.1', '-p', String(port), '-U', 'postgres'];
 }
 
-/** What pgbench says at its end, and before it about clients that gave up. */
+/** Parses pgbench's summary, and its messages about aborted clients. */
 export function parseResult(stdout: string, stderr: string): Omit<PgbenchResult, 'times'> {
   const number = (pattern: RegExp): number => Number(pattern.exec(stdout)?.[1] ?? 0);
   const errors = stderr

@@ -14,7 +14,7 @@ export interface Pgbouncer {
   stop(): Promise<void>;
 }
 
-/** The first line of what it says of itself. */
+/** Returns the first line of `pgbouncer --version`. */
 export function pgbouncerVersion(program: string): string {
   try {
     return execFileSync(program, ['--version'], { encoding: 'utf8' }).split('\n')[0];
@@ -25,7 +25,7 @@ export function pgbouncerVersion(program: string): string {
   }
 }
 
-/** In session mode, before one server. `host` may be a directory with its socket. */
+/** Starts PgBouncer in session mode in front of one server. `host` may be the server's socket directory. */
 export async function startPgbouncer(program: string, server: { host: string; port: number }): Promise<Pgbouncer> {
   const dir = makeTempDir('pgbouncer');
   const file = join(dir, 'pgbouncer.ini');

@@ -2,7 +2,7 @@ import { median } from './latency.ts';
 import type { Result } from './report.ts';
 import { box, picture, text } from './svg.ts';
 
-/** The steps of a write, one after the other, each by what it takes of the whole. */
+/** The steps of a write in order, with their colours. */
 const STEPS = [
   ['statement', '#9aa5b1'],
   ['prepare, decode', '#2f6fb0'],
@@ -49,7 +49,7 @@ function drawBar({ label, steps }: Bar, row: number): string[] {
   return parts;
 }
 
-/** Where the time of a write on one node goes, as SVG: a bar for each workload and number of clients. */
+/** Draws the time of each step of a write on one node as SVG, with a bar for each workload and number of clients. */
 export function plotPhases(results: readonly Result[]): string {
   const bars = barsOf(results);
   const height = TOP + bars.length * ROW + 4;

@@ -28,7 +28,7 @@ export interface PoolerOptions extends IdleOptions {
   readonly pgbouncer: string;
 }
 
-/** Where clients connect, and the process that passes their bytes on, if one does. */
+/** A port that clients connect to, and the process that relays their traffic, if any. */
 interface Side {
   readonly port: number;
   readonly pid?: number;
@@ -37,7 +37,7 @@ interface Side {
 interface Run {
   /** Queries or rows a second. */
   readonly rate: number;
-  /** Microseconds of processor time for each, in the process between. */
+  /** The relaying process's processor time per query or row, in microseconds. */
   readonly cost: number;
 }
 
@@ -45,10 +45,10 @@ type Work = (port: number) => Promise<{ readonly count: number; readonly rate: n
 
 const MODES = ['simple', 'extended', 'prepared'];
 const ROWS_PER_SCALE = 100_000;
-/** Of the whole table, in one run. */
+/** The number of times that one run copies the whole table. */
 const COPIES = 5;
 
-/** `npm run bench -- pooler`: reads through a proxy beside pgbouncer and beside none, on one and the same server. */
+/** `npm run bench -- pooler`: compares reads from one server through a proxy, through PgBouncer, and directly. */
 export async function pooler(options: PoolerOptions): Promise<void> {
   const interrupts = new Interrupts();
   try {
@@ -80,7 +80,7 @@ async function measureReads(options: PoolerOptions, interrupts: Interrupts): Pro
     await psql(postgresPort, ['VACUUM ANALYZE', 'CHECKPOINT']);
     const pairs = new Pairs(options, pgbench, proxy, interrupts);
     if (parts.includes('queries')) {
-      // By the socket that the proxy takes, too.
+      // Connect through the same socket as the proxy does.
       const directory = (await psql(postgresPort, ['SHOW unix_socket_directories'])).trim();
       const server = { host: directory === '' ? '127.0.0.1' : directory, port: postgresPort };
       const pgbouncer = await startPgbouncer(options.pgbouncer, server);
@@ -113,7 +113,7 @@ async function withBareRelay(
   }
 }
 
-/** The same work on the proxy and on other sides in turn. */
+/** Runs the same work alternately through the proxy and through its alternatives. */
 class Pairs {
   readonly #options: PoolerOptions;
   readonly #pgbench: Pgbench;
@@ -177,7 +177,7 @@ class Pairs {
     };
   }
 
-  /** Medians for each side; `ratio` is to the first one. */
+  /** Returns the medians of each side. `ratio` is relative to the first side. */
   async #compare(sides: readonly Side[], work: Work): Promise<(Run & { readonly ratio: number })[]> {
     const runs = sides.map((): Run[] => []);
     for (let repeat = 0; repeat < this.#options.repeats; repeat++)
@@ -198,7 +198,7 @@ class Pairs {
   }
 }
 
-/** Answers what the commands print. */
+/** Returns the output of the commands. */
 async function psql(port: number, commands: readonly string[]): Promise<string> {
   const args = ['-XAtq', '-v', 'ON_ERROR_STOP=1', `postgresql://postgres@127.0.0.1:${port}/postgres`];
   return (await promisify(execFile)('psql', [...args, ...commands.flatMap((command) => ['-c', command])])).stdout;

@@ -1,6 +1,6 @@
 /**
- * Loaded into a proxy by `npm run bench -- profile`: SIGUSR2 begins a processor profile of it, the next SIGUSR2 writes it
- * to PGMM_PROFILE_DIR/PID.cpuprofile. JavaScript, as it is loaded before anything that could read TypeScript.
+ * `npm run bench -- profile` preloads this file into a proxy. SIGUSR2 starts a CPU profile, and the next SIGUSR2 writes
+ * it to PGMM_PROFILE_DIR/PID.cpuprofile. The file is JavaScript because it loads before any TypeScript loader.
  */
 import { renameSync, writeFileSync } from 'node:fs';
 import { Session } from 'node:inspector';

@@ -6,11 +6,11 @@ import type { WorkloadName } from './workloads.ts';
 export const SERIES = ['plain', 'two-phase', 'standbys', 'one', 'spread'] as const;
 export type Series = (typeof SERIES)[number];
 
-/** All repeats of one workload with so many clients; the n-th of each series ran side by side. */
+/** All repeats of one workload with one number of clients. The n-th runs of all series ran back to back. */
 export interface Result {
   readonly workload: WorkloadName;
   readonly clients: number;
-  /** Without `spread` where there are fewer clients than nodes; `two-phase` and `standbys` where they are asked for. */
+  /** `spread` is absent if there are fewer clients than nodes. `two-phase` and `standbys` need `--baselines`. */
   readonly series: Readonly<Partial<Record<Series, readonly Measurement[]>>>;
 }
 
@@ -21,7 +21,7 @@ export interface Report {
     readonly scale: number;
     readonly seconds: number;
     readonly repeats: number;
-    /** Milliseconds more for every flush. */
+    /** The delay added to every flush, in milliseconds. */
     readonly slowDisk?: number | undefined;
     readonly applySessions?: number | undefined;
     readonly workers?: number | undefined;
@@ -41,11 +41,12 @@ const NAMES: Readonly<Record<Series, string>> = {
   spread: 'all nodes',
 };
 /**
- * Since PREPARE was sent: `total` ends with the answer to the client. `replay` and `raft_fsync` stand for themselves.
+ * The phases of a commit. `total` lasts from sending PREPARE until the reply to the client. `replay` and `raft_fsync`
+ * are measured separately.
  */
 const PHASE_ORDER = ['prepare', 'decode', 'vote', 'precommit', 'commit', 'total', 'replay', 'raft_fsync'];
 
-/** The median of the ratios of pairs that ran side by side: what slows the machine for a while slows both. */
+/** The median throughput ratio of runs that ran back to back, so that a temporary slowdown affects both sides. */
 export function ratioToPlain(result: Result, series: Series): number | undefined {
   const { plain } = result.series;
   const own = result.series[series];
@@ -100,7 +101,7 @@ export function resultRows(results: readonly Result[]): Row[] {
   ];
 }
 
-/** Where the time of a commit goes, by what the proxies measured; without workloads that committed nothing. */
+/** The table of commit phases, as measured by the proxies. Workloads without commits are left out. */
 export function phaseRows(results: readonly Result[]): Row[] {
   const rows = results.flatMap((result) =>
     present(result)
@@ -120,7 +121,7 @@ export function phaseRows(results: readonly Result[]): Row[] {
   ];
 }
 
-/** What must not be overlooked: clients that gave up. */
+/** One line for each error with which clients aborted. */
 export function errorLines(results: readonly Result[]): string[] {
   return results.flatMap((result) =>
     present(result).flatMap(({ series, runs }) =>
@@ -149,7 +150,7 @@ function conditionLines({ conditions: on, settings, idle }: Report): string[] {
   ];
 }
 
-/** For the terminal. */
+/** Formats the report for a terminal. */
 export function textReport(report: Report): string {
   const phases = phaseRows(report.results);
   const errors = errorLines(report.results);
@@ -168,7 +169,7 @@ export function textReport(report: Report): string {
   ].join('\n');
 }
 
-/** For the documentation. */
+/** Formats the report for the manual. */
 export function markdownReport(report: Report): string {
   const phases = phaseRows(report.results);
   const errors = errorLines(report.results);

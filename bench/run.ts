@@ -32,7 +32,7 @@ import type { WorkloadName } from './workloads.ts';
 
 const DEFAULT_WORKLOADS: WorkloadName[] = ['select', 'select-prepared', 'simple-update', 'insert', 'update', 'tpcb'];
 const CONTENDED_WORKLOADS = ['tpcb', 'for-update', 'queue', 'simple-update', ...BLOCK_NAMES] as const;
-/** For a look whether all works: the figures say little. */
+/** The settings of `--quick`, a smoke test whose figures are not reliable. */
 const QUICK = { clients: [1, 8], seconds: 2, repeats: 1, scale: 1, warmUp: 2 };
 
 interface Flags {
@@ -272,7 +272,7 @@ function migrateCommand(): Command {
     });
 }
 
-/** Those of the settings that were not given on the command line. */
+/** Returns the settings that were not given on the command line. */
 function unlessGiven<T extends object>(command: Command, settings: T): Partial<T> {
   const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli';
   return Object.fromEntries(Object.entries(settings).filter(([name]) => !isGiven(name))) as Partial<T>;

@@ -8,9 +8,9 @@ import { makeTempDir, removeTempDir } from '../test/support/temp-dir.ts';
 import { BenchError } from './pgbench.ts';
 
 export interface SlowDisk {
-  /** Programs of a PostgreSQL whose servers have that disk. */
+  /** A directory of PostgreSQL programs whose flushes are delayed. */
   readonly postgresBin: string;
-  /** Gives it to the proxies. */
+  /** The environment that delays the flushes of the proxies. */
   readonly env: NodeJS.ProcessEnv;
   remove(): void;
 }
@@ -24,7 +24,7 @@ int fdatasync(int fd) { return flush(SYS_fdatasync, fd); }
 
 const quoted = (word: string): string => `'${word.replaceAll("'", String.raw`'\''`)}'`;
 
-/** Makes every flush take so much longer, by a library that is loaded before libc. Needs Linux and a C compiler. */
+/** Delays every flush by `milliseconds`, using an LD_PRELOAD library. Needs Linux and a C compiler. */
 export async function slowDisk(milliseconds: number, postgresBin: string | undefined): Promise<SlowDisk> {
   const { postgres, initdb } = await findBinaries({
     bin: postgresBin ?? testedBin,
@@ -39,7 +39,7 @@ export async function slowDisk(milliseconds: number, postgresBin: string | undef
     removeTempDir(dir);
     throw new BenchError(`--slow-disk needs Linux and the C compiler cc: ${(error as Error).message}`);
   }
-  // Servers are started without this process's environment.
+  // Servers do not inherit this process's environment, so a wrapper script sets LD_PRELOAD.
   const script = `#!/bin/sh\nLD_PRELOAD=${quoted(library)} exec ${quoted(postgres)} "$@"\n`;
   writeFileSync(join(dir, 'postgres'), script, { mode: 0o755 });
   symlinkSync(initdb, join(dir, 'initdb'));

@@ -7,7 +7,7 @@ import { waitFor } from '../test/support/wait-for.ts';
 import { pidOf, PLAIN_SETTINGS } from './targets.ts';
 import type { Target, TargetOptions } from './targets.ts';
 
-/** PostgreSQL's own synchronous replication: one primary whose commits wait until all its standbys show them. */
+/** Starts a primary with synchronous standbys. Each commit waits until all standbys have applied it. */
 export async function startStandbys({ nodes, postgresBin }: TargetOptions): Promise<Target> {
   const servers: TestPostgres[] = [];
   const stop = async (): Promise<void> => {
@@ -32,7 +32,7 @@ export async function startStandbys({ nodes, postgresBin }: TargetOptions): Prom
   };
 }
 
-/** By copies of a server that is stopped, as the PostgreSQL from npm has no pg_basebackup. */
+/** Creates the standbys by copying the stopped primary, because the PostgreSQL from npm has no pg_basebackup. */
 async function follow(primary: TestPostgres, standbys: readonly TestPostgres[]): Promise<void> {
   const source = await stopped(primary);
   for (const standby of standbys) {
@@ -51,7 +51,7 @@ async function follow(primary: TestPostgres, standbys: readonly TestPostgres[]):
   await client.end();
 }
 
-/** Answers its data directory. */
+/** Stops the server, and returns its data directory. */
 async function stopped(server: TestPostgres): Promise<string> {
   const client = await server.connect();
   const { rows } = await client.query<{ data_directory: string }>('SHOW data_directory');

@@ -21,7 +21,7 @@ export interface SysbenchOptions {
 interface System {
   readonly name: string;
   readonly connection: readonly string[];
-  /** The single server that it is compared with. */
+  /** The single server that this system is compared with. */
   readonly baseline?: System;
   stop(): Promise<void>;
 }
@@ -34,7 +34,10 @@ const WORKS = [
   ['oltp_read_write', 16],
 ] as const;
 
-/** `npm run bench -- sysbench`: each kind of cluster in turn with its own single server, with clients on one node. */
+/**
+ * `npm run bench -- sysbench`: compares each kind of cluster with a single server of the same database system. All
+ * clients use one node.
+ */
 export async function sysbench({ seconds, repeats, warmUp, galera, postgresBin }: SysbenchOptions): Promise<void> {
   const interrupts = new Interrupts();
   const systems: System[] = [];

@@ -13,7 +13,7 @@ import type { Pgbench } from './pgbench.ts';
 import { EXTRA_TABLES } from './workloads.ts';
 
 const MAIN = fileURLToPath(new URL('../dist/main.js', import.meta.url));
-/** Proxies sample what they show of each other this often. */
+/** The time within which proxies refresh their metrics about each other. */
 const SAMPLE_INTERVAL_MS = 600;
 const READY_TIMEOUT_MS = 60_000;
 const DRAIN_TIMEOUT_MS = 30_000;
@@ -22,16 +22,16 @@ const SERVER_WARM_UP_SECONDS = 10;
 /** One PostgreSQL, or a cluster of them behind proxies. */
 export interface Target {
   readonly name: 'plain' | 'standbys' | 'cluster';
-  /** Where clients connect, one port per node. */
+  /** The client port of each node. */
   readonly ports: readonly number[];
-  /** Process numbers of what does the work; a PostgreSQL by its first process. */
+  /** The process IDs of the postmasters and of the proxies. */
   readonly postgres: readonly number[];
   readonly proxies: readonly number[];
-  /** The servers themselves, for what is no write: VACUUM, CHECKPOINT. */
+  /** The URIs for direct connections to the servers, used for VACUUM and CHECKPOINT. */
   readonly servers: readonly string[];
-  /** The pages of all proxies. */
+  /** Returns the /metrics page of each proxy. */
   metrics(): Promise<string[]>;
-  /** Waits until what was committed is committed on all nodes, so that the next run doesn't pay for this one. */
+  /** Waits until no node lags, so that one run's remaining work does not slow the next run. */
   drain(): Promise<void>;
   stop(): Promise<void>;
 }
@@ -40,9 +40,9 @@ export interface TargetOptions {
   readonly nodes: number;
   readonly postgresBin: string | undefined;
   readonly env?: NodeJS.ProcessEnv | undefined;
-  /** Of the proxies, where they differ from the playground's. */
+  /** The proxy settings that differ from the playground's. */
   readonly settings?: Readonly<Record<string, unknown>> | undefined;
-  /** The program of another build. */
+  /** The dist/main.js of another build. */
   readonly main?: string;
   /** True if the nodes connect through relays, which can delay their traffic. */
   readonly relays?: boolean;
@@ -57,7 +57,7 @@ export interface ClusterTarget extends Target {
   leader(): Promise<number>;
 }
 
-/** Beyond those of a test's server: as a node's. */
+/** The settings that make a test server match the server of a node. */
 export const PLAIN_SETTINGS = { shared_buffers: '128MB' };
 
 export function pidOf({ server }: TestPostgres): number {
@@ -82,7 +82,7 @@ export async function startPlain({
   };
 }
 
-/** The proxies run the build: what tsx makes of the sources is slower. */
+/** Starts a cluster. The proxies run the build, because the code that tsx generates is slower. */
 export async function startProxies(options: TargetOptions): Promise<ClusterTarget> {
   const { nodes, postgresBin, env, settings, main = MAIN, relays = false } = options;
   if (!existsSync(main)) throw new BenchError(`${main} is missing, so there is nothing to measure: npm run build`);
@@ -130,12 +130,12 @@ export async function startProxies(options: TargetOptions): Promise<ClusterTarge
   };
 }
 
-/** On a connection of its own: between two readings the server may close one that is kept. */
+/** Fetches a page on a new connection, because the server may close a keep-alive connection between two readings. */
 async function page(url: string): Promise<string> {
   return await (await fetch(url, { headers: { connection: 'close' } })).text();
 }
 
-/** Makes and fills the tables, through the front door, and leaves nothing for autovacuum or a checkpoint to do. */
+/** Creates and fills the tables through the client port, and leaves no work for autovacuum or a checkpoint. */
 export async function load(target: Target, pgbench: Pgbench, scale: number): Promise<void> {
   await pgbench.load(target.ports[0], scale);
   await executeOn(target, [EXTRA_TABLES]);
@@ -147,7 +147,7 @@ export async function load(target: Target, pgbench: Pgbench, scale: number): Pro
 export const executeOn = ({ ports }: Target, statements: readonly string[]): Promise<void> =>
   execute(`postgresql://postgres@127.0.0.1:${ports[0]}/postgres`, statements);
 
-/** Only a proxy compiles its code as it runs. A server needs no more than to fill its caches. */
+/** Shortens the warm-up of a target without proxies, which has caches to fill but no code to compile. */
 export const warmUpSeconds = ({ proxies }: Pick<Target, 'proxies'>, seconds: number): number =>
   proxies.length > 0 ? seconds : Math.min(seconds, SERVER_WARM_UP_SECONDS);
 

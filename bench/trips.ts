@@ -7,7 +7,7 @@ import type { Target } from './targets.ts';
 import { workload } from './workloads.ts';
 
 export interface TripsOptions {
-  /** Milliseconds. */
+  /** The delay of each one-way trip, in milliseconds. */
   readonly delay: number;
   readonly seconds: number;
   readonly pgbench?: string;

@@ -11,7 +11,7 @@ import { workload } from './workloads.ts';
 import type { WorkloadName } from './workloads.ts';
 
 export interface VersusOptions {
-  /** Another commit of this project, installed and built. */
+  /** A directory with another commit of this project, installed and built. */
   readonly checkout: string;
   readonly workload: WorkloadName;
   readonly clients: readonly number[];
@@ -38,7 +38,7 @@ const HEADER = [
   'other failed',
 ];
 
-/** `npm run bench -- versus`: this build's cluster and another one's in turn, with clients on all nodes. */
+/** `npm run bench -- versus`: measures clusters of this build and of another alternately, with clients on all nodes. */
 export async function versus(options: VersusOptions): Promise<void> {
   const { checkout, scale, postgresBin } = options;
   const pgbench = await Pgbench.find(options.pgbench);
