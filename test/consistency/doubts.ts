@@ -2,22 +2,22 @@ import type pg from 'pg';
 import { waitFor } from '../support/wait-for.ts';
 import type { Finding } from './workloads/workload.ts';
 
-/** A transaction whose client was not told what became of it, and that can be asked for. */
+/** A transaction whose client received no outcome, but knows the gid with which to query it. */
 export interface Doubt {
-  /** What multimaster.current_gid() said before COMMIT. */
+  /** The result of multimaster.current_gid() before COMMIT. */
   readonly gid: string;
-  /** Told what the cluster says. */
+  /** Called with the outcome that the cluster reports. */
   readonly settle: (outcome: 'committed' | 'aborted') => void;
 }
 
 export interface Settled {
   readonly committed: number;
   readonly aborted: number;
-  /** Nodes that answer differently, or something that is not final. */
+  /** The transactions for which the nodes disagree, or report no final outcome. */
   readonly findings: readonly Finding[];
 }
 
-/** Asks every node what became of each transaction, until none is in progress, and tells those who wait for it. */
+/** Polls all nodes until each transaction has an outcome, and passes that outcome to `settle`. */
 export async function settleDoubts(nodes: readonly pg.Client[], doubts: readonly Doubt[]): Promise<Settled> {
   const counts = { committed: 0, aborted: 0 };
   const findings: Finding[] = [];

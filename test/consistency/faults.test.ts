@@ -17,18 +17,21 @@ import { monotonic } from './workloads/monotonic.ts';
 import { bank, counters, uniqueRace, writeSkew } from './workloads/small.ts';
 import { withoutLease } from '../support/running-cluster.ts';
 
-/** PGMM_CONSISTENCY_SEED chooses the transactions and faults, PGMM_CONSISTENCY_ROUNDS the faults at each level. */
+/**
+ * PGMM_CONSISTENCY_SEED chooses the transactions and faults. PGMM_CONSISTENCY_ROUNDS is the number of faults at each
+ * isolation level.
+ */
 const SEED = seedFrom('PGMM_CONSISTENCY_SEED');
 const ROUNDS = numberFrom('PGMM_CONSISTENCY_ROUNDS', 4);
 const LEVELS: readonly Level[] = ['READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE'];
 const NODES = [1, 2, 3];
-/** One of each workload on each node. */
+/** Each workload has one session on each node. */
 const SESSIONS = NODES.length;
-/** How long the cluster may take to be whole again after a fault, on a slow machine. */
+/** The milliseconds that the cluster may take to recover from a fault on a slow machine. */
 const HEAL_TIMEOUT = 120_000;
 
 const KINDS = [
-  // Not the one with remote_apply: that waits for members, and a node that has been excluded may show something older.
+  // The remote_apply variant is left out. Its commits wait only for members, so an excluded node may show older data.
   listAppend('local'),
   listAppend('strict'),
   bank,
@@ -39,7 +42,7 @@ const KINDS = [
   foreignKeys,
 ];
 
-/** What nobody may do, by the workload that has to notice it. */
+/** A deliberate corruption for each workload, and the kind of finding that the workload must report. */
 const PLANTED: Record<string, readonly [sql: string, kind: string]> = {
   'list-append': ['UPDATE list_append_local SET items = items[2:]', 'lost-append'],
   'list-append, strict': ['UPDATE list_append_strict SET items = items || items[1]', 'duplicate-elements'],
@@ -54,7 +57,7 @@ describe(`consistency under faults, seed ${SEED}`, () => {
   let probe: WriteProbe;
   let target: Target;
   let last: RunResult[] = [];
-  /** What the cluster said of transactions whose clients had not been told, at all levels. */
+  /** The outcomes that were queried afterwards because clients had received none, summed over all levels. */
   const told = { committed: 0, aborted: 0 };
 
   beforeAll(async () => {
@@ -62,7 +65,7 @@ describe(`consistency under faults, seed ${SEED}`, () => {
     probe = await WriteProbe.create(cluster);
     target = {
       name: 'cluster',
-      // The clients of node 3 do without the write lease, so that both modes meet the faults, and each other.
+      // The clients of node 3 do not use the write lease, so that both modes run together under the faults.
       uris: () => NODES.map((node) => (node === 3 ? withoutLease : String)(cluster.node(node).uri)),
       tellsOutcomes: true,
       order: 'strict',
@@ -84,7 +87,7 @@ describe(`consistency under faults, seed ${SEED}`, () => {
   }
 
   it.each(LEVELS)('all workloads in %s', { timeout: 180_000 + ROUNDS * 150_000 }, async (level) => {
-    // Of its own, so that the seed alone says which faults come.
+    // The faults have their own generator, so that they depend only on the seed.
     const rng = new Rng(SEED * 2 + LEVELS.indexOf(level));
     const during = () => faults(new Nemesis(cluster, rng), rng);
     last = await runWorkloads(target, KINDS, {
@@ -122,7 +125,7 @@ describe(`consistency under faults, seed ${SEED}`, () => {
         await client.query('BEGIN');
         await client.query(PLANTED[name][0]);
         found[name] = [...new Set((await again([client])).map(({ kind }) => kind))];
-        // Nobody else has seen it.
+        // The corruption is never committed, so no other session sees it.
         await client.query('ROLLBACK');
       }
     } finally {

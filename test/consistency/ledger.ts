@@ -3,13 +3,13 @@ import type { Outcome } from './checker/history.ts';
 import type { Session } from './session.ts';
 import type { Finding } from './workloads/workload.ts';
 
-/** What a node has of a write. */
+/** A write as it is stored on a node. */
 export interface Stored {
   readonly id: number;
   readonly content: string;
 }
 
-/** Records what clients wrote and were told, and compares that with each node. */
+/** Records the clients' writes and their outcomes, and compares them with the data of each node. */
 export class Ledger {
   readonly #writes: { readonly content: string; outcome: Outcome }[] = [];
 
@@ -34,7 +34,7 @@ export class Ledger {
     return { reads: nodes.length, findings: this.compare(stored) };
   }
 
-  /** A write is whole on all nodes or absent from all, and its client was not told the opposite. */
+  /** Checks that each write is complete on all nodes or absent from all, in agreement with its reported outcome. */
   compare(nodes: readonly (readonly Stored[])[]): Finding[] {
     const contents = nodes.map((rows) => new Map(rows.map(({ id, content }) => [id, content])));
     return this.#writes.flatMap(({ content, outcome }, i) => {

@@ -2,7 +2,7 @@ import type { AnomalyKind } from './checker/check.ts';
 
 export type Level = 'READ COMMITTED' | 'REPEATABLE READ' | 'SERIALIZABLE';
 
-/** What PostgreSQL's levels let happen, without the order that a cycle needed; anything else is forbidden. */
+/** The anomalies that each isolation level of PostgreSQL allows, named without the suffix -process or -realtime. */
 const ALLOWED: Record<Level, readonly string[]> = {
   'READ COMMITTED': ['G-single', 'G-nonadjacent', 'G2-item', 'lost-update'],
   'REPEATABLE READ': ['G2-item'],
@@ -13,9 +13,9 @@ const ALLOWED: Record<Level, readonly string[]> = {
 export type CommitOrder = 'strict' | 'relaxed';
 
 /**
- * What readers of a node may see, for a moment, that commits in the order "relaxed": two commits of which neither can
- * have seen the other, in either order (docs/internals/commit-order.md). One that depends on another is still never
- * seen without it, so a cycle needs two reads that disagree.
+ * The additional anomalies that each commit order allows. With "relaxed", readers may briefly see two independent
+ * commits in either order (docs/internals/commit-order.md). A commit is still never visible without those that it
+ * depends on, so a cycle needs two reads that disagree.
  */
 const ALLOWED_BY_ORDER: Record<CommitOrder, readonly string[]> = {
   strict: [],

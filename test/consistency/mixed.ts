@@ -17,16 +17,16 @@ const SMALL = [
   foreignKeys,
 ];
 
-/** One application of all workloads, in which large transactions are rare. `pauseMs` is that of the small ones. */
+/** Combines all workloads, with large transactions being rare. `pauseMs` is the mean pause of the small workloads. */
 export const mixedApplication = (busy: BusyDatabase, pauseMs: number): WorkloadKind[] => [
   ...SMALL.map((kind) => ({ ...kind, pauseMs })),
   ...[documents((node) => busy.burst(node)), batches, migrations].map((kind) => ({ ...kind, pauseMs: 30 * pauseMs })),
 ];
 
-/** Conflicts, and the violations of keys that workloads provoke. */
+/** The SQLSTATEs of conflicts, and of the key violations that the workloads provoke. */
 const WITHOUT_FAULTS = /^(40001|40P01|23503|23505|23001)$/;
 const OF_FAULTS = /^(connection|08...|57P0[123]|40000|55P03)$/;
 
-/** The SQLSTATEs among these that neither the workloads nor the faults explain. */
+/** Returns the SQLSTATEs in `failures` that neither the workloads nor the faults explain. */
 export const unexplained = (failures: Readonly<Record<string, number>>, hasFaults: boolean): string[] =>
   Object.keys(failures).filter((code) => !WITHOUT_FAULTS.test(code) && !(hasFaults && OF_FAULTS.test(code)));

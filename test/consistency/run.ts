@@ -15,27 +15,27 @@ const MOST_OVERTIME = 60_000;
 export interface RunOptions {
   readonly level: Level;
   readonly seed: number;
-  /** The least duration. A workload also continues until one of its sessions has done enough. */
+  /** The minimum duration. A workload also continues until `hasDoneEnough` is true for one of its sessions. */
   readonly seconds: number;
-  /** Of each workload, spread over the nodes. */
+  /** The number of sessions of each workload, which are spread over the nodes. */
   readonly sessions?: number;
   /** Whether clients lose their connections in the middle of a COMMIT now and then. */
   readonly losses?: boolean;
-  /** What else happens meanwhile; sessions go on until it is over. */
+  /** A concurrent activity, such as injecting faults. The sessions continue until it ends. */
   readonly during?: () => Promise<void>;
 }
 
 export interface RunResult {
   readonly name: string;
-  /** Figures for people. */
+  /** A one-line summary for the test's output. */
   readonly line: string;
   readonly forbidden: readonly Finding[];
   readonly transactions: number;
   /** The number of failed transactions by SQLSTATE. */
   readonly failures: Readonly<Record<string, number>>;
-  /** How many of unknown outcome were asked for afterwards, by the answer. */
+  /** The numbers of unknown outcomes that were later resolved as committed and as aborted. */
   readonly settled: Pick<Settled, 'committed' | 'aborted'>;
-  /** What is wrong when the nodes are looked at once more. */
+  /** Checks the nodes again, and returns the forbidden findings. */
   readonly again: (nodes: readonly pg.Client[]) => Promise<readonly Finding[]>;
 }
 
@@ -45,12 +45,12 @@ interface Running {
   readonly sessions: readonly Session[];
 }
 
-/** Runs a workload on fresh tables; what it found that the level forbids, and a line of figures. */
+/** Runs a workload on new tables. Returns the findings that the isolation level forbids, and statistics. */
 export async function runWorkload(target: Target, kind: WorkloadKind, options: RunOptions): Promise<RunResult> {
   return (await runWorkloads(target, [kind], options))[0];
 }
 
-/** Runs them at the same time, on tables of their own. */
+/** Runs several workloads concurrently, each on its own tables. */
 export async function runWorkloads(
   target: Target,
   kinds: readonly WorkloadKind[],
@@ -154,7 +154,8 @@ async function prepare(target: Target, kinds: readonly WorkloadKind[]): Promise<
 }
 
 /**
- * A write comes after all that was decided before: a node that shows it to a strict read has all of that, without gaps.
+ * Waits until every node has committed all decided transactions. A new write follows them in the log, so a node that
+ * shows this write to a strict read has all of them.
  */
 async function fence(nodes: readonly pg.Client[]): Promise<void> {
   const run = randomUUID();

@@ -6,13 +6,13 @@ import { isUnknown } from '../faults/operations.ts';
 import type { Doubt } from './doubts.ts';
 import type { CommitOrder, Level } from './levels.ts';
 
-/** Where sessions connect to: the nodes of a cluster, or one server that is its own only node. */
+/** The system that sessions connect to: a cluster, or a single server that counts as one node. */
 export interface Target {
   readonly name: string;
   readonly uris: () => readonly string[];
-  /** Whether it can be asked what became of a transaction. */
+  /** Whether the target supports multimaster.outcome(). */
   readonly tellsOutcomes: boolean;
-  /** In which order its nodes commit what is decided. */
+  /** The `commit.order` of the nodes. */
   readonly order: CommitOrder;
 }
 
@@ -21,22 +21,22 @@ export interface SessionOptions {
   readonly level: Level;
   /** Whether commits wait until every node shows them. */
   readonly remoteApply: boolean;
-  /**
-   * Draws the moments at which the client loses its connection in the middle of a COMMIT; without it, it does so never.
-   */
+  /** If given, the client drops its connection during some COMMITs, at times drawn from this generator. */
   readonly losses?: Rng | undefined;
 }
 
-/** How likely it is to lose the connection in a COMMIT, and within how many milliseconds of sending it. */
+/**
+ * The probability of dropping the connection during a COMMIT, and the most milliseconds between COMMIT and the drop.
+ */
 const LOSS = 0.05;
 const LOSS_WITHIN = 40;
 /**
- * Milliseconds before the next attempt at a node that is down or takes no writes, so that it costs the others no
- * processor.
+ * The pause in milliseconds before a retry on a node that is down or refuses writes. A busy loop would take processor
+ * time from the other nodes.
  */
 const RECONNECT = 50;
 
-/** Numbers sessions: one that connects again is another, as its node may be another run of the node. */
+/** The last session number. A session gets a new number when it reconnects, because its node may have restarted. */
 let processes = 0;
 
 /** One client of one node, which connects again when its connection breaks. */
@@ -46,11 +46,14 @@ export class Session {
   readonly #options: SessionOptions;
   #client: pg.Client | undefined;
   #begun = 0;
-  /** What the session has yet to lose of a COMMIT on purpose, so that both outcomes occur at any speed. */
+  /**
+   * The part of a COMMIT that the session will drop next: first the request, then the reply. These staged losses
+   * produce both outcomes on a machine of any speed.
+   */
   #staged: 'request' | 'reply' | undefined;
   process = 0;
   transactions = 0;
-  /** Transactions whose client was not told what became of them, and those of them that have a name to ask by. */
+  /** The number of transactions with an unknown outcome. `doubts` lists those whose gid is known. */
   unknown = 0;
   readonly doubts: Doubt[] = [];
   readonly failures: Record<string, number> = {};
@@ -68,9 +71,9 @@ export class Session {
   }
 
   /**
-   * One transaction; what became of it. Errors that are not PostgreSQL's or the connection's are thrown. When the
-   * answer is `unknown`, `settle` is called after the run with what the cluster says, if the transaction had asked for
-   * its name.
+   * Runs one transaction, and returns its outcome. A TypeError is rethrown, since it comes from neither PostgreSQL nor
+   * the connection. If the outcome is `unknown` and the gid is known, `settle` is called after the run with the outcome
+   * that the cluster reports.
    */
   async transact(body: (client: pg.Client) => Promise<unknown>, settle: Doubt['settle'] = ignore): Promise<Outcome> {
     let committing = false;
@@ -91,7 +94,7 @@ export class Session {
       const code = error instanceof pg.DatabaseError ? (error.code ?? '?') : 'connection';
       this.failures[code] = (this.failures[code] ?? 0) + 1;
       const usable = error instanceof pg.DatabaseError && (await this.#client?.query('ROLLBACK').then(yes, no));
-      // Not waited for: a node that is paused takes its time.
+      // Do not await the close, which is slow on a paused node.
       if (!usable) void this.end();
       if (code === 'connection' || code === '57P03') await new Promise((resolve) => setTimeout(resolve, RECONNECT));
       if (!committing || !isUnknown(error)) return 'aborted';
@@ -101,7 +104,10 @@ export class Session {
     }
   }
 
-  /** Of every other transaction: those without one remain of unknown outcome, as those of most applications would. */
+  /**
+   * Fetches the gid of every second transaction. Without a gid, an unknown outcome stays unknown, as it does in most
+   * applications.
+   */
   async #nameOf(client: pg.Client): Promise<string | undefined> {
     this.#begun += 1;
     if (!this.#target.tellsOutcomes || this.#begun % 2 === 0) return undefined;

@@ -14,12 +14,14 @@ import { bank, counters, uniqueRace, writeSkew } from './workloads/small.ts';
 import { withoutLease } from '../support/running-cluster.ts';
 
 /**
- * PGMM_CONSISTENCY_SEED tries other transactions, _SECONDS more of them in each run, _ORDER nodes that commit in the
- * order "relaxed".
+ * PGMM_CONSISTENCY_SEED chooses the transactions, PGMM_CONSISTENCY_SECONDS sets the length of each run, and
+ * PGMM_CONSISTENCY_ORDER sets `commit.order`.
  */
 const SEED = seedFrom('PGMM_CONSISTENCY_SEED');
 const SECONDS = Number(process.env['PGMM_CONSISTENCY_SECONDS'] ?? 1.5);
-/** The control only shows that the checks ask of nobody what one server does not keep. */
+/**
+ * The control run on a single server is short. It only shows that the checks demand no more than PostgreSQL guarantees.
+ */
 const CONTROL_SECONDS = SECONDS / 3;
 const ORDER = (process.env['PGMM_CONSISTENCY_ORDER'] ?? 'strict') as CommitOrder;
 const RECENCIES = ['local', 'remote_apply', 'strict'] as const;
@@ -37,7 +39,10 @@ const KINDS = [
 ];
 const RUNS = LEVELS.flatMap((level) => KINDS.map((kind) => ({ level, kind, name: kind.name })));
 
-/** Those that can run at once: of the two that share a table, the one that nobody may break. */
+/**
+ * The workloads that can run concurrently. The two write-skew variants share a table, so only the one with FOR UPDATE
+ * is included, whose invariant holds at every level.
+ */
 const TOGETHER = KINDS.filter(({ name }) => name !== writeSkew(false).name);
 const NODES = [1, 2, 3];
 

@@ -14,7 +14,7 @@ const TRUE_TEMPORARY = block('CREATE TEMP TABLE p (i int)');
 const WRITER = `CREATE FUNCTION f() RETURNS int LANGUAGE plpgsql AS
   $$BEGIN ${WRITE}; RETURN 1; EXCEPTION WHEN others THEN RETURN 0; END$$`;
 
-/** Small programs of one session that have once differed. */
+/** Regression cases: single-session programs that have revealed differences between one server and a cluster. */
 export const CASES: Readonly<Record<string, readonly (string | Request)[]>> = {
   // The proxy's own transaction, which opens the temporary schema, ends between the Bind and the Execute.
   "a session's first BEGIN whose Execute comes late": ['BEGIN', WRITE, 'COMMIT'].map((stepwise) => ({ stepwise })),

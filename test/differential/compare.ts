@@ -3,7 +3,7 @@ import { isListed } from './refusals.ts';
 import { run, type Observation, type Target } from './target.ts';
 
 export interface Difference {
-  /** A smaller program must show a difference of the same kind. */
+  /** The category of the difference, which shrinking the program must preserve. */
   readonly kind: string;
   readonly lines: readonly string[];
 }
@@ -22,7 +22,7 @@ export async function compare([plain, cluster]: readonly Target[], program: Prog
   if (at < 0) return compareEffects(expected, seen);
   const [wanted, { lines, errors }] = [expected.answers[at], seen.answers[at]];
   const request = program.flatMap(({ requests }) => requests)[at];
-  // After a refusal the two have different data.
+  // After a documented refusal the targets have different data, so the comparison ends.
   if (errors.some((error) => isListed(request, error, wanted.errors.at(0)))) return undefined;
   return {
     kind: `answer ${wanted.errors.at(0)?.slice(0, 5) ?? 'ok'} became ${errors.at(0)?.slice(0, 5) ?? 'ok'}`,

@@ -4,7 +4,7 @@ import { OTHER_ROLE } from './program.ts';
 export interface Action {
   readonly feature: string;
   readonly statements: (n: number) => readonly string[];
-  /** They cannot run in a function. */
+  /** Whether the statements must run outside a function. */
   readonly isTopLevel?: boolean;
 }
 

@@ -12,7 +12,7 @@ const MOST_ACTIONS = 3;
  */
 export function generate(seed: number, without: readonly string[] = [], also: readonly Action[] = []): Program {
   const rng = new Rng(seed);
-  // A program that keeps to a few features lets them meet more often.
+  // Limiting a program to a few features makes them interact more often.
   const features = rng.shuffle([...new Set(ACTIONS.map(({ feature }) => feature))].filter(isWanted)).slice(0, 3);
   const actions = [
     ...ACTIONS.filter(({ feature }) => features.includes(feature)),
@@ -35,7 +35,7 @@ export function generate(seed: number, without: readonly string[] = [], also: re
     const statements = action.statements(n);
     if (action.isTopLevel === true || rng.chance(0.4)) return { calls: statements };
     const body = statements.map((sql) => `${sql.replace(/^SELECT/, 'PERFORM')};`).join(' ');
-    // A refusal must reach the client, to be told from a defect.
+    // A refusal must reach the client. If the handler hid it, it would look like a defect.
     const handled = `BEGIN ${body} EXCEPTION WHEN feature_not_supported THEN RAISE; WHEN others THEN NULL; END;`;
     return rng.pick(callers).make(n, `BEGIN ${rng.chance(0.4) ? handled : body}`);
   }
@@ -60,7 +60,10 @@ export function generate(seed: number, without: readonly string[] = [], also: re
   return times(MOST_TRANSACTIONS, transaction).flat();
 }
 
-/** Sends each run of statements in the protocol, and keeps the requests between them. */
+/**
+ * Converts each sequence of plain statements to requests of the protocol. Parts that are already requests stay
+ * unchanged.
+ */
 function inProtocol(parts: readonly (string | Request)[], protocol: (typeof PROTOCOLS)[number]): Request[] {
   const at = parts.findIndex((part) => typeof part !== 'string');
   const statements = (at < 0 ? parts : parts.slice(0, at)) as string[];

@@ -1,4 +1,4 @@
-/** What the differential tester adds on lived-in servers. */
+/** The differential tester's additional actions and setup for lived-in servers. */
 import type { LivedInCluster } from '../support/lived-in/cluster.ts';
 import { OLD_OBJECTS, OLD_OWNER, OLD_TABLES } from '../support/lived-in/old-objects.ts';
 import type { TestPostgres } from '../support/postgres.ts';
@@ -8,7 +8,10 @@ import { OWNER, prepareTargets, type Target } from './target.ts';
 
 const old = (n: number): string => `archive.t${n % OLD_TABLES}`;
 
-/** The next program drops schema public, and with the domain also the column and what depends on it. */
+/**
+ * Adds a column whose type is a domain in schema public. The next program drops that schema, which also removes the
+ * column and its dependent objects.
+ */
 const addColumn = (n: number, options = ''): string[] => [
   `CREATE DOMAIN amount${n} AS int`,
   `ALTER TABLE ${old(n)} ADD c${n} amount${n} ${options}`,

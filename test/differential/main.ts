@@ -11,7 +11,7 @@ const { values } = parseArgs({
   options: {
     seed: { type: 'string', default: '1' },
     programs: { type: 'string', default: '100' },
-    /** In place of a number of programs. */
+    /** A time limit, which overrides `programs`. */
     minutes: { type: 'string' },
     without: { type: 'string', multiple: true, default: [] },
     shown: { type: 'string', default: '3' },

@@ -5,7 +5,7 @@ export type Request =
   | { readonly query: string }
   /** Parse, Bind and Execute for each statement, and one Sync. */
   | { readonly pipeline: readonly string[] }
-  /** The same for one statement, whose Execute is sent only when its Bind has been answered. */
+  /** One statement in the extended protocol, whose Execute is sent only after the reply to its Bind. */
   | { readonly stepwise: string }
   | { readonly parse: string; readonly name: string }
   | { readonly execute: string };
@@ -23,7 +23,7 @@ export const SESSIONS = [1, 2, 3];
 /** A role that the program's own role is a member of. */
 export const OTHER_ROLE = 'differential_other';
 
-/** What every program begins with. Temporary tables named `x` hide the permanent one. */
+/** The initial schema and data of every program. Temporary tables named `x` hide the permanent one. */
 export const SCHEMA = `
 DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT USAGE ON SCHEMA public TO PUBLIC;
 SELECT lo_unlink(oid) FROM pg_largeobject_metadata WHERE oid <> ${OLD_LARGE_OBJECT};

@@ -7,7 +7,7 @@ export interface Refusal {
   readonly isAbout?: (request: Request) => boolean;
   /** The SQLSTATE with which one server must have failed. */
   readonly inPlaceOf?: string;
-  /** The page of docs/reference that lists it, and words from there; a test looks them up. */
+  /** The page of docs/reference that documents the refusal, and a quotation from it, which a test verifies. */
   readonly page: string;
   readonly words: string;
 }
@@ -85,7 +85,7 @@ export const REFUSALS: readonly Refusal[] = [
   },
 ];
 
-/** `wanted` is the error of one server, if any. */
+/** Whether `error` is a documented refusal. `wanted` is the single server's error, if any. */
 export const isListed = (request: Request, error: string, wanted = ''): boolean =>
   REFUSALS.some(
     (refusal) =>

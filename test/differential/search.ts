@@ -7,7 +7,7 @@ import type { Target } from './target.ts';
 
 export interface Search {
   readonly firstSeed: number;
-  /** Whether another program is to follow so many. */
+  /** Whether to run another program after `done` programs. */
   readonly continues: (done: number) => boolean;
   readonly without?: readonly string[];
   readonly also?: readonly Action[];

@@ -5,7 +5,7 @@ import type { Request } from './program.ts';
 /** Milliseconds after which a request counts as hung. */
 const PATIENCE = 60_000;
 
-/** What a client could act on: rows, command tags, SQLSTATEs and the transaction status. */
+/** The parts of a reply that a client could act on: rows, command tags, SQLSTATEs and the transaction status. */
 export interface Answer {
   readonly lines: readonly string[];
   /** The texts of errors, which are not compared. */
@@ -71,7 +71,7 @@ export class Session {
     return this.#answer();
   }
 
-  /** For the tester's own statements, which must succeed. Returns the rows. */
+  /** Runs one of the tester's own statements, which must succeed, and returns the rows. */
   async rows(query: string): Promise<string[]> {
     const { lines, errors } = await this.send({ query });
     if (errors.length > 0) throw new Error(`${query}: ${errors.join()}`);

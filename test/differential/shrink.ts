@@ -13,7 +13,7 @@ export async function shrink(
 ): Promise<Finding> {
   let least = finding;
   for (let length = Math.ceil(least.program.length / 2); length > 0; length >>= 1) {
-    // From the end, because later steps depend on earlier ones.
+    // Remove steps from the end first, because later steps depend on earlier ones.
     for (let end = least.program.length; end > 0; end -= length) {
       const program = least.program.filter((_step, at) => at < end - length || at >= end);
       const difference = program.length === 0 ? undefined : await compare(program);

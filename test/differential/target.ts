@@ -7,15 +7,15 @@ import { Session, type Answer } from './session.ts';
 /** One plain server, or a cluster. */
 export interface Target {
   readonly uri: (session: number) => string;
-  /** A superuser's connection to each server, past any proxy. */
+  /** A superuser's URI for each server, bypassing any proxy. */
   readonly servers: readonly string[];
 }
 
-/** What a program has shown on one target. */
+/** The results of a program on one target. */
 export interface Observation {
   readonly answers: readonly Answer[];
   readonly notifications: readonly string[];
-  /** For each server. */
+  /** The final schema and data of each server. */
   readonly contents: readonly (readonly string[])[];
 }
 
@@ -31,7 +31,10 @@ async function inSession<Result>(uri: string, work: (session: Session) => Promis
   }
 }
 
-/** Gives a plain server the cluster's database, and both the same ordinary owner. The cluster needs `asSuperuser`. */
+/**
+ * Creates the cluster's database on the plain server, and gives both databases the same ordinary owner. The cluster
+ * must have been started with `asSuperuser`.
+ */
 export async function prepareTargets(plain: TestPostgres, cluster: RunningCluster): Promise<[Target, Target]> {
   const { database } = cluster;
   const nodes = SESSIONS.map((id) => cluster.node(id));
@@ -48,7 +51,9 @@ export async function prepareTargets(plain: TestPostgres, cluster: RunningCluste
   ];
 }
 
-/** The values of sequences may differ, as long as they are distinct. */
+/**
+ * Lists a server's schema and data. Sequence values may differ between targets, so only their uniqueness is compared.
+ */
 const CONTENTS = `
 SELECT c.relname, c.relkind, c.relacl,
   ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0
@@ -68,7 +73,7 @@ export async function run({ uri, servers }: Target, program: Program): Promise<O
     const answers = await answersOf(uri, program);
     if ((await listener.rows('SELECT gid FROM pg_prepared_xacts')).includes('p'))
       await listener.rows(`ROLLBACK PREPARED 'p'`);
-    // Every node has committed all of the program when this has returned.
+    // When this NOTIFY returns, every node has committed all of the program's transactions.
     await listener.rows(`NOTIFY c, '${LAST}'`);
     await waitFor('the last notification arrives', () => listener.notifications.includes(LAST));
     const contents = await Promise.all(servers.map((server) => inSession(server, (one) => one.rows(CONTENTS))));

@@ -1,6 +1,6 @@
 import type { Request } from './program.ts';
 
-/** How an action's statements are reached. */
+/** A way to run an action's statements indirectly, such as through a function or a trigger. */
 export interface Caller {
   readonly name: string;
   /** `body` is a PL/pgSQL block without its END. */
@@ -10,7 +10,7 @@ export interface Caller {
 export interface Call {
   /** Requests that come before the transaction, from any session. */
   readonly define?: readonly string[];
-  /** Those that the calling session must send. */
+  /** Setup requests that the calling session itself must send. */
   readonly own?: readonly Request[];
   /** Like `define`, but after `own`. */
   readonly redefine?: readonly string[];

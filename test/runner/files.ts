@@ -8,7 +8,7 @@ export const usesServers = (file: string): boolean => !/^test\/(unit|transcripts
 
 export const isInNpmTest = (file: string): boolean => !usesServers(file) || file.startsWith('test/quick/');
 
-/** The files of the gate that check that nobody gains a right. */
+/** The gate's test files that check for privilege escalation. */
 export const RIGHTS_FILES: readonly string[] = [
   'test/postgres/job-rights.test.ts',
   'test/postgres/own-objects.test.ts',
@@ -20,7 +20,7 @@ export const RIGHTS_FILES: readonly string[] = [
   'test/quick/untrusted-clients.test.ts',
 ];
 
-/** What the gate runs after `npm test`. */
+/** The test files that the gate (.ci/run) runs after `npm test`. */
 export const SAFETY_FILES: readonly string[] = [
   'test/faults/crash-matrix.test.ts',
   'test/faults/checksums.test.ts',

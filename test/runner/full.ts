@@ -1,4 +1,7 @@
-/** The steps of .ci/full. Its arguments: the programs of a PostgreSQL with client tools and pgvector, and test files. */
+/**
+ * The steps of .ci/full. The first argument is the program directory of a PostgreSQL with client tools and pgvector.
+ * Further arguments select test files.
+ */
 import { relative } from 'node:path';
 import { requirePrograms } from '../support/programs.ts';
 import { ALL_FILES, isInGate, isInNpmTest } from './files.ts';
@@ -9,7 +12,7 @@ import { finish } from './summary.ts';
 const [postgresBin, ...named] = process.argv.slice(2);
 const files = named.length === 0 ? ALL_FILES : named.map((file) => relative('.', file));
 
-// The files of the gate run on the gate's PostgreSQL.
+// The files that .ci/run also runs use the same PostgreSQL as they do there.
 const steps = [
   vitestStep('files of npm test', files.filter(isInNpmTest)),
   vitestStep(

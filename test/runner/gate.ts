@@ -7,10 +7,13 @@ import { runStep, vitestStep, type Step } from './step.ts';
 import { finish } from './summary.ts';
 
 const MOST_RERUNS = 3;
-/** A gate that hangs still prints its summary. */
+/** The steps are stopped after this time, so that a run that hangs still prints its summary. */
 const DEADLINE_MINUTES = 60;
 
-/** Linux shares the processors among sessions, and then within each. */
+/**
+ * Runs a command at the lowest priority. Linux divides processor time among sessions (autogroups) first and within each
+ * session second, so both priorities are lowered.
+ */
 const IN_IDLE_TIME = '[ ! -w /proc/self/autogroup ] || echo 19 >/proc/self/autogroup; exec nice -n 19';
 const CHECK: Step = {
   name: 'npm run check',

@@ -43,7 +43,7 @@ export class RunReporter implements Reporter {
   readonly #ended: TestModule[] = [];
   readonly #report = process.env['PGMM_TEST_REPORT'];
 
-  /** A run that is killed leaves the results of the files that have ended, and of those with a failure. */
+  /** Records a failure at once, so that the report has it even if the run is killed before the file ends. */
   onTestCaseResult(test: TestCase): void {
     if (test.result().state === 'failed') this.onTestModuleEnd(test.module);
   }

@@ -2,7 +2,10 @@ import { TIMING } from '../support/timing.ts';
 import { RIGHTS_FILES, usesServers } from './files.ts';
 import { failedFiles, hasPassed, type Failure, type FileResult, type StepResult } from './results.ts';
 
-/** Any wrong result may be differing nodes, a lost commit or an anomaly, unless its assertion says otherwise. */
+/**
+ * Whether a failure allows a rerun. A failed assertion does not, unless it is marked with TIMING, because it may
+ * indicate diverged nodes, a lost commit or an anomaly.
+ */
 function isForgivable(file: string, { test, message, isAssertion }: Failure): boolean {
   // A function that runs with too many rights may show that by raising an error.
   if (RIGHTS_FILES.includes(file) && test !== undefined) return false;
@@ -11,7 +14,7 @@ function isForgivable(file: string, { test, message, isAssertion }: Failure): bo
 
 const mayRunAgain = ({ file, failures }: FileResult): boolean => failures.every((one) => isForgivable(file, one));
 
-/** Runs each failed file of a step once more, alone, if there are at most `most` and all may be forgiven. */
+/** Reruns each failed file of a step alone, if at most `most` files failed and all their failures allow a rerun. */
 export async function withReruns(
   step: StepResult,
   most: number,

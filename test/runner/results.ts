@@ -1,5 +1,5 @@
 export interface Failure {
-  /** The name of the test; undefined for an error in a hook of a suite, or one that nothing has handled. */
+  /** The name of the test. Undefined for an error in a suite's hook, and for an unhandled error. */
   readonly test?: string | undefined;
   readonly message: string;
   /** True if the test has seen a wrong result, false for an error such as a timeout or a lost connection. */
@@ -13,16 +13,16 @@ export interface FileResult {
   readonly passed: number;
   readonly skipped: number;
   readonly failures: readonly Failure[];
-  /** The directory with the logs of its servers. */
+  /** The directory with the logs of the file's servers. */
   readonly logs?: string | undefined;
 }
 
-/** What one command has found. */
+/** The result of one command. */
 export interface StepResult {
   readonly name: string;
   readonly seconds: number;
   readonly files: readonly FileResult[];
-  /** What has failed apart from the tests of `files`. */
+  /** The failures that belong to no file in `files`. */
   readonly problems: readonly string[];
   /** The first results of files that passed when they were run again. */
   readonly flaky?: readonly FileResult[];

@@ -9,7 +9,7 @@ import { hasPassed, type StepResult } from './results.ts';
 export interface Step {
   readonly name: string;
   readonly command: readonly string[];
-  /** The test files that it must run. */
+  /** The test files that the command must run. */
   readonly files?: readonly string[];
   readonly env?: NodeJS.ProcessEnv;
 }
@@ -21,16 +21,18 @@ export const vitestStep = (name: string, files: readonly string[], env: NodeJS.P
   env,
 });
 
-/** The problem of a step that its signal has ended. */
+/** The problem that is reported for a step that its AbortSignal has stopped. */
 export const STOPPED = 'was stopped before its end';
 const MOST_NAMED = 10;
 
-/** Runs a command, and returns what reporter.ts has recorded of it. `signal` kills it with all its servers. */
+/**
+ * Runs a command, and returns the results that reporter.ts has recorded. `signal` kills the command and its servers.
+ */
 export async function runStep({ name, command, files = [], env }: Step, signal?: AbortSignal): Promise<StepResult> {
   const isStopped = (): boolean => signal?.aborted === true;
   if (isStopped()) return { name, seconds: 0, files: [], problems: [STOPPED] };
   const began = performance.now();
-  // A step that is killed cannot remove the data of its servers.
+  // The step gets its own TMPDIR, because a killed step cannot remove the data of its servers.
   const dir = makeTempDir('step');
   const report = join(dir, 'report.json');
   const child = spawn(command[0], command.slice(1), {

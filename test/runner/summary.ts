@@ -21,7 +21,10 @@ function endsOfLogs(dir: string | undefined): string[] {
     .flatMap((log) => [`${log} ends with:`, ...indented(tail(log, 0, SHOWN.logLines))]);
 }
 
-/** The ends of a failed file's logs, its first failures, and how `command` repeats it. Empty if it has passed. */
+/**
+ * Returns the last lines of a failed file's logs, its first failures, and the command to repeat it. Returns no lines if
+ * the file passed.
+ */
 export function explain(verdict: string, { file, seed, failures, logs }: FileResult, command: string): string[] {
   if (failures.length === 0) return [];
   return [

@@ -27,7 +27,7 @@ export class Journal {
     return new Journal({ ...target, tellsOutcomes: false });
   }
 
-  /** The median since the last call. If nothing has committed, the age of the write in progress. */
+  /** Returns the median latency since the last call, or the age of the write in progress if nothing has committed. */
   takeLatency(node: number): number {
     const { began, latencies } = this.#timings[node - 1];
     return latencies.length === 0 ? performance.now() - began : median(latencies.splice(0));

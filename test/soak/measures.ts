@@ -19,7 +19,7 @@ export interface Series {
 interface Measure extends Series {
   /** See `steadyGrowth`. */
   readonly noise: number;
-  /** The warm-up begins again when the proxy restarts. */
+  /** Whether the measure belongs to the proxy's process, so that a restart begins a new warm-up. */
   readonly isOfProcess?: boolean;
   readonly read: (node: number) => Promise<number> | number;
 }
@@ -41,7 +41,7 @@ function directoryMb(dir: string): number {
   return sum(files.map((file) => statSync(join(dir, file), { throwIfNoEntry: false })?.size ?? 0)) / MB;
 }
 
-/** What each node uses over time. */
+/** Samples the resource usage of each node over time. */
 export class Measures {
   readonly series: readonly Measure[];
   lastMinute = 0;
@@ -82,7 +82,7 @@ export class Measures {
     ].map((measure) => ({ ...measure, nodes: NODES.map(() => []) }));
   }
 
-  /** All nodes must be running. */
+  /** Records every measure once. All nodes must be running. */
   async sample(minute: number): Promise<void> {
     this.lastMinute = minute;
     for (const node of NODES) {

@@ -18,7 +18,10 @@ const PAUSE_MS = 800;
 const SAMPLES_PER_ROUND = 9;
 const SAMPLE_INTERVAL_MS = 5000;
 const ROUNDS_WITHOUT_REPETITION = 10;
-/** The proxy keeps so many finished jobs. A soak begins with a full table, which would otherwise grow for an hour. */
+/**
+ * The number of finished jobs that the proxy keeps. A soak fills their table first, because it would otherwise grow for
+ * an hour.
+ */
 const KEPT_JOBS = 100;
 const HEAL_TIMEOUT_MS = 180_000;
 /** No fault kills the proxy of this node, since a restart would hide a leak. */

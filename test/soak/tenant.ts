@@ -39,7 +39,7 @@ export class Tenant {
     );
   }
 
-  /** Also checks that the databases of earlier rounds are gone. */
+  /** Checks the writes on every server, and that the databases of earlier rounds have been dropped. */
   async check(servers: readonly string[]): Promise<Finding[]> {
     const onAll = <Row extends object>(sql: string): Promise<Row[][]> =>
       Promise.all(servers.map((uri) => queryOnce<Row>(inDatabase(uri, this.#name), sql)));

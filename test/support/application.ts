@@ -1,6 +1,6 @@
 import type { Host } from './hosts.ts';
 
-/** The role `app` in database `app`, at the first of these hosts that takes it. */
+/** A shell-quoted URI for role `app` and database `app`. libpq uses the first host that accepts the connection. */
 export const appUri = (hosts: readonly Host[], port = 6432): string =>
   `'postgresql://app:app@${hosts.map(({ address }) => `${address}:${port}`).join()}/app?connect_timeout=10'`;
 
@@ -10,9 +10,9 @@ export const appUri = (hosts: readonly Host[], port = 6432): string =>
  */
 const PGBENCH = 'pgbench --no-vacuum --builtin simple-update --connect --time 2 --max-tries 100';
 
-/** pgbench on a test host, without a pause. Each client prefers another node. */
+/** Runs pgbench continuously on a test host. Each client tries the nodes in a different order. */
 export class Application {
-  /** The hosts in its connection string. */
+  /** The hosts in the clients' connection string. */
   nodes: readonly Host[];
   #commits = 0;
   #isOver = false;
@@ -33,7 +33,7 @@ export class Application {
     }
   }
 
-  /** Answers how many commits were acknowledged, or rejects with the first error that a client has seen. */
+  /** Stops the clients. Returns the number of acknowledged commits, or rejects with a client's error. */
   async stop(): Promise<number> {
     this.#isOver = true;
     for (const result of await this.#running) if (result.status === 'rejected') throw result.reason;

@@ -10,9 +10,9 @@ export interface CertificateFiles {
   readonly key: string;
 }
 
-/** An authority that issues certificates to files, without any program. */
+/** A certificate authority that writes certificates to files, without needing an external program. */
 export class TestAuthority {
-  /** The file with its certificate. */
+  /** The path of the authority's certificate. */
   readonly file: string;
   readonly #folder: string;
   readonly #pems: { readonly cert: string; readonly key: string };
@@ -38,8 +38,8 @@ export class TestAuthority {
   }
 
   /**
-   * For a host name or address, in `FILE.crt` and `FILE.key`. `days`: how long it is still valid; less than 0, it has
-   * expired.
+   * Issues a certificate for a host name or address, as `FILE.crt` and `FILE.key`. `days` is the remaining validity; a
+   * negative value gives an expired certificate.
    */
   async issue(name: string, { file = name, days = 365 } = {}): Promise<CertificateFiles> {
     const pems = await generate([{ name: 'commonName', value: name }], {
@@ -55,7 +55,7 @@ export class TestAuthority {
     });
     const [cert, key] = [join(this.#folder, `${file}.crt`), join(this.#folder, `${file}.key`)];
     writeFileSync(cert, pems.cert);
-    // libpq takes no key that others may read.
+    // libpq rejects a key file that other users can read.
     writeFileSync(key, pems.private, { mode: 0o600 });
     return { cert, key };
   }

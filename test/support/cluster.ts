@@ -22,18 +22,18 @@ export interface ClusterOptions {
   readonly nodes?: number;
   /** By default, clients connect as an ordinary role that owns the database. */
   readonly asSuperuser?: boolean;
-  /** Conflicts then end with 40001 at once, unless a session turns the lease on. */
+  /** Turns the write lease off by default, so that conflicts end with 40001 at once. */
   readonly withoutLease?: boolean;
-  /** One more node that only votes. */
+  /** Whether to add a witness. */
   readonly witness?: boolean;
-  /** The URL of a Redis with the third vote. */
+  /** The URL of the Redis server that acts as referee. */
   readonly referee?: string;
-  /** Stand-ins instead of proxies: they pass clients through to their PostgreSQL and do nothing else. */
+  /** Replaces the proxies with stubs that only forward clients to PostgreSQL. */
   readonly stub?: boolean;
   readonly postgresBin?: string | undefined;
-  /** False: the nodes reach each other directly, and nothing can be partitioned. */
+  /** If false, the nodes connect to each other directly, and the network cannot be partitioned. */
   readonly relays?: boolean;
-  /** A directory that was used before; by default a fresh one, which `stop` removes. */
+  /** An existing directory to reuse. The default is a new directory, which `stop` removes. */
   readonly dir?: string;
   readonly firstPort?: number;
   readonly env?: NodeJS.ProcessEnv | undefined;
@@ -43,16 +43,16 @@ export interface ClusterOptions {
   readonly serverSettings?: readonly string[];
   /** Changes the data directory of a node before its server first starts. */
   readonly prepare?: (dataDir: string, node: number) => Promise<void>;
-  /** The program of another build, which then runs the playground and its proxies. */
+  /** The dist/main.js of another build, which then runs the playground and its proxies. */
   readonly main?: string | undefined;
-  /** The words before its command, such as those that run it in a network namespace. */
+  /** A prefix for the playground's command, for example to run it in a network namespace. */
   readonly within?: readonly string[];
 }
 
 /** Timers for a cluster in which no node fails, so that a slow machine causes no election and no exclusion. */
 export const PATIENT = { heartbeat: { timeout: '10s' }, election: { timeout: '5s' }, member: { vote_timeout: '60s' } };
 
-/** Such a cluster whose sessions run in workers, as on four cores or more. */
+/** A cluster with the PATIENT timers whose sessions run in workers, as they do on four or more cores. */
 export const PATIENT_WITH_WORKERS: ClusterOptions = {
   relays: false,
   settings: PATIENT,
@@ -84,7 +84,7 @@ export class TestCluster extends RunningCluster {
     };
     process.stdout?.on('data', keep);
     process.stderr?.on('data', keep);
-    // The playground's children are in sessions of their own: only it can end them.
+    // The playground's children run in their own process sessions, so the playground itself must stop them.
     this.#onExit = () => process.kill('SIGINT');
     globalThis.process.once('exit', this.#onExit);
     process.once('exit', () => globalThis.process.off('exit', this.#onExit));
@@ -135,7 +135,7 @@ export class TestCluster extends RunningCluster {
     return new TestCluster(child, dir, firstPort, nodes, options.dir === undefined, role);
   }
 
-  /** All that `up` has printed. */
+  /** The output of `pgmm dev up` so far. */
   get output(): string {
     return this.#output;
   }
@@ -148,7 +148,7 @@ export class TestCluster extends RunningCluster {
     return this.#process.exitCode !== null || this.#process.signalCode !== null;
   }
 
-  /** Waits until every node serves. */
+  /** Waits until the playground reports that all nodes are up. */
   async ready(): Promise<this> {
     const probe = async (): Promise<boolean> => this.hasEnded || (await this.#phase()) === 'up';
     await waitFor('the playground comes up', probe, { timeoutMs: READY_TIMEOUT_MS, describe: () => this.#output });
@@ -168,7 +168,7 @@ export class TestCluster extends RunningCluster {
     return this.#process.exitCode;
   }
 
-  /** Stops all that runs, and removes the directory if it was made for this cluster. */
+  /** Stops the playground, and removes its directory if that was created for this cluster. */
   async stop(): Promise<void> {
     await this.end();
     if (this.#ownsDir) removeTempDir(this.dir);
@@ -185,7 +185,7 @@ export async function startCluster(options: ClusterOptions = {}): Promise<TestCl
   return await TestCluster.start(options);
 }
 
-/** The built program if it is up to date, which starts quicker; else the sources through tsx. */
+/** Returns the Node.js arguments that run pgmm. An up-to-date build is preferred to tsx, because it starts faster. */
 export function program(stub: boolean): string[] {
   if (stub) return [...TSX, inRoot('test/support/pgmm-dev.ts')];
   const built = inRoot('dist/main.js');

@@ -20,10 +20,10 @@ interface Export {
   readonly resourceSpans: readonly { readonly scopeSpans: readonly { readonly spans: readonly Span[] }[] }[];
 }
 
-/** Takes traces as an OpenTelemetry collector does by OTLP/HTTP in JSON. */
+/** A minimal OpenTelemetry collector, which receives traces as JSON over OTLP/HTTP. */
 export class TestCollector {
   readonly spans: Span[] = [];
-  /** The header that requests must have; others get 401. */
+  /** The required Authorization header. Other requests get 401. */
   authorization: string | undefined;
   readonly #server = createServer((request, response) => {
     void json(request).then((body) => {
@@ -34,7 +34,7 @@ export class TestCollector {
     });
   });
 
-  /** Answers the value for `telemetry.endpoint`. */
+  /** Starts listening, and returns the value for `telemetry.endpoint`. */
   async start(): Promise<string> {
     await once(this.#server.listen(0, '127.0.0.1'), 'listening');
     return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}/v1/traces`;

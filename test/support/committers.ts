@@ -2,13 +2,13 @@ import type { TestCluster } from './cluster.ts';
 import { isReady } from './ready.ts';
 import { waitFor } from './wait-for.ts';
 
-/** What a node says that can't use its new committers yet. */
+/** Part of the log message of a node that cannot use its new committers yet. */
 const STRICT_FOR_NOW = 'this node commits in the order';
 
 const timesSaid = (cluster: TestCluster, node: number): number =>
   cluster.log(node, 'proxy').split(STRICT_FOR_NOW).length - 1;
 
-/** Starts a node's proxy anew, and says whether that uses the committers that its configuration asks for. */
+/** Restarts a node's proxy. Returns true if the proxy then uses the configured committers. */
 export async function restartProxy(cluster: TestCluster, node: number): Promise<boolean> {
   const before = timesSaid(cluster, node);
   await cluster.dev('kill', String(node), 'proxy');
@@ -18,8 +18,8 @@ export async function restartProxy(cluster: TestCluster, node: number): Promise<
 }
 
 /**
- * Until every node of a fresh cluster uses its committers: not where something in progress began before they were
- * there.
+ * Restarts the proxies of a new cluster until each uses its configured committers. A proxy cannot use them while a
+ * transaction that began before their creation is in progress.
  */
 export async function useCommitters(cluster: TestCluster, nodes: readonly number[]): Promise<void> {
   for (const node of nodes) if (timesSaid(cluster, node) > 0) while (!(await restartProxy(cluster, node)));

@@ -1,6 +1,6 @@
 /**
- * `forwarder.ts HOST PORT TARGET…`: passes TCP connections on, to a unix socket's path or to HOST PORT. For other
- * network namespaces.
+ * `forwarder.ts HOST PORT TARGET…` forwards TCP connections to TARGET, which is a Unix socket's path, or a host and a
+ * port. Tests run it in other network namespaces.
  */
 import { connect, createServer } from 'node:net';
 

@@ -1,19 +1,19 @@
 import { HOST, PortPlan, portProblem } from '../../src/cli/dev/ports.ts';
 import { createServer } from 'node:net';
 
-/** Below what operating systems hand out by themselves, so that no outgoing connection takes one in between. */
+/** The ports are below the ephemeral range, so that no outgoing connection takes one before it is used. */
 const LOWEST = 10_000;
 const HIGHEST = 32_000;
 /**
- * Test files that run at a time each draw from a range of their own: what is free now may be taken before it is used.
- * The last ports that are derived from the first one stand some hundreds above it.
+ * Concurrent test files draw from separate ranges, because another file could take a free port before it is used. Each
+ * range leaves room for the ports that a playground derives from its first port.
  */
 const RANGES = 4;
 const RANGE = Math.floor((HIGHEST - LOWEST) / RANGES);
 const DERIVED = 1000;
 const BEGIN = LOWEST + (Number(process.env['VITEST_POOL_ID'] ?? 1) % RANGES) * RANGE;
 
-/** Two that are asked for one after the other must not be the same. */
+/** The ports already returned. They are not returned again, even if nothing listens on them yet. */
 const given = new Set<number>();
 
 /** A port that nothing listens on. */

@@ -5,7 +5,7 @@ import { numberFrom } from './seed.ts';
 /** The number of inputs of each property. A failure names its seed. */
 const RUNS = numberFrom('PGMM_FUZZ_RUNS', 100);
 
-/** Checks a property with generated inputs; one that fails is made as small as possible. */
+/** Checks a property with generated inputs, and shrinks an input that fails. */
 export async function holds<T>(inputs: fc.Arbitrary<T>, check: (input: T) => void | Promise<void>): Promise<void> {
   const property = fc.asyncProperty(inputs, async (input) => {
     await check(input);
@@ -13,10 +13,10 @@ export async function holds<T>(inputs: fc.Arbitrary<T>, check: (input: T) => voi
   await fc.assert(property, { numRuns: RUNS });
 }
 
-/** What lengths and counts are like in the worst case. */
+/** Boundary values for lengths and counts. */
 const EXTREMES = [0, 1, 3, 4, 0x7f, 0xff, 0x7fff, 0xffff, 0x3fffffff, 0x40000000, 0x7fffffff, 0x80000000, 0xffffffff];
 
-/** Places are parts of the length, so that they fit whatever the input is. */
+/** A position as a fraction of the length, so that it fits any input. */
 const place = fc.double({ min: 0, max: 1, maxExcluded: true, noNaN: true });
 const change = fc.oneof(
   fc.record({ what: fc.constant('set' as const), at: place, byte: fc.integer({ min: 0, max: 255 }) }),
@@ -58,8 +58,8 @@ function apply(bytes: Buffer, one: Change): Buffer {
 }
 
 /**
- * Valid input with some bytes wrong, missing or too many, and lengths that promise anything; now and then no such input
- * at all.
+ * Generates valid input with changed, missing or extra bytes, or with extreme length fields. One input in ten is
+ * entirely random.
  */
 export function damaged(valid: fc.Arbitrary<Buffer>): fc.Arbitrary<Buffer> {
   const changed = fc
@@ -72,19 +72,20 @@ export function damaged(valid: fc.Arbitrary<Buffer>): fc.Arbitrary<Buffer> {
 /** Where to cut a stream; see `cut`. */
 export const cuts = fc.array(place, { maxLength: 12 });
 
-/** The same bytes in pieces. */
+/** Splits the bytes at the given fractions of their length. */
 export function cut(bytes: Buffer, at: readonly number[]): Buffer[] {
   const places = at.map((one) => Math.floor(one * bytes.length)).sort((a, b) => a - b);
   return [0, ...places].map((from, i) => bytes.subarray(from, places[i] ?? bytes.length));
 }
 
-/**
- * What JavaScript says when a program relies on what is not there: nobody learns from it what is wrong with the input.
- */
+/** Matches the JavaScript engine's own error messages, which do not tell a user what is wrong with the input. */
 const FROM_WITHIN =
   /Cannot (?:read|destructure|convert|mix)|is not (?:iterable|a function|defined|valid JSON)|out of (?:range|bounds)|Invalid (?:array|typed array|string|count) |Unexpected (?:token|end)|argument must be|call stack|allocation failed|undefined|NaN/;
 
-/** Runs a parser. It may refuse its input, in words of its own; answers what it gave, or undefined. */
+/**
+ * Runs a parser, and returns its result, or undefined if it rejects the input. A rejection must be the parser's own
+ * error, not one of the JavaScript engine.
+ */
 export function refusedProperly<T>(parse: () => T): T | undefined {
   try {
     return parse();

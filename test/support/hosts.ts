@@ -9,11 +9,12 @@ import { makeTempDir, removeTempDir } from './temp-dir.ts';
 const run = promisify(execFile);
 const NAMESPACES = ['--net', '--mount', '--ipc', '--pid', '--fork', '--kill-child', '--mount-proc'];
 
-/** It takes root on Linux, iproute2, and Debian's PostgreSQL. */
+/** Test hosts need root on Linux, iproute2, curl, OpenSSL, and Debian's PostgreSQL. */
 export const canHaveHosts: boolean = has('postgresql-15', 'curl', 'openssl', 'network namespaces (root and ip)');
 
 /**
- * A machine as the manual has them, with its own network, processes, /etc, /usr and /var/lib. See the scripts in host/.
+ * A simulated machine for the manual's instructions, with its own network, processes, /etc, /usr and /var/lib. See the
+ * scripts in host/.
  */
 export class Host {
   readonly address: string;
@@ -34,9 +35,9 @@ export class Host {
     this.#process = spawn('unshare', [...NAMESPACES, 'boot'], { env: this.#env, stdio: ['pipe', 'pipe', 'inherit'] });
   }
 
-  /** Of the process whose namespaces are the host's. */
+  /** The ID of the process that owns the host's namespaces. */
   get pid(): string {
-    // The number may be that of a process of the real machine by now.
+    // After the host has stopped, an unrelated process may have reused the ID.
     if (!this.#isUp) throw new Error(`host ${this.address} is off`);
     return String(this.#process.pid);
   }
@@ -50,7 +51,7 @@ export class Host {
     if (!this.#isUp) throw new Error(`host ${this.address} did not come up`);
   }
 
-  /** Runs commands as root or as that user. Gives what they print, or rejects at the first that fails. */
+  /** Runs a script as `user`, by default as root. Returns its output, or rejects at the first command that fails. */
   async run(script: string, user?: string): Promise<string> {
     const enter = ['--target', this.pid, '--net', '--mount', '--ipc', `--pid=/proc/${this.pid}/ns/pid_for_children`];
     const shell = [...(user === undefined ? [] : ['sudo', '-u', user]), 'bash', '-ec', `cd "$HOST/.."\n${script}`];
@@ -73,9 +74,11 @@ export class Host {
 
 /** Hosts in a network 10.0.0.0/24 of their own, which has no link to any other. */
 export class Site {
-  /** All hosts run their commands there. It is not under TMPDIR, which may be /dev/shm: each host has its own. */
+  /**
+   * The working directory of all hosts. It is not under TMPDIR, which may be /dev/shm, and hosts do not share /dev/shm.
+   */
   readonly dir: string = makeTempDir('site', '/tmp');
-  /** Where applications run. It has the bridge that joins the others. */
+  /** The host on which applications run. It also has the bridge that connects the other hosts. */
   readonly client: Host;
   readonly #hosts: Host[] = [];
 
@@ -91,7 +94,7 @@ export class Site {
     return site;
   }
 
-  /** The next machine, from 10.0.0.1 on. */
+  /** Adds a host with the next address, starting at 10.0.0.1. */
   async add(): Promise<Host> {
     const number = this.#hosts.length + 1;
     const host = new Host(this.dir, `10.0.0.${number}`);

@@ -2,7 +2,7 @@ import type { Machine } from './machine.ts';
 import { pace } from './pace.ts';
 import { waitFor } from './wait-for.ts';
 
-/** One client for each machine given, inserting into `t (id serial)`. They try again after 40001 and nothing else. */
+/** Runs one client on each machine, which inserts into `t (id serial)`. Only 40001 is retried. */
 export class Inserters {
   /** The ids whose commit was acknowledged. */
   readonly ids: number[] = [];
@@ -28,7 +28,7 @@ export class Inserters {
     await client.end();
   }
 
-  /** Until so many more rows are in. */
+  /** Waits until `rows` more inserts are acknowledged. */
   async advance(rows = 30): Promise<void> {
     const goal = this.ids.length + rows;
     await waitFor('writes go on', () => this.ids.length >= goal || this.#failures.length > 0, { timeoutMs: 60_000 });

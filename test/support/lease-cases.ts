@@ -21,7 +21,7 @@ async function expectOneVictim(ends: readonly Promise<string>[]): Promise<void> 
   expect(sorted, TIMING).toEqual(['40P01', 'ok']);
 }
 
-/** What an application with default settings sees of the write lease. A file runs these with or without workers. */
+/** Declares the tests of the write lease with default settings. Test files run them with and without workers. */
 export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
   const opened: pg.Client[] = [];
 

@@ -1,7 +1,7 @@
 import { copyFileSync, existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { basename, join } from 'node:path';
 
-/** The logs of a playground or a host are at most so many directories down. */
+/** The maximum directory depth of the logs of a playground or a host. */
 const DEPTH = 2;
 
 /** Copies the logs of the servers in `dir` into the directory `target`. An earlier copy of a log is not replaced. */

@@ -26,7 +26,7 @@ import { waitFor } from './wait-for.ts';
 const run = promisify(execFile);
 const HOST = '127.0.0.1';
 const user = runUser();
-/** Commands that tests call often run within the test, which saves the start of a process. */
+/** Frequent commands run inside the test's process, which saves starting another. */
 const WITHIN: Partial<Record<string, (print: Print) => Command>> = {
   init: initCommand,
   join: joinCommand,
@@ -36,17 +36,17 @@ const WITHIN: Partial<Record<string, (print: Print) => Command>> = {
   restore: restoreCommand,
   reload: reloadCommand,
 };
-/** The first ports of machines, which may not listen yet. */
+/** The first port of each machine, reserved because the machine may not be listening yet. */
 const taken: number[] = [];
 
-/** A server as an operator has it: a PostgreSQL under pg_ctl, and the program `pgmm`. No playground looks after it. */
+/** A node as an operator runs it, without a playground: PostgreSQL under pg_ctl, and the program `pgmm`. */
 export class Machine {
   readonly dir: string = makeTempDir('machine');
   readonly config: string = join(this.dir, 'pgmm.yaml');
   readonly dataDir: string = join(this.dir, 'pgmm');
-  /** For clients; those for peers, status and PostgreSQL follow. */
+  /** The client port. The next three ports are for peers, the status page and PostgreSQL. */
   readonly port: number;
-  /** All that its proxies have logged. */
+  /** The output of all runs of the machine's proxy. */
   log = '';
   #bin = '';
   #installations = 0;
@@ -75,13 +75,13 @@ export class Machine {
     return join(this.dir, `data${this.#installations}`);
   }
 
-  /** What `init`, `join` and `replace` are told of this machine. */
+  /** The options that describe this machine to `init`, `join` and `replace`. */
   get options(): string[] {
     const postgres = ['--postgres-host', HOST, '--postgres-port', String(this.port + 3)];
     return ['--address', HOST, '--port', String(this.port), '--data-dir', this.dataDir, ...postgres];
   }
 
-  /** A directory that PostgreSQL may write. */
+  /** Creates a directory that PostgreSQL can write to. */
   directory(name: string): string {
     const path = join(this.dir, name);
     mkdirSync(path, { recursive: true });
@@ -89,7 +89,7 @@ export class Machine {
     return path;
   }
 
-  /** Starts an empty PostgreSQL, in the place of the one before. */
+  /** Starts an empty PostgreSQL server, which replaces any previous one. */
   async install(bin: string = testedBin, settings: Readonly<Record<string, string>> = {}): Promise<void> {
     await this.stopPostgres();
     const { initdb, major } = await findBinaries({ bin, user, print: console.log });
@@ -106,7 +106,7 @@ export class Machine {
     await shell(this.control.start);
   }
 
-  /** As under `reclone` in a configuration. */
+  /** The value for the `reclone` section of the configuration. */
   get control(): { readonly data_directory: string; readonly stop: string; readonly start: string } {
     const start = this.#command('pg_ctl', `-l ${this.dir}/postgres.log start`);
     return { data_directory: this.postgresData, stop: this.#command('pg_ctl', 'stop'), start };
@@ -117,7 +117,7 @@ export class Machine {
     return `cd / && ${as}'${this.#bin}/${name}' -D ${this.postgresData} ${words}`;
   }
 
-  /** Writes the configuration of one of these machines, which are nodes 1, 2 and so on. */
+  /** Writes this machine's configuration. The machines in `all` become nodes 1, 2 and so on. */
   configure(all: readonly Machine[], settings: object = {}, witness?: Machine): void {
     const at = ({ port }: Machine, offset: number): object => ({ host: HOST, port: port + offset });
     const config = {
@@ -137,7 +137,7 @@ export class Machine {
     writeFileSync(this.config, `# The operator's own words.\n${JSON.stringify({ ...config, ...settings })}\n`);
   }
 
-  /** Runs a command with this machine's configuration. Gives what it prints, or rejects with it. */
+  /** Runs a pgmm command with this machine's configuration. Returns its output, or rejects if it fails. */
   async pgmm(...words: string[]): Promise<string> {
     const lines: string[] = [];
     const command = WITHIN[words[0]]?.((line) => lines.push(line));
@@ -160,7 +160,7 @@ export class Machine {
     await this.#answers('/healthz');
   }
 
-  /** Until it takes writes. */
+  /** Waits until the node accepts writes. */
   ready(): Promise<void> {
     return this.#answers('/readyz');
   }
@@ -175,14 +175,14 @@ export class Machine {
     this.#proxy = undefined;
   }
 
-  /** Through the proxy, or past it. */
+  /** Connects through the proxy, or with `direct` to PostgreSQL itself. */
   async connect({ direct = false, database = 'postgres' } = {}): Promise<pg.Client> {
     const client = new pg.Client({ host: HOST, port: this.port + (direct ? 3 : 0), user: 'postgres', database });
     await client.connect();
     return client;
   }
 
-  /** The first column of what a statement answers. */
+  /** Returns the first column of a statement's result. */
   async values(sql: string, where?: Parameters<Machine['connect']>[0]): Promise<unknown[]> {
     const client = await this.connect(where);
     try {

@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 const run = promisify(execFile);
 let count = 0;
 
-/** Two machines and a cable between them, as network namespaces. Pulled out, nothing arrives and nobody is told. */
+/** Two network namespaces that simulate machines joined by a cable. After `pull`, packets are dropped silently. */
 export class Cable {
   static readonly HERE = '10.199.7.1';
   static readonly THERE = '10.199.7.2';
@@ -36,12 +36,12 @@ export class Cable {
     return cable;
   }
 
-  /** The words that run a command on one of the machines. */
+  /** Returns the prefix that runs a command on one of the machines. */
   static on(machine: string): string[] {
     return ['ip', 'netns', 'exec', machine];
   }
 
-  /** Starts a command on the other machine. */
+  /** Starts a command on the machine `there`. */
   start(command: readonly string[], stdin: 'ignore' | 'pipe' = 'ignore'): ChildProcess {
     const [program, ...args] = [...Cable.on(this.there), ...command];
     const child = spawn(program, args, { stdio: [stdin, 'pipe', 'inherit'] });
@@ -49,7 +49,7 @@ export class Cable {
     return child;
   }
 
-  /** Passes connections to a port of the other machine on to a unix socket, or to a host and port. */
+  /** Forwards a port of the machine `there` to a Unix socket, or to a host and port. */
   async forward(port: number, ...target: string[]): Promise<void> {
     const script = new URL('./forwarder.ts', import.meta.url).pathname;
     const tsx = ['--import', import.meta.resolve('tsx')];

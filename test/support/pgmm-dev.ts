@@ -1,4 +1,4 @@
-/** The `dev` commands alone, for the playground's own tests, where the proxies are stand-ins. */
+/** A program with only the `dev` commands, for the playground's own tests, in which the proxies are stubs. */
 import { Command } from 'commander';
 import { devCommand } from '../../src/cli/dev.ts';
 

@@ -17,17 +17,19 @@ import { waitFor } from './wait-for.ts';
  */
 export const installedBin: string | undefined = has('postgresql-15') ? DEBIAN_BIN : undefined;
 
-/** What tests run on unless they name another: the same on every machine, unless PGMM_TEST_POSTGRES_BIN says where. */
+/**
+ * The default PostgreSQL of the tests: PGMM_TEST_POSTGRES_BIN, or else the one from npm, which is the same everywhere.
+ */
 export const testedBin: string = process.env['PGMM_TEST_POSTGRES_BIN'] ?? FROM_NPM;
 
-/** For tests that run on the oldest supported version too, where that is installed. */
+/** The default version, and also the oldest supported version if it is installed. */
 export const BOTH_VERSIONS: readonly { readonly name: string; readonly postgresBin: string | undefined }[] = [
   { name: 'the newest PostgreSQL', postgresBin: undefined },
   ...(installedBin === undefined ? [] : [{ name: 'the oldest PostgreSQL', postgresBin: installedBin }]),
 ];
 
 export interface TestPostgresOptions {
-  /** Added to what a node's server is given; see nodeSettings. */
+  /** Server settings in addition to those of `nodeSettings`. */
   readonly settings?: Readonly<Record<string, string>>;
   /** Another PostgreSQL's programs, such as `installedBin`; `testedBin` when undefined. */
   readonly bin?: string | undefined;
@@ -62,10 +64,10 @@ export class TestPostgres {
     return `postgresql://postgres@${HOST}:${this.port}/${database}`;
   }
 
-  /** A connected client; closed by `stop` unless the test has ended it itself. */
+  /** Returns a connected client. `stop` closes it if the test has not. */
   async connect(config: pg.ClientConfig = {}): Promise<pg.Client> {
     const client = new pg.Client({ host: HOST, port: this.port, user: 'postgres', database: 'postgres', ...config });
-    // A server that is killed under a client is what many tests do.
+    // Many tests kill the server while a client is connected.
     client.on('error', () => undefined);
     await client.connect();
     this.#clients.add(client);
@@ -74,8 +76,8 @@ export class TestPostgres {
   }
 
   /**
-   * Returns when the server has read its configuration files. Only a new session can tell, because the postmaster
-   * signals the existing ones before it reads pg_hba.conf.
+   * Reloads the configuration files, and waits until the server has read them. The check needs a new session, because
+   * the postmaster signals the existing sessions before it reads pg_hba.conf.
    */
   async reload(): Promise<void> {
     const loadTime = 'SELECT pg_conf_load_time()::text AS at';
@@ -87,7 +89,7 @@ export class TestPostgres {
     await waitFor('the configuration is loaded', async () => (await inNewSession(loadTime)) !== before);
   }
 
-  /** SIGKILL, as in a crash; `start` brings it back. */
+  /** Simulates a crash with SIGKILL. `start` restarts the server. */
   async kill(): Promise<void> {
     await this.server.kill();
   }
@@ -96,7 +98,7 @@ export class TestPostgres {
     await this.server.start(60_000);
   }
 
-  /** Ends it and removes its data. */
+  /** Stops the server and removes its data. */
   async stop(): Promise<void> {
     await Promise.all([...this.#clients].map((client) => client.end().catch(() => undefined)));
     await this.server.stop();

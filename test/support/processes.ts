@@ -1,6 +1,9 @@
 import { descendants, sendSignal } from '../../src/cli/dev/processes.ts';
 
-/** Kills all that a process has started. Servers run in sessions of their own, which a signal to a group misses. */
+/**
+ * Kills all descendants of a process. A signal to its process group would miss the servers, which run in their own
+ * sessions.
+ */
 export function killDescendants(pid: number): void {
   for (const one of descendants(pid)) sendSignal(one, 'SIGKILL');
 }

@@ -10,7 +10,7 @@ const onPath = (program: string) => (): boolean =>
 const inDebian = (library: string) => (): boolean => existsSync(join(DEBIAN_BIN, '..', 'lib', `${library}.so`));
 const succeeds = (program: string, words: string) => (): boolean => spawnSync(program, words.split(' ')).status === 0;
 
-/** What tests need and npm does not install, and how to find out whether this machine has it. */
+/** The test requirements that npm does not install, each with a check for its presence. */
 const NEEDS = {
   'postgresql-15': () => existsSync(join(DEBIAN_BIN, 'postgres')),
   'postgresql-15-cron': inDebian('pg_cron'),
@@ -34,10 +34,13 @@ const NEEDS = {
 };
 export type Need = keyof typeof NEEDS;
 
-/** The names of what is missing among `needs`; by default among all that any test needs. */
+/** Returns the requirements in `needs` that this machine lacks. The default is all requirements. */
 export const missing = (needs = Object.keys(NEEDS) as Need[]): Need[] => needs.filter((need) => !NEEDS[need]());
 
-/** For `describe.runIf` and `it.runIf`. The run lists each skipped test; .ci/full fails if anything is missing. */
+/**
+ * A condition for `describe.runIf` and `it.runIf`. The run lists each skipped test, and .ci/full fails if a requirement
+ * is missing.
+ */
 export const has = (...needs: Need[]): boolean => missing(needs).length === 0;
 
 /** Throws if a test would be skipped because this machine lacks a program. */

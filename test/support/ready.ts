@@ -1,10 +1,10 @@
 import type { TestCluster } from './cluster.ts';
 import { queryOnce } from './query-once.ts';
 
-/** Whether the node's proxy says that it takes writes. */
+/** Whether the node's /readyz reports that it accepts writes. */
 export async function isReady(cluster: TestCluster, node: number): Promise<boolean> {
   const url = new URL('/readyz', cluster.node(node).metrics);
-  // A proxy that is stopped takes the connection and says nothing.
+  // The timeout is for a paused proxy, whose port accepts the connection but never replies.
   const response = await fetch(url, { signal: AbortSignal.timeout(2000) }).catch(() => undefined);
   return response?.status === 200;
 }

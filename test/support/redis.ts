@@ -8,10 +8,10 @@ import { makeTempDir, removeTempDir } from './temp-dir.ts';
 import { waitFor } from './wait-for.ts';
 
 const HOST = '127.0.0.1';
-/** What a referee asks for. */
+/** The persistence settings that a referee requires. */
 const GOOD = { appendonly: 'yes', appendfsync: 'always' };
 
-/** A redis-server of its own process, port and directory. */
+/** A redis-server process with its own port and directory. */
 export class TestRedis {
   readonly port: number;
   readonly #dir: string;
@@ -26,14 +26,14 @@ export class TestRedis {
     this.#arguments = extra;
   }
 
-  /** `extra`: arguments as they are, such as `--sentinel`. */
+  /** `extra` has arguments that are passed on unchanged, such as `--sentinel`. */
   static async start(settings: Record<string, string> = {}, extra: readonly string[] = []): Promise<TestRedis> {
     const redis = new TestRedis(await freePort(), settings, extra);
     await redis.start();
     return redis;
   }
 
-  /** A Sentinel has a file of its own, which it writes to as well. */
+  /** Starts a Sentinel with the configuration `file`, which the Sentinel also rewrites. */
   static async startSentinel(file: string, port: number): Promise<TestRedis> {
     const sentinel = new TestRedis(port, {}, []);
     await sentinel.#launch([file, '--sentinel']);
@@ -48,7 +48,7 @@ export class TestRedis {
     return this.#dir;
   }
 
-  /** Starts it, again perhaps, with what its append-only file has. */
+  /** Starts or restarts the server with the data of its append-only file. */
   async start(): Promise<void> {
     const settings = Object.entries(this.#settings).flatMap(([name, value]) => [`--${name}`, value]);
     const place = ['--port', String(this.port), '--bind', HOST, '--dir', this.#dir, '--save', ''];
@@ -68,7 +68,7 @@ export class TestRedis {
     if (child.exitCode !== null) throw new Error(`redis-server ended at once:\n${output}`);
   }
 
-  /** One command over a connection of its own. */
+  /** Runs one command on a new connection. */
   async ask(command: string, ...args: string[]): Promise<unknown> {
     const client = new Redis({
       host: HOST,
@@ -112,7 +112,7 @@ export class TestRedis {
   }
 }
 
-/** A server that refuses the command is there. */
+/** Whether the error is a reply from Redis, which proves that the server is running. */
 const isReply = (error: unknown): boolean => (error as Error).name === 'ReplyError';
 
 function program(): string {

@@ -21,8 +21,8 @@ const AS_TEXT: pg.CustomTypesConfig = { getTypeParser: () => String };
 const UNPINNED = Object.fromEntries(Object.keys(PINNED_SETTINGS).map((name) => [name, undefined]));
 
 /**
- * A cluster with a client on each node. What one of them has committed the next one sees (`remote_apply`), so
- * statements may go to the nodes in turn and still follow one another.
+ * A cluster with a client on each node. The clients use `remote_apply`, so each statement sees the commits of all
+ * earlier statements, whichever nodes they ran on.
  */
 export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
   readonly cluster: Cluster;
@@ -38,39 +38,39 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
     return await ReplayCluster.#open(await (await startCluster({ relays: false, ...options })).ready());
   }
 
-  /** In a new database of the cluster that the files of test/quick share. */
+  /** Uses a new database in a cluster that the files of test/quick share. */
   static async shared(options?: SharedOptions): Promise<ReplayCluster<SharedCluster>> {
     return await ReplayCluster.#open(await SharedCluster.createDatabase(options));
   }
 
   static async #open<Cluster extends RunningCluster>(cluster: Cluster): Promise<ReplayCluster<Cluster>> {
     const nodes = Array.from({ length: cluster.nodes }, (_, i) => cluster.node(i + 1));
-    // A proxy that serves need not be a member yet.
+    // A proxy that accepts connections may not be a member yet.
     await waitFor('every node takes writes', async () => {
       const ready = await Promise.all(nodes.map(({ metrics }) => fetch(new URL('/readyz', metrics))));
       return ready.every(({ ok }) => ok);
     });
-    // None of these tests is about a loss of power, and every commit flushes three times on each node.
+    // Turn fsync off for speed: every commit flushes three times on each node, and no test here simulates a power loss.
     await Promise.all(nodes.map(({ postgresUri }) => turnFsyncOff(postgresUri)));
     return new ReplayCluster(cluster, await Promise.all(nodes.map(({ uri }) => connect(uri))));
   }
 
-  /** Numbered from 1, as nodes are. */
+  /** Returns the client of a node. Nodes are numbered from 1. */
   client(node: number): pg.Client {
     return this.clients[node - 1];
   }
 
-  /** One more client of a node's proxy; its owner ends it. */
+  /** Opens another connection to a node's proxy. The caller must close it. */
   async connect(node: number): Promise<pg.Client> {
     return await connect(this.cluster.node(node).uri);
   }
 
-  /** The statements as one transaction, on the next node. */
+  /** Runs the statements as one transaction on the next node, round-robin. */
   async run(...statements: readonly string[]): Promise<pg.QueryResult<Row>> {
     return await this.on(this.next(), ...statements);
   }
 
-  /** The statements as one transaction on this node. */
+  /** Runs the statements as one transaction on the given node. */
   async on(node: number, ...statements: readonly string[]): Promise<pg.QueryResult<Row>> {
     const client = this.client(node);
     if (statements.length === 1) return await client.query<Row>(statements[0]);
@@ -90,12 +90,12 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
     return (this.#turn++ % this.clients.length) + 1;
   }
 
-  /** Each statement as a transaction of its own, on the nodes in turn. */
+  /** Runs each statement as its own transaction, on the nodes in turn. */
   async each(...statements: readonly string[]): Promise<void> {
     for (const sql of statements) await this.run(sql);
   }
 
-  /** The statements in the extended protocol with a single Sync, over a connection of its own. */
+  /** Runs the statements in the extended protocol with a single Sync, on a new connection. */
   async batch(node: number, ...statements: readonly string[]): Promise<void> {
     const connection = await this.#rawConnection(node);
     const write = new FrontendWriter();
@@ -108,7 +108,7 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
     }).finally(() => connection.end());
   }
 
-  /** COPY … FROM STDIN on this node, over a connection of its own. Gives the number of rows. */
+  /** Runs COPY … FROM STDIN on a new connection to the node, and returns the number of rows. */
   async copyIn(node: number, sql: string, data: Iterable<Buffer>): Promise<number> {
     const connection = await this.#rawConnection(node);
     const write = new FrontendWriter();
@@ -121,7 +121,7 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
         done: (error) => (error === undefined ? resolve() : reject(error)),
       });
     });
-    // A refusal is the answer, whatever is still being sent.
+    // An error may arrive while data is still being sent. It is thrown by the await below.
     answered.catch(() => undefined);
     for (const piece of data) if (!connection.write(write.copyData(piece).take())) await connection.drained();
     connection.write(write.copyDone().take());
@@ -133,7 +133,7 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
     }
   }
 
-  /** COPY … TO STDOUT on this node. */
+  /** Runs COPY … TO STDOUT on the node, and returns the data. */
   async copyOut(node: number, sql: string): Promise<Buffer> {
     const connection = await this.#rawConnection(node);
     const pieces: Buffer[] = [];
@@ -163,7 +163,7 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
     return connection;
   }
 
-  /** The SQLSTATE and hint with which a node refuses these statements, one transaction; undefined when it doesn't. */
+  /** Runs the statements as one transaction. Returns the database error, or undefined if they succeed. */
   async refusal(node: number, ...statements: readonly string[]): Promise<pg.DatabaseError | undefined> {
     try {
       await this.on(node, ...statements);
@@ -174,7 +174,7 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
     }
   }
 
-  /** What a query gives on each node's own PostgreSQL, which must be the same: rows as lists of text. */
+  /** Runs a query on every node, and asserts that the results are equal. Returns the rows as arrays of text. */
   async rows(sql: string): Promise<(string | null)[][]> {
     const all = await Promise.all(
       this.clients.map(async (client) => {
@@ -186,7 +186,7 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
     return all[0];
   }
 
-  /** That all nodes have the same data and schema, and nothing left over. */
+  /** Asserts that all nodes have the same data and schema, and no leftovers. */
   async expectSame(waitMs = 20_000): Promise<void> {
     const report = await verify(targetsOfPlayground(this.cluster.dir), { waitMs });
     expect(report.same ? [] : formatReport(report)).toEqual([]);
@@ -208,7 +208,7 @@ async function turnFsyncOff(uri: string): Promise<void> {
 
 async function connect(uri: string): Promise<pg.Client> {
   const client = new pg.Client({ connectionString: uri });
-  // Some tests end a client's server or proxy under it.
+  // Some tests stop the server or the proxy while a client is connected.
   client.on('error', () => undefined);
   await client.connect();
   await client.query('SET synchronous_commit = remote_apply');

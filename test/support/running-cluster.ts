@@ -13,11 +13,11 @@ export const withoutLease = (uri: string): string => `${uri}?options=-c%20multim
 
 export interface ClusterNode {
   readonly id: number;
-  /** Of the proxy; what an application would use. */
+  /** The URI of the proxy, which an application would use. */
   readonly uri: string;
   readonly metrics: string;
   readonly postgresPort: number;
-  /** Of the PostgreSQL behind the proxy: for a look at the node's own state. */
+  /** The URI of the node's PostgreSQL server, for inspecting its state directly. */
   readonly postgresUri: string;
   readonly pids: { readonly proxy: number | null; readonly postgres: number | null };
 }
@@ -40,7 +40,7 @@ export abstract class RunningCluster {
   /** Removes what was created for the test file. */
   abstract stop(): Promise<void>;
 
-  /** A node's addresses and process numbers as they are now. */
+  /** Returns a node's current addresses and process IDs. */
   node(id: number): ClusterNode {
     const text = readFileSync(new PlaygroundDirectory(this.dir).clusterFile, 'utf8');
     const { nodes } = JSON.parse(text) as { nodes: Omit<ClusterNode, 'postgresUri'>[] };
@@ -51,7 +51,7 @@ export abstract class RunningCluster {
     return { ...node, uri: uri(this.role, new URL(node.uri).port), postgresUri: uri('postgres', node.postgresPort) };
   }
 
-  /** Where the witness shows its state. */
+  /** The URL of the witness's /status. */
   get witnessStatus(): URL {
     const { witnesses } = JSON.parse(readFileSync(new PlaygroundDirectory(this.dir).clusterFile, 'utf8')) as {
       witnesses: { metrics: string }[];
@@ -65,7 +65,7 @@ export abstract class RunningCluster {
     return Number(new RegExp(`intercepted_statements_total\\{kind="${kind}"\\} (\\d+)`).exec(page)?.[1] ?? 0);
   }
 
-  /** What a node's proxy or PostgreSQL has logged. */
+  /** Returns the log of a node's proxy or PostgreSQL server. */
   log(id: number, of: 'proxy' | 'postgres'): string {
     const { proxyLog, postgresLog } = new PlaygroundDirectory(this.dir).node(id);
     return readFileSync(of === 'proxy' ? proxyLog : postgresLog, 'utf8');

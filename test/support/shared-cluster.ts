@@ -8,7 +8,10 @@ import { waitFor } from './wait-for.ts';
 /** The number of shared clusters, and of the files of test/quick that run at a time. */
 export const SHARED_CLUSTERS = 2;
 const NODES = 3;
-/** One file in a cluster's directory names its user. Of two processes that rename it at once, one fails. */
+/**
+ * The prefix of a marker file whose name shows which process uses the cluster. Renaming the file acts as a lock: if two
+ * processes try at once, one fails.
+ */
 const USED_BY = 'used-by-';
 const [FREE, OWN] = [`${USED_BY}nobody`, `${USED_BY}${process.pid}`];
 
@@ -20,7 +23,10 @@ export interface SharedOptions {
 /** Makes a running cluster available to test files. */
 export const share = (dir: string): void => writeFileSync(join(dir, FREE), '');
 
-/** Returns true if this process has taken the cluster. The claim of a process that has ended does not count. */
+/**
+ * Tries to reserve the cluster for this process, and returns true on success. A reservation by a process that has
+ * exited is ignored.
+ */
 export function claim(dir: string): boolean {
   const mark = readdirSync(dir).find((name) => name.startsWith(USED_BY));
   if (mark === undefined || (mark !== FREE && processInfo(Number(mark.slice(USED_BY.length))) !== undefined))

@@ -1,6 +1,6 @@
 /**
- * Preloaded into a proxy (NODE_OPTIONS=--import): shifts its wall clock, Date alone, by the milliseconds in the file `clock` beside
- * its configuration file. Looked at again while it runs.
+ * Shifts a proxy's wall clock (only Date) when preloaded with NODE_OPTIONS=--import. The offset in milliseconds is
+ * polled from the file `clock` beside the proxy's configuration file.
  */
 import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';

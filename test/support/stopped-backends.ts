@@ -2,8 +2,8 @@ import pg from 'pg';
 import type { TestCluster } from './cluster.ts';
 
 /**
- * Stops the backends of a node's PostgreSQL that this query gives as `pid`, and has them go on after `work`. PostgreSQL
- * answers everybody else as ever.
+ * Pauses the backends whose `pid` the query returns, runs `work`, and resumes them. The server's other backends keep
+ * running.
  */
 async function withStopped(
   cluster: TestCluster,
@@ -24,10 +24,10 @@ async function withStopped(
   }
 }
 
-/** Runs `work` while a node's PostgreSQL commits nothing of what is decided. */
+/** Runs `work` while the backends of a node's committer are paused. */
 export const withoutCommits = (cluster: TestCluster, node: number, work: () => Promise<unknown>): Promise<void> =>
   withStopped(cluster, node, `SELECT pid FROM pg_stat_activity WHERE application_name = 'pgmm committer'`, work);
 
-/** Runs `work` while a node's PostgreSQL gives out nothing of its WAL. */
+/** Runs `work` while a node's WAL senders are paused. */
 export const withoutDecoding = (cluster: TestCluster, node: number, work: () => Promise<unknown>): Promise<void> =>
   withStopped(cluster, node, 'SELECT pid FROM pg_stat_replication', work);

@@ -1,6 +1,6 @@
 /**
- * Stands in for a proxy in the playground's own tests. It reads the same configuration file, passes clients through to
- * its PostgreSQL, and answers on the peer port by repeating what it gets.
+ * A stub that replaces the proxy in the playground's own tests. It reads the same configuration file, forwards clients
+ * to PostgreSQL, and echoes data on the peer port.
  */
 import { readFileSync } from 'node:fs';
 import { createServer as createHttpServer } from 'node:http';

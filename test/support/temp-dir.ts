@@ -2,7 +2,7 @@ import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-/** For tests of `pgmm check`, which refuses a data_dir in memory, as TMPDIR may be. */
+/** A parent directory on disk. `pgmm check` refuses a data_dir in memory, and TMPDIR may be in memory. */
 export const ON_DISK = '/var/tmp';
 
 /** The directories of this process, for setup/server-file.ts. */
@@ -10,7 +10,7 @@ export const tempDirs: { readonly existing: Set<string>; beforeRemoval?: (dir: s
   existing: new Set(),
 };
 
-/** A new directory that PostgreSQL's user can pass through as well. */
+/** Creates a temporary directory that PostgreSQL's operating-system user can also enter. */
 export function makeTempDir(prefix: string, parent = tmpdir()): string {
   const dir = mkdtempSync(join(parent, `pgmm-test-${prefix}-`));
   chmodSync(dir, 0o755);

@@ -8,10 +8,10 @@ import { waitFor } from './wait-for.ts';
 
 export const PATIENCE = { timeoutMs: 60_000 };
 
-/** Runs statements in one new session. Answers for each its rows, its tag, or its SQLSTATE. */
+/** Runs statements in one new session. Returns the rows, the command tag or the SQLSTATE of each. */
 export async function transcript(uri: string, statements: readonly string[], isExtended = false): Promise<string[]> {
   const client = new pg.Client({ connectionString: uri, options: '-c multimaster.read_level=strict' });
-  // The query is told as well.
+  // A connection error also rejects the query, and is recorded there.
   client.on('error', () => undefined);
   await client.connect();
   const answers: string[] = [];
@@ -28,7 +28,7 @@ export async function transcript(uri: string, statements: readonly string[], isE
   return answers;
 }
 
-/** What tests of the clients' two-phase commit do with a cluster of three. */
+/** Helpers for testing client-prepared transactions on a cluster of three nodes. */
 export class TwoPhaseCluster {
   readonly cluster: TestCluster;
 
@@ -36,7 +36,7 @@ export class TwoPhaseCluster {
     this.cluster = cluster;
   }
 
-  /** The answer to the last statement. */
+  /** Runs statements in a new session on the node, and returns the result of the last one. */
   async on(node: number, ...statements: string[]): Promise<string | undefined> {
     return (await transcript(this.cluster.node(node).uri, statements)).at(-1);
   }
@@ -56,7 +56,7 @@ export class TwoPhaseCluster {
     for (const node of [1, 2, 3]) expect(await this.on(node, query), `node ${node}`).toBe(rows);
   }
 
-  /** No server has anything prepared, and all have the same data. */
+  /** Waits until no server has a prepared transaction, and asserts that all have the same data. */
   async expectSettled(): Promise<void> {
     for (const node of [1, 2, 3]) {
       const left = (): Promise<string[]> =>

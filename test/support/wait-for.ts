@@ -3,18 +3,20 @@ import { inspect } from 'node:util';
 import { poll } from '../../src/cli/dev/poll.ts';
 
 export interface WaitOptions {
-  /** 60 seconds when not given: the limit only ends a test that hangs, and other test files load the machine. */
+  /**
+   * The default is 60 seconds. It is generous because it only has to end a hung test, and other tests load the machine.
+   */
   readonly timeoutMs?: number;
   readonly everyMs?: number;
-  /** What to show of the state when the deadline passes; by default what the probe last returned or threw. */
+  /** Returns the state to show after a timeout. The default is the probe's last result or error. */
   readonly describe?: () => unknown;
 }
 
 type Truthy<T> = Exclude<T, undefined | null | false | 0 | ''>;
 
 /**
- * Waits until `probe` returns something true and returns that. A probe that throws counts as not yet. The error at the
- * deadline says what was waited for and what was seen last.
+ * Polls until `probe` returns a truthy value, and returns that value. A probe that throws is retried. The timeout error
+ * names the condition and the last result.
  */
 export async function waitFor<T>(
   what: string,
@@ -27,7 +29,7 @@ export async function waitFor<T>(
   const found = await poll<{ value: Truthy<T> }>(
     what,
     async () => {
-      // A costly probe, such as one that connects, must not take the processor from what it waits for.
+      // Back off after a costly probe, such as one that connects, to leave processor time for the awaited work.
       if (options.everyMs === undefined && took > 1) await sleep(Math.min(3 * took, 150));
       const began = performance.now();
       try {

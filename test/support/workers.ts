@@ -2,10 +2,10 @@ import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { Socket } from 'node:net';
 import type pg from 'pg';
 
-/** The process ids of a proxy's workers, also of those that take no clients yet. Linux only. */
+/** The process IDs of a proxy's workers, including those that accept no clients yet. Linux only. */
 export function workersOf(proxy: number): number[] {
   const children = readFileSync(`/proc/${proxy}/task/${proxy}/children`, 'utf8').split(' ').filter(Boolean);
-  // The sources run with a compiler beside them.
+  // Under tsx, the compiler is a child process too.
   return children
     .map(Number)
     .filter((pid) => /proxy\/worker\.[jt]s/.test(readFileSync(`/proc/${pid}/cmdline`, 'utf8')));
@@ -32,7 +32,7 @@ function openFiles(pid: number): string[] {
     try {
       return [readlinkSync(`/proc/${pid}/fd/${descriptor}`)];
     } catch (error) {
-      // It was closed in between.
+      // The descriptor was closed after the directory was listed.
       if ((error as NodeJS.ErrnoException).code === 'ENOENT') return [];
       throw error;
     }

@@ -1,7 +1,7 @@
 /**
- * Finds anomalies in histories of lists that are appended to and read, after Kingsbury and Alvaro, "Elle: Inferring
- * Isolation Anomalies from Experimental Observations". As every list read tells the order of all appends before it,
- * what depended on what follows from what clients saw, and nothing has to be guessed.
+ * Finds anomalies in histories of list appends and reads, following Kingsbury and Alvaro, "Elle: Inferring Isolation
+ * Anomalies from Experimental Observations". Every read shows the order of all earlier appends to its list, so the
+ * dependencies between transactions follow from the clients' observations alone.
  */
 import { findCycles, type Cycle } from './cycles.ts';
 import { Graph } from './graph.ts';
@@ -11,7 +11,7 @@ export type AnomalyKind =
   | Cycle['kind']
   /** A committed transaction read what an aborted one wrote. */
   | 'G1a'
-  /** It read what its writer wrote over later in the same transaction. */
+  /** A transaction read an intermediate version, which its writer changed again before committing. */
   | 'G1b'
   /** Two committed transactions read the same version and both wrote the next. */
   | 'lost-update'
@@ -21,7 +21,7 @@ export type AnomalyKind =
   | 'internal'
   | 'duplicate-elements'
   | 'incompatible-order'
-  /** A value that nobody wrote. */
+  /** A read returned a value that no transaction wrote. */
   | 'garbage'
   /** A read missed an append that was acknowledged before its transaction began. */
   | 'stale-read';
@@ -34,7 +34,7 @@ export interface Anomaly {
 export interface CheckOptions {
   /** Whether a session's transactions must come in the order in which it ran them. */
   readonly process?: boolean;
-  /** Whether what ended before another began must come first; always so before one that is strict. */
+  /** Whether every transaction must follow those that ended before it began. A strict transaction always must. */
   readonly realtime?: boolean;
 }
 
@@ -48,7 +48,7 @@ class Check {
   readonly #writers = new Map<string, Transaction>();
   readonly #anomalies: Anomaly[] = [];
   readonly #graph = new Graph();
-  /** Those that are committed for sure: acknowledged, or unknown and seen by another. */
+  /** The transactions known to have committed, because they were acknowledged or their appends were read. */
   #committed: Transaction[] = [];
 
   constructor(history: History, options: CheckOptions) {
@@ -80,13 +80,16 @@ class Check {
     this.#anomalies.push({ kind, detail });
   }
 
-  /** To a fixed point: what a transaction of unknown outcome read counts only once it is known to be committed. */
+  /**
+   * Iterates to a fixed point: the reads of a transaction with unknown outcome count only once it is known to have
+   * committed.
+   */
   #findCommitted(): Transaction[] {
     const committed = new Set(this.#history.transactions.filter(({ outcome }) => outcome === 'committed'));
     const see = (key: string, values: readonly number[]): void => {
       for (const value of values) {
         const writer = this.#writers.get(name(key, value));
-        // A set that is walked through also yields what is added meanwhile.
+        // The loop over `committed` below also visits the elements that are added here.
         if (writer?.outcome === 'unknown') committed.add(writer);
       }
     };
@@ -137,7 +140,7 @@ class Check {
       this.#report('G1b', `T${reader.id} read ${key} up to ${last}, where T${writer.id} was not done with it`);
   }
 
-  /** Per key the longest list that was read; every other has to be a beginning of it. */
+  /** Returns each key's final list, or else its longest read. Every other read must be a prefix of that list. */
   #versionOrders(): Map<string, readonly number[]> {
     const reads = new Map<string, (readonly number[])[]>();
     const add = (key: string, values: readonly number[]) => reads.set(key, [...(reads.get(key) ?? []), values]);
@@ -166,7 +169,7 @@ class Check {
       const after = writerAt(i);
       if (before && after) this.#graph.add(before.id, after.id, 'ww');
     }
-    // earliest[i]: when the first of those that wrote version i or a later one was acknowledged.
+    // earliest[i] is the earliest time at which a writer of version i or later was acknowledged.
     const earliest = new Array<number>(order.length + 1).fill(Infinity);
     for (let i = order.length - 1; i >= 0; i--) {
       const writer = writerAt(i);
@@ -198,7 +201,7 @@ class Check {
       const written = new Set<string>();
       for (const step of one.steps) {
         const { key } = step;
-        // The version that the write was based on is the one read last before it.
+        // A write is based on the last version that its transaction read before it.
         if (step.kind === 'read') {
           if (!written.has(key)) read.set(key, step.values.length);
         } else if (!written.has(key)) {
@@ -225,7 +228,10 @@ class Check {
           );
   }
 
-  /** What is of unknown outcome may commit after its session went on: nothing of it has to follow. */
+  /**
+   * Orders the transactions of each session. An unacknowledged transaction gets no successor, because it may commit
+   * after its session has continued.
+   */
   #addProcessOrder(): void {
     const last = new Map<number, Transaction>();
     for (const one of [...this.#committed].sort((a, b) => a.begun - b.begun)) {
@@ -239,13 +245,13 @@ class Check {
     return this.#options.realtime === true || one.strict === true;
   }
 
-  /** Only edges that do not follow from others: from those that ended last, not from all that ended before. */
+  /** Adds real-time edges only from the transactions that ended last. The other edges follow by transitivity. */
   #addRealtimeOrder(): void {
     const events = this.#committed.flatMap((one) => [
       { at: one.begun, ended: false, one },
       ...(isAcknowledged(one) ? [{ at: one.ended, ended: true, one }] : []),
     ]);
-    // Of one moment, beginnings first: those two are concurrent.
+    // At equal times, starts sort before ends, so that the two transactions count as concurrent.
     events.sort((a, b) => a.at - b.at || Number(a.ended) - Number(b.ended));
     const latest = new Set<Transaction>();
     const before = new Map<Transaction, Transaction[]>();
@@ -265,7 +271,7 @@ const isAcknowledged = ({ outcome, ended }: Transaction): boolean => outcome ===
 
 const name = (key: string, value: number): string => `${key} ${value}`;
 
-/** How often each kind was found. */
+/** Counts the anomalies of each kind. */
 export function countKinds(anomalies: readonly { readonly kind: string }[]): Record<string, number> {
   const counts: Record<string, number> = {};
   for (const { kind } of anomalies) counts[kind] = (counts[kind] ?? 0) + 1;

@@ -11,8 +11,9 @@ export interface Cycle {
 const WEIGHT: Record<CycleKind, number> = { G0: 0, G1c: 1, 'G-single': 2, 'G-nonadjacent': 3, 'G2-item': 4 };
 
 /**
- * Cycles of the graph, each as the strongest kind that it proves: one for every component of ww, and of ww and wr, and
- * one for every rw edge on a cycle. What needs the order of a session or of time is found last and says so.
+ * Finds cycles, and labels each with the strongest anomaly that it proves. Returns one cycle for each component of ww
+ * edges, one for each component of ww and wr edges, and one for each rw edge on a cycle. Cycles that need session order
+ * or real-time order come last, and their kind has a suffix.
  */
 export function findCycles(graph: Graph, extra: readonly Exclude<OrderSuffix, ''>[]): Cycle[] {
   const found: Cycle[] = [];
@@ -48,7 +49,7 @@ function cyclesWith(graph: Graph, orders: readonly EdgeKind[]): { kind: CycleKin
   return found;
 }
 
-/** One cycle of every component, through an edge of the kind that makes it what it is. */
+/** Returns one cycle for each strongly connected component that has an edge of the kind `through`. */
 function ofComponents(
   graph: Graph,
   kind: CycleKind,

@@ -6,12 +6,12 @@ export interface Edge {
   readonly kind: EdgeKind;
 }
 
-/** Which transaction has to come before which, and why. */
+/** The dependency graph of transactions. An edge means that `from` must precede `to`. */
 export class Graph {
   readonly #out = new Map<number, Edge[]>();
   readonly #seen = new Set<string>();
 
-  /** An edge to itself says nothing about an order between transactions and is left out. */
+  /** Adds an edge. Self-edges are ignored, because they imply no order between transactions. */
   add(from: number, to: number, kind: EdgeKind): void {
     const name = `${from} ${to} ${kind}`;
     if (from === to || this.#seen.has(name)) return;
@@ -29,7 +29,7 @@ export class Graph {
     return (this.#out.get(node) ?? []).filter(({ kind }) => kinds.has(kind));
   }
 
-  /** The strongly connected component of every node (Tarjan, without recursion): nodes of one cycle have one number. */
+  /** Maps each node to the number of its strongly connected component (Tarjan's algorithm, without recursion). */
   components(kinds: ReadonlySet<EdgeKind>): Map<number, number> {
     const index = new Map<number, number>();
     const low = new Map<number, number>();
@@ -73,8 +73,8 @@ export class Graph {
   }
 
   /**
-   * A shortest closed walk that begins with `first`, over edges of the given kinds. With `apart`, no two rw edges of it
-   * follow each other, the last and the first included.
+   * Returns a shortest cycle that begins with `first` and uses edges of the given kinds. With `apart`, no two rw edges
+   * may be adjacent. The last and the first edge count as adjacent.
    */
   cycle(first: Edge, kinds: ReadonlySet<EdgeKind>, apart = false): Edge[] | undefined {
     type Place = { readonly edge: Edge; readonly before: Place | undefined };

@@ -3,27 +3,29 @@ export type Step =
   | { readonly kind: 'append'; readonly key: string; readonly value: number }
   | { readonly kind: 'read'; readonly key: string; readonly values: readonly number[] };
 
-/** Unknown: the client was not told (08007, a broken connection), so it may or may not be committed. */
+/**
+ * `unknown` means that the client got 08007 or lost its connection, so the transaction may or may not have committed.
+ */
 export type Outcome = 'committed' | 'aborted' | 'unknown';
 
 export interface Transaction {
   readonly id: number;
-  /** The session that ran it; sessions run one transaction at a time. */
+  /** The session that ran the transaction. A session runs one transaction at a time. */
   readonly process: number;
   readonly steps: readonly Step[];
   readonly outcome: Outcome;
   /**
-   * Before BEGIN was sent and after the answer to COMMIT came, on one monotonic clock. `ended` is Infinity for one that
-   * is known to be committed only because the cluster was asked afterwards: then nothing says when.
+   * The times before BEGIN was sent and after COMMIT returned, on one monotonic clock. `ended` is Infinity if the
+   * outcome was only queried afterwards, because the time of the commit is then unknown.
    */
   readonly begun: number;
   readonly ended: number;
-  /** Whether what was acknowledged before it began had to be shown by it, whatever holds for others. */
+  /** Whether this transaction must see every commit that was acknowledged before it began. */
   readonly strict?: boolean;
 }
 
 export interface History {
   readonly transactions: readonly Transaction[];
-  /** Each key's list when all was over; what was acknowledged has to be in it. */
+  /** Each key's list at the end of the run. It must contain every acknowledged append. */
   readonly final?: ReadonlyMap<string, readonly number[]>;
 }

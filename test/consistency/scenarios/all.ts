@@ -5,5 +5,5 @@ import { rows } from './rows.ts';
 import { schema } from './schema.ts';
 import type { Section } from './scenario.ts';
 
-/** In the order of the document. */
+/** The sections, in the order of docs/reference/conflicts.md. */
 export const SECTIONS: readonly Section[] = [rows, keys, foreignKeys, reading, locks, schema];

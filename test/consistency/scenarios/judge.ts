@@ -2,15 +2,15 @@ import { COMMITTED } from './run-order.ts';
 import type { Outcome } from './target.ts';
 
 /**
- * With these a cluster may end a transaction that one server lets commit, as long as the rest is as if it had never
- * run.
+ * The SQLSTATEs with which a cluster may abort a transaction that one server would commit. All other results must then
+ * be as if that transaction had never run.
  */
 const ABORTS: ReadonlySet<string> = new Set(['40001', '40P01', '23505', '23503', '23P01']);
 
-/** What one server can come to. */
+/** The outcomes of a scenario that are possible on a single server. */
 export class Possible {
   readonly #outcomes = new Set<string>();
-  /** Without the errors of those that did not commit. */
+  /** The possible outcomes, without the SQLSTATEs of the failed sessions. */
   readonly #effects = new Set<string>();
   readonly codes = new Set<string>();
   waited = false;
@@ -22,7 +22,7 @@ export class Possible {
     this.waited ||= outcome.waited;
   }
 
-  /** As if the sessions that are not named had been rolled back before they did anything. */
+  /** Adds an outcome of only the sessions in `who`, as if the others had rolled back before doing anything. */
   addWithout(outcome: Outcome, who: readonly number[], sessions: number): void {
     const ends = Array.from({ length: sessions }, (_, i) => {
       const at = who.indexOf(i);
@@ -31,7 +31,7 @@ export class Possible {
     this.#effects.add(effectOf({ ...outcome, ends }));
   }
 
-  /** What is wrong with an outcome on the cluster; undefined where nothing is. */
+  /** Returns the reason why an outcome on the cluster is wrong, or undefined if it is allowed. */
   verdict(outcome: Outcome): string | undefined {
     if (outcome.states.some((state) => state !== outcome.states[0])) return `nodes differ: ${show(outcome)}`;
     if (this.#outcomes.has(keyOf(outcome))) return undefined;
@@ -46,7 +46,7 @@ function keyOf({ ends, states }: Outcome): string {
   return JSON.stringify([ends, states[0]]);
 }
 
-/** What is left of it: who committed, what those have read, and the state. */
+/** Reduces an outcome to which sessions committed, what they read, and the final state. */
 function effectOf({ ends, states }: Outcome): string {
   return JSON.stringify([ends.map(({ end, reads }) => (end === COMMITTED ? reads : 'not')), states[0]]);
 }

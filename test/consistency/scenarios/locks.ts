@@ -62,7 +62,7 @@ export const locks: Section = {
     }),
     guard('FOR UPDATE NOWAIT', {
       server: { text: 'the second fails', errors: always('55P03') },
-      // The second where the first is prepared on both nodes by then, and committed a moment later.
+      // 55P03 occurs if the first transaction is already prepared on both nodes, but not yet committed.
       cluster: { text: LATE, errors: always('40001', '55P03') },
     }),
     {

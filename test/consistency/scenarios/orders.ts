@@ -1,4 +1,4 @@
-/** All orders in which sessions with so many steps can take them; each is a list of sessions, numbered from 0. */
+/** Returns all interleavings of sessions with the given numbers of steps, as lists of zero-based session numbers. */
 export function allOrders(steps: readonly number[]): number[][] {
   if (steps.every((left) => left === 0)) return [[]];
   return steps.flatMap((left, who) =>
@@ -6,7 +6,7 @@ export function allOrders(steps: readonly number[]): number[][] {
   );
 }
 
-/** At most `count` of them, evenly spread; `seed` chooses where the first one stands. */
+/** Picks at most `count` evenly spaced elements. `seed` chooses the offset of the first. */
 export function someOf<T>(all: readonly T[], count: number, seed: number): T[] {
   if (all.length <= count) return [...all];
   const pace = all.length / count;

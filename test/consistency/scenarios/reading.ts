@@ -5,7 +5,7 @@ const TWO = 'DELETE FROM t; INSERT INTO t VALUES (1, 0), (2, 0)';
 const ALL = 'SELECT * FROM t ORDER BY id';
 const BOTH = 'SELECT v FROM t ORDER BY id';
 
-/** What snapshots allow and forbid: the values that were read count here as much as the rows in the end. */
+/** Scenarios about snapshots, in which the values that were read matter as much as the final rows. */
 export const reading: Section = {
   title: 'Reads',
   scenarios: [

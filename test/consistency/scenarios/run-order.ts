@@ -2,20 +2,18 @@ import pg from 'pg';
 import { waitFor } from '../../support/wait-for.ts';
 import type { Level, SessionSteps, Step } from './scenario.ts';
 
-/** Nobody may wait for longer than this, whatever happens: it would be a hang. */
+/** A wait that lasts longer than this counts as a hang. */
 const HANG_MS = 60_000;
-/**
- * Polls in a row that must find a statement waiting, so that a lock that goes by itself is not taken for an obstacle.
- */
+/** The number of consecutive polls that must find a statement waiting, so that a brief lock wait does not count. */
 const PATIENCE = 3;
 
 export const COMMITTED = 'committed';
 
-/** One client, and a look at the server it works on. */
+/** A client, with a second connection that observes its backend. */
 export interface Seat {
   readonly client: pg.Client;
   readonly pid: number;
-  /** Of the same server, past any proxy. */
+  /** A direct connection to the client's server, bypassing any proxy. */
   readonly observer: pg.Client;
 }
 
@@ -23,11 +21,11 @@ export interface Seat {
 export interface SessionEnd {
   /** `committed`, or an SQLSTATE. */
   readonly end: string;
-  /** What its statements returned. */
+  /** The rows that the session's statements returned. */
   readonly reads: readonly string[];
 }
 
-/** How many steps there are to be ordered: the first statement of a block comes with its BEGIN. */
+/** The number of steps of a session. BEGIN belongs to the first statement's step, and COMMIT is a step of its own. */
 export function stepsOf(session: SessionSteps): number {
   return typeof session === 'string' ? 1 : session.length + 1;
 }
@@ -56,7 +54,7 @@ class Runner {
     }
   }
 
-  /** Lets it take one step more, as soon as it has done those before. */
+  /** Lets the session take one more step, as soon as its earlier steps have finished. */
   allow(): void {
     this.#allowed += 1;
     this.#running ??= this.#run().finally(() => (this.#running = undefined));
@@ -90,7 +88,7 @@ class Runner {
     return this.#running === undefined;
   }
 
-  /** Whether its statement waits for a lock, in PostgreSQL or in the proxy. */
+  /** Whether the session's statement waits for a lock, in PostgreSQL or in the proxy. */
   async waits(): Promise<boolean> {
     if (this.isIdle) return false;
     const { rows } = await this.#seat.observer.query<{ waits: boolean }>(
@@ -107,7 +105,7 @@ class Runner {
   }
 }
 
-/** Every session has done what it may do, or waits for a lock. */
+/** Waits until every session has finished its allowed steps, or waits for a lock. */
 async function atRest(runners: readonly Runner[]): Promise<void> {
   let seen = 0;
   await waitFor(
@@ -124,7 +122,7 @@ async function atRest(runners: readonly Runner[]): Promise<void> {
   );
 }
 
-/** Runs the sessions in this order of their steps. A session whose step waits takes its next ones when it goes on. */
+/** Runs the sessions' steps in the given order. A blocked session takes its later steps when its wait ends. */
 export async function runOrder(
   seats: readonly Seat[],
   sessions: readonly SessionSteps[],

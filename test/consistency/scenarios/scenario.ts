@@ -5,30 +5,30 @@ export type Level = (typeof LEVELS)[number];
 
 export type Step = string | pg.QueryConfig;
 
-/** What a session does: a transaction block of these statements, or one statement on its own, without a block. */
+/** The statements of a session: a list runs in a transaction block, and a single string runs in autocommit mode. */
 export type SessionSteps = readonly Step[] | string;
 
 /** SQLSTATEs with which one of the sessions may end, by level. */
 export type Errors = Readonly<Record<Level, readonly string[]>>;
 
 /**
- * Transactions that meet, in the manner of PostgreSQL's isolation tests. They are run in all orders of their steps on
- * one server, in some or all on the nodes of a cluster; what the document says of them is here as well, and is held
- * against what the runs showed.
+ * Concurrent transactions, in the style of PostgreSQL's isolation tests. They run in every interleaving on one server,
+ * and in some or all interleavings on a cluster. A scenario also has its text for docs/reference/conflicts.md, which is
+ * checked against the results.
  */
 export interface Scenario {
-  /** In the words of the document's table. */
+  /** The scenario's title in the manual's table. */
   readonly conflict: string;
   /**
-   * Made once, or before each run where the sessions change them; names are looked up in a schema of the scenario's
-   * own.
+   * The statements that create the tables, in a dedicated schema. They run once, or with `changesSchema` before each
+   * run.
    */
   readonly tables: readonly string[];
   readonly changesSchema?: boolean;
-  /** Brings the rows back that each run starts from. */
+  /** The SQL that restores the initial rows before each run. */
   readonly rows: string;
   readonly sessions: readonly SessionSteps[];
-  /** Gives what counts of the state in the end, as rows. */
+  /** The query for the final state that is compared. */
   readonly state: string;
   readonly server: { readonly text: string; readonly errors: Errors };
   readonly cluster: { readonly text: string; readonly errors: Errors };

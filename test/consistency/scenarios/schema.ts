@@ -2,7 +2,7 @@ import { always, never, type Scenario, type Section, type SessionSteps } from '.
 
 const TABLE = ['CREATE TABLE t (id int PRIMARY KEY, v int, w int)', 'CREATE TABLE p (id int PRIMARY KEY)'];
 const ROWS = 'INSERT INTO p VALUES (1), (2); INSERT INTO t VALUES (1, 1, 1), (2, 2, 2)';
-/** As one text, since the columns differ. */
+/** Returns the schema and the rows as text, because the table's columns vary between runs. */
 const STATE = `SELECT coalesce((SELECT string_agg(a.attname || ' ' || a.atttypid::regtype, ',' ORDER BY a.attnum) FROM pg_attribute a
   WHERE a.attrelid = to_regclass('t') AND a.attnum > 0 AND NOT a.attisdropped), 'no table'),
   CASE WHEN to_regclass('t') IS NULL THEN '' ELSE query_to_xml('SELECT * FROM t ORDER BY id', true, true, '')::text END,

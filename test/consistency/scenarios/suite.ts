@@ -10,7 +10,8 @@ import { LEVELS, type Level, type Scenario } from './scenario.ts';
 import { stepCounts, Target, type Outcome } from './target.ts';
 
 /**
- * PGMM_SCENARIO_ORDERS: how many orders of the steps run on the cluster, or `all`; PGMM_SCENARIO_SEED chooses others.
+ * PGMM_SCENARIO_ORDERS is the number of interleavings that run on the cluster, or `all`. PGMM_SCENARIO_SEED selects
+ * them.
  */
 const ORDERS = process.env['PGMM_SCENARIO_ORDERS'] ?? '2';
 const SEED = seedFrom('PGMM_SCENARIO_SEED');
@@ -44,8 +45,8 @@ export function scenarioSuite(start: () => Promise<RunningCluster>, usesLease: b
   });
 
   /**
-   * All orders, also those of fewer sessions: a transaction that lost a conflict on the cluster is as if it had never
-   * been.
+   * Collects the outcomes of all interleavings on one server. Subsets of the sessions run too, because a transaction
+   * that loses a conflict on the cluster has no effect.
    */
   async function possible(scenario: Scenario, level: Level): Promise<Possible> {
     const result = new Possible();
@@ -80,14 +81,14 @@ export function scenarioSuite(start: () => Promise<RunningCluster>, usesLease: b
     const { server: stated, cluster: statedOfCluster } = scenario;
     expect(could.waited).toBe(/waits|deadlock/.test(stated.text));
     expect(stated.errors[level]).toEqual(expect.arrayContaining([...could.codes]));
-    // Not all, as RESTRICT has an SQLSTATE of its own from 18 on.
+    // Some listed SQLSTATEs may not occur, because RESTRICT has its own only from PostgreSQL 18 on.
     expect(could.codes.size > 0).toBe(stated.errors[level].length > 0);
     const codes = outcomes.flatMap(({ ends }) => ends.map(({ end }) => end)).filter((end) => end !== COMMITTED);
     expect(statedOfCluster.errors[level]).toEqual(expect.arrayContaining(codes));
   });
 }
 
-/** Every choice of some of the sessions, but not of all or none. */
+/** Returns all non-empty proper subsets of the sessions. */
 function subsets(sessions: number): number[][] {
   const all = Array.from({ length: 2 ** sessions }, (_, mask) =>
     Array.from({ length: sessions }, (_, i) => i).filter((i) => (mask & (1 << i)) !== 0),

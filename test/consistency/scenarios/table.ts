@@ -8,7 +8,7 @@ export const DOCUMENT = fileURLToPath(new URL('../../../docs/reference/conflicts
 const BEGIN = '<!-- scenarios:begin -->';
 const END = '<!-- scenarios:end -->';
 
-/** Markdown with the tables of all scenarios in place of what stood between the two marks. */
+/** Replaces the text between the document's two markers with the tables of all scenarios. */
 export async function withTables(document: string): Promise<string> {
   const [begin, end] = [document.indexOf(BEGIN), document.indexOf(END)];
   if (begin === -1 || end < begin) throw new Error(`the document has no ${BEGIN} … ${END}`);

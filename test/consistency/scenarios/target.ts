@@ -2,22 +2,22 @@ import pg from 'pg';
 import { runOrder, stepsOf, type Seat, type SessionEnd } from './run-order.ts';
 import type { Level, Scenario } from './scenario.ts';
 
-/** What one run came to. */
+/** The result of one run of a scenario. */
 export interface Outcome {
   readonly ends: readonly SessionEnd[];
-  /** By node; all alike where nothing is wrong. */
+  /** The final state of each node. All must be equal. */
   readonly states: readonly string[];
   readonly waited: boolean;
 }
 
 const SCHEMA = 'scenario';
-/** Sessions on nodes in turn. */
+/** The maximum number of sessions in a scenario. They are assigned to the nodes round-robin. */
 const MOST_SESSIONS = 4;
 
 /** One server, or the nodes of a cluster, with a client for each session of a scenario. */
 export class Target {
   readonly #seats: readonly Seat[];
-  /** A reader of every node, which waits for all that is decided. */
+  /** One client on each node, whose strict reads wait for all decided commits. */
   readonly #readers: readonly pg.Client[];
   readonly #admin: pg.Client;
   readonly #clients: readonly pg.Client[];
@@ -29,7 +29,7 @@ export class Target {
     this.#clients = [...seats.flatMap(({ client, observer }) => [client, observer]), ...readers, admin];
   }
 
-  /** `nodes`: of each the address that applications use, and that of its PostgreSQL. */
+  /** Each of `nodes` has the URI that applications use, and the URI of its PostgreSQL server. */
   static async connect(nodes: readonly { uri: string; postgresUri: string }[]): Promise<Target> {
     const isCluster = nodes.length > 1;
     const seats = await Promise.all(
@@ -54,7 +54,7 @@ export class Target {
     await this.#admin.query(tables.join('; '));
   }
 
-  /** From the same rows each time. */
+  /** Restores the initial rows, and runs one interleaving. */
   async run(scenario: Scenario, level: Level, order: readonly number[]): Promise<Outcome> {
     if (scenario.changesSchema === true) await this.prepare(scenario);
     await this.#admin.query(scenario.rows);

@@ -15,7 +15,7 @@ interface Family {
   readonly schema: readonly string[];
 }
 
-/** Of two columns throughout, so that all are composite. */
+/** Defines a parent table and a child table with a two-column foreign key. */
 function family(name: string, action: string, partitioned = false): Family {
   const parent = `fk_${name}_parent`;
   const child = `fk_${name}_child`;
@@ -45,7 +45,7 @@ const FAMILIES = [
 ];
 const SELF = `CREATE TABLE fk_self (id int PRIMARY KEY, parent int REFERENCES fk_self)`;
 
-/** Parents are deleted, change their keys and come back while others insert children: never an orphan. */
+/** Deletes, rekeys and reinserts parents while other sessions insert children. No child may become an orphan. */
 export const foreignKeys: WorkloadKind = {
   name: 'foreign-key race',
   schema: [

@@ -10,13 +10,15 @@ interface Row {
 }
 
 /**
- * When an append has to be seen: on the node where it was made; by all that begin after it was acknowledged, as writers
- * wait for every node (`remote_apply`); or by those transactions that ask for it (`strict`, which are two of three
- * here).
+ * The transactions that must see an append once it is acknowledged:
+ *
+ * - `local`: those on the writer's node.
+ * - `remote_apply`: all, because the writer waits for every node.
+ * - `strict`: those with the read level `strict`, which two out of three use.
  */
 export type Recency = 'local' | 'remote_apply' | 'strict';
 
-/** Elle's workload. */
+/** The list-append workload of Elle; see checker/check.ts. */
 export function listAppend(recency: Recency): WorkloadKind {
   const table = `list_append_${recency}`;
   const read = `SELECT items FROM ${table} WHERE key = $1`;
@@ -27,7 +29,7 @@ export function listAppend(recency: Recency): WorkloadKind {
     name: recency === 'local' ? 'list-append' : `list-append, ${recency}`,
     schema: [
       `CREATE TABLE ${table} (key text PRIMARY KEY, items int[] NOT NULL)`,
-      // The other half of the keys is made by the first append.
+      // Each of the other keys is created by its first append.
       `INSERT INTO ${table} SELECT i, '{}' FROM generate_series(1, ${KEYS / 2}) i`,
     ],
     remoteApply: recency === 'remote_apply',
@@ -53,7 +55,7 @@ export function listAppend(recency: Recency): WorkloadKind {
                   reads += 1;
                 } else {
                   const value = ++values;
-                  // Before it is sent: an append whose answer was lost may be there all the same.
+                  // Record the append before sending it, because it may take effect although its reply is lost.
                   steps.push({ kind: 'append', key, value });
                   await client.query(Number(key) > KEYS / 2 || rng.chance(0.3) ? upsert : update, [key, value]);
                 }

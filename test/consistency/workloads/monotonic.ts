@@ -2,8 +2,8 @@ import type { Outcome } from '../checker/history.ts';
 import { always, type Finding, type WorkloadKind } from './workload.ts';
 
 /**
- * A counter that only grows, raised and read everywhere. What a node has shown it never takes back, whoever reads and
- * whatever was restarted meanwhile; and a strict read shows all that anybody was shown before it began.
+ * Increments and reads one counter on all nodes. A node must never show a lower value than before, in any session and
+ * across restarts. A strict read must return at least the highest value that any session saw before the read began.
  */
 export const monotonic: WorkloadKind = {
   name: 'monotonic',
@@ -11,7 +11,7 @@ export const monotonic: WorkloadKind = {
   forbids: always,
   create: () => {
     const findings: Finding[] = [];
-    /** The highest number that each node has shown so far, and that any has. */
+    /** The highest value that each node has shown. `highest` is the maximum over all nodes. */
     const shown = new Map<number, number>();
     let highest = 0;
     let reads = 0;

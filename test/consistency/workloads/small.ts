@@ -5,7 +5,7 @@ const ACCOUNTS = 8;
 const TOTAL = ACCOUNTS * 100;
 const PAIRS = 3;
 
-/** Transfers keep the sum that every snapshot shows. */
+/** Transfers money between accounts. Every snapshot must show the same total. */
 export const bank: WorkloadKind = {
   name: 'bank',
   schema: [
@@ -43,7 +43,7 @@ export const bank: WorkloadKind = {
   },
 };
 
-/** Of each pair one at least must be on: each session looks at both and turns one off. */
+/** At least one row of each pair must stay busy. Each transaction reads both rows, and clears one if both are busy. */
 export function writeSkew(lock: boolean): WorkloadKind {
   return {
     name: lock ? 'write skew, FOR UPDATE' : 'write skew',
@@ -80,7 +80,10 @@ export function writeSkew(lock: boolean): WorkloadKind {
   };
 }
 
-/** Two counters with a writer each; all that is read is points on one line that nobody walks back. */
+/**
+ * Two nodes each increment their own counter. All readers must agree on the order of the increments, and no session may
+ * see a counter decrease.
+ */
 export const counters: WorkloadKind = {
   name: 'long fork',
   schema: ['CREATE TABLE counter (id int PRIMARY KEY, n int NOT NULL)', 'INSERT INTO counter VALUES (1, 0), (2, 0)'],
@@ -120,7 +123,7 @@ export const counters: WorkloadKind = {
   },
 };
 
-/** Each new key is inserted by several sessions at about the same time: one may have it. */
+/** Several sessions insert each new key at about the same time. At most one may succeed. */
 export const uniqueRace: WorkloadKind = {
   name: 'unique race',
   schema: ['CREATE TABLE unique_race (key int UNIQUE, by int PRIMARY KEY)'],

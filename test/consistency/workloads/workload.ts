@@ -10,22 +10,24 @@ export interface Finding {
 
 /** One run of a workload on one target at one level. */
 export interface Workload {
-  /** One transaction, or a few, of one session. */
+  /** Runs one or a few transactions in a session. */
   step(session: Session, rng: Rng): Promise<void>;
-  /** When all sessions are done and every node has all; `nodes` are connected to each. */
+  /**
+   * Checks the result after all sessions have ended and all nodes have caught up. `nodes` has a client for each node.
+   */
   finish(nodes: readonly pg.Client[]): Promise<{ readonly reads: number; readonly findings: readonly Finding[] }>;
 }
 
 export interface WorkloadKind {
   readonly name: string;
-  /** Tables to make, dropped before every run. */
+  /** The statements that create the tables. The tables are dropped and created again before every run. */
   readonly schema: readonly string[];
   /** Whether writers wait until every node shows what they wrote. */
   readonly remoteApply?: boolean;
   /** The mean pause of a session between two steps. */
   readonly pauseMs?: number;
   create(): Workload;
-  /** Whether nodes that commit in this order must never show this at the level. */
+  /** Whether this kind of finding is an error at the given isolation level and commit order. */
   forbids(kind: string, level: Level, order: CommitOrder): boolean;
 }
 

@@ -1,4 +1,4 @@
-/** Makes a stopped server old, in seconds. */
+/** Advances the ID counters of a stopped server, to simulate long use within seconds. */
 import { execFile } from 'node:child_process';
 import { chownSync, existsSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -38,7 +38,7 @@ export async function age(bin: string, dataDir: string, target: Counters): Promi
     await promisify(execFile)(join(bin, 'pg_resetwal'), [...options.map(String), dataDir], { uid, gid, cwd: dataDir });
   }
 
-  /** The server creates a page only for the first ID on it. */
+  /** Creates a zeroed SLRU segment. The server creates a page only when it assigns the first ID on that page. */
   function createSegment(directory: string, number: number): void {
     const file = join(dataDir, directory, Math.floor(number).toString(16).toUpperCase().padStart(4, '0'));
     writeFileSync(file, Buffer.alloc(SEGMENT_BYTES));

@@ -8,7 +8,7 @@ const PAUSE_MS = 250;
 const times = (length: number, sql: (i: number) => string): string =>
   Array.from({ length }, (_, i) => sql(i)).join(';');
 
-/** An update in a subtransaction of a row that its parent has locked takes a multixact ID. */
+/** Consumes multixact IDs: each subtransaction updates a row that its parent transaction has locked. */
 const writes = (node: number): string =>
   times(
     5,
@@ -40,7 +40,7 @@ export class BusyDatabase {
     const session = this.#session(node);
     for (let i = 0; i < 4; i++) await session.transact((client) => client.query(temporaryTables(10)));
     await session.end();
-    // Tests check the failures of `sessions`.
+    // Add the failures to `sessions`, where tests check them.
     const { failures } = this.sessions[node - 1];
     for (const [code, count] of Object.entries(session.failures)) failures[code] = (failures[code] ?? 0) + count;
   }

@@ -28,7 +28,7 @@ export interface LivedInOptions extends ClusterOptions {
   readonly postgresBin: string;
 }
 
-/** Three servers of different ages with frozen objects and eager autovacuum, which a busy second database shares. */
+/** A cluster of three servers of different ages, with frozen objects, eager autovacuum, and a busy second database. */
 export class LivedInCluster {
   readonly cluster: TestCluster;
   readonly busy: BusyDatabase;
@@ -46,7 +46,7 @@ export class LivedInCluster {
       asSuperuser: true,
       serverSettings: [...EAGER_AUTOVACUUM, ...(options.serverSettings ?? [])],
       prepare: async (dataDir, node) => {
-        // Single-user mode would continue with the OIDs of built-in objects.
+        // Single-user mode would otherwise assign OIDs from the range of built-in objects.
         await age(bin, dataDir, { oid: 16_384 });
         await inSingleUserMode(bin, dataDir, OLD_OBJECTS);
         await age(bin, dataDir, AGES[node - 1]);
@@ -76,7 +76,7 @@ export class LivedInCluster {
       await queryOnce(postgresUri, 'CHECKPOINT');
       const [now] = await queryOnce<Record<keyof Counters, string>>(
         inDatabase(postgresUri, BUSY_DATABASE),
-        // The next OID of a checkpoint includes those that the server has reserved.
+        // The OID comes from pg_class, because a checkpoint's next OID is ahead by those that the server has reserved.
         `SELECT split_part(next_xid, ':', 2) AS xid, next_multixact_id AS multixact,
            (SELECT min(oid) FROM pg_class WHERE oid >= 16384) AS oid
          FROM pg_control_checkpoint()`,

@@ -3,7 +3,7 @@ export const OLD_OWNER = 'founder';
 export const OLD_TABLES = 16;
 export const OLD_LARGE_OBJECT = 600_000;
 
-/** What a lived-in server has had since its first day. Each line is a statement. */
+/** The objects that are created before a lived-in server is aged. Each line is a statement. */
 export const OLD_OBJECTS = [
   `CREATE ROLE ${OLD_OWNER}`,
   `CREATE SCHEMA archive AUTHORIZATION ${OLD_OWNER}`,
