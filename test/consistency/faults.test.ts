@@ -109,12 +109,12 @@ describe(`consistency under faults, seed ${SEED}`, () => {
     expect(report.same ? [] : formatReport(report)).toEqual([]);
   });
 
-  it('had clients that were not told of a commit, and of a rollback', () => {
+  it('has resolved unknown outcomes both as committed and as aborted', () => {
     expect(told.committed).toBeGreaterThan(0);
     expect(told.aborted).toBeGreaterThan(0);
   });
 
-  it('finds what is planted into one node after the faults', async () => {
+  it('detects a deliberate corruption of one node after the faults', async () => {
     const client = new pg.Client({ connectionString: cluster.node(2).postgresUri });
     await client.connect();
     const found: Record<string, string[]> = {};

@@ -33,7 +33,7 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['replays changes that have lost their checksum', 'equal data', 6],
 ];
 
-test('every deliberate fault names text that is there, once', () => {
+test('the text that each mutation replaces occurs exactly once in the source', () => {
   const lost = MUTATIONS.flatMap(({ name, edits }) =>
     edits
       .filter(

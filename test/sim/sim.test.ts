@@ -17,7 +17,7 @@ test.each(FINDERS)('seed %i, which has found a fault, breaks no rule', (seed) =>
   expect(runOrThrow(seed).counts.get('committed')).toBeGreaterThan(0);
 });
 
-test('one seed, one run', () => {
+test('a seed determines its run', () => {
   for (const seed of [3, 8, 21]) {
     const [one, other] = [runSeed(seed, STEPS), runSeed(seed, STEPS)];
     expect(one.hash).toBe(other.hash);

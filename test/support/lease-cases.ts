@@ -98,7 +98,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
     expect([await value(1), await value(2), await value(3)]).toEqual(['2', '1', '1']);
   });
 
-  it('frees the rows of a transaction that is rolled back, or whose client has gone', async () => {
+  it('frees the rows of a transaction that is rolled back, or whose client has disconnected', async () => {
     const [first, second] = [await begun(1, increment(1)), await begun(1, increment(2))];
     const waiting = begun(2, increment(1), increment(2), 'COMMIT');
     await blocked(2, increment(1));
@@ -156,7 +156,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
     await first.query('COMMIT');
   });
 
-  it('shows who holds the lease and who has outlasted it', async () => {
+  it('shows the lease holder and a long transaction', async () => {
     const first = await begun(1, increment(1));
     await begun(2, 'UPDATE t SET n = 1 WHERE id + 0 = 2', 'COMMIT');
     const { rows } = await first.query('SELECT holder, state, pid = pg_backend_pid() AS is_own FROM multimaster.lease');
@@ -184,7 +184,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
     expect(await migration, TIMING).toBe('ok');
   });
 
-  it('ends that wait by lock_timeout, or when the client cancels', async () => {
+  it("ends a migration's wait by lock_timeout, or when the client cancels", async () => {
     const reader = await begun(2, 'SELECT count(*) FROM t');
     const client = await connect(1);
     await client.query('SET lock_timeout = 300');
@@ -201,7 +201,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
     expect(await cluster().rows('SELECT count(*) FROM t')).toEqual([[String(ROWS)]]);
   });
 
-  it('shows on every node what it has acknowledged', async () => {
+  it('shows each acknowledged commit on another node', async () => {
     const [writer, reader] = [await connect(1), await connect(2)];
     for (let n = 1; n <= 60; n++) {
       await writer.query(increment(1));
