@@ -197,7 +197,7 @@ class LockClient {
 
   /** Ends the session because the proxy has lost its locks. */
   lost(reason: string): void {
-    this.#node.world.count(reason.startsWith('it has not heard') ? 'lock leases over' : 'lock sessions ended');
+    this.#node.world.count(reason.includes('not been confirmed') ? 'lock leases over' : 'lock sessions ended');
     this.#node.world.note(this.#name, `ended: ${reason}`);
     this.gone();
     this.think();
