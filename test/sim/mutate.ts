@@ -55,7 +55,9 @@ export async function isNoticedByTests(mutation: Mutation): Promise<boolean> {
 async function passes(mutation: Mutation, tests: string): Promise<boolean> {
   const directory = await copyWith(mutation);
   try {
-    await cp(join(root, 'test'), join(directory, 'test'), { recursive: true });
+    // Unit tests import more of the source than the simulator does. The mutated files are not overwritten.
+    for (const folder of ['src', 'test'])
+      await cp(join(root, folder), join(directory, folder), { recursive: true, force: false });
     await symlink(join(root, 'node_modules'), join(directory, 'node_modules'));
     const vitest = join(root, 'node_modules/vitest/vitest.mjs');
     const child = spawn(process.execPath, [vitest, 'run', tests], { cwd: directory, stdio: 'ignore' });
