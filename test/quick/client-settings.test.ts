@@ -1,5 +1,6 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { describe as lines, RawClient, send } from '../postgres/session-raw.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import type { SharedCluster } from '../support/shared-cluster.ts';
 
@@ -64,6 +65,47 @@ describe('the settings and calls of an ordinary role', () => {
       'CREATE TABLE alike (LIKE model)',
     );
     expect(await c.rows(`SELECT to_regclass('nested'), to_regclass('alike')`)).toEqual([['nested', 'alike']]);
+  });
+
+  describe('do not hide a prepared COMMIT from the proxy', () => {
+    const { query, parse, sync } = send;
+    const execute = (name: string): Buffer => Buffer.concat([send.bind([], name), send.execute(), sync()]);
+    const PREPARE = [parse('COMMIT', 'c'), sync()];
+    const WRITE = query('BEGIN; INSERT INTO written VALUES (pg_backend_pid())');
+    const COMMIT = [WRITE, execute('c')];
+
+    beforeAll(() => c.run('CREATE TABLE written (pid int PRIMARY KEY)', 'GRANT ALL ON written TO app'));
+
+    it.each<[string, Buffer[]]>([
+      ['failed DISCARD ALL', [...PREPARE, query('SELECT 1; DISCARD ALL'), ...COMMIT]],
+      [
+        'failed DEALLOCATE',
+        [...PREPARE, query('BEGIN; SELECT 1/0'), query('DEALLOCATE c; SELECT 1'), query('ROLLBACK'), ...COMMIT],
+      ],
+      ['skipped Close', [...PREPARE, send.run('SELECT 1/0'), send.close('c'), sync(), ...COMMIT]],
+      ['DEALLOCATE ALL earlier in its batch', [send.run('DEALLOCATE ALL'), ...PREPARE, ...COMMIT]],
+      [
+        'DEALLOCATE ALL, if it is unnamed',
+        [
+          WRITE,
+          parse('DEALLOCATE ALL', 'd'),
+          parse('COMMIT'),
+          execute('d'),
+          parse('BEGIN', 'b'),
+          execute('b'),
+          execute(''),
+        ],
+      ],
+    ])('%s', async (_name, messages) => {
+      const raw = await RawClient.connect(Number(new URL(c.cluster.node(1).uri).port), {
+        database: c.cluster.database,
+        options: '-c role=app -c synchronous_commit=remote_apply',
+      });
+      raw.send(...messages, query('SHOW role'));
+      const replies = await raw.until((all) => lines(all).includes('C SHOW')).finally(() => raw.destroy());
+      expect(lines(replies).join('\n')).toContain('C COMMIT');
+      expect(await c.rows(`SELECT count(*) FROM written WHERE pid = ${raw.backendPid}`)).toEqual([['1']]);
+    });
   });
 
   it.each(['enter_temporary_schema()', `open_view_workshop('v', false)`])(

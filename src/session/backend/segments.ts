@@ -26,8 +26,8 @@ export abstract class Segment {
   declare readonly closes: (string | undefined)[];
   declare parsed: number;
   declare closedNames: number;
-  /** The effects of the segment's DEALLOCATE and DISCARD statements, which are applied if the segment succeeds. */
-  declare forgets: Forgets[];
+  /** The effects of the segment's unanswered DEALLOCATE and DISCARD ALL, to be matched with CommandComplete. */
+  declare readonly forgets: Forgets[];
   /**
    * True for the client's statements, whose errors the client receives. False for statements that the proxy injects.
    */
@@ -43,6 +43,11 @@ export abstract class Segment {
     this.closes = [];
     this.parsed = this.closedNames = 0;
     this.forgets = [];
+  }
+
+  /** Records which prepared statements the segment's next statement drops if it succeeds. */
+  willForget(forgets: Forgets): void {
+    if (forgets.what !== 'nothing') this.forgets.push(forgets);
   }
 
   /**

@@ -1,4 +1,3 @@
-import type { Forgets } from '../../sql/kinds.ts';
 import { RULE_COLUMN } from '../../sql/notify.ts';
 import {
   isFatal,
@@ -27,6 +26,8 @@ const READ_ONLY_SETTING = 'default_transaction_read_only';
  * Only RowDescriptions of this length have to be inspected.
  */
 const RULE_RESULT_LENGTH = textRow(RULE_COLUMN, '').description.length;
+/** The command tags of the statements that drop prepared statements. */
+const FORGETTING_TAG = /^(DEALLOCATE|DISCARD ALL)/;
 
 export interface LinkEvents {
   /**
@@ -134,6 +135,8 @@ export class ServerLink implements ServerSink {
       case Backend.notification:
       case Backend.notice:
         return true;
+      case Backend.commandComplete:
+        return this.queue.length > 0 && (this.queue[0].forgets.length > 0 || this.queue[0].wants(type));
       default:
         return this.queue.length > 0 && this.queue[0].wants(type);
     }
@@ -176,6 +179,9 @@ export class ServerLink implements ServerSink {
       case Backend.notice:
         if (isOwnDebugging(message, this.queue[0] instanceof InjectedSegment)) return false;
         this.toClient.onNotice?.();
+        return this.#toSegment(type, message);
+      case Backend.commandComplete:
+        this.#acknowledgeCommand(this.queue[0], message);
         return this.#toSegment(type, message);
       default: {
         const segment = this.queue[0];
@@ -232,7 +238,6 @@ export class ServerLink implements ServerSink {
     segment.status = this.status;
     this.copying = false;
     for (let i = segment.parsed; i < segment.parses.length; i++) this.#statements.withdraw(segment.parses[i]);
-    if (segment.failed === undefined) for (const forgets of segment.forgets) this.#forget(forgets);
     if (this.status === 'I') {
       this.idleAt = performance.now();
       // If an injected transaction ends while later segments are queued, their portals belong to the next transaction
@@ -247,7 +252,11 @@ export class ServerLink implements ServerSink {
     return segment instanceof PassSegment && segment.forwardsReady && !segment.retry;
   }
 
-  #forget(forgets: Forgets): void {
+  /** Applies DEALLOCATE or DISCARD ALL at once: a later error does not undo it, and a later Parse is not affected. */
+  #acknowledgeCommand(segment: Segment, message: Buffer): void {
+    const forgets = segment.forgets.at(0);
+    if (forgets === undefined || !FORGETTING_TAG.test(message.toString('latin1', 5))) return;
+    segment.forgets.shift();
     this.#statements.forget(forgets);
     if (forgets.what === 'everything') this.setReadOnly('reset', false);
   }

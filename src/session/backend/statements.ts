@@ -137,6 +137,9 @@ export class Statements {
 
   forget(forgets: Forgets): void {
     if (forgets.what === 'statement') this.#confirmed.delete(forgets.name);
-    else if (forgets.what !== 'nothing') this.#confirmed.clear();
+    else if (forgets.what !== 'nothing') {
+      // DEALLOCATE ALL and DISCARD ALL do not drop the unnamed statement.
+      for (const name of this.#confirmed.keys()) if (name !== '') this.#confirmed.delete(name);
+    }
   }
 }

@@ -123,7 +123,7 @@ export class BatchExecutor {
         if (!this.#context.classifier.firesAdvisoryLocks) return yield* this.#write(kind, forward);
         return yield* this.#block.locking(false, this.#write(kind, forward));
       case 'local':
-        this.#sender.open().forgets.push(kind.forgets);
+        this.#sender.open().willForget(kind.forgets);
         if (kind.forgets.what === 'everything') this.#context.advisoryIfUsed?.expectRelease();
         break;
       case 'savepoint':

@@ -294,7 +294,7 @@ export class Dispatcher {
         return runWrapped(context, { ...DOUBTFUL_READ, message: this.#message });
       case 'pass': {
         const segment = this.#passQuery(route);
-        if (route.forgets !== undefined) segment.forgets.push(route.forgets);
+        if (route.forgets !== undefined) segment.willForget(route.forgets);
         if (route.forgets?.what === 'everything' && context.link.status === 'I')
           context.advisoryIfUsed?.expectRelease();
         return 'passed';
@@ -486,7 +486,7 @@ export class Dispatcher {
         context.willRun(prepared.locks, isSetting(prepared.kind), prepared.words);
         recordCalls(context, prepared.kind, prepared.source?.text ?? prepared.readText);
         if (locksTables(prepared.kind)) context.takeConflictPriority();
-        if (prepared.kind.type === 'local') this.#openSegment().forgets.push(prepared.kind.forgets);
+        if (prepared.kind.type === 'local') this.#openSegment().willForget(prepared.kind.forgets);
         if (prepared.setsReads) context.reads.expectChange();
         else if (prepared.kind.type === 'savepoint') {
           context.reads.expectTransactionControl();

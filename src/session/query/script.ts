@@ -273,11 +273,10 @@ export class Script {
     if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;
     const segment = this.#segment(part);
     if (part.kind.type === 'write') yield* recordSessionEffects(this.#context, part.kind, this.#sql(part));
+    if (part.kind.type === 'local') segment.willForget(part.kind.forgets);
     const run = this.#send(segment, this.#sqlToRun(part));
     yield* 'asksReadOnly' in part.kind ? this.#block.withClientsDefault(run) : run;
-    if (part.kind.type !== 'local') return;
-    this.#context.backend.statements.forget(part.kind.forgets);
-    if (part.kind.forgets.what === 'everything') this.#context.advisory.expectRelease();
+    if (part.kind.type === 'local' && part.kind.forgets.what === 'everything') this.#context.advisory.expectRelease();
   }
 
   *#lock(part: Part, statement: LockStatement): Procedure {

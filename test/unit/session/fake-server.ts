@@ -226,13 +226,14 @@ export class FakeServer {
         return [Buffer.concat([Buffer.from('G'), Buffer.from([0, 0, 0, 7, 0, 0, 0])])];
       case 'SELECT':
         return this.#select(sql);
+      case 'DISCARD':
+        return [commandComplete(sql)];
       case 'LOCK':
       case 'DECLARE':
       case 'CALL':
       case 'DO':
       case 'LISTEN':
       case 'FETCH':
-      case 'DISCARD':
       case 'SET':
         return [commandComplete(word)];
       default:
