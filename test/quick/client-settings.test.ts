@@ -82,6 +82,10 @@ describe('the settings and calls of an ordinary role', () => {
         'failed DEALLOCATE',
         [...PREPARE, query('BEGIN; SELECT 1/0'), query('DEALLOCATE c; SELECT 1'), query('ROLLBACK'), ...COMMIT],
       ],
+      [
+        'failed Parse in a pipeline',
+        [...PREPARE, WRITE, query('SAVEPOINT s'), parse('SELECT 1', 'c'), sync(), query('ROLLBACK TO s'), execute('c')],
+      ],
       ['skipped Close', [...PREPARE, send.run('SELECT 1/0'), send.close('c'), sync(), ...COMMIT]],
       ['DEALLOCATE ALL earlier in its batch', [send.run('DEALLOCATE ALL'), ...PREPARE, ...COMMIT]],
       [

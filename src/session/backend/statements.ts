@@ -1,7 +1,7 @@
 import { namesReplicationRole } from './replication-role.ts';
 import type { ChecksEffect } from './replication-role.ts';
 import type { Forgets, StatementKind } from '../../sql/kinds.ts';
-import { POSSIBLE_WRITE } from '../../sql/kinds.ts';
+import { isPlain, POSSIBLE_WRITE } from '../../sql/kinds.ts';
 import type { WordHashes } from '../../sql/side-effects.ts';
 import type { StatementSource } from '../../sql/scopes/analyzer.ts';
 
@@ -84,17 +84,27 @@ export class Statements {
   /** The Bind message of each portal whose statement may write, take locks or call a procedure. */
   readonly #binds = new Map<string, Buffer>();
 
+  /** The pending statements that have taken the name of a statement with special handling, such as COMMIT. */
+  readonly #shadowing = new Set<Prepared>();
+
+  /** True if a name would refer to a statement with special handling again, should a pending Parse fail. */
+  get isAmbiguous(): boolean {
+    return this.#shadowing.size > 0;
+  }
+
   addPending(prepared: Prepared): void {
+    if (!isPlain(this.find(prepared.name).kind)) this.#shadowing.add(prepared);
     this.#pending.set(prepared.name, prepared);
   }
 
   confirm(prepared: Prepared): void {
     this.#confirmed.set(prepared.name, prepared);
-    if (this.#pending.get(prepared.name) === prepared) this.#pending.delete(prepared.name);
+    this.withdraw(prepared);
   }
 
-  /** Removes a pending statement whose Parse failed, was skipped, or was never sent. */
+  /** Removes a pending statement whose Parse was answered, was skipped, or was never sent. */
   withdraw(prepared: Prepared): void {
+    if (this.isAmbiguous) this.#shadowing.delete(prepared);
     if (this.#pending.get(prepared.name) === prepared) this.#pending.delete(prepared.name);
   }
 

@@ -82,6 +82,8 @@ export class Dispatcher {
     if (type === undefined) return 'wait';
     if (this.#context.phase.mustFailBlock && executesStatement(this.#context, type)) return failDoomed(this.#context);
     if (link.open === undefined && isStatement(type)) {
+      // An error skips messages only up to the Sync, so this statement runs even if an earlier Parse fails.
+      if (link.queue.length > 0 && this.#context.backend.statements.isAmbiguous) return 'wait';
       const refusal = link.status === 'E' ? undefined : this.#context.commits.readRefusal();
       if (refusal !== undefined) return this.refuse(refusal);
       warnOfOldData(this.#context);
