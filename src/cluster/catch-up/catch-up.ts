@@ -241,10 +241,16 @@ export class CatchUp {
   #read(database: string): void {
     if (this.#running.has(database) || this.#stopped) return;
     this.#running.add(database);
-    void this.#readLoop(database).finally(() => {
-      this.#running.delete(database);
-      if (this.#isWanted(database)) this.#read(database);
-    });
+    void this.#readLoop(database)
+      .catch(async (error: unknown) => {
+        this.#fail(database, 'could not record that transactions are skipped', { database }, error as Error);
+        await pause(RETRY_DELAY);
+      })
+      .finally(() => {
+        this.#running.delete(database);
+        if (this.#isWanted(database)) this.#read(database);
+        else this.#problems.resolved(database);
+      });
   }
 
   async #readLoop(database: string): Promise<void> {

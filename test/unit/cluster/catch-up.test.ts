@@ -1,8 +1,8 @@
 import { mkdirSync, rmSync } from 'node:fs';
 import pino from 'pino';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { CatchUp } from '../../../src/cluster/catch-up/catch-up.ts';
-import { HistoryClient } from '../../../src/cluster/catch-up/history-client.ts';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { CatchUp, type CatchUpOptions } from '../../../src/cluster/catch-up/catch-up.ts';
+import { DroppedDatabase, HistoryClient } from '../../../src/cluster/catch-up/history-client.ts';
 import type { PeerMessage } from '../../../src/cluster/messages.ts';
 import type { HistoryReaderOptions } from '../../../src/replication/history/history-reader.ts';
 import { HistoryServer } from '../../../src/replication/history/history-server.ts';
@@ -85,13 +85,14 @@ describe('a node that comes back', () => {
     readonly before?: (gid: Gid) => Promise<void>;
     /** Whether transactions must be replayed in order, as when a job is pending. */
     readonly inOrder?: boolean;
+    readonly overrides?: Partial<CatchUpOptions>;
   }
 
   /** Starts a catch-up that fetches the transactions of `log` from the donor, and commits them in log order. */
   async function startReader(
     server: HistoryServer,
     log: readonly (readonly [database: string, Committed])[],
-    { isLost = () => false, isOld = false, before = () => Promise.resolve(), inOrder = false }: Setting = {},
+    { isLost = () => false, isOld = false, before = () => Promise.resolve(), inOrder = false, overrides }: Setting = {},
   ) {
     const spool = await TransactionSpool.open({ directory: `${directory}/spool`, inline: PART, memory: 1 << 20 });
     const replayed = new Map<Gid, Buffer>();
@@ -129,6 +130,7 @@ describe('a node that comes back', () => {
       },
       gapFilled: () => undefined,
       onHistoryLost: () => undefined,
+      ...overrides,
     });
     stops.push(() => catchUp.stop());
     const replay = async (gid: Gid, source: RecordSource) => {
@@ -152,6 +154,18 @@ describe('a node that comes back', () => {
   }
 
   const inOne = (history: readonly Committed[]) => history.map((one) => ['a', one] as const);
+
+  it.each(['skipIfUnlisted', 'markIncomplete'])('retries if it loses PostgreSQL in %s', async (step) => {
+    const history = new HistoryClient({ send: () => true, donors: () => [donor], timeout: 100 });
+    vi.spyOn(history, 'read').mockRejectedValue(new DroppedDatabase('dropped', logIndex(101)));
+    const record = vi.fn().mockRejectedValueOnce(new Error('connection lost')).mockResolvedValue(true);
+    const proxy = await startReader(startDonor({}), inOne([transaction(101, 0)]), {
+      overrides: { history, [step]: record },
+    });
+    await expect.poll(() => proxy.catchUp.problem).toContain('connection lost');
+    await waitFor('the transaction is skipped', proxy.isDone);
+    expect(record).toHaveBeenCalledTimes(2);
+  });
 
   describe('and loses an answer', () => {
     const history = [
