@@ -66,12 +66,13 @@ export function* leaseForDeferred(context: Context, style: Style): Procedure<PgE
 }
 
 /**
- * Takes the whole lease for a SERIALIZABLE transaction that may write, before it takes its snapshot. A cancel request
- * ends the wait without failing the statement.
+ * Takes the whole lease for a SERIALIZABLE transaction that may write, before it takes its snapshot. Returns the error
+ * that has ended the wait, if any.
  */
-export function* leaseForSerializable(context: Context): Procedure {
+export function* leaseForSerializable(context: Context): Procedure<PgError | undefined> {
   context.modes.serializableRequested();
   context.transaction.lease.beginSerializable();
-  if (!takeWhole(context)) yield* awaitWhole(context, 'extended');
+  const error = takeWhole(context) ? undefined : yield* awaitWhole(context, 'extended');
   context.link.idleAt = performance.now();
+  return error;
 }

@@ -1,8 +1,10 @@
 import type { PgError } from '../../runtime/errors.ts';
+import { errorResponse } from '../../wire/backend-messages.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { failureOf } from '../commit/rollback.ts';
+import { failTransaction } from '../query/fail.ts';
 import { leaseForSerializable } from './lease.ts';
 
 /**
@@ -18,8 +20,10 @@ export function* becomeSerializable(context: Context, style: Style): Procedure<B
     if (shown.failed !== undefined) return failureOf(context, shown.failed);
     if (shown.rows.at(0)?.at(0) === 'serializable') return undefined;
   }
-  yield* leaseForSerializable(context);
-  return undefined;
+  const error = yield* leaseForSerializable(context);
+  if (error === undefined) return undefined;
+  yield* failTransaction(context, style);
+  return errorResponse(error);
 }
 
 /** Checks the lease for a SERIALIZABLE transaction that wrote. Returns the reason, if any, why it must not commit. */

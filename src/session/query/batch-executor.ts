@@ -243,7 +243,10 @@ export class BatchExecutor {
     }
     const opens = this.#block.state === 'none';
     if (opens) context.resetTransaction();
-    if (opens && beginsSerializable(context, kind)) yield* leaseForSerializable(context);
+    if (opens && beginsSerializable(context, kind)) {
+      const error = yield* leaseForSerializable(context);
+      if (error !== undefined) return yield* this.#block.refuse(error);
+    }
     recordReadOnly(context, kind.unchanged);
     const segment = this.#sender.open();
     if (this.#block.state === 'implicit' && segment instanceof ClientSegment) segment.suppressed = IN_TRANSACTION;

@@ -381,7 +381,8 @@ export class Dispatcher {
 
   *#beginWithLease(kind: Begin): Procedure {
     yield* settled(this.#context);
-    yield* leaseForSerializable(this.#context);
+    const error = yield* leaseForSerializable(this.#context);
+    if (error !== undefined) return yield* refuseQuery(this.#context, error);
     this.#begin(kind);
   }
 

@@ -190,8 +190,10 @@ export class Script {
     if (cancelled !== undefined) return yield* this.#block.refuse(cancelled);
     switch (kind.type) {
       case 'begin':
-        if (this.#block.state === 'none' && beginsSerializable(this.#context, kind))
-          yield* leaseForSerializable(this.#context);
+        if (this.#block.state === 'none' && beginsSerializable(this.#context, kind)) {
+          const error = yield* leaseForSerializable(this.#context);
+          if (error !== undefined) return yield* this.#block.refuse(error);
+        }
         recordReadOnly(this.#context, kind.unchanged);
         return yield* this.#begin(kind.readWrite, kind.unchanged);
       case 'commit':

@@ -6,6 +6,7 @@ import { Bench } from './bench.ts';
 beforeAll(loadParser);
 
 const BEGIN = 'BEGIN ISOLATION LEVEL SERIALIZABLE';
+const SET = 'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE';
 
 describe('a SERIALIZABLE block of a node that does not take them', () => {
   it('begins when they have come', async () => {
@@ -19,12 +20,40 @@ describe('a SERIALIZABLE block of a node that does not take them', () => {
     }
   });
 
-  it('begins at once when the client wants it cancelled: nothing runs that could be', async () => {
+  describe.each<[string, (sql: string) => Buffer]>([
+    ['a Query', send.query],
+    ['a Query of several statements', (sql) => send.query(`${sql}; INSERT INTO t DEFAULT VALUES`)],
+    ['a batch', (sql) => Buffer.concat([send.run(sql), send.sync()])],
+  ])('fails after a cancel request in %s', (_name, message) => {
+    it.each([
+      [BEGIN, 'SELECT 1', 'Z I'],
+      [SET, 'BEGIN', 'Z E'],
+    ])('%s after %s', async (sql, first, status) => {
+      const bench = new Bench();
+      bench.server.rows.set('SHOW transaction_isolation', ['read committed']);
+      bench.lease = 'waiting';
+      await bench.say(send.query(first));
+      await bench.say(message(sql));
+      expect(bench.engine.cancel()).toBe(true);
+      expect(await bench.say()).toEqual([expect.stringContaining('57014'), status]);
+      expect(bench.tickets[0].calls).toContain('end');
+    });
+  });
+
+  it('fails an implicit transaction after a cancel request', async () => {
     const bench = new Bench();
     bench.lease = 'waiting';
-    expect(await bench.say(send.query(BEGIN))).toEqual([]);
-    expect(bench.engine.cancel()).toBe(true);
-    expect(await bench.say()).toEqual(['C BEGIN', 'Z T']);
+    await bench.say(send.query(`${SET}; INSERT INTO t DEFAULT VALUES`));
+    bench.engine.cancel();
+    expect(await bench.say()).toEqual([expect.stringContaining('57014'), 'Z I']);
+  });
+
+  it('fails SET TRANSACTION after lock_timeout', async () => {
+    const bench = new Bench();
+    bench.server.rows.set('SHOW lock_timeout', ['1']).set('SHOW', ['0']);
+    bench.lease = 'waiting';
+    await bench.say(send.query('BEGIN'), send.query(SET));
+    await expect.poll(() => bench.say()).toEqual([expect.stringContaining('55P03'), 'Z E']);
   });
 
   it('does not wait where it only reads, or says another level', async () => {
