@@ -1,7 +1,6 @@
 import { PgError } from '../../runtime/errors.ts';
 import { answered, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
-import { refuseNext } from '../query/fail.ts';
 import { showPrepared } from './two-phase.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { Questions } from '../query/find-questions.ts';
@@ -23,24 +22,20 @@ interface Answers {
 /**
  * Supplies the results of multimaster.outcome(), current_gid(), in_doubt(), token() and the cluster views, which only
  * the proxy knows. Before a statement that names one of them, the results are stored in a setting of the session.
- * Returns false if the statement has been refused instead.
+ * Returns the error with which the statement must be refused, if any.
  */
 export function* answerQuestions(
   context: Context,
   { names, extended, asksViews, prepared }: Questions,
-): Procedure<boolean> {
+): Procedure<PgError | undefined> {
   const style = extended ? 'extended' : 'simple';
   const refusal = prepared ? yield* showPrepared(context, style) : undefined;
-  if (refusal !== undefined) {
-    yield* refuseNext(context, refusal);
-    return false;
-  }
-  if (names === undefined) return true;
+  if (refusal !== undefined || names === undefined) return refusal;
   yield* settled(context);
   const answers = yield* waitForResult(context, 'cluster state', lookUp(context, names, asksViews));
   const sql = `SELECT pg_catalog.set_config('${SETTING}', ${literal(JSON.stringify(answers))}, false)`;
   yield* answered(context.inject(style, sql));
-  return true;
+  return undefined;
 }
 
 async function lookUp(context: Context, names: ReadonlySet<string>, asksViews: boolean): Promise<Answers> {

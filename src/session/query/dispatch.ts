@@ -136,7 +136,7 @@ export class Dispatcher {
     const error = yield* awaitReadLevel(context, style);
     if (context.phase.isAborted()) return;
     if (error === undefined) this.#hasAwaitedReadLevel = true;
-    else yield* refuseNext(context, error);
+    else yield* this.refuse(error);
   }
 
   /**
@@ -152,7 +152,9 @@ export class Dispatcher {
   }
 
   *#answer(questions: Questions): Procedure {
-    this.#answered = yield* answerQuestions(this.#context, questions);
+    const error = yield* answerQuestions(this.#context, questions);
+    if (error === undefined) this.#answered = true;
+    else yield* this.refuse(error);
   }
 
   /** Runs a segment again in a read-write transaction, after it was forwarded as a read and tried to write. */
@@ -278,7 +280,7 @@ export class Dispatcher {
   *#waitOrRefuse(wait: Wait): Procedure {
     yield* settled(this.#context);
     const error = yield* wait;
-    if (error !== undefined) yield* refuseNext(this.#context, error);
+    if (error !== undefined) yield* this.refuse(error);
     else this.#hasAwaitedReadLevel = this.#answered = true;
   }
 

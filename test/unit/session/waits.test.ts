@@ -328,3 +328,15 @@ it('a statement that locks whole tables is not retried after a cancel request', 
   expect(await replyAfter(bench, 10)).toEqual(failure(CANCELLED));
   expect(bench.begun).toHaveLength(1);
 });
+
+it('the statement after a refused query of pg_prepared_xacts waits for its own read barrier', async () => {
+  const bench = new Bench();
+  const unavailable = new PgError('57P03', 'no leader');
+  Object.assign(bench.options.commits, { twoPhase: { refresh: () => Promise.resolve(unavailable) } });
+  bench.server.rows.set("'multimaster.read_level'", ['strict', '', 'on']);
+  await bench.say(send.query('SET multimaster.read_level = strict'));
+  expect(await bench.say(send.query('SELECT * FROM pg_prepared_xacts'))).toEqual(failure(unavailable));
+  const barrier = vi.spyOn(bench.options.commits.reads, 'wait');
+  await bench.say(send.query('SELECT 1'));
+  expect(barrier).toHaveBeenCalledOnce();
+});
