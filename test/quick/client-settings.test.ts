@@ -112,6 +112,14 @@ describe('the settings and calls of an ordinary role', () => {
     });
   });
 
+  it('reach the proxy from a FunctionCall of set_config()', async () => {
+    const { rows } = await app.query<{ oid: number }>(`SELECT 'pg_catalog.set_config'::regproc::oid`);
+    const raw = await RawClient.connect(Number(new URL(c.cluster.node(1).uri).port), { database: c.cluster.database });
+    raw.send(send.functionCall(rows[0].oid, 'multimaster.read_level', 'invalid', 'f'), send.query('SELECT 1'));
+    const replies = await raw.ready(2).finally(() => raw.destroy());
+    expect(lines(replies)).toContainEqual(expect.stringContaining('ERROR 22023'));
+  });
+
   it.each(['enter_temporary_schema()', `open_view_workshop('v', false)`])(
     'leave no schema behind: %s',
     async (call) => {

@@ -50,7 +50,7 @@ const DOUBTFUL_READ = { style: 'simple', certain: false, copyIn: false, locks: f
 const ANY_CALL: Demand = { kind: POSSIBLE_WRITE, locks: false };
 
 /** A function OID from pg_proc.dat; the OIDs of built-in functions never change. */
-const SET_CONFIG = 2077;
+const SET_CONFIG = 2078;
 
 /**
  * The result of dispatching the client's next message: 'passed' if it was forwarded, 'wait' if no message can be
