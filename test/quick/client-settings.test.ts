@@ -86,6 +86,11 @@ describe('the settings and calls of an ordinary role', () => {
         'failed Parse in a pipeline',
         [...PREPARE, WRITE, query('SAVEPOINT s'), parse('SELECT 1', 'c'), sync(), query('ROLLBACK TO s'), execute('c')],
       ],
+      ['long statement name', [parse('COMMIT', 'c'.repeat(64)), sync(), WRITE, execute('c'.repeat(63))]],
+      [
+        'long portal name',
+        [...PREPARE, WRITE, send.bind([], 'c', 'p'.repeat(63)), send.execute('p'.repeat(64)), sync()],
+      ],
       ['skipped Close', [...PREPARE, send.run('SELECT 1/0'), send.close('c'), sync(), ...COMMIT]],
       ['DEALLOCATE ALL earlier in its batch', [send.run('DEALLOCATE ALL'), ...PREPARE, ...COMMIT]],
       [

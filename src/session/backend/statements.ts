@@ -60,6 +60,9 @@ export interface Prepared extends Demand {
   readonly repeatable: boolean;
 }
 
+/** PostgreSQL compares only the first 63 bytes of the name of a statement or portal. */
+const keyOf = (name: string): string => name.slice(0, 63);
+
 export const UNKNOWN: Prepared = {
   name: '',
   kind: POSSIBLE_WRITE,
@@ -94,40 +97,40 @@ export class Statements {
 
   addPending(prepared: Prepared): void {
     if (!isPlain(this.find(prepared.name).kind)) this.#shadowing.add(prepared);
-    this.#pending.set(prepared.name, prepared);
+    this.#pending.set(keyOf(prepared.name), prepared);
   }
 
   confirm(prepared: Prepared): void {
-    this.#confirmed.set(prepared.name, prepared);
+    this.#confirmed.set(keyOf(prepared.name), prepared);
     this.withdraw(prepared);
   }
 
   /** Removes a pending statement whose Parse was answered, was skipped, or was never sent. */
   withdraw(prepared: Prepared): void {
     if (this.isAmbiguous) this.#shadowing.delete(prepared);
-    if (this.#pending.get(prepared.name) === prepared) this.#pending.delete(prepared.name);
+    if (this.#pending.get(keyOf(prepared.name)) === prepared) this.#pending.delete(keyOf(prepared.name));
   }
 
   remove(name: string): void {
-    this.#confirmed.delete(name);
+    this.#confirmed.delete(keyOf(name));
   }
 
   /** Returns `UNKNOWN` for a statement created with the SQL command PREPARE. It can only be a query, but may write. */
   find(name: string): Prepared {
-    return this.#pending.get(name) ?? this.#confirmed.get(name) ?? UNKNOWN;
+    return this.#pending.get(keyOf(name)) ?? this.#confirmed.get(keyOf(name)) ?? UNKNOWN;
   }
 
   /** Records a portal. The Bind message is kept only if the statement may write, take locks or call a procedure. */
   bind(portal: string, prepared: Prepared, bytes: Buffer, start: number, end: number): void {
     const switches = prepared.checks === 'by parameter' && namesReplicationRole(bytes, start, end);
-    this.#portals.set(portal, switches ? { ...prepared, checks: 'switches' } : prepared);
-    if (prepared.parameterTypes !== undefined) this.#binds.set(portal, Buffer.from(bytes.subarray(start, end)));
-    else if (prepared.source !== undefined) this.#binds.set(portal, bytes.subarray(start, end));
+    this.#portals.set(keyOf(portal), switches ? { ...prepared, checks: 'switches' } : prepared);
+    if (prepared.parameterTypes !== undefined) this.#binds.set(keyOf(portal), Buffer.from(bytes.subarray(start, end)));
+    else if (prepared.source !== undefined) this.#binds.set(keyOf(portal), bytes.subarray(start, end));
   }
 
   /** Returns the Bind message of a portal, or an empty buffer if the message was not kept. */
   bindMessageOf(portal: string): Buffer {
-    return this.#binds.get(portal) ?? Buffer.alloc(0);
+    return this.#binds.get(keyOf(portal)) ?? Buffer.alloc(0);
   }
 
   demandOf(portal: string): Demand {
@@ -136,7 +139,7 @@ export class Statements {
   }
 
   portal(name: string): Prepared {
-    return this.#portals.get(name) ?? UNKNOWN;
+    return this.#portals.get(keyOf(name)) ?? UNKNOWN;
   }
 
   /** Portals end with their transaction. */
@@ -146,7 +149,7 @@ export class Statements {
   }
 
   forget(forgets: Forgets): void {
-    if (forgets.what === 'statement') this.#confirmed.delete(forgets.name);
+    if (forgets.what === 'statement') this.#confirmed.delete(keyOf(forgets.name));
     else if (forgets.what !== 'nothing') {
       // DEALLOCATE ALL and DISCARD ALL do not drop the unnamed statement.
       for (const name of this.#confirmed.keys()) if (name !== '') this.#confirmed.delete(name);
