@@ -84,7 +84,7 @@ export async function compare(options: CompareOptions): Promise<void> {
     } finally {
       // Report the results so far, even after a failure.
       const given = { nodes, scale, seconds, repeats, applySessions, workers, leader, slowDisk: options.slowDisk };
-      if (results.length > 0) tell({ conditions: on, settings: given, idle, results }, options);
+      if (results.length > 0) writeReport({ conditions: on, settings: given, idle, results }, options);
     }
   } finally {
     await Promise.all(started.map((target) => target.stop()));
@@ -171,7 +171,7 @@ async function idleCpu(cluster: Target): Promise<Report['idle']> {
   return { postgres: used(cluster.postgres), proxies: used(cluster.proxies) };
 }
 
-function tell(report: Report, { json, markdown, plot }: CompareOptions): void {
+function writeReport(report: Report, { json, markdown, plot }: CompareOptions): void {
   console.log(`\n${textReport(report)}`);
   if (json !== undefined) writeFileSync(json, `${JSON.stringify(report, null, 1)}\n`);
   if (plot !== undefined) writeFileSync(plot, plotPhases(report.results));

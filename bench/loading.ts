@@ -175,8 +175,8 @@ export async function loading(options: LoadingOptions): Promise<void> {
           pair.push(await measure(target, work, dir));
         }
         pairs.push([pair[0], pair[1]]);
-        const told = pair.map(({ seconds, processor }) => `${seconds.toFixed(2)} s (${processor.toFixed(2)})`);
-        console.log(`  ${name}: ${told.join(' and ')}`);
+        const timings = pair.map(({ seconds, processor }) => `${seconds.toFixed(2)} s (${processor.toFixed(2)})`);
+        console.log(`  ${name}: ${timings.join(' and ')}`);
       }
       const middle = (value: (pair: [Timing, Timing]) => number): string => median(pairs.map(value)).toFixed(2);
       const beside = work.besides === true ? [middle(([a]) => a.longest), middle(([, b]) => b.longest)] : ['', ''];

@@ -47,9 +47,9 @@ export class Pgbench {
   }
 
   static async find(program = 'pgbench'): Promise<Pgbench> {
-    let said: string;
+    let output: string;
     try {
-      said = (await run(program, ['--version'])).stdout;
+      output = (await run(program, ['--version'])).stdout;
     } catch (error) {
       const reason = error instanceof Error ? error.message : String(error);
       throw new BenchError(
@@ -57,9 +57,9 @@ export class Pgbench {
           '(Debian: postgresql-15, in /usr/lib/postgresql/15/bin); give its path with --pgbench',
       );
     }
-    const version = /\(PostgreSQL\) (\d+)\S*/.exec(said);
+    const version = /\(PostgreSQL\) (\d+)\S*/.exec(output);
     if (version === null || Number(version[1]) < OLDEST_MAJOR) {
-      throw new BenchError(`${program} is ${said.trim()}; ${OLDEST_MAJOR} is the first that can retry a transaction`);
+      throw new BenchError(`${program} is ${output.trim()}; ${OLDEST_MAJOR} is the first that can retry a transaction`);
     }
     return new Pgbench(program, version[0].replace('(PostgreSQL) ', ''));
   }

@@ -37,8 +37,8 @@ export async function startPgbouncer(program: string, server: { host: string; po
   ];
   writeFileSync(file, `${lines.join('\n')}\n`, { mode: 0o644 });
   const child = spawn(program, [file], { ...asUser(runUser()), cwd: '/', stdio: ['ignore', 'ignore', 'pipe'] });
-  let said = '';
-  child.stderr.on('data', (bytes: Buffer) => (said += bytes.toString()));
+  let output = '';
+  child.stderr.on('data', (bytes: Buffer) => (output += bytes.toString()));
   const ended = once(child, 'exit');
   const stop = async (): Promise<void> => {
     child.kill('SIGKILL');
@@ -46,7 +46,7 @@ export async function startPgbouncer(program: string, server: { host: string; po
     removeTempDir(dir);
   };
   try {
-    await waitFor('pgbouncer listens', () => said.includes('process up'), { describe: () => said });
+    await waitFor('pgbouncer listens', () => output.includes('process up'), { describe: () => output });
   } catch (error) {
     await stop();
     throw error;

@@ -52,7 +52,7 @@ export async function profile(options: ProfileOptions): Promise<void> {
       process.kill(pid, 'SIGUSR2');
       await waitFor('the profile is written', () => existsSync(file), { timeoutMs: 60_000 });
       if (options.output !== undefined) copyFileSync(file, options.output);
-      tell(JSON.parse(readFileSync(file, 'utf8')) as CpuProfile, measured, options);
+      printProfile(JSON.parse(readFileSync(file, 'utf8')) as CpuProfile, measured, options);
     } finally {
       await cluster.stop();
     }
@@ -62,7 +62,7 @@ export async function profile(options: ProfileOptions): Promise<void> {
   }
 }
 
-function tell(
+function printProfile(
   found: CpuProfile,
   { tps, transactions, latency, cpu, phases }: Measurement,
   options: ProfileOptions,

@@ -12,7 +12,7 @@ export interface WaitCallbacks {
 
 interface Waiting {
   readonly type: 'waiting';
-  readonly procedure: Steps;
+  readonly coroutine: Steps;
   readonly reason: WaitReason;
   readonly callbacks: WaitCallbacks;
 }
@@ -27,13 +27,13 @@ interface Waiting {
  */
 type State =
   /** The client is logging in. Only its password messages are forwarded to the server. */
-  | { readonly type: 'authenticating'; readonly procedure: Steps }
+  | { readonly type: 'authenticating'; readonly coroutine: Steps }
   /**
    * No procedure is running, and the dispatcher reads the client's messages. Forwarded statements may still be running.
    */
   | { readonly type: 'dispatching' }
   /** A procedure is exchanging messages with the server or the client. Later statements queue behind it. */
-  | { readonly type: 'running'; readonly procedure: Steps }
+  | { readonly type: 'running'; readonly coroutine: Steps }
   /** The procedure waits inside the proxy (wait.ts), where PostgreSQL can neither cancel it nor time it out. */
   | Waiting
   | { readonly type: 'closed' };
@@ -79,16 +79,16 @@ export class Activity {
     this.#hasClientLeft = true;
   }
 
-  authenticate(procedure: Steps): void {
-    this.#state = { type: 'authenticating', procedure };
+  authenticate(coroutine: Steps): void {
+    this.#state = { type: 'authenticating', coroutine };
   }
 
   authenticated(): void {
-    if (this.#state.type === 'authenticating') this.#state = { type: 'running', procedure: this.#state.procedure };
+    if (this.#state.type === 'authenticating') this.#state = { type: 'running', coroutine: this.#state.coroutine };
   }
 
-  start(procedure: Steps): void {
-    if (this.#state.type === 'dispatching') this.#state = { type: 'running', procedure };
+  start(coroutine: Steps): void {
+    if (this.#state.type === 'dispatching') this.#state = { type: 'running', coroutine };
   }
 
   /**
@@ -98,18 +98,18 @@ export class Activity {
     const state = this.#state;
     if (state.type === 'dispatching' || state.type === 'closed') return false;
     // The procedure itself may close the session.
-    if (state.procedure.next().done !== true || this.#state.type === 'closed') return false;
+    if (state.coroutine.next().done !== true || this.#state.type === 'closed') return false;
     this.#state = DISPATCHING;
     return true;
   }
 
   beginWait(reason: WaitReason, callbacks: WaitCallbacks): void {
     if (this.#state.type !== 'running') return;
-    this.#state = { type: 'waiting', procedure: this.#state.procedure, reason, callbacks };
+    this.#state = { type: 'waiting', coroutine: this.#state.coroutine, reason, callbacks };
   }
 
   endWait(): void {
-    if (this.#state.type === 'waiting') this.#state = { type: 'running', procedure: this.#state.procedure };
+    if (this.#state.type === 'waiting') this.#state = { type: 'running', coroutine: this.#state.coroutine };
   }
 
   close(): void {

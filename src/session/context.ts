@@ -61,7 +61,7 @@ export interface SessionHooks {
  * from the event handlers. `yield` suspends it until the next event of any kind, so it must wait in a loop over its
  * condition.
  */
-export type Procedure<Result = void> = Generator<void, Result, void>;
+export type Coroutine<Result = void> = Generator<void, Result, void>;
 
 export interface ContextParts {
   readonly link: ServerLink;
@@ -345,25 +345,25 @@ export class Context implements ContextParts {
 }
 
 /** Waits until the server has answered all these segments. */
-export function* answered(...segments: readonly { readonly done: boolean }[]): Procedure {
+export function* answered(...segments: readonly { readonly done: boolean }[]): Coroutine {
   while (segments.some((segment) => !segment.done)) yield;
 }
 
 /**
  * Like `answered`, but also returns if the server connection is lost. Use it when the client must still get an outcome.
  */
-export function* answeredOrLost(context: Context, ...segments: readonly { readonly done: boolean }[]): Procedure {
+export function* answeredOrLost(context: Context, ...segments: readonly { readonly done: boolean }[]): Coroutine {
   while (segments.some((segment) => !segment.done) && !context.backend.isLost) yield;
 }
 
 /** Waits until the proxy's own cancel requests are complete, so that they cannot cancel the next statement. */
-export function* awaitOwnCancel(context: Context): Procedure {
+export function* awaitOwnCancel(context: Context): Coroutine {
   while (context.backend.ownCancel?.done === false) yield;
   context.backend.ownCancel = undefined;
 }
 
 /** Waits until the server has answered everything that was sent. */
-export function* settled(context: Context): Procedure {
+export function* settled(context: Context): Coroutine {
   while (!context.isSettled) yield;
 }
 

@@ -10,7 +10,7 @@ import { INPUT_TOO_LARGE } from './access/limits.ts';
 import { LOCKS_LOST } from './features/advisory-locks/session-locks.ts';
 import { reconcileLocks } from './features/advisory-locks/taking.ts';
 import { Context } from './context.ts';
-import type { Procedure, SessionHooks } from './context.ts';
+import type { Coroutine, SessionHooks } from './context.ts';
 import { COPY_FAIL } from './backend/injected.ts';
 import { Dispatcher, type Dispatched } from './query/dispatch.ts';
 import { duplicateUnderLock } from './features/advisory-locks/unforeseen.ts';
@@ -245,7 +245,7 @@ export class Engine implements ConflictVictim {
   }
 
   get precedence(): Gid | undefined {
-    const { hasConflictPriority, gid, lease } = this.#context.transaction;
+    const { hasTableLockPriority: hasConflictPriority, gid, lease } = this.#context.transaction;
     if (lease.hasPriority && !this.#context.phase.isAborted()) return gid;
     if (!hasConflictPriority || this.#link.status !== 'T') return undefined;
     return this.#isBusy || performance.now() - this.#answeredAt < PRIORITY_IDLE_TIMEOUT ? gid : undefined;
@@ -329,7 +329,7 @@ export class Engine implements ConflictVictim {
     return next;
   }
 
-  *#waitInRetryQueue(slot: RetrySlot): Procedure {
+  *#waitInRetryQueue(slot: RetrySlot): Coroutine {
     const error = yield* waitFor(this.#context, 'retry queue', { isOver: () => slot.granted });
     if (error === undefined) this.#hasRetrySlot = true;
     else yield* this.#dispatcher.refuse(error);
@@ -350,14 +350,14 @@ export class Engine implements ConflictVictim {
     return true;
   }
 
-  #lostConflict(): Procedure | undefined {
+  #lostConflict(): Coroutine | undefined {
     const { open } = this.#link;
     if (!this.#context.phase.isAborted() || this.idle) return undefined;
     return open === undefined ? loseConflict(this.#context) : new Batch(this.#context, open).run(false);
   }
 
   /** Cleans up while no reply is outstanding. Returns a procedure if one must run before the client's next message. */
-  #housekeeping(): Procedure | undefined {
+  #housekeeping(): Coroutine | undefined {
     const context = this.#context;
     // An idle session has no transaction left to roll back.
     if (this.idle) context.phase.abortEnded();
@@ -381,7 +381,7 @@ export class Engine implements ConflictVictim {
   }
 
   /** Forwards the client's password messages, and nothing else, until the server's first ReadyForQuery. */
-  *#authenticate(startup: PassSegment): Procedure {
+  *#authenticate(startup: PassSegment): Coroutine {
     while (!startup.done) {
       while (this.#stream.peek() === Frontend.password && this.#stream.next()) {
         const { bytes, start, end } = this.#stream;
@@ -402,7 +402,7 @@ export class Engine implements ConflictVictim {
   }
 
   #onSegmentDone(segment: Segment): void {
-    if (this.#context.transaction.hasConflictPriority) this.#answeredAt = performance.now();
+    if (this.#context.transaction.hasTableLockPriority) this.#answeredAt = performance.now();
     if (segment === this.#context.gate) this.#context.leaveGate();
     if (segment instanceof PassSegment && segment.retry) this.#retry = segment;
   }
@@ -465,7 +465,7 @@ export class Engine implements ConflictVictim {
   }
 }
 
-function* afterDuplicateKey(context: Context): Procedure {
+function* afterDuplicateKey(context: Context): Coroutine {
   yield* moveSequenceAfterDuplicate(context);
 }
 

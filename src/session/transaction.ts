@@ -53,7 +53,7 @@ export class Transaction {
   #gid: Gid | undefined;
   #startLsn: Lsn | undefined;
   #hasRun = false;
-  #hasConflictPriority = false;
+  #hasTableLockPriority = false;
   #clientPrepared: ClientPrepared | undefined;
   #beforeProbe: BeforeProbe | undefined;
 
@@ -73,8 +73,8 @@ export class Transaction {
   }
 
   /** True if the transaction locks whole tables; see `ConflictVictim.precedence`. */
-  get hasConflictPriority(): boolean {
-    return this.#hasConflictPriority;
+  get hasTableLockPriority(): boolean {
+    return this.#hasTableLockPriority;
   }
 
   get clientPrepared(): ClientPrepared | undefined {
@@ -88,7 +88,7 @@ export class Transaction {
   /** True if this object must be replaced as soon as the transaction ends, rather than when the next one begins. */
   get needsCleanup(): boolean {
     return (
-      this.#hasConflictPriority || this.lease.isUsed || this.isMarked('gid revealed') || this.isMarked('read only')
+      this.#hasTableLockPriority || this.lease.isUsed || this.isMarked('gid revealed') || this.isMarked('read only')
     );
   }
 
@@ -116,11 +116,11 @@ export class Transaction {
   }
 
   willLockTables(): void {
-    this.#hasConflictPriority = true;
+    this.#hasTableLockPriority = true;
   }
 
   lostConflict(): void {
-    this.#hasConflictPriority = false;
+    this.#hasTableLockPriority = false;
   }
 
   willPrepareForClient(request: ClientPrepared): void {

@@ -9,7 +9,7 @@ import type { WaitCallbacks } from './activity.ts';
 import type { Style } from './backend/injected.ts';
 import type { InjectedSegment } from './backend/segments.ts';
 import { answeredOrLost, CANCELLED } from './context.ts';
-import type { Context, Procedure } from './context.ts';
+import type { Context, Coroutine } from './context.ts';
 import { WAIT_REASONS, type ReasonWith, type WaitReason } from './wait-reasons.ts';
 
 /**
@@ -26,7 +26,7 @@ interface Wait extends WaitCallbacks {
   /** An earlier value of `Activity.cancelRequests`, if requests from before the wait also count. */
   readonly cancelsSince?: number;
   /** A procedure that injects statements at the beginning of the wait. */
-  readonly meanwhile?: Procedure | undefined;
+  readonly meanwhile?: Coroutine | undefined;
   readonly keepActive?: KeepActiveOptions;
   readonly timed?: TimedWait;
 }
@@ -42,12 +42,12 @@ interface TimedWait {
   /** Marks the lease request as urgent. Called if the session's timeout is short. */
   readonly hurry: () => void;
   /** Ends the open segment of a batch and waits for its replies, so that the proxy can inject statements. */
-  readonly awaitReplies?: (() => Procedure<boolean>) | undefined;
+  readonly awaitReplies?: (() => Coroutine<boolean>) | undefined;
   /**
    * Runs once, after `LEASE_TIMES.briefWait` and when earlier statements have ended. If it returns an error, the wait
    * ends.
    */
-  readonly onIdle?: () => Procedure<PgError | undefined>;
+  readonly onIdle?: () => Coroutine<PgError | undefined>;
 }
 
 /** The options of `keepActive`, which runs statements in the backend during a wait. */
@@ -74,8 +74,8 @@ export function waitFor<Reason extends WaitReason>(
   context: Context,
   reason: Reason,
   wait: WaitOf<Reason>,
-): Procedure<PgError | undefined>;
-export function* waitFor(context: Context, reason: WaitReason, wait: Wait): Procedure<PgError | undefined> {
+): Coroutine<PgError | undefined>;
+export function* waitFor(context: Context, reason: WaitReason, wait: Wait): Coroutine<PgError | undefined> {
   const { activity, phase } = context;
   const { cancel, conflict } = WAIT_REASONS[reason];
   const { timed, cancelsSince = activity.cancelRequests } = wait;
@@ -103,7 +103,7 @@ export function* waitForResult<T>(
   context: Context,
   reason: ReasonWith<{ cancel: 'ignored' | 'coordinator'; timeout: 'ignored'; conflict: 'ignored' | 'refused' }>,
   promise: Promise<T>,
-): Procedure<T> {
+): Coroutine<T> {
   const result = watch(context, promise);
   yield* waitFor(context, reason, result);
   return result.value();
@@ -183,7 +183,7 @@ export const isInUsableBlock = ({ link, gate }: Context): boolean => link.status
  * Waits until `isOver`, or until lock_timeout or statement_timeout expires. Most waits are brief, so the costly steps
  * come in stages: first `onIdle`, then reading the timeouts, and last keeping the backend active.
  */
-function* untilTimeout(context: Context, wait: TimedWait, isOver: () => boolean): Procedure<PgError | undefined> {
+function* untilTimeout(context: Context, wait: TimedWait, isOver: () => boolean): Coroutine<PgError | undefined> {
   const { style } = wait;
   const began = performance.now();
   yield* within(context, LEASE_TIMES.briefWait, isOver);
@@ -216,7 +216,7 @@ function* untilTimeout(context: Context, wait: TimedWait, isOver: () => boolean)
 }
 
 /** Suspends the wait for statements that may block in PostgreSQL, so that cancel requests are sent there. */
-function* onServer<T>({ activity }: Context, statements: Procedure<T>): Procedure<T> {
+function* onServer<T>({ activity }: Context, statements: Coroutine<T>): Coroutine<T> {
   const { wait } = activity;
   activity.endWait();
   const result = yield* statements;
@@ -225,7 +225,7 @@ function* onServer<T>({ activity }: Context, statements: Procedure<T>): Procedur
 }
 
 /** Waits for a condition, or until the milliseconds have passed. */
-function* within(context: Context, milliseconds: number, isOver: () => boolean): Procedure {
+function* within(context: Context, milliseconds: number, isOver: () => boolean): Coroutine {
   const end = performance.now() + milliseconds;
   for (let left = milliseconds; left > 0 && !isOver(); left = end - performance.now()) {
     const timer = setTimeout(context.wake, Math.min(Math.ceil(left), MAX_TIMER_DELAY)).unref();
@@ -238,7 +238,7 @@ function* within(context: Context, milliseconds: number, isOver: () => boolean):
 export const endsWait = ({ sqlstate }: PgError): boolean => ['55P03', '57014', '40P01'].includes(sqlstate);
 
 /** Returns the shorter of lock_timeout and statement_timeout, if either is set. Uses SHOW, which takes no snapshot. */
-export function* readTimeout(context: Context, style: Style): Procedure<Timeout | undefined> {
+export function* readTimeout(context: Context, style: Style): Coroutine<Timeout | undefined> {
   const shown = TIMEOUTS.map(([name]) => context.injectFixed(style, `SHOW ${name}`));
   yield* answeredOrLost(context, ...shown);
   const timeouts = TIMEOUTS.map(([, error], i) => ({ after: toMilliseconds(shown[i].rows.at(0)?.[0]), error }));
@@ -246,7 +246,7 @@ export function* readTimeout(context: Context, style: Style): Procedure<Timeout 
 }
 
 /** Returns lock_timeout in milliseconds, or Infinity if it is disabled. */
-export function* readLockTimeout(context: Context, style: Style): Procedure<number> {
+export function* readLockTimeout(context: Context, style: Style): Coroutine<number> {
   const shown = context.injectFixed(style, 'SHOW lock_timeout');
   yield* answeredOrLost(context, shown);
   return toMilliseconds(shown.rows.at(0)?.[0]) || Infinity;
@@ -271,11 +271,11 @@ function* keepActive(
   context: Context,
   options: KeepActiveOptions,
   isWaitOver: () => boolean,
-): Procedure<PgError | undefined> {
+): Coroutine<PgError | undefined> {
   const sent: InjectedSegment[] = [];
   const send = (sql: string): InjectedSegment => context.inject(options.style, `/* ${options.comment} */ ${sql}`);
   const isOver = (): boolean => isWaitOver() || context.backend.isLost || sent.some(hasFailed);
-  function* query(sql: string): Procedure<string | null | undefined> {
+  function* query(sql: string): Coroutine<string | null | undefined> {
     if (isOver()) return undefined;
     sent[0] = send(sql);
     yield* answeredOrLost(context, ...sent);

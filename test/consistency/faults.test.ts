@@ -58,7 +58,7 @@ describe(`consistency under faults, seed ${SEED}`, () => {
   let target: Target;
   let last: RunResult[] = [];
   /** The outcomes that were queried afterwards because clients had received none, summed over all levels. */
-  const told = { committed: 0, aborted: 0 };
+  const resolved = { committed: 0, aborted: 0 };
 
   beforeAll(async () => {
     cluster = await (await startCluster()).ready();
@@ -67,7 +67,7 @@ describe(`consistency under faults, seed ${SEED}`, () => {
       name: 'cluster',
       // The clients of node 3 do not use the write lease, so that both modes run together under the faults.
       uris: () => NODES.map((node) => (node === 3 ? withoutLease : String)(cluster.node(node).uri)),
-      tellsOutcomes: true,
+      reportsOutcomes: true,
       order: 'strict',
     };
   });
@@ -102,16 +102,16 @@ describe(`consistency under faults, seed ${SEED}`, () => {
     expect(last.flatMap(({ name, forbidden }) => forbidden.map((one) => ({ name, ...one })))).toEqual([]);
     expect(last.filter(({ transactions }) => transactions === 0)).toEqual([]);
     for (const { settled } of last) {
-      told.committed += settled.committed;
-      told.aborted += settled.aborted;
+      resolved.committed += settled.committed;
+      resolved.aborted += settled.aborted;
     }
     const report = await verify(targetsOfPlayground(cluster.dir), { waitMs: 60_000 });
     expect(report.same ? [] : formatReport(report)).toEqual([]);
   });
 
   it('has resolved unknown outcomes both as committed and as aborted', () => {
-    expect(told.committed).toBeGreaterThan(0);
-    expect(told.aborted).toBeGreaterThan(0);
+    expect(resolved.committed).toBeGreaterThan(0);
+    expect(resolved.aborted).toBeGreaterThan(0);
   });
 
   it('detects a deliberate corruption of one node after the faults', async () => {

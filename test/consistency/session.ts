@@ -11,7 +11,7 @@ export interface Target {
   readonly name: string;
   readonly uris: () => readonly string[];
   /** Whether the target supports multimaster.outcome(). */
-  readonly tellsOutcomes: boolean;
+  readonly reportsOutcomes: boolean;
   /** The `commit.order` of the nodes. */
   readonly order: CommitOrder;
 }
@@ -82,7 +82,7 @@ export class Session {
       const client = await this.#connect();
       await client.query(`BEGIN ISOLATION LEVEL ${this.#options.level}`);
       await body(client);
-      gid = await this.#nameOf(client);
+      gid = await this.#gidOf(client);
       committing = true;
       if (gid !== undefined && this.#staged !== undefined) this.#loseStaged(client);
       else this.#loseSoon(client);
@@ -108,9 +108,9 @@ export class Session {
    * Fetches the gid of every second transaction. Without a gid, an unknown outcome stays unknown, as it does in most
    * applications.
    */
-  async #nameOf(client: pg.Client): Promise<string | undefined> {
+  async #gidOf(client: pg.Client): Promise<string | undefined> {
     this.#begun += 1;
-    if (!this.#target.tellsOutcomes || this.#begun % 2 === 0) return undefined;
+    if (!this.#target.reportsOutcomes || this.#begun % 2 === 0) return undefined;
     const { rows } = await client.query<{ gid: string }>('SELECT multimaster.current_gid() AS gid');
     return rows[0].gid;
   }

@@ -56,7 +56,7 @@ async function startNodes(order: CommitOrder): Promise<TestCluster> {
 const targetOf = (cluster: TestCluster, order: CommitOrder): Target => ({
   name: `cluster, ${order}`,
   uris: () => NODES.map((node) => cluster.node(node).uri),
-  tellsOutcomes: true,
+  reportsOutcomes: true,
   order,
 });
 
@@ -70,7 +70,7 @@ describe(`consistency, seed ${SEED}`, () => {
     cluster = await startNodes(ORDER);
     server = await startPostgres();
     three = targetOf(cluster, ORDER);
-    control = { name: 'control', uris: () => [server.uri()], tellsOutcomes: false, order: 'strict' };
+    control = { name: 'control', uris: () => [server.uri()], reportsOutcomes: false, order: 'strict' };
   });
   afterAll(async () => {
     await cluster.stop();

@@ -20,14 +20,14 @@ export function generate(seed: number, without: readonly string[] = [], also: re
   ];
   const callers = CALLERS.filter(({ name }) => isWanted(name));
   const frames = FRAMES.filter(({ name }) => isWanted(name));
-  const home = rng.pick(SESSIONS);
+  const mainSession = rng.pick(SESSIONS);
   let last = 10;
 
   function isWanted(name: string): boolean {
     return !without.includes(name);
   }
 
-  const someSession = (): number => (rng.chance(0.7) ? home : rng.pick(SESSIONS));
+  const someSession = (): number => (rng.chance(0.7) ? mainSession : rng.pick(SESSIONS));
   const times = <T>(most: number, make: () => T): T[] => Array.from({ length: 1 + rng.below(most) }, make);
 
   function call(action: Action): Call {

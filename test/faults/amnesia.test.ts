@@ -162,7 +162,7 @@ describe('a node whose data or log has been lost or replaced', () => {
     // The peers must record an index beyond the end of the copied log, which is later than the index in the copied
     // identity.json.
     const decided = await committedBy(1);
-    const remember = (node: number) => (notes(own(node)).peers?.[3]?.decided ?? 0) >= decided;
+    const remember = (node: number) => (readIdentity(own(node)).peers?.[3]?.decided ?? 0) >= decided;
     await waitFor('the others have noted it down', () => remember(1) && remember(2), PATIENCE);
     await stop(3);
     for (const path of [data(3), own(3)]) {
@@ -170,7 +170,7 @@ describe('a node whose data or log has been lost or replaced', () => {
       renameSync(`${path}.old`, path);
     }
     await refusedWith(3, 'log-lost');
-    expect(notes(own(3)).decided).toBeGreaterThanOrEqual(decided);
+    expect(readIdentity(own(3)).decided).toBeGreaterThanOrEqual(decided);
     await cluster.dev('kill', '3', 'proxy');
     await adopt(cluster, 3, '--lost-log');
     await cluster.dev('start', '3', 'proxy');
@@ -179,12 +179,12 @@ describe('a node whose data or log has been lost or replaced', () => {
     await expectSame();
   });
 
-  interface Notes {
+  interface IdentityFile {
     readonly decided: number;
     readonly peers?: Record<number, { readonly decided: number }>;
   }
-  const notes = (directory: string): Notes =>
-    JSON.parse(readFileSync(join(directory, 'identity.json'), 'utf8')) as Notes;
+  const readIdentity = (directory: string): IdentityFile =>
+    JSON.parse(readFileSync(join(directory, 'identity.json'), 'utf8')) as IdentityFile;
 
   /** The last entry that a node knows to be decided. */
   async function committedBy(node: number): Promise<number> {

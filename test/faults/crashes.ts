@@ -129,12 +129,12 @@ export function testCrashes(cases: readonly Case[]): void {
     await cluster.dev('start', String(victim), one.dies);
     for (const node of NODES) await waitFor(`node ${node} takes writes`, () => isReady(cluster, node), PATIENCE);
 
-    const told = await answer;
+    const reported = await answer;
     const report = await verify(targetsOfPlayground(cluster.dir), { waitMs: 60_000 });
     expect(report.same ? [] : formatReport(report)).toEqual([]);
     const there = await places(id);
     expect(new Set(there).size).toBe(1);
-    if (told !== 'unknown') expect(there[0]).toBe(told === 'committed');
+    if (reported !== 'unknown') expect(there[0]).toBe(reported === 'committed');
     await client.end().catch(() => undefined);
   });
 }

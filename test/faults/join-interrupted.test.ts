@@ -128,8 +128,8 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     // A directory at the temporary file's path makes the write fail. File permissions would not stop root.
     mkdirSync(`${two.config}.new`);
     const load = new Inserters([one, two]);
-    const told = /node 2 must be configured manually: .*cannot write[^]*on node 2:\s+pgmm nodes add/;
-    expect(await enter(three)).toMatch(told);
+    const output = /node 2 must be configured manually: .*cannot write[^]*on node 2:\s+pgmm nodes add/;
+    expect(await enter(three)).toMatch(output);
     expect(readFileSync(two.config, 'utf8')).toBe(before);
     await three.startProxy();
     await load.advance(5);
@@ -173,8 +173,8 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     const members = [one, two, three, four].filter((machine) => machine !== dead);
     const id = loadConfig(dead.config).node;
     const load = new Inserters(members);
-    const told = await enter(spare, ['replace', '--node', String(id)], members[0]);
-    const [, entry] = /nodes add --replace --config \S+ '(.+)'/.exec(told)!;
+    const output = await enter(spare, ['replace', '--node', String(id)], members[0]);
+    const [, entry] = /nodes add --replace --config \S+ '(.+)'/.exec(output)!;
     for (const member of members) await member.pgmm('nodes', 'add', '--replace', entry);
     const postmaster = Number.parseInt(readFileSync(join(spare.postgresData, 'postmaster.pid'), 'utf8'));
     writeFileSync(join(spare.directory('faults'), String(id)), `copy.noted ${postmaster}`);

@@ -106,9 +106,9 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
     await expect(joins(...member, ...own, ...postgres)).rejects.toThrow('belongs to a cluster with another secret');
 
     writeFileSync(secretFile, read(configOf(1)).cluster.secret);
-    const told = await joins(...member, ...own, ...postgres);
-    const line = /'(\{.+\})'$/m.exec(told)?.[1];
-    expect(told).toContain('on node 1, then on node 2, then on node 3:');
+    const output = await joins(...member, ...own, ...postgres);
+    const line = /'(\{.+\})'$/m.exec(output)?.[1];
+    expect(output).toContain('on node 1, then on node 2, then on node 3:');
 
     for (const node of [1, 2, 3]) {
       const config = read(configOf(node));

@@ -38,9 +38,9 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
    * machine.
    */
   async function enter(machine: Machine, others: readonly Machine[], ...words: string[]): Promise<void> {
-    const told = await machine.pgmm(...words, ...member, ...machine.options, ...(await certificate(machine)));
-    const [, command, entry] = /pgmm (nodes add.*) --config \S+ '(.+)'/.exec(told) ?? [];
-    expect(told.includes('nodes add')).toBe(others.length > 0);
+    const output = await machine.pgmm(...words, ...member, ...machine.options, ...(await certificate(machine)));
+    const [, command, entry] = /pgmm (nodes add.*) --config \S+ '(.+)'/.exec(output) ?? [];
+    expect(output.includes('nodes add')).toBe(others.length > 0);
     for (const other of others) expect(await other.pgmm(...command.split(' '), entry)).not.toContain('restart');
     await startAll([machine]);
     expect(await machine.pgmm(words[0])).toContain('is a member, and accepts writes');

@@ -41,7 +41,7 @@ describe('a node whose live slot is lost', () => {
   const statusOf = async (node: number) =>
     (await (await fetch(new URL('/status', cluster.node(node).metrics))).json()) as ClusterStatus;
   const times = (message: string) => cluster.log(3, 'proxy').split(message).length - 1;
-  const anew = () => times("re-creating this node's decoding slot");
+  const recreations = () => times("re-creating this node's decoding slot");
   const made = () => times('the replication slots of this database are ready');
   const unseen = async () => (await statusOf(3)).bypasses.unseen;
 
@@ -59,7 +59,7 @@ describe('a node whose live slot is lost', () => {
     await cluster.dev('start', '3', 'proxy');
     await back();
     expect(await unseen()).toMatchObject([{ database: 'postgres', from: null }]);
-    expect(anew()).toBe(1);
+    expect(recreations()).toBe(1);
     await expectSame();
   });
 
@@ -71,11 +71,11 @@ describe('a node whose live slot is lost', () => {
     await client.query(`INSERT INTO t (filler) VALUES ('begun before')`);
     // One statement terminates the walsender and drops the slot, because the proxy acquires the slot again after half a
     // second.
-    const before = { anew: anew(), made: made() };
+    const before = { anew: recreations(), made: made() };
     await direct(
       `SELECT pg_terminate_backend(active_pid, 1000), pg_drop_replication_slot(slot_name) FROM (${SLOTS}) s`,
     );
-    await waitFor('the slot begins anew', () => anew() > before.anew, PATIENCE);
+    await waitFor('the slot begins anew', () => recreations() > before.anew, PATIENCE);
     // Waiting for readiness is not enough: the node reports that it is ready until it notices that it must leave.
     await waitFor('the slot is made', () => made() > before.made, PATIENCE);
     await back();

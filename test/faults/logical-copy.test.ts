@@ -221,8 +221,8 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
     const other = await connect(3 - first, 'app');
     await other.query('ALTER TABLE shop.zoo ADD COLUMN more int DEFAULT 5');
     await other.end();
-    const gaveWay = () => /was not copied yet|due to administrator command/.test(cluster.log(3, 'proxy'));
-    await waitFor('the copy is given up', gaveWay, PATIENCE);
+    const wasAborted = () => /was not copied yet|due to administrator command/.test(cluster.log(3, 'proxy'));
+    await waitFor('the copy is given up', wasAborted, PATIENCE);
 
     const donor = await isCopying();
     const writer = await connect(3 - donor, 'app');

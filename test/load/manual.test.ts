@@ -130,8 +130,8 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
     await three.switchOff();
     await underLoad([one, two], async () => {
       three = await withService();
-      const told = await three.run(block(NODES, 'replace --node'), 'postgres');
-      const command = /pgmm nodes add.*/.exec(told)![0];
+      const output = await three.run(block(NODES, 'replace --node'), 'postgres');
+      const command = /pgmm nodes add.*/.exec(output)![0];
       for (const host of [one, two]) await host.run(command, 'postgres');
       await three.run('sudo systemctl restart postgresql; sudo systemctl enable --now pgmm');
       await ready([three]);

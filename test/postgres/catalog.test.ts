@@ -245,8 +245,8 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       await take('s', 50);
       await client.query('BEGIN');
       await client.query(`SELECT nextval('s')`);
-      const [told] = await column("SELECT multimaster.claim_values('{1,2,3}', '{}')");
-      expect(JSON.parse(String(told))).toEqual([
+      const [reported] = await column("SELECT multimaster.claim_values('{1,2,3}', '{}')");
+      expect(JSON.parse(String(reported))).toEqual([
         { sequence: 'public.s', fresh: false, blocks: [[3, '{[1,1844)}', true]] },
       ]);
       await client.query('COMMIT');
@@ -550,12 +550,12 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     const [canCompile] = await column('SELECT pg_jit_available()');
     if (canCompile !== true) skip();
     const plans: string[] = [];
-    const note = ({ message = '' }: { message?: string | undefined }): void => void plans.push(message);
-    client.on('notice', note);
+    const recordPlan = ({ message = '' }: { message?: string | undefined }): void => void plans.push(message);
+    client.on('notice', recordPlan);
     await client.query(`LOAD 'auto_explain'; BEGIN; SET LOCAL jit_above_cost = 1; SET LOCAL track_counts = off;
       SET LOCAL auto_explain.log_min_duration = 0; SET LOCAL auto_explain.log_nested_statements = on;
       SET LOCAL auto_explain.log_level = notice; SELECT multimaster.refuse_catalog_writes(); ROLLBACK`);
-    client.off('notice', note);
+    client.off('notice', recordPlan);
     const ofLocks = plans.filter((plan) => plan.includes('pg_lock_status'));
     expect(ofLocks).not.toEqual([]);
     expect(ofLocks.filter((plan) => plan.includes('JIT:'))).toEqual([]);
@@ -625,9 +625,9 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     // Imitate a rule that predates the installation. The installed event triggers would prevent ENABLE ALWAYS RULE.
     await client.query(`UPDATE pg_rewrite SET ev_enabled = 'A' WHERE rulename = 'audit'`);
     const install = () => installCatalog(client, { nodeId: NODE, stride: STRIDE });
-    const cure = 'SET session_replication_role = replica;  ALTER TABLE public.t ENABLE RULE audit;';
-    await expect(install()).rejects.toThrow(new RegExp(`^rule audit of table public.t fires on replay.*: ${cure}$`));
-    await client.query(cure);
+    const fix = 'SET session_replication_role = replica;  ALTER TABLE public.t ENABLE RULE audit;';
+    await expect(install()).rejects.toThrow(new RegExp(`^rule audit of table public.t fires on replay.*: ${fix}$`));
+    await client.query(fix);
     await install();
     // The trigger of the deferrable primary key must still fire on replay.
     const firing = `SELECT count(*)::int FROM pg_trigger WHERE tgenabled = 'A' AND tgconstraint <> 0`;
@@ -649,18 +649,18 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
   it('keeps the password valid that the proxy logs in with, and warns of a new one', async () => {
     const warnings: string[] = [];
     client.on('notice', ({ message = '' }) => warnings.push(message));
-    const judged = (change: string) =>
+    const refusalOf = (change: string) =>
       failure(client.query(`BEGIN; ALTER ROLE postgres ${change}; SELECT multimaster.unseen_change(NULL); ROLLBACK`));
     await client.query(`ALTER ROLE postgres PASSWORD 'old'`);
     await installCatalog(client, { nodeId: NODE, stride: STRIDE, hasPassword: true });
-    expect(await judged('PASSWORD NULL')).toBe('0A000');
-    expect(await judged(`VALID UNTIL '2001-01-01'`)).toBe('0A000');
+    expect(await refusalOf('PASSWORD NULL')).toBe('0A000');
+    expect(await refusalOf(`VALID UNTIL '2001-01-01'`)).toBe('0A000');
     warnings.length = 0;
     for (const change of ['CONNECTION LIMIT 90', `PASSWORD 'new'`, `VALID UNTIL '2999-01-01'`])
-      expect(await judged(change)).toBeUndefined();
+      expect(await refusalOf(change)).toBeUndefined();
     expect(warnings).toEqual([expect.stringContaining('has changed'), expect.stringContaining('expires at 2999')]);
     await installCatalog(client, { nodeId: NODE, stride: STRIDE });
-    expect(await judged('PASSWORD NULL')).toBeUndefined();
+    expect(await refusalOf('PASSWORD NULL')).toBeUndefined();
   });
 
   it('becomes another node’s when the server is a copy of one', async () => {

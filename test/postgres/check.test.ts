@@ -326,10 +326,10 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name without settings of its own', 
     }
     try {
       const results = byName(await checkPostgres(parseConfig(configFor(server), 'f')));
-      const cures = Object.fromEntries(
+      const fixes = Object.fromEntries(
         [...results].map(([name, { status, cure }]) => [name, `${status} ${cure ?? ''}`]),
       );
-      expect(cures).toMatchObject({
+      expect(fixes).toMatchObject({
         wal_level: 'failed ALTER SYSTEM SET wal_level = logical;  then restart PostgreSQL.',
         max_prepared_transactions: 'failed ALTER SYSTEM SET max_prepared_transactions = 150;  then restart PostgreSQL.',
         max_wal_senders: 'failed ALTER SYSTEM SET max_wal_senders = 4;  then restart PostgreSQL.',
@@ -338,8 +338,8 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name without settings of its own', 
         synchronous_standby_names: "warning ALTER SYSTEM SET synchronous_standby_names = '';  SELECT pg_reload_conf();",
       });
       if (server.major >= 18)
-        expect(cures['idle_replication_slot_timeout']).toContain('ALTER SYSTEM SET idle_replication_slot_timeout = 0;');
-      expect(cures['max_replication_slots']).toMatch(server.major >= 18 ? /= 4;/ : /= 9;/);
+        expect(fixes['idle_replication_slot_timeout']).toContain('ALTER SYSTEM SET idle_replication_slot_timeout = 0;');
+      expect(fixes['max_replication_slots']).toMatch(server.major >= 18 ? /= 4;/ : /= 9;/);
       // The fix must work for a value in postgresql.conf, which ALTER SYSTEM RESET would not override.
       const admin = await server.connect();
       for (const statement of results.get('synchronous_standby_names')!.cure!.split(';')) await admin.query(statement);

@@ -193,23 +193,23 @@ describe('two schema changes at once', () => {
   async function onOneServer(pair: Pair): Promise<OneServer> {
     const ends = new Set<string>();
     const states = new Map<string, Set<string>>();
-    const note = async (pairOfEnds: [End, End]): Promise<void> => {
+    const record = async (pairOfEnds: [End, End]): Promise<void> => {
       ends.add(pairOfEnds.join());
       const who = pairOfEnds.map((end) => end === DONE).join();
       states.set(who, (states.get(who) ?? new Set()).add(await describeSchema(sessions[0])));
     };
-    for (const firstLeads of [true, false]) await note(await overlapped(pair, firstLeads));
+    for (const firstLeads of [true, false]) await record(await overlapped(pair, firstLeads));
     // Run each statement alone, as if the other had lost a conflict.
     await runAll(sessions[0], [...CLEAN, ...pair.setup]);
-    await note([await endOf(sessions[0].query(pair.first)), '40001']);
+    await record([await endOf(sessions[0].query(pair.first)), '40001']);
     await runAll(sessions[0], [...CLEAN, ...pair.setup]);
-    await note(['40001', await endOf(sessions[0].query(pair.second))]);
+    await record(['40001', await endOf(sessions[0].query(pair.second))]);
     // Run the two statements serially, in both orders.
     for (const firstLeads of [true, false]) {
       await runAll(sessions[0], [...CLEAN, ...pair.setup]);
       const leading = await endOf(sessions[0].query(firstLeads ? pair.first : pair.second));
       const following = await endOf(sessions[0].query(firstLeads ? pair.second : pair.first));
-      await note(firstLeads ? [leading, following] : [following, leading]);
+      await record(firstLeads ? [leading, following] : [following, leading]);
     }
     return { ends, states };
   }

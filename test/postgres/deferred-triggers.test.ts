@@ -86,11 +86,11 @@ describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgr
 
   it('fails a batch at its Sync, behind the completion of its statement', async () => {
     const client = await c.connect(1);
-    const heard: string[] = [];
-    for (const name of ['commandComplete', 'errorMessage']) client.connection.on(name, () => heard.push(name));
+    const received: string[] = [];
+    for (const name of ['commandComplete', 'errorMessage']) client.connection.on(name, () => received.push(name));
     await expect(client.query('INSERT INTO child VALUES ($1)', [404])).rejects.toMatchObject({ code: '23503' });
     await client.end();
-    expect(heard).toEqual(['commandComplete', 'errorMessage']);
+    expect(received).toEqual(['commandComplete', 'errorMessage']);
   });
 
   it('makes no SERIALIZABLE transactions conflict that have nothing in common', async () => {

@@ -88,12 +88,12 @@ it('a peer that has proven who it is and then sends nonsense loses its connectio
   await cluster.dev('kill', '3', 'proxy');
   const nonsense: readonly (readonly [LinkKind, unknown])[] = [
     ...[null, 7, { t: 'beat' }, { t: 'raft', m: null }, { t: 'announce', gid: 5 }].map(
-      (said) => ['control', said] as const,
+      (payload) => ['control', payload] as const,
     ),
     ['control', { t: 'propose', term: 1, command: { type: 'nonsense' }, votes: [], asOf: 0 }],
-    ...[null, 'x', { pieces: 3 }].map((said) => ['bulk', said] as const),
+    ...[null, 'x', { pieces: 3 }].map((payload) => ['bulk', payload] as const),
   ];
-  for (const [kind, said] of nonsense) {
+  for (const [kind, payload] of nonsense) {
     const socket = connect(one.peerListen.port, '127.0.0.1');
     socket.on('error', () => undefined);
     const closed = once(socket, 'close');
@@ -101,7 +101,7 @@ it('a peer that has proven who it is and then sends nonsense loses its connectio
     // The fake peer reports a decision log that no node knows.
     const log = () => ({ name: 'another', last: logIndex(0) });
     await greet(socket, one.cluster.secret, { cluster: one.cluster.name, node: 3, to: 1, kind }, log);
-    socket.write(frame(new Packr().pack(said)));
+    socket.write(frame(new Packr().pack(payload)));
     socket.resume();
     await closed;
   }

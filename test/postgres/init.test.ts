@@ -42,21 +42,21 @@ describe('pgmm init', () => {
   }
 
   it('only shows what it would do, without the secret', async () => {
-    const told = await init('--dry-run', '--alter-system');
-    expect(told).toContain('secret: …');
-    expect(told).toContain('would set: ALTER SYSTEM SET wal_level = logical;');
+    const output = await init('--dry-run', '--alter-system');
+    expect(output).toContain('secret: …');
+    expect(output).toContain('would set: ALTER SYSTEM SET wal_level = logical;');
     expect(statSync(file, { throwIfNoEntry: false })).toBeUndefined();
     expect(await inFile('wal_level')).toBeUndefined();
   });
 
   it('writes a configuration that loads, and names what PostgreSQL lacks', async () => {
-    const told = await init('--cluster', 'shop');
-    expect(told).toContain('to be set: ALTER SYSTEM SET max_prepared_transactions = 485;');
-    expect(told).toMatch(/1\. apply the settings above, and restart PostgreSQL\n2\. /);
+    const output = await init('--cluster', 'shop');
+    expect(output).toContain('to be set: ALTER SYSTEM SET max_prepared_transactions = 485;');
+    expect(output).toMatch(/1\. apply the settings above, and restart PostgreSQL\n2\. /);
     const { node, cluster, databases, nodes, postgres } = loadConfig(file);
     expect({ node, databases }).toEqual({ node: 1, databases: ['shop', 'postgres', 'template1'] });
     expect(cluster.name).toBe('shop');
-    expect(told).not.toContain(cluster.secret);
+    expect(output).not.toContain(cluster.secret);
     expect(nodes.map(({ peer }) => peer)).toEqual([{ host: '10.0.0.1', port: 6433 }]);
     expect(postgres.port).toBe(server.port);
     expect(statSync(file).mode & 0o777).toBe(0o600);

@@ -36,25 +36,25 @@ describe('statements that run outside a transaction', () => {
     const direct = new pg.Client({ connectionString: cluster.cluster.node(2).postgresUri });
     await direct.connect();
     const holder = await cluster.connect(2);
-    const noteTakers = `SELECT pid FROM pg_stat_activity WHERE application_name = 'pgmm jobs'`;
+    const jobConnections = `SELECT pid FROM pg_stat_activity WHERE application_name = 'pgmm jobs'`;
     try {
       await holder.query('BEGIN');
       await holder.query('LOCK TABLE job_t IN ROW EXCLUSIVE MODE');
-      const made = cluster.on(1, 'CREATE INDEX CONCURRENTLY job_slow ON job_t (a)');
+      const created = cluster.on(1, 'CREATE INDEX CONCURRENTLY job_slow ON job_t (a)');
       await waitFor('node 2 is at it', async () => {
         const { rowCount } = await direct.query(
           `SELECT FROM pg_stat_activity WHERE application_name = 'pgmm job' AND wait_event_type = 'Lock'`,
         );
         return rowCount === 1;
       });
-      const before = (await direct.query<{ pid: number }>(noteTakers)).rows.map(({ pid }) => pid);
+      const before = (await direct.query<{ pid: number }>(jobConnections)).rows.map(({ pid }) => pid);
       await direct.query('SELECT pg_terminate_backend(pid) FROM unnest($1::int[]) pid', [before]);
       await waitFor('its other connection is made anew', async () => {
-        const { rows } = await direct.query<{ pid: number }>(noteTakers);
+        const { rows } = await direct.query<{ pid: number }>(jobConnections);
         return rows.some(({ pid }) => !before.includes(pid));
       });
       await holder.query('ROLLBACK');
-      await made;
+      await created;
       const begun = cluster.cluster
         .log(2, 'proxy')
         .split('\n')
@@ -135,7 +135,7 @@ describe('statements that run outside a transaction', () => {
         AND ${blocker} = ANY (pg_blocking_pids(job))`;
     await holder.query('BEGIN; LOCK TABLE job_t IN ROW EXCLUSIVE MODE');
     let ended: unknown;
-    const made = client
+    const created = client
       .query('CREATE INDEX CONCURRENTLY job_c ON job_t (a)')
       .catch((error: unknown) => (ended = error));
     await waitFor('the client to show as waiting', async () => (await admin.query(shown)).rowCount === 1);
@@ -145,7 +145,7 @@ describe('statements that run outside a transaction', () => {
       return (await admin.query(undone)).rowCount === 1;
     });
     await holder.query('ROLLBACK');
-    await made;
+    await created;
     expect(ended).toMatchObject({ code: '57014' });
     expect(await cluster.rows(INDEXES)).toEqual([['job_t_pkey', 't']]);
     expect(await pidOf(client)).toBe(pid);

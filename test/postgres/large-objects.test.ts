@@ -64,8 +64,8 @@ describe('large objects', () => {
   });
 
   it('have the same number and content on all nodes, whatever wrote them', async () => {
-    const made = await nodes[0].query<{ oid: number }>(`SELECT lo_from_bytea(0, 'of a function') AS oid`);
-    expect(await content(1, made.rows[0].oid)).toBe('of a function');
+    const created = await nodes[0].query<{ oid: number }>(`SELECT lo_from_bytea(0, 'of a function') AS oid`);
+    expect(await content(1, created.rows[0].oid)).toBe('of a function');
     await nodes[1].query(
       `BEGIN; SELECT lo_create(1000); SELECT lowrite(lo_open(1000, 131072), 'by a descriptor'); COMMIT`,
     );
@@ -108,9 +108,9 @@ describe('large objects', () => {
     await nodes[0].query(`BEGIN; SELECT lo_create(1200); ALTER LARGE OBJECT 1200 OWNER TO "Own er";
       GRANT SELECT ON LARGE OBJECT 1200 TO reader WITH GRANT OPTION; COMMENT ON LARGE OBJECT 1200 IS 'it''s one'; COMMIT`);
     await sameOnAll();
-    const made = await object(2, 1200);
-    expect(made).toMatchObject({ owner: 'Own er', comment: "it's one" });
-    expect(made?.acl?.replaceAll(/[\\"]/g, '')).toBe('{Own er=rw/Own er,reader=r*/Own er}');
+    const created = await object(2, 1200);
+    expect(created).toMatchObject({ owner: 'Own er', comment: "it's one" });
+    expect(created?.acl?.replaceAll(/[\\"]/g, '')).toBe('{Own er=rw/Own er,reader=r*/Own er}');
     await nodes[1].query('REVOKE ALL ON LARGE OBJECT 1200 FROM reader; COMMENT ON LARGE OBJECT 1200 IS NULL');
     await nodes[2].query('DO $$ BEGIN GRANT UPDATE ON LARGE OBJECT 1200 TO PUBLIC; END $$');
     await sameOnAll();

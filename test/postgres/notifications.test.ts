@@ -8,13 +8,13 @@ describe('notifications', () => {
   let cluster: TestCluster;
   let nodes: pg.Client[];
   /** The notifications that each node's listener has received. */
-  const heard: string[][] = [[], [], []];
+  const received: string[][] = [[], [], []];
 
   beforeAll(async () => {
     cluster = await TestCluster.start();
     await cluster.ready();
     nodes = [];
-    for (const [i, log] of heard.entries()) nodes.push(await listener(cluster.node(i + 1).uri, log));
+    for (const [i, log] of received.entries()) nodes.push(await listener(cluster.node(i + 1).uri, log));
     await nodes[0].query(`
       CREATE TABLE jobs (id int PRIMARY KEY);
       CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_notify('jobs', new.id::text); RETURN NULL; END $$;
@@ -25,7 +25,7 @@ describe('notifications', () => {
     await cluster.stop();
   });
   beforeEach(() => {
-    for (const log of heard) log.length = 0;
+    for (const log of received) log.length = 0;
   });
 
   async function listener(uri: string, log: string[]): Promise<pg.Client> {
@@ -40,8 +40,8 @@ describe('notifications', () => {
   /** Expects exactly these notifications on every node. They arrive in order, so waiting for the last one is enough. */
   const all = (expected: readonly string[]) =>
     waitFor(`all listeners to hear ${expected.at(-1)}`, () =>
-      heard.every((log) => log.includes(expected.at(-1)!)),
-    ).then(() => expect(heard).toEqual([expected, expected, expected]));
+      received.every((log) => log.includes(expected.at(-1)!)),
+    ).then(() => expect(received).toEqual([expected, expected, expected]));
 
   it('of every kind reach the listeners of all nodes, in the order of the commits', async () => {
     await nodes[0].query(`NOTIFY jobs, 'it''s \\ one'`);
@@ -58,7 +58,7 @@ describe('notifications', () => {
       'BEGIN; SAVEPOINT s; INSERT INTO jobs VALUES (11); ROLLBACK TO s; INSERT INTO jobs VALUES (12)',
     );
     await nodes[0].query(`NOTIFY jobs, '12'; NOTIFY jobs, 'same'`);
-    expect(heard).toEqual([[], [], []]);
+    expect(received).toEqual([[], [], []]);
     await nodes[0].query('COMMIT');
     await nodes[0].query(`NOTIFY jobs, 'same'`);
     await nodes[1].query(`NOTIFY jobs, 'end'`);
@@ -97,7 +97,7 @@ describe('notifications', () => {
       await (i % 2 === 0 ? client.query(`NOTIFY jobs, '${i}'`) : client.query(`SELECT pg_notify('jobs', $1)`, [i]));
       expect(log.at(-1)).toBe(said);
       await nodes[0].query('SELECT');
-      expect(heard[0].at(-1)).toBe(said);
+      expect(received[0].at(-1)).toBe(said);
     }
     await client.query(`LISTEN mine; UNLISTEN jobs; NOTIFY mine, 'at once'; NOTIFY jobs, 'no more'`);
     expect(log).toEqual([...sent, 'mine at once']);
@@ -218,8 +218,8 @@ describe('notifications', () => {
     await direct.connect();
     await direct.query(`SELECT pg_notify('jobs', 'here')`);
     await direct.end();
-    await waitFor('the listener of node 1 to hear it', () => heard[0].length > 0);
-    expect(heard).toEqual([['jobs here'], [], []]);
+    await waitFor('the listener of node 1 to hear it', () => received[0].length > 0);
+    expect(received).toEqual([['jobs here'], [], []]);
   });
 
   it('reach those who listen on a node that comes back', async () => {

@@ -193,8 +193,8 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
       JSON.stringify({ ...session, path: 'other, pg_catalog' }),
     ];
     for (const message of messages) {
-      const tell = `SELECT pg_logical_emit_message(true, 'pgmm:session', '${message}')`;
-      await c.on(1, 'UPDATE told SET v = v + 1 WHERE id = 0', tell);
+      const emit = `SELECT pg_logical_emit_message(true, 'pgmm:session', '${message}')`;
+      await c.on(1, 'UPDATE told SET v = v + 1 WHERE id = 0', emit);
     }
     expect(await c.rows('SELECT * FROM told')).toEqual([['0', String(messages.length)]]);
     await c.expectSame();

@@ -218,13 +218,13 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
     const gid = await pair.prepare(['INSERT INTO look VALUES (1)']);
     const source = await pair.decoded(gid);
     pair.session.schemaChanged(true);
-    const look = vi.spyOn(TransactionReplay.prototype, 'tablesChanged').mockImplementationOnce(() => {
+    const tablesChangedSpy = vi.spyOn(TransactionReplay.prototype, 'tablesChanged').mockImplementationOnce(() => {
       pair.session.cancel();
       return Promise.reject(new PgError('57014', 'canceling statement due to user request'));
     });
     expect(failure(await pair.session.apply(gid, source))).toEqual(['failed', '57014']);
     expect((await pair.b.query('SELECT FROM pg_prepared_xacts')).rowCount).toBe(0);
-    look.mockRestore();
+    tablesChangedSpy.mockRestore();
     pair.session.schemaChanged();
     await pair.rollback(gid);
   });

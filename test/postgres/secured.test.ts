@@ -169,18 +169,18 @@ describe('a node with TLS on both sides of its proxy', () => {
   });
 
   it('refuses a server of another authority or name, and one without TLS', async () => {
-    const reach = async (host: string, port: number, ca: string, verifies: boolean): Promise<void> => {
+    const tryConnect = async (host: string, port: number, ca: string, verifies: boolean): Promise<void> => {
       const context = createSecureContext({ ca: readFileSync(ca) });
       (await connectToServer({ host, port, tls: { verifies, context: () => context } })).destroy();
     };
     const because = (words: RegExp): object => ({ cause: { message: expect.stringMatching(words) as unknown } });
     const stranger = await TestAuthority.create(folder, 'stranger');
     const port = cluster.node(1).postgresPort;
-    await reach(HOST, port, stranger.file, false);
-    await expect(reach(HOST, port, stranger.file, true)).rejects.toMatchObject(because(/unable to verify/));
-    await expect(reach('localhost', port, authority.file, true)).rejects.toMatchObject(because(/does not match/));
+    await tryConnect(HOST, port, stranger.file, false);
+    await expect(tryConnect(HOST, port, stranger.file, true)).rejects.toMatchObject(because(/unable to verify/));
+    await expect(tryConnect('localhost', port, authority.file, true)).rejects.toMatchObject(because(/does not match/));
     await reload({ listen: { host: HOST, port: cluster.firstPort } });
-    await expect(reach(HOST, cluster.firstPort, authority.file, false)).rejects.toMatchObject(because(/ssl = on/));
+    await expect(tryConnect(HOST, cluster.firstPort, authority.file, false)).rejects.toMatchObject(because(/ssl = on/));
   });
 
   it('applies its own rules before pg_hba.conf', async () => {

@@ -21,16 +21,16 @@ import { startPostgres } from '../support/postgres.ts';
 import type { TestPostgres, TestPostgresOptions } from '../support/postgres.ts';
 
 /** A fake read barrier that records each request. While `holds` is set, reads wait until release(). */
-class HeldReads implements Reads {
+class PausableReads implements Reads {
   level: ReadLevel = 'local';
   holds = false;
   /** If set, every new wait fails with this error. */
   failing: PgError | undefined;
   readonly asked: ReadNeeds[] = [];
-  readonly #held: (() => void)[] = [];
+  readonly #waiters: (() => void)[] = [];
 
   get waiting(): number {
-    return this.#held.length;
+    return this.#waiters.length;
   }
 
   wait(needs: ReadNeeds, wake: () => void): ReadWait {
@@ -43,7 +43,7 @@ class HeldReads implements Reads {
       },
     };
     if (wait.result === undefined)
-      this.#held.push(() => {
+      this.#waiters.push(() => {
         wait.result ??= 'ready';
         wake();
       });
@@ -52,7 +52,7 @@ class HeldReads implements Reads {
 
   release(): void {
     this.holds = false;
-    for (const held of this.#held.splice(0)) held();
+    for (const held of this.#waiters.splice(0)) held();
   }
 
   token(index?: LogIndex): string {
@@ -74,7 +74,7 @@ class LocalCommits implements Commits {
   readonly revealed = new Set<Gid>();
   /** Maps a gid to the earlier transaction whose conflict priority it should inherit. */
   readonly seniors = new Map<Gid, Gid | undefined>();
-  readonly reads = new HeldReads();
+  readonly reads = new PausableReads();
   readonly defaultLevel = 'on';
   readonly lease: Lease = {
     isDefault: true,
@@ -213,7 +213,7 @@ export async function startProxyFor(
   const clients = new Set<pg.Client>();
   const names = { current: NO_NAMES };
   const log = pino({ level: process.env['PGMM_TEST_LOG'] ?? 'silent' });
-  const doorkeeper = new HbaAccessCheck({
+  const accessCheck = new HbaAccessCheck({
     connect: () =>
       ServerConnection.connect({
         host: postgres.socketDir,
@@ -229,7 +229,7 @@ export async function startProxyFor(
     listen: { host: '127.0.0.1', port: 0 },
     server: { host: postgres.socketDir, port: postgres.port },
     databases: { find: (name) => Promise.resolve(name === 'postgres' ? name : undefined) },
-    accessCheck: doorkeeper,
+    accessCheck,
     commits,
     ddl: {
       announce: (_gid, ordinal, ddl) => {
@@ -264,7 +264,7 @@ export async function startProxyFor(
     stop: async () => {
       await Promise.all([...clients].map((client) => client.end().catch(() => undefined)));
       await listener.stop(1000);
-      doorkeeper.close();
+      accessCheck.close();
       await commits.end();
     },
   };

@@ -77,18 +77,18 @@ describe('a single statement that loses a conflict, with session.statement_retri
       // No Parse is needed, because the prepared statement of the previous case must still exist.
       [[send.bind([], 'n'), send.execute(), send.sync()], ['2']],
     ];
-    for (const [index, [say, before]] of ways.entries()) {
+    for (const [index, [requests, before]] of ways.entries()) {
       losses = RETRIES;
-      raw.send(...say);
-      const heard = lines(await raw.ready()).filter((line) => !line.startsWith('T'));
+      raw.send(...requests);
+      const received = lines(await raw.ready()).filter((line) => !line.startsWith('T'));
       const attempt = (index + 1) * (RETRIES + 1);
-      expect(heard.filter((line) => !line.startsWith('N'))).toEqual([
+      expect(received.filter((line) => !line.startsWith('N'))).toEqual([
         ...before,
         expect.stringMatching(/^D/),
         'C UPDATE 1',
         'Z I',
       ]);
-      expect(heard.filter((line) => line.startsWith('N'))).toEqual([`N NOTICE 00000 attempt ${attempt}`]);
+      expect(received.filter((line) => line.startsWith('N'))).toEqual([`N NOTICE 00000 attempt ${attempt}`]);
       expect(await value()).toBe(index + 1);
       expect(repeats()).toBe((index + 1) * RETRIES);
     }

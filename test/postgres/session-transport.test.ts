@@ -132,11 +132,11 @@ describe('bytes of a session', () => {
     const other = await startProxyFor(proxy.postgres);
     const busy = await other.connect();
     const idle = await other.connect();
-    const told = new Promise<Error>((resolve) => idle.once('error', resolve));
+    const idleError = new Promise<Error>((resolve) => idle.once('error', resolve));
     await busy.query('BEGIN');
     await busy.query('INSERT INTO t VALUES (50)');
     const stopped = other.listener.stop(5000);
-    expect(await told).toMatchObject({ code: '57P01' });
+    expect(await idleError).toMatchObject({ code: '57P01' });
     await busy.query('COMMIT');
     await stopped;
     expect((await admin.query('SELECT a FROM t WHERE a = 50')).rows).toHaveLength(1);
@@ -159,14 +159,14 @@ describe('bytes of a session', () => {
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
     const { port } = server.address() as AddressInfo;
     const before = await startProxyFor(proxy.postgres, { server: { host: '127.0.0.1', port } });
-    for (const [when, told] of [
+    for (const [when, idleError] of [
       ['before', ['E FATAL 57P01 the connection to the local PostgreSQL server was lost']],
       ['in the middle', []],
     ] as const) {
       const raw = await RawClient.connect(before.port);
       raw.send(send.query(`SELECT '${when}'`));
       await waitFor('the end of the session', () => Promise.resolve(raw.closed));
-      expect(lines(raw.take())).toEqual(told);
+      expect(lines(raw.take())).toEqual(idleError);
     }
     await before.stop();
     server.close();

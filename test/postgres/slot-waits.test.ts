@@ -19,10 +19,10 @@ test("a new slot tells the proxy's own transactions from others that it waits fo
     await writer.query(`SET application_name = '${name}'; BEGIN; SELECT pg_current_xact_id()`);
     const [{ pid }] = (await writer.query<{ pid: number }>('SELECT pg_backend_pid() AS pid')).rows;
     let found: SlotWaits | undefined;
-    const made = maker.replace('slot', false, (waits) => (found = waits));
+    const created = maker.replace('slot', false, (waits) => (found = waits));
     await expect.poll(() => found).toEqual({ pids: [pid], own: name === 'psql' ? [] : [pid], prepared: [] });
     await writer.end();
-    await made;
+    await created;
   }
   await watch.end();
 });

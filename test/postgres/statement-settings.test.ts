@@ -55,9 +55,12 @@ it.each(BOTH_VERSIONS)(
         `SELECT name FROM pg_settings WHERE context IN ('user', 'superuser') AND name NOT LIKE '%.%' ORDER BY name`,
       );
       await client.end();
-      const judged = new Set([...STATEMENT_SETTINGS, ...Object.values(STAY).flatMap((names) => names.split(/\s+/))]);
+      const classified = new Set([
+        ...STATEMENT_SETTINGS,
+        ...Object.values(STAY).flatMap((names) => names.split(/\s+/)),
+      ]);
       expect(rows.length).toBeGreaterThan(100);
-      expect(rows.map(({ name }) => name).filter((name) => !judged.has(name))).toEqual([]);
+      expect(rows.map(({ name }) => name).filter((name) => !classified.has(name))).toEqual([]);
     } finally {
       await server.stop();
     }

@@ -85,10 +85,10 @@ describe('what a write costs', () => {
     const client = { 'app BEGIN READ': 1, 'app UPDATE t': 1, ...asked };
     expect(origin).toEqual(close({ ...client, 'app PREPARE TRANSACTION': 1, ...commit }));
     const replay = { 'pgmm apply BEGIN': 1, 'pgmm apply UPDATE ONLY': 1, 'pgmm apply PREPARE TRANSACTION': 1 };
-    const note = { 'pgmm apply SELECT pg_catalog.pg_logical_emit_message': 1 };
+    const logicalMessage = { 'pgmm apply SELECT pg_catalog.pg_logical_emit_message': 1 };
     // A replay checks once per table and transaction that it may still write the table under the proxy's role.
     const check = { 'pgmm apply LOCK TABLE': 1, 'pgmm apply SELECT multimaster.check_role': 1 };
-    for (const peer of peers) expect(peer).toEqual(close({ ...check, ...replay, ...note, ...commit }));
+    for (const peer of peers) expect(peer).toEqual(close({ ...check, ...replay, ...logicalMessage, ...commit }));
   });
 
   /**

@@ -25,8 +25,8 @@ describe('fast-path transactions', () => {
       CREATE TABLE blanks (content oid DEFAULT lo_create(0));
       CREATE FUNCTION unlink() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM lo_unlink(OLD.content); RETURN OLD; END';
       CREATE TABLE other (id int PRIMARY KEY, n bigint); INSERT INTO other VALUES (1, 0)`);
-    await areConfined(1);
-    await areConfined(2);
+    await waitForFastPath(1);
+    await waitForFastPath(2);
   });
   afterAll(async () => {
     for (const client of nodes) await client.end();
@@ -39,7 +39,7 @@ describe('fast-path transactions', () => {
    * Returns the node's count of fast-path transactions. Workers report their counters periodically, so this provokes a
    * refusal and waits until it is counted. All earlier statements of the session are then counted too.
    */
-  async function confinedSoFar(node: number): Promise<number> {
+  async function fastPathCount(node: number): Promise<number> {
     const refused = await counted(node, 'refused');
     const refusal = nodes[node - 1].query('ALTER EVENT TRIGGER multimaster_10_start DISABLE');
     await expect(refusal).rejects.toMatchObject({ code: '42501' });
@@ -47,14 +47,16 @@ describe('fast-path transactions', () => {
     return await counted(node, 'confined');
   }
 
-  async function confinedBy(node: number, work: () => Promise<unknown>): Promise<number> {
-    const before = await confinedSoFar(node);
+  async function fastPathCountDuring(node: number, work: () => Promise<unknown>): Promise<number> {
+    const before = await fastPathCount(node);
     await work();
-    return (await confinedSoFar(node)) - before;
+    return (await fastPathCount(node)) - before;
   }
 
-  const areConfined = (node: number) =>
-    waitFor('the schema to be known', () => confinedBy(node, () => nodes[node - 1].query('UPDATE other SET n = 1')));
+  const waitForFastPath = (node: number) =>
+    waitFor('the schema to be known', () =>
+      fastPathCountDuring(node, () => nodes[node - 1].query('UPDATE other SET n = 1')),
+    );
 
   const run = async (...statements: string[]): Promise<void> => {
     for (const sql of statements) await nodes[0].query(sql);
@@ -69,7 +71,7 @@ describe('fast-path transactions', () => {
       await update();
       await run('COMMIT');
     };
-    expect([await confinedBy(1, update), await confinedBy(1, block)], TIMING).toEqual([1, 1]);
+    expect([await fastPathCountDuring(1, update), await fastPathCountDuring(1, block)], TIMING).toEqual([1, 1]);
   });
 
   it.each([
@@ -79,7 +81,7 @@ describe('fast-path transactions', () => {
     ['a DO block', ['BEGIN', 'UPDATE other SET n = 4', 'DO $$ BEGIN PERFORM lo_create(0); END $$', 'COMMIT']],
   ])('exclude those that create a large object by %s', async (_how, statements) => {
     const before = await objectsOnPeer();
-    expect(await confinedBy(1, () => run(...statements))).toBe(0);
+    expect(await fastPathCountDuring(1, () => run(...statements))).toBe(0);
     expect(await objectsOnPeer()).toBe(before + 1);
   });
 
@@ -87,22 +89,22 @@ describe('fast-path transactions', () => {
     const remove = (id: number) =>
       nodes[0].query({ name: 'remove', text: 'DELETE FROM plain WHERE id = $1', values: [id] });
     await run('INSERT INTO plain VALUES (2, 0)', 'INSERT INTO files VALUES (2, lo_create(0))');
-    expect(await confinedBy(1, () => remove(1)), TIMING).toBe(1);
+    expect(await fastPathCountDuring(1, () => remove(1)), TIMING).toBe(1);
     await nodes[1].query('CREATE TRIGGER unlink BEFORE DELETE ON files FOR EACH ROW EXECUTE FUNCTION unlink()');
-    await areConfined(1);
+    await waitForFastPath(1);
     const before = await objectsOnPeer();
     await remove(2);
     expect(await objectsOnPeer()).toBe(before - 1);
   });
 
   it('go on from one block of a sequence to the next, on two nodes', async () => {
-    await areConfined(2);
+    await waitForFastPath(2);
     const rows = 200;
     const insert = async (): Promise<void> => {
       for (let i = 0; i < rows; i++)
         for (const client of nodes) await client.query('INSERT INTO counted DEFAULT VALUES');
     };
-    expect(await confinedBy(1, insert), TIMING).toBeGreaterThan(rows / 2);
+    expect(await fastPathCountDuring(1, insert), TIMING).toBeGreaterThan(rows / 2);
     const unheld = `SELECT id FROM counted WHERE NOT EXISTS (
       SELECT FROM multimaster.sequence_block b WHERE b.node > 0 AND b.used AND b.held @> id::numeric)`;
     expect((await nodes[1].query(unheld)).rows).toEqual([]);

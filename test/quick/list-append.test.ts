@@ -14,7 +14,7 @@ describe(`transactions that append to lists on three nodes, seed ${RUN_SEED}`, (
 
   it.each(['READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE'] as const)('show no anomaly in %s', async (level) => {
     const uris = () => [1, 2, 3].map((node) => cluster.node(node).uri);
-    const target = { name: 'cluster', uris, tellsOutcomes: true, order: 'strict' } as const;
+    const target = { name: 'cluster', uris, reportsOutcomes: true, order: 'strict' } as const;
     const result = await runWorkload(target, listAppend('strict'), { level, seed: RUN_SEED, seconds: 3 });
     expect(result.forbidden).toEqual([]);
     expect(result.transactions).toBeGreaterThan(0);

@@ -50,17 +50,17 @@ describe('twelve clients of three nodes on one row', () => {
     await clients[0].query("SET synchronous_commit = 'remote_apply'");
     await clients[0].query('INSERT INTO hot VALUES (1, 0)');
     const before = await repeated();
-    const told: number[] = [];
+    const returned: number[] = [];
     const update = async (client: pg.Client): Promise<void> => {
       for (let n = 0; n < UPDATES; n++) {
         const { rows } = await client.query<{ n: number }>(query);
-        told.push(rows[0].n);
+        returned.push(rows[0].n);
       }
     };
     await Promise.all(clients.map(update));
     // The returned values are exactly 1 to `count`, so no update was lost or applied twice.
     const count = clients.length * UPDATES;
-    expect(told.sort((a, b) => a - b)).toEqual(Array.from({ length: count }, (_, index) => index + 1));
+    expect(returned.sort((a, b) => a - b)).toEqual(Array.from({ length: count }, (_, index) => index + 1));
     expect((await clients[0].query('SELECT n FROM hot')).rows).toEqual([{ n: count }]);
     expect(await verify(targetsOfPlayground(cluster.dir), { waitMs: 60_000 })).toMatchObject({ same: true });
     // Poll, because workers report their counters only periodically.

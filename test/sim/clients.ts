@@ -40,7 +40,7 @@ class Client {
   #life = 0;
   #count = 0;
   /** Whether the transaction has lost a conflict before PREPARE, and must be rolled back. */
-  #overruled = false;
+  #isAborted = false;
   #gid: Gid | undefined;
   /** Whether the reply to PREPARE TRANSACTION is outstanding. The outcome may arrive before that reply. */
   #preparing = false;
@@ -54,7 +54,7 @@ class Client {
    * Whether the transaction models a lock on whole tables (session/features/exclusive.ts). Such a transaction gets its
    * gid at the start, and loses conflicts only to older transactions.
    */
-  #stands = false;
+  #isExclusive = false;
   /** The statements of the exclusive transaction, kept for a retry. */
   #again: readonly Statement[] | undefined;
   #losses = 0;
@@ -87,33 +87,33 @@ class Client {
     world.loop.in(this.#node.process, world.rng.wait(pause), () => {
       if (life !== this.#life || !world.acceptsWork) return;
       // A node that accepts no writes refuses an exclusive statement before allocating a gid.
-      const canStand = this.#node.core.refusal === undefined;
-      if (canStand && (this.#again !== undefined || this.#isToStand()))
+      const canBeExclusive = this.#node.core.refusal === undefined;
+      if (canBeExclusive && (this.#again !== undefined || this.#drawExclusive()))
         this.begin(this.#again ?? this.#wholeTables(), true);
       else this.begin(world.precedence === undefined ? this.#draw() : this.#hotOne());
     });
   }
 
-  #isToStand(): boolean {
+  #drawExclusive(): boolean {
     const { world } = this.#node;
     if (world.precedence !== undefined) return world.precedence === this.#node && this.#isFirst;
     return world.rng.chance(world.settings.exclusive);
   }
 
-  begin(statements: readonly Statement[], stands = false): void {
+  begin(statements: readonly Statement[], isExclusive = false): void {
     this.#backend = this.#node.postgres.connect(this.#node.run, true);
-    this.#overruled = this.committing = false;
-    this.#stands = stands;
-    this.#again = stands ? statements : undefined;
+    this.#isAborted = this.committing = false;
+    this.#isExclusive = isExclusive;
+    this.#again = isExclusive ? statements : undefined;
     const { core, world } = this.#node;
     const hasLease = core.refusal === undefined && core.logState.version >= LEASE_SINCE && world.settings.leased > 0;
-    this.#isLeased = hasLease && (stands || world.rng.chance(world.settings.leased));
-    this.#gid = stands || this.#isLeased ? this.#node.allocate(this.#senior, this.#isLeased) : undefined;
+    this.#isLeased = hasLease && (isExclusive || world.rng.chance(world.settings.leased));
+    this.#gid = isExclusive || this.#isLeased ? this.#node.allocate(this.#senior, this.#isLeased) : undefined;
     this.busy = true;
     this.#life++;
     this.#everywhere = this.#node.world.rng.chance(this.#node.world.settings.everywhere);
     this.#serializable = undefined;
-    const isSerializable = !stands && world.rng.chance(world.settings.serializable);
+    const isSerializable = !isExclusive && world.rng.chance(world.settings.serializable);
     const life = this.#life;
     const run = (): void => {
       if (life !== this.#life) return;
@@ -126,7 +126,7 @@ class Client {
     this.#gid ??= this.#node.allocate(this.#senior);
     const [{ leases }, gid] = [this.#node, this.#gid];
     if (!leases.hasScopes || !this.#isLeased) return leases.enter(gid, run);
-    const scopes = stands ? [WHOLE_DATABASE] : statements.map(({ key }) => scopeOf(key));
+    const scopes = isExclusive ? [WHOLE_DATABASE] : statements.map(({ key }) => scopeOf(key));
     if (isSerializable) leases.enter(gid, () => leases.claim(gid, scopes, run));
     else leases.claim(gid, scopes, run);
   }
@@ -152,7 +152,7 @@ class Client {
     const life = this.#life;
     postgres.call<string>(process, backend, command, (result) => {
       if (life !== this.#life) return;
-      if (!result.ok) return this.#failed(this.#overruled ? '40001' : result.sqlstate);
+      if (!result.ok) return this.#failed(this.#isAborted ? '40001' : result.sqlstate);
       const pause = world.rng.chance(0.1) ? world.rng.wait(30) : world.rng.between(0.1, 1);
       world.loop.in(process, pause, () => {
         if (life === this.#life) this.#run(statements, position + 1);
@@ -163,7 +163,7 @@ class Client {
   #commit(): void {
     const { core, world, postgres, replica } = this.#node;
     const backend = this.#backend!;
-    if (this.#overruled) return this.#failed('40001');
+    if (this.#isAborted) return this.#failed('40001');
     if (backend.tx === undefined || backend.tx.writes.size === 0) {
       world.count('reads');
       return this.#end();
@@ -177,19 +177,19 @@ class Client {
     this.#gid = gid;
     this.committing = true;
     world.oracle.begun(gid, [...backend.tx.writes.values()]);
-    const held = serializable === undefined && world.rng.chance(world.settings.held);
-    if (held) this.#hold(gid, backend);
+    const isUnprepared = serializable === undefined && world.rng.chance(world.settings.unprepared);
+    if (isUnprepared) this.#keepUnprepared(gid, backend);
     if (serializable !== undefined) world.oracle.begunSerializable(gid, this.#node.id, serializable.seen);
     world.count('commits asked for');
-    const mayPark = !held && !this.#stands && core.logState.version >= CLIENT_PREPARED_SINCE;
-    const parkAs = mayPark ? world.manager.draw(gid) : undefined;
+    const mayClientPrepare = !isUnprepared && !this.#isExclusive && core.logState.version >= CLIENT_PREPARED_SINCE;
+    const clientName = mayClientPrepare ? world.manager.draw(gid) : undefined;
     this.#node.feed({
       type: 'begin',
       gid,
       database: 'app',
       everywhere: this.#everywhere,
-      isUnprepared: held,
-      clientName: parkAs,
+      isUnprepared,
+      clientName,
       serializable: term,
     });
     const command = (reply: Reply<Tx>): void => {
@@ -197,7 +197,7 @@ class Client {
         postgres.abort(backend);
         return reply({ ok: false, sqlstate: '23503' });
       }
-      if (held) postgres.hold(backend, gid, reply);
+      if (isUnprepared) postgres.hold(backend, gid, reply);
       else postgres.prepare(backend, gid, reply);
     };
     const life = this.#life;
@@ -214,17 +214,18 @@ class Client {
   }
 
   /** Registers an unprepared transaction. If its session ends, the proxy notices only after a delay. */
-  #hold(gid: Gid, backend: Backend): void {
+  #keepUnprepared(gid: Gid, backend: Backend): void {
     const { world, replica, process } = this.#node;
     world.count('held by their sessions');
-    world.oracle.held.add(gid);
-    replica.hold(gid, backend);
+    world.oracle.unprepared.add(gid);
+    replica.addUnprepared(gid, backend);
     // An unprepared transaction awaits its outcome so briefly that faults at random times seldom hit it.
-    if (world.hasFaults && world.rng.chance(0.1)) world.later(world.rng.wait(8), () => this.#node.clients.killHolder());
+    if (world.hasFaults && world.rng.chance(0.1))
+      world.later(world.rng.wait(8), () => this.#node.clients.killUnprepared());
     backend.gone = () =>
       world.loop.in(process, world.rng.wait(20), () => {
         if (replica !== this.#node.replica) return;
-        replica.letGo(gid);
+        replica.removeUnprepared(gid);
         const error = { sqlstate: '57P01', message: 'the session is gone' };
         this.#node.feed({ type: 'lost', gid, error });
       });
@@ -234,23 +235,23 @@ class Client {
     const { world } = this.#node;
     world.oracle.answered(this.#node, this.#gid!, outcome, this.#everywhere);
     const reason = outcome.type === 'committed' ? '' : ` ${outcome.error.sqlstate}`;
-    world.note(this.#name, `${this.#gid!} ${outcome.type}${reason}`);
+    world.record(this.#name, `${this.#gid!} ${outcome.type}${reason}`);
     world.count(`${outcome.type}${reason}`);
     if (outcome.type === 'committed') {
-      if (this.#stands) world.count('stood and committed');
+      if (this.#isExclusive) world.count('stood and committed');
       if (this.#serializable !== undefined) world.count('serializable and committed');
       this.#senior = undefined;
     } else if (outcome.type === 'aborted' && outcome.error.sqlstate === '40001') this.#senior ??= this.#gid;
-    this.#noteEnd(outcome.type === 'aborted' ? outcome.error.sqlstate : '');
+    this.#recordEnd(outcome.type === 'aborted' ? outcome.error.sqlstate : '');
     // The session keeps its connection until PREPARE TRANSACTION is answered.
     this.#answered = true;
     if (!this.#preparing) this.#end();
   }
 
   /** Aborts the transaction because a replay needs one of its locks. Has no effect once PREPARE has been sent. */
-  overrule(): void {
-    if (this.committing || this.#overruled) return;
-    this.#overruled = true;
+  abortForConflict(): void {
+    if (this.committing || this.#isAborted) return;
+    this.#isAborted = true;
     const backend = this.#backend!;
     const { loop, rng } = this.#node.world;
     this.#node.world.count('clients overruled');
@@ -259,8 +260,8 @@ class Client {
 
   #failed(sqlstate: string): void {
     this.#node.world.count(`not begun ${sqlstate}`);
-    if (this.#stands && LOST.has(sqlstate)) this.#senior ??= this.#gid;
-    this.#noteEnd(sqlstate);
+    if (this.#isExclusive && LOST.has(sqlstate)) this.#senior ??= this.#gid;
+    this.#recordEnd(sqlstate);
     this.#end();
   }
 
@@ -268,11 +269,11 @@ class Client {
    * Checks that an exclusive transaction does not starve among steady writes. A loss does not count while a stalled or
    * client-prepared transaction keeps its locks.
    */
-  #noteEnd(sqlstate: string): void {
-    if (!this.#stands) return;
+  #recordEnd(sqlstate: string): void {
+    if (!this.#isExclusive) return;
     const lost = LOST.has(sqlstate);
     if (lost && this.#node.world.isHeldUp) return;
-    if (lost && this.#node.world.oracle.parked.open.size > 0) return;
+    if (lost && this.#node.world.oracle.clientPrepared.open.size > 0) return;
     this.#losses = lost ? this.#losses + 1 : 0;
     if (!lost) this.#again = undefined;
     this.#node.world.most('most losses in a row', this.#losses);
@@ -282,7 +283,7 @@ class Client {
 
   /** See ConflictVictim.precedence. */
   get precedence(): Gid | undefined {
-    return (this.#stands || this.#isLeased) && this.busy && !this.committing && !this.#overruled
+    return (this.#isExclusive || this.#isLeased) && this.busy && !this.committing && !this.#isAborted
       ? this.#gid
       : undefined;
   }
@@ -291,8 +292,8 @@ class Client {
     const { postgres, replica } = this.#node;
     const backend = this.#backend;
     // A session with an unprepared transaction stays connected, whatever outcome its client has received.
-    const isHeld = this.#gid !== undefined && replica.isHeld(this.#gid);
-    if (backend !== undefined && !isHeld)
+    const isUnprepared = this.#gid !== undefined && replica.isUnprepared(this.#gid);
+    if (backend !== undefined && !isUnprepared)
       this.#node.world.loop.in(postgres.process, 0.2, () => postgres.hangUp(backend));
     if (this.#gid !== undefined) this.#node.leases.leave(this.#gid);
     this.busy = this.committing = this.#answered = false;
@@ -388,9 +389,9 @@ export class Clients {
     return this.#clients.some((client) => client.busy);
   }
 
-  overrule(pid: number): void {
+  abortForConflict(pid: number): void {
     const client = this.#clients.find((one) => one.busy && one.pid === pid);
-    if (client !== undefined) return client.overrule();
+    if (client !== undefined) return client.abortForConflict();
     // The backend belongs to no current client; an earlier run of the proxy may have left it behind. While it waits for
     // a lock it would not notice the closed connection, so terminate it.
     const { postgres, world } = this.#node;
@@ -406,7 +407,7 @@ export class Clients {
 
   answer(gid: Gid, outcome: CoordinatorOutcome): void {
     const client = this.#clients.find((one) => one.gid === gid);
-    if (client === undefined) this.#node.world.unheard(this.#node, gid, outcome);
+    if (client === undefined) this.#node.world.checkUndelivered(this.#node, gid, outcome);
     else client.answer(outcome);
   }
 
@@ -424,11 +425,11 @@ export class Clients {
   }
 
   /** Kills the backend of a session whose unprepared transaction awaits its outcome. */
-  killHolder(): void {
+  killUnprepared(): void {
     const { postgres, replica, world } = this.#node;
-    const holder = this.#clients.find(({ gid }) => gid !== undefined && replica.isHeld(gid));
+    const holder = this.#clients.find(({ gid }) => gid !== undefined && replica.isUnprepared(gid));
     const backend = holder?.pid === undefined ? undefined : postgres.backend(holder.pid);
-    if (backend?.tx?.held !== true) return;
+    if (backend?.tx?.isUnprepared !== true) return;
     world.count('holders killed');
     postgres.breakConnection(backend);
   }

@@ -21,7 +21,7 @@ function copyWhenOut(world: World, node: SimNode, patience: number): void {
     if (!isPossible && patience > 0) return copyWhenOut(world, node, patience - 1);
     if (isPossible && world.oracle.hasAll(donor.postgres, Infinity)) {
       world.count('clones');
-      world.note(`pg${node.id}`, `cloned from node ${donor.id} at ${donor.postgres.progress.contiguous}`);
+      world.record(`pg${node.id}`, `cloned from node ${donor.id} at ${donor.postgres.progress.contiguous}`);
       node.postgres.cloneFrom(donor.postgres);
     }
     node.postgres.start();

@@ -1,7 +1,7 @@
 import type { SimNode } from './node.ts';
 
 /** Milliseconds between two checks of a condition that the stop waits for. */
-const LOOK = 3;
+const POLL_INTERVAL = 3;
 /** The number of Raft ticks after which the leadership is offered to the next node. */
 const PATIENCE = 8;
 
@@ -9,20 +9,20 @@ const PATIENCE = 8;
  * Stops a proxy gracefully, as cluster/departure.ts does, and then calls `onStopped`. If the proxy crashes first,
  * `onStopped` is not called.
  */
-export function stopOnPurpose(node: SimNode, gone: (hasLeft: boolean) => void): void {
+export function stopOnPurpose(node: SimNode, onStopped: (hasLeft: boolean) => void): void {
   const { world, process } = node;
   const { loop, settings, rng } = world;
   const end = (hasLeft: boolean): void => {
     node.crash();
-    gone(hasLeft);
+    onStopped(hasLeft);
   };
   const until = (isSo: () => boolean, limit: number, then: (isSo: boolean) => void): void => {
     const deadline = loop.now + limit;
-    const look = (): void => {
+    const poll = (): void => {
       if (isSo() || loop.now > deadline) then(isSo());
-      else loop.in(process, LOOK, look);
+      else loop.in(process, POLL_INTERVAL, poll);
     };
-    look();
+    poll();
   };
   const handOver = ([next, ...others]: readonly (SimNode | undefined)[], hasLeft: boolean): void => {
     if (next === undefined || node.raft.role !== 'leader') return end(hasLeft);

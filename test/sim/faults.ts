@@ -57,7 +57,7 @@ const FAULTS: Readonly<Record<string, Fault>> = {
   },
   /** A majority of voters must keep their logs. Otherwise no node could know which entries were decided. */
   'emptied disk': (world, node) => {
-    const forgetful = world.nodes.filter((one) => one === node || !one.memory.counts);
+    const forgetful = world.nodes.filter((one) => one === node || !one.voterState.counts);
     if (forgetful.length > world.nodes.length - (Math.floor(world.nodes.length / 2) + 1)) return;
     world.count('disks emptied');
     node.emptyDisk();
@@ -135,7 +135,7 @@ const FAULTS: Readonly<Record<string, Fault>> = {
   'killed backend': (_world, node) => node.clients.killOne(),
   /** Makes many attempts, because an unprepared transaction awaits its outcome only briefly. */
   'killed holders': (world, node) => {
-    for (let i = 0; i < 20; i++) world.later(i * world.rng.between(1, 20), () => node.clients.killHolder());
+    for (let i = 0; i < 20; i++) world.later(i * world.rng.between(1, 20), () => node.clients.killUnprepared());
   },
   /** Makes many attempts, because PREPARE takes only a moment. */
   'lost connections': (world, node) => {
@@ -186,7 +186,7 @@ export class Faults {
     world.later(world.rng.wait(this.#every), () => {
       const kind = world.rng.pick(this.#kinds);
       const node = world.rng.pick(world.nodes);
-      world.note('====', `${kind} (node ${node.id})`);
+      world.record('====', `${kind} (node ${node.id})`);
       world.count(`fault: ${kind}`);
       FAULTS[kind](world, node);
       this.#next();

@@ -48,7 +48,7 @@ export const LEASE_MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'lets statements on two nodes wait for one stand-in',
-    edits: [[`${LEASE}/passing.ts`, 'queues ? Infinity :', 'queues ? 0 :']],
+    edits: [[`${LEASE}/verdict.ts`, 'queues ? Infinity :', 'queues ? 0 :']],
   },
   {
     name: 'gives up a new key for stand-ins',

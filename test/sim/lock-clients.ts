@@ -147,13 +147,13 @@ class LockClient {
     this.waitsFor = rng.pick(others);
     this.#node.world.count('locks waited for in PostgreSQL');
     const [other, { session }] = [this.waitsFor, this.waitsFor];
-    const look = (): void =>
+    const poll = (): void =>
       this.#after(1, () => {
-        if (other.waits && other.session === session) return look();
+        if (other.waits && other.session === session) return poll();
         this.waitsFor = undefined;
         this.#hold();
       });
-    look();
+    poll();
   }
 
   answer(answer: LockAnswer): void {
@@ -163,10 +163,10 @@ class LockClient {
       return this.#node.feed({ type: 'lock-late', session: this.session });
     }
     world.count(`locks ${answer.type}${answer.type === 'failed' ? ` ${answer.error.sqlstate}` : ''}`);
-    world.note(this.#name, `${answer.type} ${JSON.stringify(this.#asked ?? {})}`);
+    world.record(this.#name, `${answer.type} ${JSON.stringify(this.#asked ?? {})}`);
     if (answer.type === 'granted') {
       this.held.set(this.#asked!.lock, this.#asked!.shared);
-      if (answer.doubtful !== true) this.#checkClaim(this.#asked!);
+      if (answer.doubtful !== true) this.#checkLocalGrant(this.#asked!);
     }
     const then = this.#then;
     this.#asked = this.#then = undefined;
@@ -187,7 +187,7 @@ class LockClient {
    * Checks that no other node held a locally granted lock while the statement ran. The statement would not have seen
    * the changes of that holder.
    */
-  #checkClaim({ lock, shared, since }: Asked): void {
+  #checkLocalGrant({ lock, shared, since }: Asked): void {
     if (since === undefined) return;
     const { world, id } = this.#node;
     const other = world.lockEnds.get(lock)?.find((one) => one.node !== id && one.at > since && !(shared && one.shared));
@@ -198,20 +198,20 @@ class LockClient {
   /** Ends the session because the proxy has lost its locks. */
   lost(reason: string): void {
     this.#node.world.count(reason.includes('not been confirmed') ? 'lock leases over' : 'lock sessions ended');
-    this.#node.world.note(this.#name, `ended: ${reason}`);
-    this.gone();
+    this.#node.world.record(this.#name, `ended: ${reason}`);
+    this.reset();
     this.think();
   }
 
   end(): void {
     const { session } = this;
-    this.gone();
+    this.reset();
     this.#node.feed({ type: 'lock-request', request: { type: 'close', session } });
     this.think();
   }
 
   /** Clears the session's state, including its locks. */
-  gone(): void {
+  reset(): void {
     this.#life++;
     this.waitsFor = undefined;
     this.session = 0;
@@ -259,24 +259,24 @@ export class LockClients {
 
   start(): void {
     for (const client of this.#clients.slice(1)) client.think();
-    this.#look();
+    this.#reportBlocked();
   }
 
   /** Reports which sessions each waiting session blocks, as the proxy does after deadlock_timeout. */
-  #look(): void {
+  #reportBlocked(): void {
     this.#node.world.loop.in(this.#node.process, DEADLOCK_TIMEOUT, () => {
       for (const client of this.#clients) {
         if (!client.waits) continue;
         const blocks = this.#clients.filter(({ waitsFor }) => waitsFor === client).map(({ session }) => session);
         this.#node.feed({ type: 'lock-request', request: { type: 'blocks', session: client.session, blocks } });
       }
-      this.#look();
+      this.#reportBlocked();
     });
   }
 
   /** Resets the state after a crash of the proxy. */
   lost(): void {
-    for (const client of this.#clients) client.gone();
+    for (const client of this.#clients) client.reset();
     this.#asked.clear();
     this.#reads.clear();
   }

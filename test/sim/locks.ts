@@ -24,7 +24,7 @@ export interface Tx {
   readonly locks: Set<string>;
   waiting: Waiter | undefined;
   /** Whether the session keeps the transaction open, unprepared, until the outcome is known. */
-  held: boolean;
+  isUnprepared: boolean;
   /** The generation of the live slot that can decode all of the transaction's changes; see LiveSlot. */
   slot: number;
 }

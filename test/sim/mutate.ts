@@ -68,7 +68,7 @@ async function passes(mutation: Mutation, tests: string): Promise<boolean> {
 }
 
 /** Runs seeds on the mutated source until one breaks a rule that matches `wanted`. A fault may break several rules. */
-export async function judge(
+export async function runMutation(
   mutation: Mutation,
   seeds: number,
   steps: number,

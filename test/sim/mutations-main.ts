@@ -3,7 +3,7 @@
  * and after how many runs.
  */
 import { parseArgs } from 'node:util';
-import { isNoticedByTests, judge } from './mutate.ts';
+import { isNoticedByTests, runMutation } from './mutate.ts';
 import { MUTATIONS } from './mutations.ts';
 
 const { values } = parseArgs({
@@ -22,7 +22,7 @@ let missed = 0;
 async function work(): Promise<void> {
   let mutation;
   while ((mutation = waiting.shift()) !== undefined) {
-    const { name, rule, runs } = await judge(mutation, Number(values.seeds), Number(values.steps));
+    const { name, rule, runs } = await runMutation(mutation, Number(values.seeds), Number(values.steps));
     const isExplained = mutation.because !== undefined && (await isNoticedByTests(mutation));
     if (rule === undefined && !isExplained) missed++;
     const by = mutation.noticedBy === undefined ? 'changes nothing' : `noticed by ${mutation.noticedBy}`;

@@ -1,7 +1,7 @@
 /** Some of the deliberate faults; `npx tsx test/sim/mutations-main.ts` tries all of them. */
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { judge } from './mutate.ts';
+import { runMutation } from './mutate.ts';
 import { MUTATIONS } from './mutations.ts';
 
 /** `firstSeed` skips the seeds that are known not to detect the fault. */
@@ -48,5 +48,5 @@ test.for(SAMPLE)('%s: noticed as %s', { timeout: 300_000 }, async ([name, rule, 
   const mutation = MUTATIONS.find((one) => one.name === name);
   if (mutation === undefined) throw new Error(`no mutation is named "${name}"`);
   const wanted = new RegExp(`^(?:${rule})$`);
-  expect((await judge(mutation, 300, 3000, wanted, firstSeed)).rule).toMatch(wanted);
+  expect((await runMutation(mutation, 300, 3000, wanted, firstSeed)).rule).toMatch(wanted);
 });

@@ -1,5 +1,5 @@
 import { LEASE_MUTATIONS } from './lease-mutations.ts';
-import { PARKED_MUTATIONS } from './parked-mutations.ts';
+import { CLIENT_PREPARED_MUTATIONS } from './client-prepared-mutations.ts';
 
 /** A deliberate fault, given as replacements in the source text. */
 export interface Mutation {
@@ -41,7 +41,7 @@ const TENURE = 'src/cluster/core/lease/tenure.ts';
 
 /** Each mutation must be detected by some seed, or be explained. An undetected fault shows a gap in the checks. */
 export const MUTATIONS: readonly Mutation[] = [
-  ...PARKED_MUTATIONS,
+  ...CLIENT_PREPARED_MUTATIONS,
   ...LEASE_MUTATIONS,
   { name: 'replays changes whose CRC differs', edits: [[CHECKSUM, 'found.crc !== decoded.crc', 'false']] },
   { name: 'replays changes that have lost their checksum', edits: [[CHECKSUM, '!this.#expected.isRequired && ', '']] },

@@ -66,27 +66,27 @@ export class SimNode implements Endpoint {
   diskSlowness = 1;
   refuses = false;
   /** The voter state, which survives a crash, as the log does. */
-  memory: VoterState;
-  #memories = 0;
+  voterState: VoterState;
+  #voterStates = 0;
 
   constructor(world: World, id: number) {
     this.configured = world.nodeIds;
     this.id = nodeId(id);
     this.world = world;
-    this.memory = this.#newMemory(!world.settings.begins);
+    this.voterState = this.#newVoterState(!world.settings.begins);
     this.process = new Process(`n${id}`);
     this.postgres = new PostgresModel(id, world.loop, world.rng, {
-      trace: (what) => world.note(`pg${id}`, what),
+      trace: (what) => world.record(`pg${id}`, what),
       committed: (entry) => {
         world.oracle.committed(id, this.postgres, entry);
-        world.note(`pg${id}`, `committed ${entry.index} ${entry.gid}`);
+        world.record(`pg${id}`, `committed ${entry.index} ${entry.gid}`);
       },
       rolledBack: (gid) => {
         world.oracle.rolledBack(id, gid);
-        world.note(`pg${id}`, `rolled back ${gid}`);
+        world.record(`pg${id}`, `rolled back ${gid}`);
       },
       prepared: (tx) => {
-        world.note(`pg${id}`, `prepared ${tx.gid!} (${tx.kind})`);
+        world.record(`pg${id}`, `prepared ${tx.gid!} (${tx.kind})`);
         if (tx.kind === 'client') this.decode(tx.gid!, tx);
       },
     });
@@ -171,7 +171,7 @@ export class SimNode implements Endpoint {
         maxUncommittedBytes: settings.maxUncommittedBytes,
         maxInflightBatches: 8,
         retainEntries: settings.retainEntries,
-        learner: this.memory.counts ? undefined : this.memory.name,
+        learner: this.voterState.counts ? undefined : this.voterState.name,
       },
       restored,
     );
@@ -204,7 +204,7 @@ export class SimNode implements Endpoint {
     this.replica = new Replica(this);
     this.storage.onPersisted = (seq) => this.stepRaft({ type: 'persisted', seq });
     this.world.network.reset(this.id);
-    this.feed({ type: 'voting', memory: this.memory });
+    this.feed({ type: 'voting', memory: this.voterState });
     this.#raftTick(loop.now);
     this.#coreTick();
     this.replica.start();
@@ -212,15 +212,15 @@ export class SimNode implements Endpoint {
     this.locks.start();
   }
 
-  #newMemory(counts: boolean): VoterState {
-    return { name: `n${this.id}.${++this.#memories}`, counts, founders: null };
+  #newVoterState(counts: boolean): VoterState {
+    return { name: `n${this.id}.${++this.#voterStates}`, counts, founders: null };
   }
 
   /** Crashes the proxy, and erases its log and voter state. The data of PostgreSQL remains. */
   emptyDisk(): void {
     this.crash();
     this.storage.empty();
-    this.memory = this.#newMemory(false);
+    this.voterState = this.#newVoterState(false);
   }
 
   crash(): void {
@@ -270,7 +270,7 @@ export class SimNode implements Endpoint {
     // does not compact.
     if (this.world.isCalm) return;
     const { logState } = this.core;
-    const committed = this.replica.noted < logState.lastCommit ? this.replica.noted : this.core.committed;
+    const committed = this.replica.persisted < logState.lastCommit ? this.replica.persisted : this.core.committed;
     const since = logState.index - (this.raft.snapshot?.index ?? 0);
     if (since < this.world.settings.compactEvery || committed < logState.index) return;
     this.world.count('compactions');
@@ -288,7 +288,7 @@ export class SimNode implements Endpoint {
     if (effects.install !== null) {
       const snapshot = decode(effects.install.state) as LogSnapshot;
       world.oracle.installed(this, snapshot);
-      world.note(`n${this.id}`, `snapshot of ${snapshot.index} takes the log's place`);
+      world.record(`n${this.id}`, `snapshot of ${snapshot.index} takes the log's place`);
       world.count('snapshots installed');
       this.feed({ type: 'install', snapshot });
     }
@@ -303,7 +303,7 @@ export class SimNode implements Endpoint {
     }
     if (effects.leadership !== null) {
       const { leader, term, ready, role } = effects.leadership;
-      world.note(`n${this.id}`, `${role} in term ${term}, leader ${leader ?? 'unknown'}${ready ? ', ready' : ''}`);
+      world.record(`n${this.id}`, `${role} in term ${term}, leader ${leader ?? 'unknown'}${ready ? ', ready' : ''}`);
       if (ready) world.count('leaders');
       this.feed({ type: 'leadership', leader, term, ready });
     }
@@ -320,7 +320,7 @@ export class SimNode implements Endpoint {
     this.#stepping = true;
     let next: NodeEvent | undefined;
     while ((next = this.#events.shift()) !== undefined) {
-      if (next.type !== 'tick') this.world.noteEvent(this, next);
+      if (next.type !== 'tick') this.world.recordEvent(this, next);
       let refused = false;
       // In some runs the proxies always have other work.
       const idle = this.world.seed % 11 === 10 ? 0 : this.now;
@@ -338,7 +338,7 @@ export class SimNode implements Endpoint {
     const logged = 'attempt' in command ? { ...command, ...unlogged } : command;
     const { proposal } = this.stepRaft({ type: 'propose', payload: encode(logged), expectedTerm: term });
     if (proposal?.accepted !== true) {
-      this.world.note(`n${this.id}`, `raft refuses entry ${index}: ${proposal?.reason ?? 'no answer'}`);
+      this.world.record(`n${this.id}`, `raft refuses entry ${index}: ${proposal?.reason ?? 'no answer'}`);
       this.world.count('appends refused');
       this.#events.unshift({ type: 'append-refused', index });
       return false;
@@ -350,7 +350,7 @@ export class SimNode implements Endpoint {
 
   #perform(effect: Exclude<NodeEffect, { type: 'append' }>): void {
     const { world, replica } = this;
-    world.noteEffect(this, effect);
+    world.recordEffect(this, effect);
     switch (effect.type) {
       case 'send':
         return this.send(effect.to, effect.message);
@@ -361,11 +361,11 @@ export class SimNode implements Endpoint {
       case 'cancel-apply':
         return replica.cancelApply(effect.gid);
       case 'confirm-held':
-        return replica.confirmHeld(effect.gid, () => this.feed({ ...effect, type: 'still-held' }));
+        return replica.confirmUnprepared(effect.gid, () => this.feed({ ...effect, type: 'still-held' }));
       case 'rollback-prepared':
         return replica.rollbackPrepared(effect.gid);
       case 'overrule-backend':
-        return this.clients.overrule(effect.pid);
+        return this.clients.abortForConflict(effect.pid);
       case 'missing':
         return replica.catchUp(effect.gid, effect.index, effect.database);
       case 'gap':
@@ -379,7 +379,7 @@ export class SimNode implements Endpoint {
       case 'finished':
         return world.manager.finished(this, effect);
       case 'counts':
-        return this.#keepVoice(effect.founders);
+        return this.#persistVotingRight(effect.founders);
       case 'lock-answer':
       case 'locks-lost':
       case 'confirm-locks':
@@ -413,11 +413,11 @@ export class SimNode implements Endpoint {
   }
 
   /** Persists the voting right, and then reports it to Raft. A crash may come before either step. */
-  #keepVoice(founders: Founders | null): void {
+  #persistVotingRight(founders: Founders | null): void {
     const { loop, settings, rng } = this.world;
     const delay = this.diskSlowness * settings.fsync * rng.between(0.5, 1.5);
     loop.in(this.process, delay, () => {
-      this.memory = { ...this.memory, counts: true, founders };
+      this.voterState = { ...this.voterState, counts: true, founders };
       this.world.count(founders === null ? 'voters let in' : 'voters founded');
       loop.in(this.process, rng.between(0, 1), () => this.stepRaft({ type: 'counts' }));
     });
@@ -484,7 +484,7 @@ export class SimNode implements Endpoint {
     // faults have ended, because waiting for it would be mistaken for starvation.
     const pieces = this.world.hasFaults && rng.chance(0.02) ? 2 + rng.below(6) : 0;
     if (pieces > 0) this.world.count('decoded in pieces');
-    const alone = tx.held || pieces > 0 || tx.writes.size > settings.hotKeys + 3;
+    const alone = tx.isUnprepared || pieces > 0 || tx.writes.size > settings.hotKeys + 3;
     const next = (left: number): void => {
       const latency = pieces === 0 ? rng.wait(settings.decodeLatency) : settings.voteTimeout * rng.between(0.2, 0.8);
       if (pieces > 0) this.world.holdUp(latency);
@@ -497,7 +497,7 @@ export class SimNode implements Endpoint {
             return this.feed({ type: 'decoded', gid, database: DATABASE, data: undefined, alone });
           }
           this.feed({ type: 'decoding', database: DATABASE });
-          if (left === EARLY_BY && !tx.held && !oracle.isAnnounced(gid)) {
+          if (left === EARLY_BY && !tx.isUnprepared && !oracle.isAnnounced(gid)) {
             this.world.count('announced early');
             oracle.partlyDecoded.set(gid, loop.now + left * settings.voteTimeout);
             this.feed({ type: 'partly-decoded', gid, database: DATABASE });

@@ -10,7 +10,7 @@ import type { Gid, LogIndex } from '../../src/runtime/ids.ts';
 import type { Write } from './locks.ts';
 import type { HistoryEntry, PostgresModel } from './postgres.ts';
 import type { SimNode } from './node.ts';
-import { ParkedOracle } from './parked-oracle.ts';
+import { ClientPreparedOracle } from './client-prepared-oracle.ts';
 import { Violation } from './trace.ts';
 
 type Commit = Extract<LogCommand, { type: 'commit' }>;
@@ -45,16 +45,16 @@ export class Oracle {
   /** Transactions that their origin has decoded completely. */
   readonly decoded = new Set<Gid>();
   /** The unprepared transactions. Their origin keeps them only in an open session, and may lose them. */
-  readonly held = new Set<Gid>();
-  readonly parked = new ParkedOracle(() => this.#nodes());
+  readonly unprepared = new Set<Gid>();
+  readonly clientPrepared = new ClientPreparedOracle(() => this.#nodes());
   readonly #serializable = new Map<Gid, { readonly node: number; readonly seen: LogIndex }>();
   /** The last COMMIT entry with a SERIALIZABLE transaction of each node. */
   readonly #lastSerializable = new Map<number, number>();
-  readonly #told = new Map<Gid, CoordinatorOutcome['type']>();
+  readonly #outcomes = new Map<Gid, CoordinatorOutcome['type']>();
   readonly #versions = new Map<string, Gid[]>();
   /** How many of the log's commits each server has, up to the first that it lacks. */
   readonly #complete = new Map<PostgresModel, number>();
-  readonly #judged = new Map<PostgresModel, HistoryEntry>();
+  readonly #lastChecked = new Map<PostgresModel, HistoryEntry>();
 
   constructor(nodes: () => readonly SimNode[]) {
     this.#nodes = nodes;
@@ -130,8 +130,8 @@ export class Oracle {
     return this.#commitIndexes.length;
   }
 
-  get toldCount(): number {
-    return this.#told.size;
+  get outcomeCount(): number {
+    return this.#outcomes.size;
   }
 
   /** Checks and records an entry that Raft has delivered to a node. */
@@ -158,12 +158,12 @@ export class Oracle {
     } else if (command?.type === 'park') {
       this.#noCommitAfterEpoch(index, command.gid, members);
       this.#everyMemberPrepared(index, command, members);
-      if (this.#told.get(command.gid) === 'aborted')
+      if (this.#outcomes.get(command.gid) === 'aborted')
         throw new Violation('I6', `the client was told that ${command.gid} was aborted, and the log parks it`);
       this.#wereDecoded(index, [command.gid]);
-      this.parked.park(command.gid, command.name, [...members.keys()]);
+      this.clientPrepared.prepare(command.gid, command.name, [...members.keys()]);
     } else if (command?.type === 'rollback') {
-      this.parked.end(command.gid, false);
+      this.clientPrepared.end(command.gid, false);
     } else if (command?.type === 'admit') {
       members.set(command.node, index);
     } else if (command?.type === 'exclude') {
@@ -202,15 +202,15 @@ export class Oracle {
     for (const name of gidsIn(command)) {
       if (this.commits.has(name))
         throw new Violation('one COMMIT', `COMMIT(${name}) stands at ${this.commits.get(name)} and at ${index}`);
-      if (!this.parked.asked.has(gid)) this.#noCommitAfterEpoch(index, name, members);
-      if (this.#told.get(name) === 'aborted')
+      if (!this.clientPrepared.asked.has(gid)) this.#noCommitAfterEpoch(index, name, members);
+      if (this.#outcomes.get(name) === 'aborted')
         throw new Violation('I6', `the client was told that ${name} was aborted, and the log commits it at ${index}`);
       this.commits.set(name, index);
       this.#apart(name, index);
     }
     // A sole member does not announce its groups, so `sent` has not recorded them.
     if (command.members !== undefined) this.#grouped(gid, command.members);
-    if (this.parked.asked.has(gid)) this.parked.end(gid, true);
+    if (this.clientPrepared.asked.has(gid)) this.clientPrepared.end(gid, true);
     else this.#everyMemberPrepared(index, command, members);
     this.#dependsOn.set(gid, command.dependsOn);
     this.#commitIndexes.push(index as LogIndex);
@@ -240,7 +240,7 @@ export class Oracle {
   ): void {
     for (const id of members.keys()) {
       const node = this.#nodes()[id - 1];
-      if (this.held.has(gid) && id === Number(gid.split(':')[2])) continue;
+      if (this.unprepared.has(gid) && id === Number(gid.split(':')[2])) continue;
       const names = parts !== undefined && id === Number(gid.split(':')[2]) ? parts : [gid];
       if (!names.every((name) => node.postgres.prepared.has(name)))
         throw new Violation('I2', `the log commits ${gid} at ${index}, and member ${id} has not prepared it`);
@@ -323,7 +323,7 @@ export class Oracle {
    * prepared after the commit because an announcement came late.
    */
   rolledBack(node: number, gid: Gid): void {
-    this.parked.rolledBack(node, gid);
+    this.clientPrepared.rolledBack(node, gid);
     const done = this.#nodes()[node - 1].postgres.history.some((entry) => gidsIn(entry).includes(gid));
     if (this.commits.has(gid) && !done)
       throw new Violation('I1', `node ${node} rolls back ${gid}, which the log commits at ${this.commits.get(gid)}`);
@@ -344,15 +344,15 @@ export class Oracle {
    * Checks I6. Also checks that an acknowledged commit is visible on the origin, or with `everywhere` on every member.
    */
   answered(node: SimNode, gid: Gid, outcome: CoordinatorOutcome, everywhere: boolean): void {
-    const before = this.#told.get(gid);
+    const before = this.#outcomes.get(gid);
     if (before !== undefined)
       throw new Violation('one answer', `the client of ${gid} was told ${before}, then ${outcome.type}`);
-    this.#told.set(gid, outcome.type);
+    this.#outcomes.set(gid, outcome.type);
     const index = this.commits.get(gid);
     if (outcome.type === 'aborted' && index !== undefined)
       throw new Violation('I6', `the client of ${gid} is told that it was aborted; the log commits it at ${index}`);
     if (outcome.type === 'aborted') this.#olderWins(gid, outcome.error.detail);
-    if (this.parked.asked.has(gid)) return this.parked.answered(gid, outcome.type);
+    if (this.clientPrepared.asked.has(gid)) return this.clientPrepared.answered(gid, outcome.type);
     if (outcome.type !== 'committed') return;
     if (index === undefined)
       throw new Violation('I6', `the client of ${gid} is told that it is committed; the log does not have it`);
@@ -419,8 +419,8 @@ export class Oracle {
   /** Checks that the replication origins show exactly the commits that the server has. */
   #provesNoMore(node: number, postgres: PostgresModel): void {
     const last = postgres.history.at(-1);
-    if (last === undefined || this.#judged.get(postgres) === last) return;
-    this.#judged.set(postgres, last);
+    if (last === undefined || this.#lastChecked.get(postgres) === last) return;
+    this.#lastChecked.set(postgres, last);
     const { progress } = postgres;
     const wrong = this.#commitIndexes.find((index) => progress.has(index) !== postgres.has(index));
     if (wrong !== undefined) throw new Violation('I7', `the origins of node ${node} are wrong about ${wrong}`);
@@ -471,10 +471,10 @@ export class Oracle {
       if (open.length > 0)
         throw new Violation('nothing is left', `node ${node.id} has under way: ${JSON.stringify(open)}`);
     }
-    for (const [gid, told] of this.#told) {
-      if (told === 'unknown' || this.parked.asked.has(gid)) continue;
-      if (this.commits.has(gid) !== (told === 'committed'))
-        throw new Violation('I6', `the client of ${gid} was told ${told}`);
+    for (const [gid, reported] of this.#outcomes) {
+      if (reported === 'unknown' || this.clientPrepared.asked.has(gid)) continue;
+      if (this.commits.has(gid) !== (reported === 'committed'))
+        throw new Violation('I6', `the client of ${gid} was told ${reported}`);
     }
   }
 }

@@ -104,9 +104,9 @@ export class PostgresModel {
    * Incremented whenever the proxy acquires the committer's replication origin to read its position. A session that was
    * to commit under an earlier generation can no longer do so.
    */
-  #looks = 0;
+  #originGeneration = 0;
   /** The number of sessions that are committing an unprepared transaction under the committer's origin. */
-  #committingHeld = 0;
+  #committingUnprepared = 0;
 
   constructor(node: number, loop: Loop, rng: Rng, hooks: PostgresHooks) {
     this.process = new Process(`pg${node}`);
@@ -167,7 +167,7 @@ export class PostgresModel {
         backend.busy = false;
         if (backend.orphaned && backend.sent === 0) {
           this.close(backend);
-          this.#tellGone(backend);
+          this.#reportDisconnect(backend);
         }
         answer(result);
       });
@@ -191,10 +191,10 @@ export class PostgresModel {
     backend.orphaned = true;
     this.#loop.in(this.process, hold, () => this.#closeIfIdle(backend));
     backend.broken();
-    this.#tellGone(backend);
+    this.#reportDisconnect(backend);
   }
 
-  #tellGone(backend: Backend): void {
+  #reportDisconnect(backend: Backend): void {
     backend.gone();
     backend.gone = () => undefined;
   }
@@ -245,7 +245,7 @@ export class PostgresModel {
       writes: new Map(),
       locks: new Set(),
       waiting: undefined,
-      held: false,
+      isUnprepared: false,
       slot: 0,
     };
     this.slot.begun(tx);
@@ -306,7 +306,7 @@ export class PostgresModel {
   terminate(backend: Backend): void {
     if (backend.tx !== undefined && backend.tx.state !== 'open') return;
     this.close(backend);
-    this.#tellGone(backend);
+    this.#reportDisconnect(backend);
   }
 
   #rollBack(tx: Tx): void {
@@ -366,7 +366,7 @@ export class PostgresModel {
     const { tx } = backend;
     if (tx?.state !== 'open') return reply({ ok: false, sqlstate: '25P02' });
     tx.gid = gid;
-    tx.held = true;
+    tx.isUnprepared = true;
     this.slot.prepared(tx);
     this.#hooks.prepared(tx);
     reply({ ok: true, value: tx });
@@ -374,28 +374,28 @@ export class PostgresModel {
 
   /** Acquires the committer's replication origin. Returns false while a session is committing under it. */
   takeOrigin(): boolean {
-    if (this.#committingHeld > 0) return false;
-    this.#looks += 1;
+    if (this.#committingUnprepared > 0) return false;
+    this.#originGeneration += 1;
     return true;
   }
 
-  get looks(): number {
-    return this.#looks;
+  get originGeneration(): number {
+    return this.#originGeneration;
   }
 
   /**
    * Commits an unprepared transaction under the committer's origin. Fails if the proxy has acquired that origin again
    * in the meantime.
    */
-  commitHeld(backend: Backend, part: CommitPart, looks: number, reply: Reply<null>): void {
+  commitUnprepared(backend: Backend, part: CommitPart, originGeneration: number, reply: Reply<null>): void {
     const { tx } = backend;
-    if (tx?.state !== 'open' || tx.gid !== part.name || looks !== this.#looks)
+    if (tx?.state !== 'open' || tx.gid !== part.name || originGeneration !== this.#originGeneration)
       return reply({ ok: false, sqlstate: '55006' });
     tx.state = 'preparing';
-    this.#committingHeld += 1;
+    this.#committingUnprepared += 1;
     const life = this.process.life;
     const end = (): void => {
-      if (life === this.process.life) this.#committingHeld -= 1;
+      if (life === this.process.life) this.#committingUnprepared -= 1;
     };
     this.#sync({ tx, keep: () => this.#commit(tx, part), end }, () => {
       backend.tx = undefined;
@@ -454,7 +454,7 @@ export class PostgresModel {
   }
 
   /** pg_replication_origin_advance() on the origin of a single lane. */
-  note(index: LogIndex): void {
+  advanceOrigin(index: LogIndex): void {
     this.#origins.set(1, [Math.max(index, this.#origins.get(1)?.[0] ?? 0) as LogIndex]);
   }
 
@@ -509,23 +509,23 @@ export class PostgresModel {
    * Creates the live slot, after all transactions in progress have ended. Calls `inTheWay` repeatedly for each client
    * backend that delays the creation.
    */
-  makeSlot(backend: Backend, inTheWay: (pid: number) => void, reply: Reply<null>): void {
+  createSlot(backend: Backend, inTheWay: (pid: number) => void, reply: Reply<null>): void {
     // The backend can be terminated at any time during the wait.
     backend.busy = false;
     const asked = this.slot.ask();
     const open = [...this.#backends].flatMap(({ tx }) => (tx === undefined ? [] : [tx]));
     const before = new Set([...open, ...this.prepared.values()]);
-    const look = (): void => {
+    const poll = (): void => {
       if (backend.closed) return;
       for (const tx of before) {
         if (tx.state === 'gone') before.delete(tx);
         else if (tx.state === 'open' && tx.kind === 'client') inTheWay(tx.pid);
       }
-      if (before.size > 0) return this.#loop.in(this.process, this.#rng.between(0.5, 3), look);
+      if (before.size > 0) return this.#loop.in(this.process, this.#rng.between(0.5, 3), poll);
       this.slot.make(asked);
       reply({ ok: true, value: null });
     };
-    look();
+    poll();
   }
 
   // ---- start and crash
@@ -540,7 +540,7 @@ export class PostgresModel {
     const unfinished = this.#unfinished;
     this.#unfinished = new Set();
     this.#finishing = new Set();
-    this.#committingHeld = 0;
+    this.#committingUnprepared = 0;
     // The records are in WAL order, so a prefix of them survives.
     let lost = this.#rng.chance(0.4);
     for (const one of unfinished) {
@@ -552,7 +552,7 @@ export class PostgresModel {
       if (backend.tx !== undefined && backend.tx.state !== 'prepared') backend.tx.state = 'gone';
       backend.tx = undefined;
     }
-    for (const backend of this.#backends) this.#tellGone(backend);
+    for (const backend of this.#backends) this.#reportDisconnect(backend);
     this.#backends.clear();
     this.locks.reset(this.prepared.values());
     for (const tx of this.prepared.values()) tx.waiting = undefined;
@@ -592,7 +592,7 @@ export class PostgresModel {
     }
     this.close(backend);
     backend.broken();
-    this.#tellGone(backend);
+    this.#reportDisconnect(backend);
   }
 
   backend(pid: number): Backend | undefined {

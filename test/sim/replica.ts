@@ -21,7 +21,7 @@ interface CatchUp {
   backend: Backend | undefined;
 }
 
-interface Look {
+interface ServerState {
   readonly progress: CommitProgress;
   readonly prepared: ReadonlyMap<Gid, string>;
   readonly hasSlot: boolean;
@@ -40,13 +40,13 @@ export class Replica {
   #life = -1;
   /** The number of commands that the server may still be running. Reading its state must wait for them. */
   #inFlight = 0;
-  #wantLook = true;
-  #looking = false;
+  #needsRead = true;
+  #isReading = false;
   /**
    * The number of times that the server's state was read. The result of a commit that began before the latest read is
    * ignored, because that read covers it.
    */
-  #looks = 0;
+  #stateReads = 0;
   /**
    * `#connection` is incremented when the connections to the server break. `#making` is its value when the creation of
    * the slot began.
@@ -57,10 +57,10 @@ export class Replica {
   readonly #replays = new Map<Gid, Backend>();
   readonly #catchUps = new Map<Gid, CatchUp>();
   /** The backend of each unprepared transaction. */
-  readonly #held = new Map<Gid, Backend>();
+  readonly #unprepared = new Map<Gid, Backend>();
   /** The generation at which the proxy acquired the committer's replication origin. */
   #origin = 0;
-  #parkedFetches = 0;
+  #clientPreparedFetches = 0;
   readonly #troubles: CatchUpProblems;
   #order: CommitLanes;
   readonly #lanes: { commits: DueCommit[]; committing: boolean }[];
@@ -68,7 +68,7 @@ export class Replica {
    * The log index up to which all entries are known to be committed, and the last such index persisted in the server.
    */
   #lastCommitted = 0 as LogIndex;
-  #noted = 0 as LogIndex;
+  #persisted = 0 as LogIndex;
   /** The server's progress when its state was last read, and the last index that a single lane has committed. */
   #found = new CommitProgress([]);
   #singly = 0 as LogIndex;
@@ -94,7 +94,7 @@ export class Replica {
 
   /** Whether the server's state has been read since its last start, and no recovery is pending. */
   get isUp(): boolean {
-    return !this.#wantLook && this.#life === this.#node.postgres.process.life;
+    return !this.#needsRead && this.#life === this.#node.postgres.process.life;
   }
 
   start(): void {
@@ -127,94 +127,94 @@ export class Replica {
   }
 
   recover(): void {
-    this.#wantLook = this.#stopped = true;
+    this.#needsRead = this.#stopped = true;
     this.#troubles.clear();
     this.#order.stop();
     for (const lane of this.#lanes) lane.commits = [];
   }
 
   /** The log index up to which the server can prove its commits after any crash. */
-  get noted(): LogIndex {
-    return this.#lanes.length === 1 ? this.#found.provenBy(this.#singly) : this.#noted;
+  get persisted(): LogIndex {
+    return this.#lanes.length === 1 ? this.#found.provenBy(this.#singly) : this.#persisted;
   }
 
   /**
    * Occasionally persists the committed index. A single lane needs no such record, because its origin has the index.
    */
-  #note(): void {
+  #persistProgress(): void {
     const index = this.#lastCommitted;
     const { postgres, world } = this.#node;
-    if (!this.isUp || this.#lanes.length === 1 || index <= this.#noted || world.rng.chance(0.9)) return;
+    if (!this.isUp || this.#lanes.length === 1 || index <= this.#persisted || world.rng.chance(0.9)) return;
     const backend = this.#connect();
-    const note = (reply: Reply<null>): void => {
-      postgres.note(index);
+    const persist = (reply: Reply<null>): void => {
+      postgres.advanceOrigin(index);
       reply({ ok: true, value: null });
     };
-    this.call(backend, note, (result) => {
+    this.call(backend, persist, (result) => {
       postgres.close(backend);
-      if (result.ok) this.#noted = index;
+      if (result.ok) this.#persisted = index;
     });
   }
 
   #poll(): void {
     const { loop, rng } = this.#node.world;
     loop.in(this.#node.process, rng.between(3, 15), () => {
-      this.#look();
-      this.#note();
+      this.#readState();
+      this.#persistProgress();
       this.#poll();
     });
   }
 
-  #look(): void {
+  #readState(): void {
     const { postgres, process, world } = this.#node;
-    if (!this.#wantLook || this.#looking || this.#inFlight > 0 || !postgres.process.alive) return;
-    this.#looking = true;
+    if (!this.#needsRead || this.#isReading || this.#inFlight > 0 || !postgres.process.alive) return;
+    this.#isReading = true;
     const { life } = postgres.process;
     const backend = this.#connect();
-    const look = (reply: Reply<Look>): void => {
+    const query = (reply: Reply<ServerState>): void => {
       if (!postgres.terminateBefore(this.#run) || !postgres.takeOrigin()) {
-        world.loop.in(postgres.process, 1, () => look(reply));
+        world.loop.in(postgres.process, 1, () => query(reply));
         return;
       }
       // After the loss of the log, the server is ahead of it, and cannot be used until the peers have sent the log
       // again.
       if (postgres.progress.highest > this.#node.raft.durableIndex) return reply({ ok: false, sqlstate: 'log-behind' });
-      this.#origin = postgres.looks;
+      this.#origin = postgres.originGeneration;
       const prepared = new Map([...postgres.prepared].map(([gid, tx]) => [gid, tx.database]));
-      for (const gid of this.#held.keys()) prepared.set(gid, DATABASE);
+      for (const gid of this.#unprepared.keys()) prepared.set(gid, DATABASE);
       reply({ ok: true, value: { progress: postgres.progress, prepared, hasSlot: postgres.slot.isThere } });
     };
-    postgres.call<Look>(process, backend, look, (result) => {
-      this.#looking = false;
+    postgres.call<ServerState>(process, backend, query, (result) => {
+      this.#isReading = false;
       if (!result.ok || this.#inFlight > 0 || life !== postgres.process.life) return;
-      this.#wantLook = this.#stopped = false;
+      this.#needsRead = this.#stopped = false;
       this.#life = life;
-      this.#looks += 1;
+      this.#stateReads += 1;
       this.#order = new CommitLanes(this.#lanes.length);
       for (const [gid, tx] of postgres.prepared) if (tx.kind === 'client') this.#node.decode(gid, tx);
-      for (const [gid, { tx }] of this.#held) if (tx?.held === true) this.#node.decode(gid, tx);
+      for (const [gid, { tx }] of this.#unprepared) if (tx?.isUnprepared === true) this.#node.decode(gid, tx);
       const { progress, prepared, hasSlot } = result.value;
       this.#found = progress;
       if (progress.contiguous > this.#lastCommitted || !progress.has(this.#lastCommitted))
         this.#lastCommitted = progress.contiguous;
       if (progress.highest > this.#lastCommitted) world.count('found overtaken commits');
       this.#node.feed({ type: 'readiness', problem: hasSlot ? undefined : 'its slot is being made anew' });
-      if (!hasSlot && this.#making !== this.#connection) this.#makeSlot(this.#connection);
+      if (!hasSlot && this.#making !== this.#connection) this.#createSlot(this.#connection);
       this.#node.feed({ type: 'postgres-up', committed: this.#lastCommitted, progress, prepared });
     });
   }
 
   /** Creates the live slot, as DatabaseSlots does. Meanwhile the node replays and votes, but accepts no writes. */
-  #makeSlot(connection: number): void {
+  #createSlot(connection: number): void {
     this.#making = connection;
     const { postgres, process, clients, world } = this.#node;
     const backend = this.#connect();
     const make = (reply: Reply<null>): void =>
-      postgres.makeSlot(backend, (pid) => world.loop.in(process, 0.5, () => clients.overrule(pid)), reply);
+      postgres.createSlot(backend, (pid) => world.loop.in(process, 0.5, () => clients.abortForConflict(pid)), reply);
     postgres.call<null>(process, backend, make, (result) => {
       postgres.close(backend);
       if (connection !== this.#connection) return;
-      if (!result.ok) return world.loop.in(process, world.rng.between(1, 5), () => this.#makeSlot(connection));
+      if (!result.ok) return world.loop.in(process, world.rng.between(1, 5), () => this.#createSlot(connection));
       this.#making = -1;
       world.count('live slots made anew');
       this.#node.feed({ type: 'readiness', problem: undefined });
@@ -297,7 +297,7 @@ export class Replica {
         const holder = backend?.tx === undefined ? undefined : postgres.locks.holderBefore(backend.tx);
         if (holder === undefined) continue;
         world.count('blocked replays seen');
-        const isNamed = holder.kind === 'replay' || holder.state === 'prepared' || holder.held;
+        const isNamed = holder.kind === 'replay' || holder.state === 'prepared' || holder.isUnprepared;
         const who = isNamed
           ? ({ type: 'transaction', gid: holder.gid! } as const)
           : ({ type: 'backend', pid: holder.pid, precedence: this.#node.clients.precedence(holder.pid) } as const);
@@ -329,10 +329,10 @@ export class Replica {
     const { postgres } = this.#node;
     lane.committing = true;
     const [first] = lane.commits;
-    const held = this.#held.get(first.gid);
-    if (held !== undefined) {
+    const session = this.#unprepared.get(first.gid);
+    if (session !== undefined) {
       lane.commits.shift();
-      this.#commitHeld(held, first, (isDone) => {
+      this.#commitUnprepared(session, first, (isDone) => {
         lane.committing = false;
         // Like LocalReplica, treat a failed commit as a lost connection.
         if (!isDone) this.onServerGone(this.#life);
@@ -340,16 +340,16 @@ export class Replica {
       });
       return;
     }
-    const until = lane.commits.findIndex(({ gid }) => this.#held.has(gid));
+    const until = lane.commits.findIndex(({ gid }) => this.#unprepared.has(gid));
     const batch = lane.commits.splice(0, until === -1 ? 4 : Math.min(until, 4));
     const backend = this.#connect();
-    const looks = this.#looks;
+    const stateReads = this.#stateReads;
     const command = (reply: Reply<null>): void => {
       const next = (position: number): void => {
         const entry = batch.at(position);
         if (entry === undefined) return reply({ ok: true, value: null });
         this.#commitAll(entry, () => {
-          this.#hear(() => looks === this.#looks && this.#onCommitted(entry.index));
+          this.#deliver(() => stateReads === this.#stateReads && this.#onCommitted(entry.index));
           next(position + 1);
         });
       };
@@ -365,23 +365,23 @@ export class Replica {
 
   // ---- unprepared transactions
 
-  hold(gid: Gid, backend: Backend): void {
-    this.#held.set(gid, backend);
+  addUnprepared(gid: Gid, backend: Backend): void {
+    this.#unprepared.set(gid, backend);
   }
 
-  letGo(gid: Gid): void {
-    this.#held.delete(gid);
+  removeUnprepared(gid: Gid): void {
+    this.#unprepared.delete(gid);
   }
 
-  isHeld(gid: Gid): boolean {
-    return this.#held.has(gid);
+  isUnprepared(gid: Gid): boolean {
+    return this.#unprepared.has(gid);
   }
 
-  confirmHeld(gid: Gid, isOpen: () => void): void {
+  confirmUnprepared(gid: Gid, isOpen: () => void): void {
     const { postgres, process, world } = this.#node;
-    const held = this.#held.get(gid);
+    const session = this.#unprepared.get(gid);
     world.loop.in(postgres.process, world.rng.wait(0.3), () => {
-      if (held?.tx?.state === 'open' && !held.closed)
+      if (session?.tx?.state === 'open' && !session.closed)
         world.loop.in(process, world.rng.wait(0.3), () => {
           if (this === this.#node.replica) isOpen();
         });
@@ -389,22 +389,22 @@ export class Replica {
   }
 
   /** Closes the session of an unprepared transaction. Its client may already have left with an unknown outcome. */
-  #endHeld(gid: Gid, held: Backend): void {
-    this.#held.delete(gid);
-    this.#node.postgres.hangUp(held);
+  #endUnprepared(gid: Gid, session: Backend): void {
+    this.#unprepared.delete(gid);
+    this.#node.postgres.hangUp(session);
   }
 
   /** Commits an unprepared transaction in its own session, which borrows the committer's replication origin. */
-  #commitHeld(held: Backend, entry: DueCommit, then: (isDone: boolean) => void): void {
+  #commitUnprepared(session: Backend, entry: DueCommit, then: (isDone: boolean) => void): void {
     const { postgres, world } = this.#node;
     const part = { entry, name: entry.gid, isLast: true, lanes: this.#lanes.length };
-    const [origin, looks] = [this.#origin, this.#looks];
-    const command = (reply: Reply<null>): void => postgres.commitHeld(held, part, origin, reply);
-    this.call(held, command, (result) => {
+    const [origin, stateReads] = [this.#origin, this.#stateReads];
+    const command = (reply: Reply<null>): void => postgres.commitUnprepared(session, part, origin, reply);
+    this.call(session, command, (result) => {
       world.count(result.ok ? 'committed by their sessions' : 'lost at COMMIT');
       if (result.ok) {
-        this.#endHeld(entry.gid, held);
-        if (looks === this.#looks) this.#onCommitted(entry.index);
+        this.#endUnprepared(entry.gid, session);
+        if (stateReads === this.#stateReads) this.#onCommitted(entry.index);
       }
       then(result.ok);
     });
@@ -432,13 +432,13 @@ export class Replica {
   }
 
   /** Delivers a result to the proxy, unless the proxy has died or restarted. */
-  #hear(told: () => void): void {
+  #deliver(callback: () => void): void {
     const { process, run, world } = this.#node;
-    if (run === this.#run && process.alive) world.loop.in(process, 0.2, told);
+    if (run === this.#run && process.alive) world.loop.in(process, 0.2, callback);
   }
 
   #onMemberCommitted(gid: Gid): void {
-    this.#hear(() => this.#node.feed({ type: 'member-committed', gid }));
+    this.#deliver(() => this.#node.feed({ type: 'member-committed', gid }));
   }
 
   #onCommitted(index: LogIndex): void {
@@ -453,14 +453,14 @@ export class Replica {
 
   rollbackPrepared(gid: Gid): void {
     const { postgres, world } = this.#node;
-    const held = this.#held.get(gid);
-    if (held !== undefined) {
+    const session = this.#unprepared.get(gid);
+    if (session !== undefined) {
       const rollBack = (reply: Reply<null>): void => {
-        postgres.abort(held);
+        postgres.abort(session);
         reply({ ok: true, value: null });
       };
-      postgres.call<null>(this.#node.process, held, rollBack, () => {
-        this.#endHeld(gid, held);
+      postgres.call<null>(this.#node.process, session, rollBack, () => {
+        this.#endUnprepared(gid, session);
         world.oracle.rolledBack(this.#node.id, gid);
         this.#node.feed({ type: 'rolled-back', gid });
       });
@@ -506,8 +506,8 @@ export class Replica {
       this.#sweepLater();
     };
     const backend = this.#connect();
-    const look = (reply: Reply<Gid[]>): void => reply({ ok: true, value: [...postgres.prepared.keys()] });
-    postgres.call<Gid[]>(process, backend, look, (result) => {
+    const query = (reply: Reply<Gid[]>): void => reply({ ok: true, value: [...postgres.prepared.keys()] });
+    postgres.call<Gid[]>(process, backend, query, (result) => {
       postgres.close(backend);
       if (!result.ok) return end();
       const next = (position: number): void => {
@@ -546,7 +546,8 @@ export class Replica {
     const { world, postgres } = this.#node;
     // A donor must read its WAL from the start of a client-prepared transaction, which is slow. Later in a long
     // catch-up, the donor has read ahead.
-    const latency = world.oracle.parked.asked.has(one.gid) && this.#parkedFetches++ < SLOW_FETCHES ? 40 : 2;
+    const latency =
+      world.oracle.clientPrepared.asked.has(one.gid) && this.#clientPreparedFetches++ < SLOW_FETCHES ? 40 : 2;
     world.loop.in(this.#node.process, world.rng.wait(latency), () => {
       if (one.cancelled || postgres.process.life !== this.#life) return;
       const found = this.#fromDonors(one.index, ({ history }) => history.find(({ index }) => index === one.index));

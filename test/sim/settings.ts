@@ -21,7 +21,7 @@ export interface SimSettings {
   /** Share of SERIALIZABLE transactions. */
   readonly serializable: number;
   /** Share of transactions that PostgreSQL cannot prepare. */
-  readonly held: number;
+  readonly unprepared: number;
   /** Share of transactions that their clients prepare, to be ended through any node. */
   readonly twoPhase: number;
   readonly raftTick: number;
@@ -85,7 +85,7 @@ export function drawSettings(rng: Rng): SimSettings {
       conflicts: rng.pick([0.15, Infinity, Infinity]),
     },
     serializable: rng.pick([0, 0, 0.3, 1]),
-    held: rng.pick([0, 0.05, 0.3]),
+    unprepared: rng.pick([0, 0.05, 0.3]),
     twoPhase: rng.pick([0, 0, 0.05, 0.3]),
     leased: rng.pick([0, 0, 0.5, 1]),
     lease: { slice: rng.pick([5, 40]), ...rng.pick([{ patience: 100 }, { patience: 200, pairCost: 4 }]) },

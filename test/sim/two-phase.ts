@@ -25,18 +25,18 @@ export class TransactionManager {
   draw(gid: Gid): ClientName | undefined {
     const { rng, settings, oracle } = this.#world;
     if (!this.isActive || !rng.chance(settings.twoPhase)) return undefined;
-    oracle.parked.asked.add(gid);
+    oracle.clientPrepared.asked.add(gid);
     return { name: `x${rng.below(8)}`, owner: 'app' };
   }
 
-  parked({ gid, name }: { readonly gid: Gid; readonly name: string }): void {
+  onPrepared({ gid, name }: { readonly gid: Gid; readonly name: string }): void {
     const { rng, loop, hasFaults } = this.#world;
     loop.after(rng.between(0, rng.pick(hasFaults ? [10, 300, 2000] : [10, 100])), () => this.#finish(gid, name));
   }
 
   #finish(gid: Gid, name: string): void {
     const { rng, loop, oracle, nodes, settings } = this.#world;
-    if (!oracle.parked.open.has(gid)) return;
+    if (!oracle.clientPrepared.open.has(gid)) return;
     loop.after(rng.pick([1, 30, 100]), () => this.#finish(gid, name));
     const node = rng.pick(nodes);
     if (this.isAway || !node.process.alive) return;
@@ -55,12 +55,13 @@ export class TransactionManager {
     if (request === undefined) throw new Violation('one answer', `nobody waits for the end of ${gid}`);
     this.#requests.delete(keyOf(node, gid));
     const statement = request.commit ? 'COMMIT PREPARED' : 'ROLLBACK PREPARED';
-    const told = outcome.type === 'committed' ? 'done' : outcome.error.sqlstate;
-    this.#world.count(`${statement} ${told}`);
-    const isDenied = told === '42704' || (told === '55000' && oracle.parked.isWithHolder(gid));
-    if (isDenied && oracle.parked.open.has(gid)) throw new Violation('I8', `${statement} ${gid} fails with ${told}`);
+    const result = outcome.type === 'committed' ? 'done' : outcome.error.sqlstate;
+    this.#world.count(`${statement} ${result}`);
+    const isDenied = result === '42704' || (result === '55000' && oracle.clientPrepared.isWithHolder(gid));
+    if (isDenied && oracle.clientPrepared.open.has(gid))
+      throw new Violation('I8', `${statement} ${gid} fails with ${result}`);
     if (outcome.type !== 'committed') return;
-    if (oracle.parked.ended.get(gid) !== request.commit || this.#succeeded.has(gid))
+    if (oracle.clientPrepared.ended.get(gid) !== request.commit || this.#succeeded.has(gid))
       throw new Violation('I6', `${statement} ${gid} succeeds on node ${node.id}, and another statement has ended it`);
     this.#succeeded.add(gid);
     for (const id of [node.id, ...(request.everywhere ? node.core.logState.members.keys() : [])])

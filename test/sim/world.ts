@@ -95,7 +95,7 @@ export class World {
 
   #heal(): void {
     this.#hasFaults = false;
-    this.note('====', 'the faults end');
+    this.record('====', 'the faults end');
     this.#partition++;
     this.network.heal();
     this.network.slowness = 1;
@@ -118,12 +118,12 @@ export class World {
     this.#isCalm = true;
     this.#calm();
     this.manager.isActive = false;
-    this.#stand();
+    this.#checkExclusive();
     this.#isCalm = false;
     this.acceptsWork = false;
     this.#until('all clients are answered', () => this.nodes.every((node) => !node.clients.busy));
     this.#until('all locks are had and let go of', () => this.nodes.every((node) => !node.locks.busy));
-    this.#until('all parked transactions are ended', () => this.oracle.parked.open.size === 0);
+    this.#until('all parked transactions are ended', () => this.oracle.clientPrepared.open.size === 0);
     if (this.nodes.length > 1) this.#contend();
     if (this.nodes.length > 2) this.#loseOne();
     if (this.nodes.length > 1) this.#stopOne();
@@ -209,7 +209,7 @@ export class World {
   }
 
   /** Checks that a transaction that locks whole tables commits despite steady writes. */
-  #stand(): void {
+  #checkExclusive(): void {
     this.precedence = this.rng.pick(this.nodes);
     const before = this.counts.get('stood and committed') ?? 0;
     this.#until(
@@ -223,7 +223,7 @@ export class World {
   #contend(): void {
     this.#until('all nodes take writes', () => this.nodes.every((node) => node.core.refusal === undefined));
     this.#until('all is settled', () => this.nodes.every((node) => this.#isSettled(node)));
-    this.note('====', 'transactions contend for rows under the lease');
+    this.record('====', 'transactions contend for rows under the lease');
     for (const node of this.nodes) node.leases.startShort();
     this.#until('every node has had the lease', () => this.nodes.every((node) => node.leases.ended >= 3));
     for (const node of this.nodes) node.leases.stop();
@@ -258,7 +258,7 @@ export class World {
   #loseOne(): void {
     const lost = this.rng.pick(this.nodes);
     const others = this.nodes.filter((node) => node !== lost);
-    this.note('====', `node ${lost.id} is lost`);
+    this.record('====', `node ${lost.id} is lost`);
     lost.locks.last.takeLast();
     this.#until('it holds a lock', () => lost.locks.last.hasLast);
     for (const node of others) node.locks.last.takeLast();
@@ -291,7 +291,7 @@ export class World {
     const node = this.rng.pick(this.nodes);
     const knowsAll = ({ core }: SimNode) => core.hasLeader && core.logState.members.size === this.nodes.length;
     this.#until('all nodes know of each other', () => this.nodes.every(knowsAll));
-    this.note('====', `node ${node.id} is stopped on purpose`);
+    this.record('====', `node ${node.id} is stopped on purpose`);
     stopOnPurpose(node, () => {
       if (this.oracle.members.has(node.id) && this.oracle.members.size > this.settings.minimumMembers)
         throw new Violation('planned stop', `node ${node.id} is gone, and a member all the same`);
@@ -309,7 +309,7 @@ export class World {
     const staying = this.rng.shuffle([...this.nodes]);
     while (staying.length > 1) {
       const leaving = staying.pop()!;
-      this.note('====', `node ${leaving.id} is removed`);
+      this.record('====', `node ${leaving.id} is removed`);
       leaving.crash();
       for (const node of staying) {
         const [list, due] = [lists.get(node)!, this.loop.now + this.rng.between(0, this.settings.heartbeatTimeout)];
@@ -351,7 +351,7 @@ export class World {
     const last = this.loop.steps + MAX_HEALING_STEPS;
     while (!isSo()) {
       if (this.loop.now > deadline || this.loop.steps > last) {
-        for (const node of this.nodes) this.note(`n${node.id}`, node.describe());
+        for (const node of this.nodes) this.record(`n${node.id}`, node.describe());
         throw new Violation('liveness', `not so within ${PATIENCE} ms: ${what}`);
       }
       this.#step();
@@ -412,18 +412,18 @@ export class World {
 
   // ---- trace and counters
 
-  note(who: string, what: string): void {
+  record(who: string, what: string): void {
     this.trace.add(this.loop.now, who, what);
   }
 
-  noteEvent(node: SimNode, event: NodeEvent): void {
+  recordEvent(node: SimNode, event: NodeEvent): void {
     const text = describeEvent(event);
-    if (text !== undefined) this.note(`n${node.id}`, text);
+    if (text !== undefined) this.record(`n${node.id}`, text);
   }
 
-  noteEffect(node: SimNode, effect: NodeEffect): void {
+  recordEffect(node: SimNode, effect: NodeEffect): void {
     const text = describeEffect(effect);
-    if (text !== undefined) this.note(`n${node.id}`, text);
+    if (text !== undefined) this.record(`n${node.id}`, text);
   }
 
   count(what: string): void {
@@ -436,17 +436,17 @@ export class World {
 
   logged(index: number, command: LogCommand | undefined): void {
     this.count(`log: ${command?.type ?? 'no-op'}`);
-    if (command?.type === 'park') this.manager.parked(command);
+    if (command?.type === 'park') this.manager.onPrepared(command);
     if (command?.type === 'admit' && command.lost !== undefined) this.count('parked, and lost with a copy');
     if (command?.type === 'commit' && command.members !== undefined) {
       this.count('groups');
       this.most('most in a group', command.members.length);
     }
-    this.note('LOG', `${index} ${command === undefined ? 'no-op' : JSON.stringify(command)}`);
+    this.record('LOG', `${index} ${command === undefined ? 'no-op' : JSON.stringify(command)}`);
   }
 
   /** Checks an outcome whose client has disconnected. The outcome must still be correct. */
-  unheard(node: SimNode, gid: Gid, outcome: CoordinatorOutcome): void {
+  checkUndelivered(node: SimNode, gid: Gid, outcome: CoordinatorOutcome): void {
     this.count('answers unheard');
     this.oracle.answered(node, gid, outcome, false);
   }

@@ -24,7 +24,7 @@ export class Journal {
 
   static async start(target: Target): Promise<Journal> {
     await queryOnce(target.uris()[0], 'CREATE TABLE journal (id int PRIMARY KEY, content text)');
-    return new Journal({ ...target, tellsOutcomes: false });
+    return new Journal({ ...target, reportsOutcomes: false });
   }
 
   /** Returns the median latency since the last call, or the age of the write in progress if nothing has committed. */

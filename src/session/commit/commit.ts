@@ -6,7 +6,7 @@ import { editError, errorResponse, readSqlState } from '../../wire/backend-messa
 import type { Style } from '../backend/injected.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
 import { answered, answeredOrLost, refused } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { confirmLocks } from '../features/advisory-locks/unforeseen.ts';
 import { staysUnprepared, beginUnprepared } from '../features/unprepared.ts';
 import type { UnpreparedInSession } from '../features/unprepared.ts';
@@ -30,7 +30,7 @@ import { readTimeout, waitFor, watch, waitForResult } from '../wait.ts';
  * Commits the open transaction, for which `probe` has already been sent. A transaction that wrote nothing gets a plain
  * COMMIT. Any other is prepared, and the coordinator decides its outcome. The backend is idle afterwards in every case.
  */
-export function* commitTransaction(context: Context, style: Style, probe: Probe): Procedure<CommitError> {
+export function* commitTransaction(context: Context, style: Style, probe: Probe): Coroutine<CommitError> {
   yield* answered(probe);
   if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
   const result = readProbe(context, probe);
@@ -49,7 +49,7 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
   return yield* result.type === 'written' ? commitWrite(context, style, result) : commitRead(context, style);
 }
 
-function refuse(context: Context, style: Style, refusal: PgError): Procedure<CommitError> {
+function refuse(context: Context, style: Style, refusal: PgError): Coroutine<CommitError> {
   context.hooks.count('refused');
   return abortWith(context, style, errorResponse(refusal));
 }
@@ -58,7 +58,7 @@ function refuse(context: Context, style: Style, refusal: PgError): Procedure<Com
  * Commits a transaction that wrote, on all nodes: registers it with the coordinator, runs PREPARE TRANSACTION, and
  * waits for the outcome. COMMIT PREPARED is run by the node's committer, not by this session.
  */
-function* commitWrite(context: Context, style: Style, written: Written): Procedure<CommitError> {
+function* commitWrite(context: Context, style: Style, written: Written): Coroutine<CommitError> {
   const features = usesFeatures(context, written) ? yield* setUpFeatures(context, style, written) : NO_FEATURES;
   if (Buffer.isBuffer(features)) return yield* abortWith(context, style, features);
   const timeout = readsTimeoutEarly(context) ? yield* readTimeout(context, style) : undefined;
@@ -123,7 +123,7 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
 }
 
 /** Commits a transaction that wrote nothing, on this node alone. */
-function* commitRead(context: Context, style: Style): Procedure<CommitError> {
+function* commitRead(context: Context, style: Style): Coroutine<CommitError> {
   const due = context.transaction.isMarked('listens') ? yield* dueListening(context, style) : NO_FEATURES.listening;
   if (Buffer.isBuffer(due)) return yield* abortWith(context, style, failureOf(context, due));
   if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
@@ -174,7 +174,7 @@ function* endAfterFailedPrepare(
   style: Style,
   prepare: InjectedSegment,
   error: PgError,
-): Procedure<CommitError> {
+): Coroutine<CommitError> {
   const isClientPrepared = context.transaction.clientPrepared !== undefined;
   context.phase.endCommit();
   context.resetTransaction();
@@ -192,7 +192,7 @@ function* probeAgain(
   context: Context,
   style: Style,
   result: Extract<ProbeResult, { type: 'inconclusive' | 'sequences' | 'shared-objects' }>,
-): Procedure<CommitError> {
+): Coroutine<CommitError> {
   if (result.type === 'sequences') {
     const error = yield* completeAllocations(context, style, result.allocations);
     if (error !== undefined) return error;
@@ -211,14 +211,14 @@ function* probeAgain(
  * LOCAL. That is the case if the session uses SET LOCAL for them, or if the replay will lock tables.
  */
 const readsTimeoutEarly = ({ transaction, gate, backend }: Context): boolean =>
-  (backend.usesLocalTimeouts || (transaction.lease.hasPriority && transaction.hasConflictPriority)) &&
+  (backend.usesLocalTimeouts || (transaction.lease.hasPriority && transaction.hasTableLockPriority)) &&
   gate === undefined;
 
 /**
  * Waits while the transaction's replay is blocked by a table lock on another node. A timeout or cancel request rolls
  * the transaction back, just as it would end a lock wait on a single server.
  */
-function* awaitReplay(context: Context, style: Style, pending: PendingCommit, isOver: () => boolean): Procedure {
+function* awaitReplay(context: Context, style: Style, pending: PendingCommit, isOver: () => boolean): Coroutine {
   if (context.backend.isLost) return;
   const timeout = readsTimeoutEarly(context) ? undefined : yield* readTimeout(context, style);
   if (timeout !== undefined) pending.interrupt(timeout.error, timeout.after);
@@ -248,7 +248,7 @@ function usesFeatures({ gate, transaction }: Context, written: Written): boolean
  * Sets up the features that the commit needs, before the transaction is registered with the coordinator. Returns an
  * ErrorResponse if the transaction must be rolled back.
  */
-function* setUpFeatures(context: Context, style: Style, written: Written): Procedure<Features | Buffer> {
+function* setUpFeatures(context: Context, style: Style, written: Written): Coroutine<Features | Buffer> {
   const refusal = clientPrepareRefusal(context);
   if (refusal !== undefined) return errorResponse(refusal);
   const unprepared = staysUnprepared(context, written.mayNotPrepare)
@@ -275,7 +275,7 @@ function* afterCommit(
   gid: Gid,
   index: LogIndex,
   listening: readonly string[],
-): Procedure {
+): Coroutine {
   reportToken(context, index);
   if (context.backend.mayListen) yield* listenAndDeliver(context, style, gid, listening);
   yield* allocateLateSequences(context, style);

@@ -2,7 +2,7 @@ import type { PgError } from '../../runtime/errors.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import type { TransactionStatus } from '../../wire/codes.ts';
 import { answered, settled } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { queryMessage } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 import { PassSegment } from '../backend/segments.ts';
@@ -24,7 +24,7 @@ export function* commitExplicit(
   context: Context,
   style: Style,
   chain: boolean,
-): Procedure<{ error: CommitError; modes?: Modes }> {
+): Coroutine<{ error: CommitError; modes?: Modes }> {
   const leaseError = yield* leaseForDeferred(context, style);
   if (leaseError !== undefined) return { error: yield* abortWith(context, style, errorResponse(leaseError)) };
   const cursors = yield* keepCursors(context, style);
@@ -38,13 +38,13 @@ export function* commitExplicit(
 }
 
 /** Commits an implicit transaction. `probe` is the result of `sendProbeAhead`, if that was called. */
-export function* commitImplicit(context: Context, style: Style, probe?: Probe): Procedure<CommitError> {
+export function* commitImplicit(context: Context, style: Style, probe?: Probe): Coroutine<CommitError> {
   if (probe !== undefined) return yield* commitTransaction(context, style, probe);
   return (yield* commitExplicit(context, style, false)).error;
 }
 
 /** Begins the transaction that follows COMMIT AND CHAIN. */
-export function* beginChained(context: Context, style: Style, modes: Modes): Procedure {
+export function* beginChained(context: Context, style: Style, modes: Modes): Coroutine {
   yield* answered(context.inject(style, `BEGIN ${modesSql(modes)}`));
   context.modes.beginChain(modes);
 }
@@ -60,7 +60,7 @@ const modesSql = ({ isolation, readOnly, deferrable }: Modes): string =>
  * failed transaction was itself chained, the new one must inherit its modes, which only the proxy still knows.
  * Otherwise the client's default must apply, not the backend's, which is read-only.
  */
-export function* restoreChainedModes(context: Context, style: Style, before: TransactionStatus): Procedure {
+export function* restoreChainedModes(context: Context, style: Style, before: TransactionStatus): Coroutine {
   const { link } = context;
   if (link.status !== 'T') return;
   // Without a failure the server has carried the modes over itself, and will also do so after later failures.
@@ -71,7 +71,7 @@ export function* restoreChainedModes(context: Context, style: Style, before: Tra
 }
 
 /** Handles a Query in a transaction block that consists of a single COMMIT, without AND CHAIN. */
-export function* commitQuery(context: Context, sql: Buffer): Procedure {
+export function* commitQuery(context: Context, sql: Buffer): Coroutine {
   yield* settled(context);
   const { link } = context;
   if (context.phase.doomed?.isReported === false && link.status === 'E') {
@@ -99,7 +99,7 @@ export function* commitQuery(context: Context, sql: Buffer): Procedure {
  * Handles the COMMIT of a transaction that the proxy has already rolled back after a conflict. Returns the conflict's
  * error, because the client could overlook a mere ROLLBACK tag.
  */
-export function* endDoomed(context: Context, style: Style, error: PgError): Procedure<Buffer> {
+export function* endDoomed(context: Context, style: Style, error: PgError): Coroutine<Buffer> {
   yield* answered(context.injectFixed(style, 'ROLLBACK'));
   return errorResponse(error);
 }

@@ -2,19 +2,19 @@ import { PgError } from '../../runtime/errors.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import type { Style } from '../backend/injected.ts';
 import { answered, settled, awaitOwnCancel } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 
 /** The result of a commit: undefined on success, and otherwise the ErrorResponse for the client. */
 export type CommitError = Buffer | undefined;
 
 /** Rolls back the open transaction and returns the error. */
-export function* abortWith(context: Context, style: Style, error: CommitError): Procedure<CommitError> {
+export function* abortWith(context: Context, style: Style, error: CommitError): Coroutine<CommitError> {
   yield* rollBack(context, style);
   return error ?? errorResponse(new PgError('XX000', 'could not determine whether the transaction wrote'));
 }
 
 /** Rolls back the open transaction, if any, after all outstanding replies and cancel requests. */
-export function* rollBack(context: Context, style: Style): Procedure {
+export function* rollBack(context: Context, style: Style): Coroutine {
   const lost = context.phase.aborted?.isReported === true;
   if (lost) {
     context.recordLoss();

@@ -2,7 +2,7 @@ import { PgError } from '../../runtime/errors.ts';
 import { textOf } from '../../runtime/sql-text.ts';
 import type { Style } from '../backend/injected.ts';
 import { answeredOrLost } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 
 /** True for a constraint violation whose DETAIL may show the values of a row. */
 export const showsRow = ({ sqlstate, detail }: PgError): boolean => sqlstate.startsWith('23') && detail !== undefined;
@@ -12,7 +12,7 @@ export const showsRow = ({ sqlstate, detail }: PgError): boolean => sqlstate.sta
  * column of the table. PostgreSQL applies the same rule, but also accepts privileges on just the key's columns. Call
  * this after the transaction has ended.
  */
-export function* redactDetail(context: Context, style: Style, error: PgError): Procedure<PgError> {
+export function* redactDetail(context: Context, style: Style, error: PgError): Coroutine<PgError> {
   const { sqlstate, message, hint, fields } = error;
   if ('s' in fields && 't' in fields && context.gate === undefined && !context.backend.isLost) {
     const readable = context.inject(style, readableSql(fields['s'], fields['t']));

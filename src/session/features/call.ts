@@ -6,7 +6,7 @@ import { editError, errorResponse } from '../../wire/backend-messages.ts';
 import { reconcileLocks } from './advisory-locks/taking.ts';
 import { beginUnforeseen, confirmUnforeseen } from './advisory-locks/unforeseen.ts';
 import { answered, CANCELLED } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { Gate } from './gate.ts';
 import type { Style } from '../backend/injected.ts';
 import type { Mailbox } from '../../ports/schema.ts';
@@ -40,7 +40,7 @@ export function* examineCall(
   context: Context,
   style: Style,
   { sql, kind }: { readonly sql: Buffer; readonly kind: StatementKind },
-): Procedure<CommittingCall | undefined> {
+): Coroutine<CommittingCall | undefined> {
   const { ddl, link, database } = context;
   const { mailbox } = ddl;
   if (mailbox === undefined || !link.standardStrings) return undefined;
@@ -79,7 +79,7 @@ function unlocksAtGates(
   return ![call, ...copied.map(({ text }) => text)].some((text) => text.ungatedWords.some(isUngated));
 }
 
-function* findCalled(context: Context, style: Style, statement: ProcedureText): Procedure<Map<string, Overloads>> {
+function* findCalled(context: Context, style: Style, statement: ProcedureText): Coroutine<Map<string, Overloads>> {
   const called = new Map<string, Overloads>();
   const names = new Set(statement.calls);
   for (const written of names) {
@@ -110,7 +110,7 @@ export interface CallOptions {
  * Runs a committing CALL or DO outside a transaction block, using temporary copies of its procedures that have gates.
  * Sends the whole reply except ReadyForQuery. Returns true if the statement has failed.
  */
-export function* runCall(context: Context, call: CommittingCall, options: CallOptions): Procedure<boolean> {
+export function* runCall(context: Context, call: CommittingCall, options: CallOptions): Coroutine<boolean> {
   const { style } = options;
   // The procedure's commits cannot be undone, so it is never retried and its reply need not be buffered.
   context.client.release();
@@ -173,13 +173,13 @@ function nameCopies({ procedures }: CommittingCall, mailbox: number): { gating: 
 }
 
 /** Runs statements that affect only this session, in a transaction that is not replicated. */
-function* runLocally(context: Context, style: Style, statements: readonly string[]): Procedure<CommitError> {
+function* runLocally(context: Context, style: Style, statements: readonly string[]): Coroutine<CommitError> {
   const steps = ['BEGIN READ WRITE', ...statements, 'COMMIT'].map((sql) => context.inject(style, sql));
   yield* answered(...steps);
   return steps.find(({ failed }) => failed !== undefined)?.failed;
 }
 
-function* beginTransaction(context: Context, { style, locks, takesLocks }: CallOptions): Procedure {
+function* beginTransaction(context: Context, { style, locks, takesLocks }: CallOptions): Coroutine {
   context.resetTransaction();
   yield* reconcileLocks(context, style);
   if (takesLocks || mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
@@ -189,7 +189,7 @@ function* beginTransaction(context: Context, { style, locks, takesLocks }: CallO
 }
 
 /** Handles each gate at which the procedure stops, until the procedure ends. Returns its error, if any. */
-function* serveGates(context: Context, gate: Gate, options: CallOptions, cancelsSince: number): Procedure<CommitError> {
+function* serveGates(context: Context, gate: Gate, options: CallOptions, cancelsSince: number): Coroutine<CommitError> {
   const { style } = options;
   let error: CommitError;
   while (error === undefined) {
@@ -213,7 +213,7 @@ function* serveGates(context: Context, gate: Gate, options: CallOptions, cancels
  * Has the cluster confirm the procedure's advisory locks before the procedure unlocks one. The lock is released in the
  * cluster only when the transaction has ended, so that its next holder sees the transaction's writes.
  */
-function* confirmBeforeUnlock(context: Context, gate: Gate, style: Style): Procedure<CommitError> {
+function* confirmBeforeUnlock(context: Context, gate: Gate, style: Style): Coroutine<CommitError> {
   const { advisory, classifier } = context;
   const error = advisory.isTracking ? yield* confirmUnforeseen(context, style, classifier.hidesLocksByOid) : undefined;
   if (error !== undefined) return errorResponse(error);

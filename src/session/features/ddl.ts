@@ -1,5 +1,5 @@
 import { answered, refused } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { ORDINAL_STEP } from '../../catalog/ddl-message.ts';
 import { PROXY_MARK } from '../../catalog/sql/constants.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from '../../catalog/statement-settings.ts';
@@ -43,7 +43,7 @@ const ENCODING_CHANGED = refused(
  * Returns what other nodes need to replay a schema statement: its text, and the session's roles and settings. On
  * failure, returns an ErrorResponse for the client.
  */
-export function* describeDdl(context: Context, style: Style, text: ClientText): Procedure<AnnouncedDdl | Buffer> {
+export function* describeDdl(context: Context, style: Style, text: ClientText): Coroutine<AnnouncedDdl | Buffer> {
   const ascii = isAscii(text.bytes);
   const known = ascii || text.encoding === 'UTF8';
   // The client may have pipelined the change of client_encoding with the statement, so the proxy cannot know in which
@@ -85,7 +85,7 @@ export function* describeDdl(context: Context, style: Style, text: ClientText): 
  * are decoded in order with the row changes, and sets the token by which the event triggers recognize an announced
  * statement. Returns the error, if any.
  */
-export function* announceDdl(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
+export function* announceDdl(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
   try {
     return yield* announce(context, style, text);
   } catch (error) {
@@ -106,7 +106,7 @@ const CALLS_TEMPORARY = refused(
   'Create the function in an ordinary schema, and drop it afterwards.',
 );
 
-function* announce(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
+function* announce(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
   context.backend.temporary.isChanged = yield* concernsTemporary(context, style, text);
   if (context.backend.temporary.isChanged) return yield* enterForSequence(context, style, text);
   const ddl = yield* describeDdl(context, style, text);
@@ -177,7 +177,7 @@ const SETTLE_SQL = `${PROXY_MARK}SELECT multimaster.settle_new_tables()`;
  * Returns the error, if any. The transaction has then failed, so the client must get the error in place of
  * CommandComplete.
  */
-export function* endDdl(context: Context, style: Style): Procedure<Buffer | undefined> {
+export function* endDdl(context: Context, style: Style): Coroutine<Buffer | undefined> {
   if (context.link.status !== 'T') return undefined;
   if (context.backend.temporary.isChanged) return yield* leaveAfterSequence(context, style);
   const settled = context.transaction.schema.isLastExplained ? context.injectFixed(style, SETTLE_SQL) : undefined;

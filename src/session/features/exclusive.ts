@@ -2,7 +2,7 @@ import type { PgError } from '../../runtime/errors.ts';
 import { rewriteOf, type StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, readSqlState } from '../../wire/backend-messages.ts';
 import { answered, CANCELLED } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { queryParts } from '../backend/injected.ts';
 import type { ClientSegment } from '../backend/segments.ts';
 import { commitTransaction } from '../commit/commit.ts';
@@ -37,7 +37,7 @@ type Attempt = { readonly done: true } | { readonly done: false; readonly lost: 
  * an older transaction of another node that has yet to be replayed. The client has no result at that point, so the
  * statement is retried with the same conflict priority, for as long as lock_timeout would have let it wait.
  */
-export function* exclusive(context: Context, statement: ExclusiveStatement): Procedure {
+export function* exclusive(context: Context, statement: ExclusiveStatement): Coroutine {
   const began = performance.now();
   // The reply is not buffered, so a retry skips the notices that the client already has.
   const sent = { notices: 0 };
@@ -58,7 +58,7 @@ export function* exclusive(context: Context, statement: ExclusiveStatement): Pro
   else if (last.attempt?.done === false) context.client.push(last.attempt.lost);
 }
 
-function* attemptOnce(context: Context, statement: ExclusiveStatement, sent: { notices: number }): Procedure<Attempt> {
+function* attemptOnce(context: Context, statement: ExclusiveStatement, sent: { notices: number }): Coroutine<Attempt> {
   context.injectBegin('simple');
   const leaseError = yield* leaseFor(context, 'simple', statement);
   if (leaseError !== undefined) return yield* fail(context, errorResponse(leaseError));
@@ -89,7 +89,7 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, sent: { n
   return { done: true };
 }
 
-function* begin(context: Context, { text, kind }: ExclusiveStatement): Procedure<CommitError> {
+function* begin(context: Context, { text, kind }: ExclusiveStatement): Coroutine<CommitError> {
   if (kind.type === 'ddl') return yield* announceDdl(context, 'simple', context.clientText(text));
   const refusal: PgError | undefined = context.commits.refusal();
   if (refusal === undefined) {
@@ -100,7 +100,7 @@ function* begin(context: Context, { text, kind }: ExclusiveStatement): Procedure
   return errorResponse(refusal);
 }
 
-function* commit(context: Context, segment: ClientSegment): Procedure<Attempt> {
+function* commit(context: Context, segment: ClientSegment): Coroutine<Attempt> {
   const error = yield* commitTransaction(context, 'simple', sendProbe(context, 'simple'));
   if (error !== undefined && readSqlState(error) === '40001') return { done: false, lost: error };
   if (error === undefined) segment.release();
@@ -109,14 +109,14 @@ function* commit(context: Context, segment: ClientSegment): Procedure<Attempt> {
 }
 
 /** Ends an attempt after one of the proxy's own steps has failed. Only a lost conflict allows a retry. */
-function* fail(context: Context, error: Buffer): Procedure<Attempt> {
+function* fail(context: Context, error: Buffer): Coroutine<Attempt> {
   if (context.phase.isAborted()) return yield* lose(context);
   yield* rollBack(context, 'simple');
   context.client.push(error);
   return { done: true };
 }
 
-function* lose(context: Context): Procedure<Attempt> {
+function* lose(context: Context): Coroutine<Attempt> {
   const lost = takeAbort(context);
   yield* rollBack(context, 'simple');
   if (lost === undefined) throw new Error('a conflict was lost without an error');

@@ -2,7 +2,7 @@ import { LATE_SEQUENCES } from '../../catalog/sql/constants.ts';
 import { HAS_HAD_TEMPORARY } from '../../catalog/sql/fragments.ts';
 import { textOf } from '../../runtime/sql-text.ts';
 import { answeredOrLost } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
 import { waitForResult } from '../wait.ts';
@@ -53,7 +53,7 @@ const TAKE_LATE_SEQUENCES =
  * After a commit, allocates to this node the sequence values that deferred triggers have used, so that no other node
  * hands them out.
  */
-export function* allocateLateSequences(context: Context, style: Style): Procedure {
+export function* allocateLateSequences(context: Context, style: Style): Coroutine {
   const { classifier, database, ddl, gate } = context;
   if (classifier.defersTriggers === false || gate !== undefined || ddl.sequences === undefined) return;
   if (context.backend.isLost) return;

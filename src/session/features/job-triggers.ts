@@ -5,7 +5,7 @@ import { errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
 import type { Style } from '../backend/injected.ts';
 import { failureOf } from '../commit/rollback.ts';
 import { answered } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 
 /** The table size, in bytes, up to which a plain CREATE INDEX blocks writers for no more than about a second. */
 const SMALL_TABLE = 16 * 1024 * 1024;
@@ -23,7 +23,7 @@ export function* checkEventTriggers(
   context: Context,
   style: Style,
   { tag, target }: JobStatement,
-): Procedure<'in transaction' | Buffer | undefined> {
+): Coroutine<'in transaction' | Buffer | undefined> {
   if (!TAGS.has(tag)) return undefined;
   const table = tag === 'CREATE INDEX' ? `pg_catalog.to_regclass(${plainLiteral(target ?? '')})` : 'NULL';
   const query = context.inject(

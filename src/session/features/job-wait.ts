@@ -4,7 +4,7 @@ import type { JobStatement } from '../../sql/jobs.ts';
 import { noticeResponse } from '../../wire/backend-messages.ts';
 import { Backend } from '../../wire/codes.ts';
 import { answered, awaitOwnCancel } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { statement, type Style } from '../backend/injected.ts';
 import type { JobWait } from '../../ports/schema.ts';
 import { InjectedSegment } from '../backend/segments.ts';
@@ -38,7 +38,7 @@ export function* awaitJob(
   style: Style,
   wait: JobWait,
   submitted: SubmittedJob,
-): Procedure<PgError | undefined> {
+): Coroutine<PgError | undefined> {
   const mayKeepActive = Math.min(submitted.lockTimeout, submitted.statementTimeout) >= SHORTEST_TIMEOUT;
   yield* waitFor(context, 'cluster job', {
     isOver: () => poll(context, wait),
@@ -64,7 +64,7 @@ function* keepBackendActive(
   style: Style,
   wait: JobWait,
   { job, text, statementTimeout }: SubmittedJob,
-): Procedure {
+): Coroutine {
   const sql = `CALL multimaster.await_job(${plainLiteral(readable(text))}, ${job.shared === undefined})`;
   while (wait.result === undefined) {
     const began = performance.now();

@@ -5,7 +5,7 @@ import { withoutConcurrently, type JobStatement } from '../../sql/jobs.ts';
 import { DDL } from '../../sql/kinds.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { answered, refused, settled } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { ClientText } from '../backend/statements.ts';
 import { commitImplicit } from '../commit/explicit.ts';
@@ -41,7 +41,7 @@ export function* runJob(
   context: Context,
   style: Style,
   statement: { readonly job: JobStatement; readonly text: ClientText; readonly offset: number },
-): Procedure<Buffer | undefined> {
+): Coroutine<Buffer | undefined> {
   const { job, text, offset } = statement;
   yield* settled(context);
   if (job.action === 'parallel-vacuum')
@@ -83,7 +83,7 @@ function* runOnTemporary(
   style: Style,
   { action }: JobStatement,
   text: ClientText,
-): Procedure<Buffer | undefined> {
+): Coroutine<Buffer | undefined> {
   if (action === 'create-index' || action === 'drop-index') return yield* runInTransaction(context, style, text);
   const sql = context.decode(text.bytes, 0, text.bytes.length);
   const own = context.inject(style, action === 'reindex' ? withoutConcurrently(sql) : sql);
@@ -92,7 +92,7 @@ function* runOnTemporary(
 }
 
 /** Runs the statement without CONCURRENTLY, as an ordinary schema change. */
-function* runInTransaction(context: Context, style: Style, { bytes }: ClientText): Procedure<Buffer | undefined> {
+function* runInTransaction(context: Context, style: Style, { bytes }: ClientText): Coroutine<Buffer | undefined> {
   const sql = withoutConcurrently(context.decode(bytes, 0, bytes.length));
   context.injectBegin(style);
   const leaseError = yield* leaseFor(context, style, { kind: DDL, locks: false });

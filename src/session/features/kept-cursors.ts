@@ -3,7 +3,7 @@ import { PgError } from '../../runtime/errors.ts';
 import { plainLiteral, quote } from '../../runtime/sql-text.ts';
 import { errorResponse, noticeResponse, readRowDescription } from '../../wire/backend-messages.ts';
 import { answered, answeredOrLost, refused } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { describePortal, type Style } from '../backend/injected.ts';
 import { DescribingSegment } from '../backend/segments.ts';
 
@@ -41,7 +41,7 @@ export const keepsCursors = ({ backend }: Context): boolean =>
  * such a cursor, and the probe must see what the cursor's query writes. So the query runs to completion here, and
  * `restoreCursors` declares the cursor again after the commit. Returns the saved cursors, or an ErrorResponse.
  */
-export function* keepCursors(context: Context, style: Style): Procedure<readonly KeptCursor[] | Buffer> {
+export function* keepCursors(context: Context, style: Style): Coroutine<readonly KeptCursor[] | Buffer> {
   if (!keepsCursors(context)) return [];
   const { holdsCursors } = context.backend;
   // A transaction without writes commits in read-only mode, which keeps a cursor's query from writing. That fails with
@@ -85,7 +85,7 @@ export function* keepCursors(context: Context, style: Style): Procedure<readonly
 }
 
 /** Declares the saved cursors again. The transaction has already committed, so a failure is only a warning. */
-export function* restoreCursors(context: Context, style: Style, kept: readonly KeptCursor[]): Procedure {
+export function* restoreCursors(context: Context, style: Style, kept: readonly KeptCursor[]): Coroutine {
   for (const { name, statements } of kept) {
     const steps = statements.map((sql) => context.inject(style, sql));
     yield* answeredOrLost(context, ...steps);

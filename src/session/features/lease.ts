@@ -1,7 +1,7 @@
 import type { Style } from '../backend/injected.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { PgError } from '../../runtime/errors.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { routeLease, type LeaseNeed } from '../query/route.ts';
 import { awaitScopes, leaseRequest, takeScopes } from './scopes.ts';
 import { waitFor } from '../wait.ts';
@@ -22,8 +22,8 @@ export function* awaitLease(
   context: Context,
   style: Style,
   demand: Demand,
-  awaitReplies?: () => Procedure<boolean>,
-): Procedure<PgError | undefined> {
+  awaitReplies?: () => Coroutine<boolean>,
+): Coroutine<PgError | undefined> {
   if (context.transaction.lease.ticket?.state === 'waiting') {
     if (awaitReplies !== undefined && !(yield* awaitReplies())) return undefined;
     const error = yield* awaitWhole(context, style);
@@ -41,7 +41,7 @@ function takeWhole(context: Context): boolean {
   return transaction.lease.ticket?.state !== 'waiting';
 }
 
-function* awaitWhole(context: Context, style: Style): Procedure<PgError | undefined> {
+function* awaitWhole(context: Context, style: Style): Coroutine<PgError | undefined> {
   const { ticket } = context.transaction.lease;
   const error = yield* waitFor(context, 'whole lease', {
     isOver: () => ticket?.state !== 'waiting',
@@ -52,7 +52,7 @@ function* awaitWhole(context: Context, style: Style): Procedure<PgError | undefi
 }
 
 /** Takes the lease if the statement needs it. Returns the error that has ended the wait, if any. */
-export function* leaseFor(context: Context, style: Style, demand: Demand): Procedure<PgError | undefined> {
+export function* leaseFor(context: Context, style: Style, demand: Demand): Coroutine<PgError | undefined> {
   if (takeLease(context, demand, routeLease(context, demand, context.retries.isOptimistic))) return undefined;
   return yield* awaitLease(context, style, demand);
 }
@@ -60,7 +60,7 @@ export function* leaseFor(context: Context, style: Style, demand: Demand): Proce
 const COMMIT: Demand = { kind: { type: 'commit', chain: false }, locks: false };
 
 /** Takes the scopes that deferred triggers and constraints need at COMMIT. Returns the error of the wait, if any. */
-export function* leaseForDeferred(context: Context, style: Style): Procedure<PgError | undefined> {
+export function* leaseForDeferred(context: Context, style: Style): Coroutine<PgError | undefined> {
   if (context.transaction.lease.claim === undefined || takeScopes(context, COMMIT)) return undefined;
   return yield* awaitScopes(context, style, COMMIT);
 }
@@ -69,7 +69,7 @@ export function* leaseForDeferred(context: Context, style: Style): Procedure<PgE
  * Takes the whole lease for a SERIALIZABLE transaction that may write, before it takes its snapshot. Returns the error
  * that has ended the wait, if any.
  */
-export function* leaseForSerializable(context: Context): Procedure<PgError | undefined> {
+export function* leaseForSerializable(context: Context): Coroutine<PgError | undefined> {
   context.modes.serializableRequested();
   context.transaction.lease.beginSerializable();
   const error = takeWhole(context) ? undefined : yield* awaitWhole(context, 'extended');

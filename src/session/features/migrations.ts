@@ -7,7 +7,7 @@ import { errorResponse } from '../../wire/backend-messages.ts';
 import type { Style } from '../backend/injected.ts';
 import { failureOf, takeAbort } from '../commit/rollback.ts';
 import { answered, CANCELLED, awaitOwnCancel } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { leaseFor } from './lease.ts';
 import { endsWait, readTimeout, waitFor, watch } from '../wait.ts';
 
@@ -33,7 +33,7 @@ export const isMigration = ({ commits, transaction }: Context, kind: StatementKi
  * Waits until no transaction on any node uses the tables that a statement will lock (docs/internals/migrations.md).
  * Returns the ErrorResponse that has ended the wait, if any. The caller must then make the transaction fail.
  */
-export function* awaitTables(context: Context, style: Style, kind: StatementKind): Procedure<Buffer | undefined> {
+export function* awaitTables(context: Context, style: Style, kind: StatementKind): Coroutine<Buffer | undefined> {
   if (!isMigration(context, kind)) return undefined;
   context.takeConflictPriority();
   const error = yield* new TableWait(context, style, context.commits.lease.migrations!, kind).run();
@@ -58,7 +58,7 @@ class TableWait {
     this.#cancelsSince = context.activity.cancelRequests;
   }
 
-  *run(): Procedure<PgError | undefined> {
+  *run(): Coroutine<PgError | undefined> {
     const context = this.#context;
     const { locks, when, noWait } = this.#tables;
     const shown = ['search_path', 'role', 'session_authorization'].map((name) =>
@@ -90,7 +90,7 @@ class TableWait {
     return undefined;
   }
 
-  *#awaitUsers(migration: Migration): Procedure<MigrationStep | PgError> {
+  *#awaitUsers(migration: Migration): Coroutine<MigrationStep | PgError> {
     const context = this.#context;
     const step = watch(context, this.#migrations.wait(migration));
     context.transaction.lease.claim?.statementsEnded();
@@ -112,7 +112,7 @@ class TableWait {
    * Waits for the locks in PostgreSQL's lock queue. LOCK TABLE runs in a savepoint, so that it can be cancelled without
    * failing the transaction when the queue keeps another node from getting the lease.
    */
-  *#queue(locks: readonly RelationLock[]): Procedure<MigrationStep | PgError> {
+  *#queue(locks: readonly RelationLock[]): Coroutine<MigrationStep | PgError> {
     const context = this.#context;
     const gid = context.ensureGid();
     const saved = context.injectFixed(this.#style, SAVEPOINT);

@@ -1,7 +1,7 @@
 import type { PgError } from '../../runtime/errors.ts';
 import type { Style } from '../backend/injected.ts';
 import { answered } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { endsWait } from '../wait.ts';
 
 const SAVEPOINT = 'SAVEPOINT "multimaster keys"';
@@ -11,7 +11,7 @@ const SAVEPOINT = 'SAVEPOINT "multimaster keys"';
  * and write it by ID. The lookup runs with the client's privileges, so that waits reveal nothing about rows that the
  * client may not read. Returns the error that ends the wait, if any.
  */
-export function* findOtherKeys(context: Context, style: Style): Procedure<PgError | undefined> {
+export function* findOtherKeys(context: Context, style: Style): Coroutine<PgError | undefined> {
   const { claim, analysis } = context.transaction.lease;
   if (claim === undefined || context.isSerializable || context.link.encoding !== 'UTF8') return undefined;
   const lookups = claim.scopesWithoutKeys.flatMap((scope) => {

@@ -1,7 +1,7 @@
 import { concernedRelations } from '../../sql/concerned-relations.ts';
 import type { JobStatement } from '../../sql/jobs.ts';
 import { answered } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { failureOf } from '../commit/rollback.ts';
 
@@ -15,7 +15,7 @@ export function* vacuumInParallel(
   style: Style,
   { each = '', targets = [] }: JobStatement,
   sql: string,
-): Procedure<Buffer | undefined> {
+): Coroutine<Buffer | undefined> {
   const tables = concernedRelations(sql).map((table) => `multimaster.vacuums_without_workers(${table})`);
   const query = context.inject(style, `SELECT ${tables.join(', ')}`);
   yield* answered(query);

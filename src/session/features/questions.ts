@@ -1,6 +1,6 @@
 import { PgError } from '../../runtime/errors.ts';
 import { answered, settled } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { showPrepared } from './two-phase.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { Questions } from '../query/find-questions.ts';
@@ -27,7 +27,7 @@ interface Answers {
 export function* answerQuestions(
   context: Context,
   { names, extended, asksViews, prepared }: Questions,
-): Procedure<PgError | undefined> {
+): Coroutine<PgError | undefined> {
   const style = extended ? 'extended' : 'simple';
   const refusal = prepared ? yield* showPrepared(context, style) : undefined;
   if (refusal !== undefined || names === undefined) return refusal;

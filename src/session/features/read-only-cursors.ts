@@ -1,5 +1,5 @@
 import { PgError } from '../../runtime/errors.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { classifyLater } from '../query/classify-later.ts';
 import { classify } from '../query/classify.ts';
 import { keepsCursors } from './kept-cursors.ts';
@@ -19,7 +19,7 @@ const NOT_ANALYZED = new PgError('40001', 'could not determine whether the query
  * writes commits in read-only mode, but that is not enough: a function in a cursor's query could catch the error that
  * its write raises.
  */
-export function* cursorRefusal(context: Context, declarations: readonly Buffer[]): Procedure<PgError | undefined> {
+export function* cursorRefusal(context: Context, declarations: readonly Buffer[]): Coroutine<PgError | undefined> {
   const { classifier, link, backend } = context;
   const state = { classifier, link, backend };
   for (const sql of declarations) {

@@ -2,7 +2,7 @@ import { PgError } from '../../runtime/errors.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 import { noticeResponse, parameterStatus } from '../../wire/backend-messages.ts';
 import { answered, settled } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { Style } from '../backend/injected.ts';
 import { AFTER_SETTING, LEASE_SETTING, LEVEL_SETTING } from './read-state.ts';
@@ -24,7 +24,7 @@ const SHOW_ISOLATION = 'SHOW transaction_isolation';
  * Reads the settings after login, because ALTER ROLE, ALTER DATABASE or the connection's options may have set them. An
  * invalid value causes a warning.
  */
-export function* beginReads(context: Context): Procedure {
+export function* beginReads(context: Context): Coroutine {
   const error = yield* querySettings(context, 'simple');
   if (error === undefined) return;
   const { message, sqlstate, detail, hint } = error;
@@ -50,7 +50,7 @@ export function warnOfOldData(context: Context): void {
  * Waits, before a statement takes a snapshot, until this node has committed everything that the session's read level
  * requires. Returns the error, if any.
  */
-export function* awaitReadLevel(context: Context, style: Style): Procedure<PgError | undefined> {
+export function* awaitReadLevel(context: Context, style: Style): Coroutine<PgError | undefined> {
   yield* settled(context);
   const { reads, link } = context;
   if (link.status === 'E') return undefined;
@@ -75,7 +75,7 @@ export function* awaitReadLevel(context: Context, style: Style): Procedure<PgErr
   return undefined;
 }
 
-function* learnIsolation(context: Context, style: Style): Procedure {
+function* learnIsolation(context: Context, style: Style): Coroutine {
   if (context.reads.keepsSnapshot !== undefined) return;
   const shown = context.injectFixed(style, SHOW_ISOLATION);
   yield* answered(shown);
@@ -92,7 +92,7 @@ export function reportToken(context: Context, index: LogIndex): void {
  * Queries the settings, and returns an error if one is invalid. Outside a transaction block, the last valid values are
  * then restored. Inside a block, the rollback after the error restores them.
  */
-function* querySettings(context: Context, style: Style): Procedure<PgError | undefined> {
+function* querySettings(context: Context, style: Style): Coroutine<PgError | undefined> {
   yield* settled(context);
   const { reads, link } = context;
   const inBlock = link.status === 'T';

@@ -4,7 +4,7 @@ import { TABLE_USE, WHOLE_DATABASE, type Scope } from '../../sql/core/scopes.ts'
 import { locksTables } from '../../sql/kinds.ts';
 import type { Style } from '../backend/injected.ts';
 import type { Demand } from '../backend/statements.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { findOtherKeys } from './other-keys.ts';
 import { isInUsableBlock, waitFor } from '../wait.ts';
 
@@ -56,8 +56,8 @@ export function* awaitScopes(
   context: Context,
   style: Style,
   demand: Demand,
-  awaitReplies?: () => Procedure<boolean>,
-): Procedure<PgError | undefined> {
+  awaitReplies?: () => Coroutine<boolean>,
+): Coroutine<PgError | undefined> {
   const { lease } = context.transaction;
   let isGranted = false;
   const error = yield* waitFor(context, 'lease scopes', {
@@ -77,7 +77,7 @@ export function* awaitScopes(
 }
 
 /** Reports to the arbiter that no statement is running, and which rows exactly the waiting statement needs. */
-function* refineClaim(context: Context, style: Style): Procedure<PgError | undefined> {
+function* refineClaim(context: Context, style: Style): Coroutine<PgError | undefined> {
   context.transaction.lease.claim?.statementsEnded();
   return isInUsableBlock(context) ? yield* findOtherKeys(context, style) : undefined;
 }

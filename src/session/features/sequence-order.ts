@@ -1,7 +1,7 @@
 import type { SequenceMover } from '../../ports/schema.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import { TokenBucket } from '../../runtime/token-bucket.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { waitFor } from '../wait.ts';
 
 /** The rate limit for each target. Statements beyond this rate run without waiting for a sequence handover. */
@@ -63,7 +63,7 @@ export function lacksSequences(context: Context, names: readonly string[]): bool
 }
 
 /** Waits for the handover that `lacksSequences` has started. Returns the error that has ended the wait, if any. */
-export function* awaitSequences(context: Context): Procedure<PgError | undefined> {
+export function* awaitSequences(context: Context): Coroutine<PgError | undefined> {
   const { transaction } = context;
   const isOver = (): boolean => transaction.sequenceFetch.state !== 'in progress';
   const error = yield* waitFor(context, 'sequence handover', { isOver });
@@ -72,7 +72,7 @@ export function* awaitSequences(context: Context): Procedure<PgError | undefined
 }
 
 /** Combines `lacksSequences` and `awaitSequences`, for a statement that is not dispatched again after the wait. */
-export function* sequencesFor(context: Context, names: readonly string[]): Procedure<PgError | undefined> {
+export function* sequencesFor(context: Context, names: readonly string[]): Coroutine<PgError | undefined> {
   if (!lacksSequences(context, names)) return undefined;
   const error = yield* awaitSequences(context);
   context.transaction.sequenceFetch.forget();

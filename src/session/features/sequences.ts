@@ -4,7 +4,7 @@ import { withTimeout } from '../../runtime/deadline.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { errorResponse, readErrorFields } from '../../wire/backend-messages.ts';
 import { answered } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { failureOf, abortWith, rollBack } from '../commit/rollback.ts';
 import type { CommitError } from '../commit/rollback.ts';
@@ -31,7 +31,7 @@ export function* completeAllocations(
   context: Context,
   style: Style,
   allocations: SequenceAllocations,
-): Procedure<CommitError> {
+): Coroutine<CommitError> {
   const { toSend, lost, due } =
     allocations.lost === undefined ? yield* allocateSeparately(context, allocations) : allocations;
   if (lost !== undefined) {
@@ -50,7 +50,7 @@ export function* completeAllocations(
  * Renews the sequence blocks that are nearly used up, after the transaction has released its locks. The client waits,
  * because its next transactions could otherwise run past the end of a block before the renewal has happened.
  */
-export function* renewBlocks(context: Context, { due, apart }: SequenceAllocations): Procedure {
+export function* renewBlocks(context: Context, { due, apart }: SequenceAllocations): Coroutine {
   const relations = [...due, ...apart.map((allocation) => allocation.apart)];
   if (relations.length === 0) return;
   const renewal = extend(context, relations).then(() => true);
@@ -62,7 +62,7 @@ export function* renewBlocks(context: Context, { due, apart }: SequenceAllocatio
 }
 
 /** Allocates, in separate transactions, the sequence values that the client's transaction cannot allocate itself. */
-function* allocateSeparately(context: Context, allocations: SequenceAllocations): Procedure<SequenceAllocations> {
+function* allocateSeparately(context: Context, allocations: SequenceAllocations): Coroutine<SequenceAllocations> {
   const { sequences } = context.ddl;
   for (const { apart, sequence, set } of allocations.apart) {
     const isAllocated =
@@ -74,7 +74,7 @@ function* allocateSeparately(context: Context, allocations: SequenceAllocations)
 }
 
 /** Writes the allocations to the transaction's WAL as a logical message. Returns the error, if any. */
-function* sendAllocations(context: Context, style: Style, allocations: string): Procedure<Buffer | undefined> {
+function* sendAllocations(context: Context, style: Style, allocations: string): Coroutine<Buffer | undefined> {
   const content = context.ddl.sequences?.allocationMessage(context.ensureGid(), allocations) ?? '';
   const hex = Buffer.from(content).toString('hex');
   const sent = context.inject(
@@ -103,7 +103,7 @@ export function recordDuplicate(context: Context, sqlstate: string, message: Buf
  * Checks, after the transaction has ended, whether a sequence caused the recorded unique violation. If so, moves the
  * sequence to other values and returns true.
  */
-export function* moveSequenceAfterDuplicate(context: Context): Procedure<boolean> {
+export function* moveSequenceAfterDuplicate(context: Context): Coroutine<boolean> {
   const { ddl, database } = context;
   const duplicateIn = context.sequenceFailures.takeDuplicate();
   if (duplicateIn === undefined || ddl.sequences === undefined) return false;
@@ -112,7 +112,7 @@ export function* moveSequenceAfterDuplicate(context: Context): Procedure<boolean
 }
 
 /** Whether a failed statement is worth a retry, because it used another node's values and the sequence has moved on. */
-export function* valuesMoved(context: Context): Procedure<boolean> {
+export function* valuesMoved(context: Context): Coroutine<boolean> {
   return context.sequenceFailures.takeLoss() || (yield* moveSequenceAfterDuplicate(context));
 }
 

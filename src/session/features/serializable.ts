@@ -1,7 +1,7 @@
 import type { PgError } from '../../runtime/errors.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { answered } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { failureOf } from '../commit/rollback.ts';
 import { failTransaction } from '../query/fail.ts';
@@ -12,7 +12,7 @@ import { leaseForSerializable } from './lease.ts';
  * before the first snapshot, so the transaction can still wait for the lease, as if its BEGIN had named the level. No
  * statement may be in progress. Returns the error, if any.
  */
-export function* becomeSerializable(context: Context, style: Style): Procedure<Buffer | undefined> {
+export function* becomeSerializable(context: Context, style: Style): Coroutine<Buffer | undefined> {
   if (context.link.status === 'E') return undefined;
   if (context.link.status === 'T') {
     const shown = context.injectFixed(style, 'SHOW transaction_isolation');

@@ -1,7 +1,7 @@
 import { textOf } from '../../runtime/sql-text.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { answered, refused } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { SharedObjects } from '../../ports/schema.ts';
 import { waitForResult } from '../wait.ts';
@@ -17,7 +17,7 @@ const CANNOT_REPLICATE = refused(
  * trigger fires. The changes travel within the transaction (catalog/sql/roles/shared-objects.sql). Returns the error,
  * if any.
  */
-export function* sendSharedObjects(context: Context, style: Style): Procedure<Buffer | undefined> {
+export function* sendSharedObjects(context: Context, style: Style): Coroutine<Buffer | undefined> {
   const before = yield* findCommitted(context);
   if (before === undefined) {
     context.hooks.count('refused');
@@ -33,7 +33,7 @@ export function* sendSharedObjects(context: Context, style: Style): Procedure<Bu
 }
 
 /** Reads the committed state of the shared objects on another connection. Returns undefined if that is not possible. */
-function* findCommitted(context: Context): Procedure<SharedObjects | undefined> {
+function* findCommitted(context: Context): Coroutine<SharedObjects | undefined> {
   const { ddl, database, hooks } = context;
   if (ddl.sharedObjects === undefined) return undefined;
   const found = ddl.sharedObjects(database).catch((error: unknown) => {

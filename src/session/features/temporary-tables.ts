@@ -5,7 +5,7 @@ import type { StatementKind } from '../../sql/kinds.ts';
 import { parse } from '../../sql/parser.ts';
 import { callsTemporary, createsInPath } from '../../sql/temporary-tables.ts';
 import { answered, answeredOrLost } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { ClientText } from '../backend/statements.ts';
 import { failureOf } from '../commit/rollback.ts';
@@ -59,7 +59,7 @@ const LATE_ON_COMMIT = [
  * Runs the ON COMMIT actions after the commit. A failure terminates the session, which would otherwise see rows that
  * should have been removed.
  */
-export function* applyOnCommit(context: Context, style: Style): Procedure {
+export function* applyOnCommit(context: Context, style: Style): Coroutine {
   const steps = LATE_ON_COMMIT.map((sql) => context.injectFixed(style, sql));
   yield* answeredOrLost(context, ...steps);
   const err = steps.find(({ failed }) => failed !== undefined)?.error;
@@ -72,7 +72,7 @@ export function* applyOnCommit(context: Context, style: Style): Procedure {
  * Ends the session with the error of an unknown outcome. The transaction keeps the tables locked and may commit at any
  * time, so the next statement could find rows that ON COMMIT should have removed.
  */
-export function* terminateBeforeOnCommit(context: Context, { sqlstate, message, detail, hint }: PgError): Procedure {
+export function* terminateBeforeOnCommit(context: Context, { sqlstate, message, detail, hint }: PgError): Coroutine {
   const reason = 'The session is terminated because the ON COMMIT actions of its temporary tables cannot run.';
   context.onLost(new PgError(sqlstate, message, { severity: 'FATAL', detail: [detail, reason].join(' '), hint }));
   // Messages that the client has already sent must not be processed.
@@ -84,7 +84,7 @@ export function* recordSessionEffects(
   context: Context,
   kind: Extract<StatementKind, { type: 'write' }>,
   sql: Buffer,
-): Procedure {
+): Coroutine {
   const { temporary } = context.backend;
   if (kind.listens === true) context.transaction.mark('listens');
   if (kind.temporary === undefined) return;
@@ -101,7 +101,7 @@ const IS_OWN = 'c.relnamespace OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_sche
  * relations, so they must not receive its text. If it creates a permanent object, the event triggers send a description
  * of that object instead (catalog/sql/ddl/ddl.sql).
  */
-export function* concernsTemporary(context: Context, style: Style, text: ClientText): Procedure<boolean> {
+export function* concernsTemporary(context: Context, style: Style, text: ClientText): Coroutine<boolean> {
   const relations = concernedRelations(context.decode(text.bytes, 0, text.bytes.length));
   if (relations.length === 0) return false;
   const query = context.inject(
@@ -130,7 +130,7 @@ export function temporarySchemaUse({ statement, settings }: AnnouncedDdl): 'crea
 }
 
 /** Lets the next statement run unannounced. The event triggers will find that it has created a temporary object. */
-export function* leaveUnannounced(context: Context, style: Style): Procedure<Buffer | undefined> {
+export function* leaveUnannounced(context: Context, style: Style): Coroutine<Buffer | undefined> {
   const { temporary } = context.backend;
   temporary.any = temporary.isChanged = true;
   temporary.isSchemaRenamed = false;
@@ -145,7 +145,7 @@ const MAY_ADD_SEQUENCE = /\balter\s+table\b[^]*\badd\b[^]*\b((small|big)?serial[
  * Prepares for an ALTER TABLE that may add a serial or identity column to a temporary table. The column's sequence is
  * unlogged like the table, and can be created in the temporary schema only after enter_temporary_schema().
  */
-export function* enterForSequence(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
+export function* enterForSequence(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
   context.backend.temporary.isSchemaRenamed = MAY_ADD_SEQUENCE.test(text.bytes.toString('latin1'));
   if (!context.backend.temporary.isSchemaRenamed) return undefined;
   const entered = context.injectFixed(style, 'SELECT multimaster.enter_temporary_schema()');
@@ -154,7 +154,7 @@ export function* enterForSequence(context: Context, style: Style, text: ClientTe
 }
 
 /** Undoes `enterForSequence` after the statement has run. */
-export function* leaveAfterSequence(context: Context, style: Style): Procedure<Buffer | undefined> {
+export function* leaveAfterSequence(context: Context, style: Style): Coroutine<Buffer | undefined> {
   if (!context.backend.temporary.isSchemaRenamed) return undefined;
   const left = context.injectFixed(style, 'SELECT multimaster.leave_temporary_schema()');
   yield* answered(left);

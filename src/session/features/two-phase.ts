@@ -5,7 +5,7 @@ import { plainLiteral, textOf } from '../../runtime/sql-text.ts';
 import type { FinishPrepared } from '../../sql/kinds.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { answered, refused, settled, awaitOwnCancel } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { commitTransaction } from '../commit/commit.ts';
 import { sendProbe } from '../commit/probe.ts';
@@ -26,7 +26,7 @@ const nameAndRole = (name: string): string =>
   `${inUtf8(plainLiteral(name))}, ${inUtf8('current_user::pg_catalog.text')}`;
 
 /** Runs a client's PREPARE TRANSACTION. It takes the path of a COMMIT, but ends with a PARK entry in the log. */
-export function* prepareTransaction(context: Context, style: Style, name: string): Procedure<CommitError> {
+export function* prepareTransaction(context: Context, style: Style, name: string): Coroutine<CommitError> {
   const { commits, transaction } = context;
   const { twoPhase } = commits;
   if (twoPhase === undefined) return yield* abortWith(context, style, errorResponse(NO_CLUSTER));
@@ -58,7 +58,7 @@ export function* prepareTransaction(context: Context, style: Style, name: string
  * An allocation in the client's transaction would block this node's other users of the sequence for as long as the
  * transaction stays prepared.
  */
-function* allocateSeparately(context: Context, relations: readonly number[]): Procedure<number[]> {
+function* allocateSeparately(context: Context, relations: readonly number[]): Coroutine<number[]> {
   const { sequences } = context.ddl;
   if (sequences === undefined) return [];
   const allocated: number[] = [];
@@ -72,7 +72,7 @@ const SESSION_SQL = `(SELECT r.rolsuper FROM pg_catalog.pg_roles r WHERE r.rolna
   pg_catalog.current_setting('synchronous_commit')`;
 
 /** Runs a client's COMMIT PREPARED or ROLLBACK PREPARED, outside a transaction block. Returns the error, if any. */
-export function* finishPrepared(context: Context, style: Style, { name, tag }: FinishPrepared): Procedure<CommitError> {
+export function* finishPrepared(context: Context, style: Style, { name, tag }: FinishPrepared): Coroutine<CommitError> {
   const { twoPhase } = context.commits;
   if (twoPhase === undefined) return errorResponse(NO_CLUSTER);
   const query = context.inject(style, `SELECT ${nameAndRole(name)}, ${SESSION_SQL}`);
@@ -100,7 +100,7 @@ export function* finishPrepared(context: Context, style: Style, { name, tag }: F
 }
 
 /** Supplies the rows of pg_prepared_xacts before a statement that names the view. Returns the error, if any. */
-export function* showPrepared(context: Context, style: Style): Procedure<PgError | undefined> {
+export function* showPrepared(context: Context, style: Style): Coroutine<PgError | undefined> {
   const { twoPhase } = context.commits;
   yield* settled(context);
   if (twoPhase === undefined || context.link.status === 'E') return undefined;

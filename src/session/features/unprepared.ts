@@ -3,7 +3,7 @@ import { formatLsn } from '../../runtime/ids.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { answered, answeredOrLost, awaitOwnCancel } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { UnpreparedTransaction, LentOrigin, PendingCommit } from '../../ports/commits.ts';
 import { waitFor } from '../wait.ts';
@@ -36,7 +36,7 @@ export function staysUnprepared(
  * Fires the deferred triggers, as PREPARE TRANSACTION would. Returns the unprepared transaction, or the ErrorResponse
  * with which it has failed.
  */
-export function* beginUnprepared(context: Context, style: Style): Procedure<UnpreparedInSession | Buffer> {
+export function* beginUnprepared(context: Context, style: Style): Coroutine<UnpreparedInSession | Buffer> {
   const deferred =
     context.gate === undefined ? context.injectFixed(style, 'SELECT multimaster.fire_deferred()') : undefined;
   const ready = context.injectFixed(style, 'SELECT multimaster.ready_to_hold()');
@@ -63,7 +63,7 @@ export class UnpreparedInSession implements UnpreparedTransaction {
   }
 
   /** Waits until no cancel request can hit the later COMMIT. Returns the statement to run in place of PREPARE. */
-  *begin(gid: Gid): Procedure<string> {
+  *begin(gid: Gid): Coroutine<string> {
     const context = this.#context;
     yield* awaitOwnCancel(context);
     while (context.backend.clientCancels > 0) yield;
@@ -109,7 +109,7 @@ export class UnpreparedInSession implements UnpreparedTransaction {
   }
 
   /** Carries out the commit protocol's requests until the transaction has ended in this session. */
-  *serve(pending: PendingCommit): Procedure {
+  *serve(pending: PendingCommit): Coroutine {
     const context = this.#context;
     const isOpen = (): boolean => !context.backend.isLost && context.link.status === 'T';
     const hasWork = (): boolean => this.#endRequest !== undefined || this.#toConfirm.length > 0 || !isOpen();
@@ -129,7 +129,7 @@ export class UnpreparedInSession implements UnpreparedTransaction {
     yield* this.#rollBack();
   }
 
-  *#rollBack(): Procedure<boolean> {
+  *#rollBack(): Coroutine<boolean> {
     const context = this.#context;
     while (context.link.status !== 'I' && !context.backend.isLost)
       yield* answeredOrLost(context, context.injectFixed(this.#style, 'ROLLBACK'));
@@ -140,7 +140,7 @@ export class UnpreparedInSession implements UnpreparedTransaction {
    * Commits under the replication origin that the committer has lent, and returns whether the transaction has
    * committed. The outcome is queried, because an error in a procedure may have occurred before or after the COMMIT.
    */
-  *#commit({ name, position, time, seal }: LentOrigin): Procedure<boolean> {
+  *#commit({ name, position, time, seal }: LentOrigin): Coroutine<boolean> {
     const [context, style] = [this.#context, this.#style];
     context.inject(
       style,

@@ -7,7 +7,7 @@ import { noticeResponse } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readExecute } from '../../wire/frontend-fields.ts';
 import { answered, beginsSerializable, refused } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { queryKeys, setDenied } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
@@ -65,7 +65,7 @@ export class BatchExecutor {
     this.#fail = fail;
   }
 
-  *execute(prepared: Prepared, bytes: Buffer, start: number, end: number): Procedure {
+  *execute(prepared: Prepared, bytes: Buffer, start: number, end: number): Coroutine {
     const { kind } = prepared;
     this.#sender.setFlushing(false);
     yield* this.ensureBlockAndLease(
@@ -142,7 +142,7 @@ export class BatchExecutor {
   }
 
   /** Gets the lease for a transaction that is about to become SERIALIZABLE. Returns false if the batch has failed. */
-  *#becomeSerializable(): Procedure<boolean> {
+  *#becomeSerializable(): Coroutine<boolean> {
     if (!(yield* this.#sender.awaitReplies())) return false;
     const error = yield* becomeSerializable(this.#context, 'extended');
     if (error === undefined) return true;
@@ -156,7 +156,7 @@ export class BatchExecutor {
    * bound, so that block is rolled back first. Returns false if the caller must execute the statement in the ordinary
    * way.
    */
-  *#committingCall(prepared: Prepared, portal: string): Procedure<boolean> {
+  *#committingCall(prepared: Prepared, portal: string): Coroutine<boolean> {
     const context = this.#context;
     if (this.#block.state !== 'implicit' || this.#hasExecuted) return false;
     const bind = context.backend.statements.bindMessageOf(portal);
@@ -178,7 +178,7 @@ export class BatchExecutor {
   }
 
   /** Opens the implicit transaction and takes the write lease, if the statement needs them. */
-  *ensureBlockAndLease(prepared: Prepared, demand: Demand = prepared): Procedure {
+  *ensureBlockAndLease(prepared: Prepared, demand: Demand = prepared): Coroutine {
     const context = this.#context;
     yield* this.#ensureBlock(prepared.kind);
     if (this.#sender.failed || this.#block.state === 'none') return;
@@ -190,7 +190,7 @@ export class BatchExecutor {
   }
 
   /** Opens the implicit transaction before a message that may read or write. */
-  *#ensureBlock(kind: StatementKind): Procedure {
+  *#ensureBlock(kind: StatementKind): Coroutine {
     if (this.#block.state !== 'none') return;
     if (!needsTransaction(kind) && !(kind.type === 'job' && this.#followsLocal)) return;
     const context = this.#context;
@@ -212,7 +212,7 @@ export class BatchExecutor {
    * Sets up the temporary schema before the client's BEGIN is bound. This takes a Sync, which would destroy the portal
    * if it came between Bind and Execute.
    */
-  *beforeBlock(): Procedure {
+  *beforeBlock(): Coroutine {
     const context = this.#context;
     if (this.#block.state !== 'none' || context.backend.temporary.isOpen || context.ddl.temporaryTables !== true)
       return;
@@ -221,14 +221,14 @@ export class BatchExecutor {
   }
 
   /** Waits for the read barrier if an earlier statement of this batch has changed the session's read level. */
-  *applyReadLevel(): Procedure {
+  *applyReadLevel(): Coroutine {
     if (!this.#context.reads.changed || this.#block.state === 'none') return;
     yield* this.#sender.awaitReplies();
     const error = this.#sender.failed ? undefined : yield* awaitReadLevel(this.#context, 'extended');
     if (error !== undefined) yield* this.#block.refuse(error);
   }
 
-  *#beginBlock(kind: Extract<StatementKind, { type: 'begin' }>, forward: Forward): Procedure {
+  *#beginBlock(kind: Extract<StatementKind, { type: 'begin' }>, forward: Forward): Coroutine {
     const context = this.#context;
     const addsMode = kind.readWrite !== kind.unchanged;
     const bare = kind.unchanged === 'BEGIN' || kind.unchanged === 'START TRANSACTION';
@@ -273,7 +273,7 @@ export class BatchExecutor {
   /**
    * Runs a job statement. Most are not allowed inside a transaction, and are forwarded there for PostgreSQL to refuse.
    */
-  *#job(prepared: Prepared, job: JobStatement, forward: Forward): Procedure {
+  *#job(prepared: Prepared, job: JobStatement, forward: Forward): Coroutine {
     if (this.#block.state === 'none') yield* this.#jobOutsideBlock(job, textOf(prepared));
     else if (job.inBlocks) yield* this.#block.ddl(textOf(prepared), forward, job.prelude);
     else forward();
@@ -283,7 +283,7 @@ export class BatchExecutor {
    * Runs a job on every node. If the statement commits internally, PostgreSQL would leave its last transaction open for
    * the rest of the pipeline, so an implicit block is opened afterwards.
    */
-  *#jobOutsideBlock(job: JobStatement, text: ClientText): Procedure {
+  *#jobOutsideBlock(job: JobStatement, text: ClientText): Coroutine {
     const context = this.#context;
     yield* this.#block.job(job, text, 0);
     if (this.#sender.failed || !commitsInternally(job) || context.stream.peek() === Frontend.sync) return;
@@ -292,7 +292,7 @@ export class BatchExecutor {
     this.#hasExecuted = true;
   }
 
-  #lock(prepared: Prepared, statement: LockStatement, portal: string, forward: Forward): Procedure {
+  #lock(prepared: Prepared, statement: LockStatement, portal: string, forward: Forward): Coroutine {
     const context = this.#context;
     const types = prepared.parameterTypes ?? Buffer.alloc(0);
     return this.#block.lock(statement, {
@@ -307,13 +307,13 @@ export class BatchExecutor {
    * Runs the statement so that the advisory lock calls in `denied` return false. Its text is already prepared and
    * cannot change, so it reads the list of denied calls from a setting.
    */
-  *#runWithout(denied: ReadonlySet<number>, forward: Forward): Procedure {
+  *#runWithout(denied: ReadonlySet<number>, forward: Forward): Coroutine {
     if (denied.size > 0) yield* setDenied(this.#context, denied);
     forward();
     if (denied.size > 0 && (yield* this.#sender.awaitReplies())) yield* setDenied(this.#context, new Set());
   }
 
-  *#setReadOnly(kind: Extract<StatementKind, { type: 'set-read-only' }>): Procedure {
+  *#setReadOnly(kind: Extract<StatementKind, { type: 'set-read-only' }>): Coroutine {
     const context = this.#context;
     if (!(yield* this.#sender.awaitReplies())) return;
     this.#sender.sendBuffered();
@@ -329,7 +329,7 @@ export class BatchExecutor {
     context.link.setReadOnly(kind.value, this.#block.state !== 'none');
   }
 
-  *#write(kind: Extract<StatementKind, { type: 'write' }>, forward: Forward): Procedure {
+  *#write(kind: Extract<StatementKind, { type: 'write' }>, forward: Forward): Coroutine {
     const { commits, link } = this.#context;
     const refusal = kind.certain && link.status === 'T' ? commits.refusal() : undefined;
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
@@ -342,7 +342,7 @@ export class BatchExecutor {
   }
 
   /** Runs the statement in a segment of its own. */
-  *#inOwnSegment(forward: Forward): Procedure {
+  *#inOwnSegment(forward: Forward): Coroutine {
     if (!(yield* this.#sender.awaitReplies())) return;
     forward();
     yield* this.#sender.awaitReplies();
@@ -352,7 +352,7 @@ export class BatchExecutor {
    * Runs COPY FROM STDIN, and forwards the client's data. Sync and Flush are dropped, because the server ignores them
    * in copy-in mode (see "COPY Operations" in PostgreSQL's manual).
    */
-  *#copyIn(forward: Forward): Procedure {
+  *#copyIn(forward: Forward): Coroutine {
     if (this.#sender.segment instanceof PassSegment) yield* this.#sender.awaitReplies();
     if (this.#sender.failed) return;
     forward();

@@ -1,7 +1,7 @@
 import type { Rewrite } from '../../sql/kinds.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { answered } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { SYNC } from '../backend/injected.ts';
 import { ClientSegment, PassSegment } from '../backend/segments.ts';
 import type { InjectedSegment, Segment, Skip } from '../backend/segments.ts';
@@ -88,7 +88,7 @@ export class BatchSender {
   }
 
   /** Ends the open segment with an injected Sync, and waits for its replies. Returns false if the batch has failed. */
-  *awaitReplies(): Procedure<boolean> {
+  *awaitReplies(): Coroutine<boolean> {
     const segment = this.close();
     if (segment !== undefined) {
       yield* answered(segment);

@@ -2,7 +2,7 @@ import { errorResponse, readSqlState } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
 import { answered, settled, awaitOwnCancel } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { reconcileLocks } from '../features/advisory-locks/taking.ts';
 import { registerParseOrWait } from './parse-message.ts';
 import type { Segment } from '../backend/segments.ts';
@@ -15,7 +15,7 @@ import { sendProbeAhead } from '../commit/probe.ts';
 import { rollBack } from '../commit/rollback.ts';
 import { loseConflict, replaceWithFailedBlock } from './fail.ts';
 import { RecordedBatch } from './recorded-batch.ts';
-import { runWithRetries } from './repeated.ts';
+import { runWithRetries } from './buffered-retry.ts';
 import { executesOnce, isPreparatory, executesStatement } from './look-ahead.ts';
 import { BatchExecutor } from './batch-executor.ts';
 
@@ -69,7 +69,7 @@ export class Batch {
   }
 
   /** Runs the batch. With `current`, its first message is the one that the caller has already read from the stream. */
-  *run(current: boolean): Procedure {
+  *run(current: boolean): Coroutine {
     const { stream } = this.#context;
     if (this.#sender.segment === undefined) yield* settled(this.#context);
     let hasMessage = current;
@@ -84,7 +84,7 @@ export class Batch {
     }
   }
 
-  *#message(type: number, bytes: Buffer, start: number, end: number): Procedure {
+  *#message(type: number, bytes: Buffer, start: number, end: number): Coroutine {
     this.#sender.checkForErrors();
     this.#hasOnlyPrepared &&= isPreparatory(type);
     this.#recorded?.record(type, bytes, start, end, this.#sender.failed);
@@ -110,7 +110,7 @@ export class Batch {
     }
   }
 
-  *#extended(type: number, bytes: Buffer, start: number, end: number): Procedure {
+  *#extended(type: number, bytes: Buffer, start: number, end: number): Coroutine {
     const { statements } = this.#context.backend;
     yield* this.#executor.applyReadLevel();
     if (this.#hasFailed) return;
@@ -146,7 +146,7 @@ export class Batch {
     return this.#sender.failed;
   }
 
-  *#parse(bytes: Buffer, start: number, end: number): Procedure {
+  *#parse(bytes: Buffer, start: number, end: number): Coroutine {
     const fields = readParse(bytes, start, end);
     const known = this.#repetition?.acknowledged;
     if (fields !== undefined && fields.name !== '' && known?.delete(fields.name) === true) {
@@ -165,7 +165,7 @@ export class Batch {
     this.#sender.setFlushing(false);
   }
 
-  *#sync(): Procedure {
+  *#sync(): Coroutine {
     yield* this.#conclude();
     if (this.#context.hasLocksToReconcile) yield* reconcileLocks(this.#context, 'extended');
     this.#context.sendReady();
@@ -173,7 +173,7 @@ export class Batch {
   }
 
   /** Ends the batch, and commits or rolls back its implicit transaction. Does not send ReadyForQuery. */
-  *#conclude(): Procedure {
+  *#conclude(): Coroutine {
     const context = this.#context;
     const segment = this.#sender.close();
     // The probe is sent together with the client's Sync. If the batch turns out to have failed, the probe fails too.
@@ -198,7 +198,7 @@ export class Batch {
   }
 
   /** Rolls back a transaction that has lost a conflict in the middle of the batch. */
-  *#loseConflict(): Procedure {
+  *#loseConflict(): Coroutine {
     const context = this.#context;
     const lost = context.phase.aborted;
     if (this.#block.state === 'none' || lost === undefined) {
@@ -239,9 +239,9 @@ export class Batch {
 const isViolation = (error: Buffer): boolean => /^(2[23]|42|P0)/.test(readSqlState(error));
 
 /** Runs a batch outside a block, and retries it after a lost conflict if its messages allow that. */
-export function repeatableBatch(context: Context): Procedure {
+export function repeatableBatch(context: Context): Coroutine {
   const recorded = new RecordedBatch(context);
-  const attempt = (isRetry: boolean): Procedure => {
+  const attempt = (isRetry: boolean): Coroutine => {
     if (isRetry) recorded.requeue();
     if (context.retries.isOptimistic && !executesOnce(context)) context.retries.requireLease();
     return new Batch(context, undefined, undefined, recorded).run(false);

@@ -5,7 +5,7 @@ import { errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
 import { takeLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen, confirmUnforeseen, recordDefinition } from '../features/advisory-locks/unforeseen.ts';
 import { answered } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
 import type { ClientText } from '../backend/statements.ts';
@@ -36,7 +36,7 @@ export interface Protocol {
   /**
    * Waits for the replies to all forwarded statements. Returns false if one has failed, so that the rest is skipped.
    */
-  awaitReplies(): Procedure<boolean>;
+  awaitReplies(): Coroutine<boolean>;
   /** Sends the client the buffered CommandComplete of the last statement. */
   release(): void;
   /** Drops the buffered CommandComplete, because the statement has failed after all. */
@@ -55,7 +55,7 @@ export interface LockSteps {
   readonly forward: Forward;
   readonly queryKeys: () => InjectedSegment;
   /** Runs the statement so that the lock calls whose numbers are in `denied` return false. */
-  readonly runWithout: (denied: ReadonlySet<number>) => Procedure;
+  readonly runWithout: (denied: ReadonlySet<number>) => Coroutine;
 }
 
 /**
@@ -81,17 +81,17 @@ export class Block {
     this.state = this.#context.link.status === 'I' ? 'none' : 'explicit';
   }
 
-  commit(chain: boolean, forward: Forward): Procedure {
+  commit(chain: boolean, forward: Forward): Coroutine {
     return this.#end(forward, () => this.#commit(chain, 'COMMIT'));
   }
 
   /** Runs the client's PREPARE TRANSACTION. */
-  prepare(name: string, forward: Forward): Procedure {
+  prepare(name: string, forward: Forward): Coroutine {
     return this.#end(forward, () => this.#prepare(name));
   }
 
   /** Calls `end` to end an open block. Outside a block or in a failed one, the server handles the statement. */
-  *#end(forward: Forward, end: () => Procedure): Procedure {
+  *#end(forward: Forward, end: () => Coroutine): Coroutine {
     const context = this.#context;
     const protocol = this.#protocol;
     // Do not call `awaitReplies` first: outside a block, its Sync would destroy the statement's portal.
@@ -106,7 +106,7 @@ export class Block {
     yield* end();
   }
 
-  *#commit(chain: boolean, tag: string): Procedure {
+  *#commit(chain: boolean, tag: string): Coroutine {
     const context = this.#context;
     const protocol = this.#protocol;
     if (this.state === 'implicit') {
@@ -125,7 +125,7 @@ export class Block {
     this.syncWithServer();
   }
 
-  *#prepare(name: string): Procedure {
+  *#prepare(name: string): Coroutine {
     const { style } = this.#protocol;
     if (this.state === 'implicit') {
       // PostgreSQL prepares the implicit transaction of a Query. In the extended protocol it commits the transaction
@@ -142,7 +142,7 @@ export class Block {
   /**
    * Runs COMMIT PREPARED or ROLLBACK PREPARED outside a block. Inside one, callers forward it for PostgreSQL to refuse.
    */
-  *finish(statement: FinishPrepared): Procedure {
+  *finish(statement: FinishPrepared): Coroutine {
     const protocol = this.#protocol;
     if (!(yield* protocol.awaitReplies())) return;
     protocol.release();
@@ -151,7 +151,7 @@ export class Block {
     else protocol.fail(error);
   }
 
-  *rollback(chain: boolean, forward: Forward): Procedure {
+  *rollback(chain: boolean, forward: Forward): Coroutine {
     const context = this.#context;
     const protocol = this.#protocol;
     if (this.state !== 'implicit') {
@@ -172,14 +172,14 @@ export class Block {
    * Refuses AND CHAIN in an implicit block. A Query's block is rolled back right afterwards. A batch's block lasts
    * until the Sync, and so must be put into the failed state.
    */
-  *#refuseChain(command: string): Procedure {
+  *#refuseChain(command: string): Coroutine {
     const error = onlyInBlock(`${command} AND CHAIN`);
     if (this.#protocol.style === 'simple') this.#protocol.fail(errorResponse(error));
     else yield* this.refuse(error);
   }
 
   /** Forwards a transaction control statement, and updates `state` from the resulting transaction status. */
-  *#leaveToServer(forward: Forward): Procedure {
+  *#leaveToServer(forward: Forward): Coroutine {
     const context = this.#context;
     const before = context.link.status;
     forward();
@@ -189,7 +189,7 @@ export class Block {
   }
 
   /** Waits for the transactions that use the tables that a migration will lock. Returns false if it must not run. */
-  *tables(kind: StatementKind): Procedure<boolean> {
+  *tables(kind: StatementKind): Coroutine<boolean> {
     const context = this.#context;
     if (this.state === 'none' || !isMigration(context, kind)) return true;
     if (!(yield* this.#protocol.awaitReplies())) return false;
@@ -201,7 +201,7 @@ export class Block {
   }
 
   /** Runs a schema statement, and announces it so that the other nodes replay it. */
-  *ddl(text: ClientText, forward: Forward, prelude?: string): Procedure {
+  *ddl(text: ClientText, forward: Forward, prelude?: string): Coroutine {
     const context = this.#context;
     const protocol = this.#protocol;
     if (!(yield* this.prelude(prelude)) || !(yield* protocol.awaitReplies())) return;
@@ -221,7 +221,7 @@ export class Block {
   }
 
   /** Runs a job statement outside a transaction. `offset` is the number of characters that precede it in its Query. */
-  *job(job: JobStatement, text: ClientText, offset: number): Procedure {
+  *job(job: JobStatement, text: ClientText, offset: number): Coroutine {
     const protocol = this.#protocol;
     if (!(yield* protocol.awaitReplies())) return;
     protocol.release();
@@ -231,7 +231,7 @@ export class Block {
   }
 
   /** Runs a statement whose text names its advisory locks. The locks are acquired from the cluster first. */
-  *lock(statement: LockStatement, steps: LockSteps): Procedure {
+  *lock(statement: LockStatement, steps: LockSteps): Coroutine {
     const context = this.#context;
     const protocol = this.#protocol;
     const { advisory } = context;
@@ -255,7 +255,7 @@ export class Block {
    * Runs a statement whose advisory locks are known only after it has run. Its CommandComplete stays buffered until the
    * cluster has confirmed those locks.
    */
-  *locking(byOid: boolean, run: Procedure): Procedure {
+  *locking(byOid: boolean, run: Coroutine): Coroutine {
     const context = this.#context;
     const protocol = this.#protocol;
     if (!(yield* protocol.awaitReplies())) return;
@@ -276,7 +276,7 @@ export class Block {
    * Runs a query that reads default_transaction_read_only, with the client's value in effect. The value is set with SET
    * LOCAL, so reads that are forwarded outside a block remain read-only.
    */
-  *withClientsDefault(run: Procedure): Procedure {
+  *withClientsDefault(run: Coroutine): Coroutine {
     const { link } = this.#context;
     if (!(yield* this.#protocol.awaitReplies())) return;
     if (link.clientReadOnly || link.status === 'E') return yield* run;
@@ -285,7 +285,7 @@ export class Block {
     if (yield* this.#protocol.awaitReplies()) yield* this.#setDefault('on');
   }
 
-  #setDefault(value: 'on' | 'off'): Procedure<boolean> {
+  #setDefault(value: 'on' | 'off'): Coroutine<boolean> {
     const sql = `SET LOCAL default_transaction_read_only = ${value}`;
     return this.#succeeds(this.#context.injectFixed(this.#protocol.style, sql));
   }
@@ -293,7 +293,7 @@ export class Block {
   /**
    * Injects `sql`, if given, in preparation for the client's statement. Returns false if that statement must not run.
    */
-  *prelude(sql: string | undefined): Procedure<boolean> {
+  *prelude(sql: string | undefined): Coroutine<boolean> {
     if (sql === undefined) return true;
     if (!(yield* this.#protocol.awaitReplies())) return false;
     if (this.#context.link.status === 'E') return true;
@@ -301,7 +301,7 @@ export class Block {
     return yield* this.#succeeds(this.#context.inject(this.#protocol.style, sql));
   }
 
-  *#succeeds(own: InjectedSegment): Procedure<boolean> {
+  *#succeeds(own: InjectedSegment): Coroutine<boolean> {
     yield* answered(own);
     if (own.failed === undefined) return true;
     this.#protocol.discard();
@@ -310,7 +310,7 @@ export class Block {
   }
 
   /** Refuses a statement with an error from the proxy. Like an error from the server, it fails the open transaction. */
-  *refuse(error: PgError): Procedure {
+  *refuse(error: PgError): Coroutine {
     const protocol = this.#protocol;
     if (!(yield* protocol.awaitReplies())) return;
     protocol.release();
@@ -318,7 +318,7 @@ export class Block {
     yield* this.#fail(errorResponse(error));
   }
 
-  *#fail(error: Buffer): Procedure {
+  *#fail(error: Buffer): Coroutine {
     yield* failTransaction(this.#context, this.#protocol.style);
     this.#protocol.fail(error);
   }

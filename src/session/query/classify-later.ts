@@ -1,4 +1,4 @@
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { classifyStatements, classifyUnparsed } from './classify.ts';
 import type { Classified, ClassifyState } from './classify.ts';
 import { waitFor, watch } from '../wait.ts';
@@ -13,7 +13,7 @@ export function* classifyLater(
   start: number,
   end: number,
   state: ClassifyState = context,
-): Procedure<Classified> {
+): Coroutine<Classified> {
   const text = bytes.subarray(start, end);
   const { encoding, standardStrings } = context.link;
   const parsing = watch(

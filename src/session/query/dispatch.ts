@@ -2,7 +2,7 @@ import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readStatementName } from '../../wire/frontend-fields.ts';
 import type { Statement } from '../../sql/classify.ts';
 import { settled } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { parseOnly, queryMessage } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 import { asParsed, classify } from './classify.ts';
@@ -12,7 +12,7 @@ import { registerParse } from './parse-message.ts';
 import { eraseProxyMark } from './proxy-mark.ts';
 import { Batch, repeatableBatch } from './batch.ts';
 import { commitQuery } from '../commit/explicit.ts';
-import { runWithRetries } from './repeated.ts';
+import { runWithRetries } from './buffered-retry.ts';
 import { failDoomed, refuseNext, refuseQuery } from './fail.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { awaitReadLevel, warnOfOldData } from '../features/reads.ts';
@@ -43,7 +43,7 @@ import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
 import type { PgError } from '../../runtime/errors.ts';
 
 /** A procedure that waits, and returns the error that has ended the wait, if any. */
-type Wait = Procedure<PgError | undefined>;
+type Wait = Coroutine<PgError | undefined>;
 
 const DOUBTFUL_READ = { style: 'simple', certain: false, copyIn: false, locks: false, isRead: true } as const;
 
@@ -56,7 +56,7 @@ const SET_CONFIG = 2078;
  * The result of dispatching the client's next message: 'passed' if it was forwarded, 'wait' if no message can be
  * handled yet, or the procedure that will handle it.
  */
-export type Dispatched = 'passed' | 'wait' | Procedure;
+export type Dispatched = 'passed' | 'wait' | Coroutine;
 
 /** Handles the client's messages while no procedure is running, each according to its route (route.ts). */
 export class Dispatcher {
@@ -123,7 +123,7 @@ export class Dispatcher {
    * Returns a procedure that waits for the read barrier, if the next Query or batch needs that for the session's read
    * level. Returns 'wait' if more input is needed to decide.
    */
-  #checkReadLevel(): Procedure | 'wait' | undefined {
+  #checkReadLevel(): Coroutine | 'wait' | undefined {
     const context = this.#context;
     if (!context.reads.active || this.#hasAwaitedReadLevel || context.link.status === 'E') return undefined;
     const ahead = lookAhead(context);
@@ -131,7 +131,7 @@ export class Dispatcher {
     return ahead.showsData ? this.#awaitReadLevel(ahead.extended ? 'extended' : 'simple') : undefined;
   }
 
-  *#awaitReadLevel(style: Style): Procedure {
+  *#awaitReadLevel(style: Style): Coroutine {
     const context = this.#context;
     const error = yield* awaitReadLevel(context, style);
     if (context.phase.isAborted()) return;
@@ -143,7 +143,7 @@ export class Dispatcher {
    * Returns a procedure that supplies the results of the proxy's functions and views, if the next Query or batch uses
    * any. Returns 'wait' if the rest of the batch has yet to arrive.
    */
-  #checkQuestions(): Procedure | 'wait' | undefined {
+  #checkQuestions(): Coroutine | 'wait' | undefined {
     const context = this.#context;
     const questions = this.#answered || context.link.status === 'E' ? undefined : findQuestions(context);
     this.#answered = false;
@@ -151,14 +151,14 @@ export class Dispatcher {
     return !questions.whole && context.stream.buffered < SEARCHED_BYTES ? 'wait' : this.#answer(questions);
   }
 
-  *#answer(questions: Questions): Procedure {
+  *#answer(questions: Questions): Coroutine {
     const error = yield* answerQuestions(this.#context, questions);
     if (error === undefined) this.#answered = true;
     else yield* this.refuse(error);
   }
 
   /** Runs a segment again in a read-write transaction, after it was forwarded as a read and tried to write. */
-  repeat(segment: PassSegment): Procedure {
+  repeat(segment: PassSegment): Coroutine {
     const context = this.#context;
     const message = segment.retained ?? Buffer.alloc(0);
     context.hooks.count('retried');
@@ -172,7 +172,7 @@ export class Dispatcher {
   }
 
   /** Fails the client's next statement. Its read barrier and its answers must not count for the one after it. */
-  refuse(error: PgError): Procedure {
+  refuse(error: PgError): Coroutine {
     this.#hasAwaitedReadLevel = this.#answered = false;
     return refuseNext(this.#context, error);
   }
@@ -272,12 +272,12 @@ export class Dispatcher {
   }
 
   /** Puts the current message back, so that it is dispatched again after the wait. */
-  #dispatchAfter(wait: Wait): Procedure {
+  #dispatchAfter(wait: Wait): Coroutine {
     this.#context.stream.putBack();
     return this.#waitOrRefuse(wait);
   }
 
-  *#waitOrRefuse(wait: Wait): Procedure {
+  *#waitOrRefuse(wait: Wait): Coroutine {
     yield* settled(this.#context);
     const error = yield* wait;
     if (error !== undefined) yield* this.refuse(error);
@@ -329,7 +329,7 @@ export class Dispatcher {
     }
   }
 
-  *#serializable(text: Buffer, statements: readonly Statement[]): Procedure {
+  *#serializable(text: Buffer, statements: readonly Statement[]): Coroutine {
     const context = this.#context;
     yield* settled(context);
     const error = yield* becomeSerializable(context, 'simple');
@@ -339,7 +339,7 @@ export class Dispatcher {
   }
 
   /** Classifies the text in the parser thread. The message is then dispatched again. */
-  *#classifyFirst(message: number, text: Buffer): Procedure {
+  *#classifyFirst(message: number, text: Buffer): Coroutine {
     yield* settled(this.#context);
     this.#classified = { message, query: yield* classifyLater(this.#context, text, 0, text.length) };
   }
@@ -354,7 +354,7 @@ export class Dispatcher {
     return stream.bytes.subarray(stream.start + 5, stream.end - 1);
   }
 
-  #wrappedQuery({ certain, copyIn, locks, query, setsReads }: Plain): Procedure {
+  #wrappedQuery({ certain, copyIn, locks, query, setsReads }: Plain): Coroutine {
     const context = this.#context;
     const { bytes, start, end } = context.stream;
     const parts: WrappedMessage = { message: this.#message, style: 'simple', certain, copyIn, locks };
@@ -362,11 +362,11 @@ export class Dispatcher {
     return repeatable ? runWithRetries(context, () => runWrapped(context, parts)) : runWrapped(context, parts);
   }
 
-  #script({ statements, repeat }: Extract<Route, { type: 'script' }>): Procedure {
+  #script({ statements, repeat }: Extract<Route, { type: 'script' }>): Coroutine {
     const context = this.#context;
     const { bytes, start, end } = context.stream;
     const text = this.#sql;
-    const attempt = (): Procedure => new Script(context, text, statements).run();
+    const attempt = (): Coroutine => new Script(context, text, statements).run();
     const repeats = repeat === 'always' || (repeat === 'if repeatable' && isRepeatable(context, bytes, start, end));
     return repeats ? runWithRetries(context, attempt) : attempt();
   }
@@ -381,7 +381,7 @@ export class Dispatcher {
     context.link.add(segment, queryMessage(context.link.clientReadOnly ? unchanged : readWrite));
   }
 
-  *#beginWithLease(kind: Begin): Procedure {
+  *#beginWithLease(kind: Begin): Coroutine {
     yield* settled(this.#context);
     const error = yield* leaseForSerializable(this.#context);
     if (error !== undefined) return yield* refuseQuery(this.#context, error);
@@ -392,7 +392,7 @@ export class Dispatcher {
   #wholeQuery(
     kind: StatementKind,
     { locks, query, setsReads = false }: Pick<Plain, 'locks' | 'query' | 'setsReads'>,
-  ): Procedure {
+  ): Coroutine {
     const text = this.#sql;
     return new Script(this.#context, text, [
       { kind, locks, query, setsReads, start: 0, end: text.length, before: 0 },

@@ -4,7 +4,7 @@ import type { StatementKind } from '../../sql/kinds.ts';
 import type { Context } from '../context.ts';
 import type { Classification, Classified } from './classify.ts';
 import { recordReadOnly } from '../features/lease.ts';
-import { setsLocalTimeout } from '../features/timeouts.ts';
+import { setsLocalTimeout } from '../features/local-timeouts.ts';
 
 const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
 

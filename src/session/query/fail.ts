@@ -1,13 +1,13 @@
 import type { PgError } from '../../runtime/errors.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { answered, settled, awaitOwnCancel } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { unlockDisowned } from '../features/advisory-locks/unforeseen.ts';
 import { FAIL } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 
 /** Answers a Query with an error from the proxy. Like an error from the server, it fails an open transaction. */
-export function* refuseQuery(context: Context, error: PgError): Procedure {
+export function* refuseQuery(context: Context, error: PgError): Coroutine {
   yield* settled(context);
   context.hooks.count('refused');
   yield* failTransaction(context, 'simple');
@@ -16,7 +16,7 @@ export function* refuseQuery(context: Context, error: PgError): Procedure {
 }
 
 /** Answers the client's next Query, or all its messages up to the next Sync, with an error. */
-export function* refuseNext(context: Context, error: PgError): Procedure {
+export function* refuseNext(context: Context, error: PgError): Coroutine {
   const { stream } = context;
   yield* settled(context);
   while (!stream.next()) yield;
@@ -34,7 +34,7 @@ export function* refuseNext(context: Context, error: PgError): Procedure {
 }
 
 /** Puts an open transaction into the failed state. */
-export function* failTransaction(context: Context, style: Style): Procedure {
+export function* failTransaction(context: Context, style: Style): Coroutine {
   yield* settled(context);
   if (context.link.status === 'T') yield* failBlock(context, style);
 }
@@ -42,7 +42,7 @@ export function* failTransaction(context: Context, style: Style): Procedure {
 /**
  * Fails the block with an injected statement, and discards that error. The caller reports the real one to the client.
  */
-function* failBlock(context: Context, style: Style): Procedure {
+function* failBlock(context: Context, style: Style): Coroutine {
   yield* answered(context.injectFixed(style, FAIL));
   context.link.takeOwnFailure();
 }
@@ -52,7 +52,7 @@ function* failBlock(context: Context, style: Style): Procedure {
  * releases all locks, which a mere error would not do after a savepoint. The new block keeps the transaction status
  * that the client expects.
  */
-export function* replaceWithFailedBlock(context: Context): Procedure {
+export function* replaceWithFailedBlock(context: Context): Coroutine {
   yield* replaceBlock(context);
   yield* failDoomed(context);
 }
@@ -61,19 +61,19 @@ export function* replaceWithFailedBlock(context: Context): Procedure {
  * Aborts the client's block as after a lost conflict, when the session itself finds that a completed statement must be
  * undone. The caller must send `error` to the client.
  */
-export function* abortBlock(context: Context, error: PgError): Procedure {
+export function* abortBlock(context: Context, error: PgError): Coroutine {
   context.phase.abort(error, { isReported: true });
   yield* replaceWithFailedBlock(context);
 }
 
 /** Fails the empty block that has replaced a transaction after a lost conflict. */
-export function* failDoomed(context: Context): Procedure {
+export function* failDoomed(context: Context): Coroutine {
   if (!context.phase.mustFailBlock) return;
   context.phase.blockFailed();
   yield* failBlock(context, 'extended');
 }
 
-function* replaceBlock(context: Context): Procedure {
+function* replaceBlock(context: Context): Coroutine {
   yield* awaitOwnCancel(context);
   yield* settled(context);
   if (context.link.status === 'I') context.phase.abortEnded();
@@ -91,7 +91,7 @@ function* replaceBlock(context: Context): Procedure {
 /**
  * Rolls back a client's block that has lost a conflict, and replaces it with an empty block that has not failed yet.
  */
-export function* loseConflict(context: Context): Procedure {
+export function* loseConflict(context: Context): Coroutine {
   yield* settled(context);
   yield* replaceBlock(context);
 }
@@ -100,7 +100,7 @@ export function* loseConflict(context: Context): Procedure {
  * Turns the backend's default_transaction_read_only on again after the client has turned it off. If the SET fails, for
  * example by statement_timeout, the engine calls this again.
  */
-export function* restoreReadOnlyDefault(context: Context): Procedure {
+export function* restoreReadOnlyDefault(context: Context): Coroutine {
   const step = context.injectFixed('extended', 'SET default_transaction_read_only = on');
   yield* answered(step);
   if (step.failed === undefined) context.link.serverReadOnly = true;

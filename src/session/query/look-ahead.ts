@@ -2,7 +2,7 @@ import { POSSIBLE_WRITE, takesSnapshot } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readParse } from '../../wire/frontend-fields.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { asParsed, classify, readsData } from './classify.ts';
 
 /**
@@ -80,7 +80,7 @@ export function executesOnce({ stream }: Context): boolean {
 const MAX_BYTES_BEFORE_SYNC = 32 * 1024;
 
 /** Waits for the client's next Execute, Sync or Flush. Returns true if it is an Execute. */
-export function* continuesPipeline(context: Context): Procedure<boolean> {
+export function* continuesPipeline(context: Context): Coroutine<boolean> {
   const next = { type: 0 };
   const isDecisive = (type: number): boolean => {
     next.type = type;

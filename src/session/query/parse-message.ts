@@ -1,4 +1,4 @@
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { asParsed, classify } from './classify.ts';
 import type { ParsedText } from './classify.ts';
 import { concernsSession } from './route.ts';
@@ -48,7 +48,7 @@ export function* registerParseOrWait(
   bytes: Buffer,
   start: number,
   end: number,
-): Procedure<RegisteredParse> {
+): Coroutine<RegisteredParse> {
   const known = registerParse(context, bytes, start, end);
   const fields = readParse(bytes, start, end);
   if (known !== undefined || fields === undefined) return known ?? { prepared: UNKNOWN, replacement: undefined };

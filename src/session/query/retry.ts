@@ -1,6 +1,6 @@
 import { Frontend } from '../../wire/codes.ts';
 import { awaitOwnCancel } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { waitFor } from '../wait.ts';
 
 /** A statement that is alone in an implicit transaction, and whose failed attempts the client does not see. */
@@ -8,7 +8,7 @@ export interface Retryable {
   /** False if the statement bypasses the node's retry queue. */
   readonly queues: boolean;
   /** Runs the statement and ends its transaction. Returns true if it has failed, and its limits allow a retry. */
-  attempt(isRetry: boolean): Procedure<boolean>;
+  attempt(isRetry: boolean): Coroutine<boolean>;
 }
 
 /**
@@ -16,7 +16,7 @@ export interface Retryable {
  * 'cancelled', the caller must send the client error 57014. Otherwise it must send the withheld reply of the last
  * attempt.
  */
-export function* retry(context: Context, statement: Retryable): Procedure<'ended' | 'cancelled'> {
+export function* retry(context: Context, statement: Retryable): Coroutine<'ended' | 'cancelled'> {
   const cancelsSince = context.activity.cancelRequests;
   for (let isRetry = false; yield* statement.attempt(isRetry); isRetry = true) {
     yield* awaitOwnCancel(context);

@@ -17,7 +17,7 @@ import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, textRow } from '../../wire/backend-messages.ts';
 import { maySkipChecks } from '../backend/replication-role.ts';
 import { beginsSerializable, refused, settled } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { queryKeys, reconcileLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
@@ -99,7 +99,7 @@ export class Script {
     });
   }
 
-  *run(): Procedure {
+  *run(): Coroutine {
     const context = this.#context;
     yield* settled(context);
     if (mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
@@ -120,7 +120,7 @@ export class Script {
    * Runs the Query if it is a CALL or DO that commits or rolls back internally, which is allowed only for a single
    * statement outside a block. Returns false for any other Query.
    */
-  *#committingCall(): Procedure<boolean> {
+  *#committingCall(): Coroutine<boolean> {
     const [part] = this.#parts;
     if (this.#block.state !== 'none' || !this.#isSingle || !mayCommit(part.kind)) return false;
     const call = yield* examineCall(this.#context, 'simple', { sql: this.#sql(part), kind: part.kind });
@@ -143,7 +143,7 @@ export class Script {
     );
   }
 
-  *#each(): Procedure {
+  *#each(): Coroutine {
     for (const part of this.#parts) {
       this.#last?.release();
       this.#last = undefined;
@@ -153,7 +153,7 @@ export class Script {
     yield* this.#end();
   }
 
-  *#end(): Procedure {
+  *#end(): Coroutine {
     const context = this.#context;
     if (this.#block.state !== 'implicit') {
       yield* reconcileLocks(context, 'simple');
@@ -171,7 +171,7 @@ export class Script {
     else context.client.push(error);
   }
 
-  *#part(part: Part): Procedure {
+  *#part(part: Part): Coroutine {
     const kind = releasesUnseen(this.#context, part, this.#text) ? RELEASED : part.kind;
     const { reads } = this.#context;
     // An earlier statement of this Query has changed the read level, so wait for the read barrier again.
@@ -240,7 +240,7 @@ export class Script {
   }
 
   /** Takes the write lease if the part needs it. Returns false if the wait has failed. */
-  *#lease(part: Part): Procedure<boolean> {
+  *#lease(part: Part): Coroutine<boolean> {
     const demand = { kind: part.writer, locks: part.locks, source: { text: this.#sql(part) } };
     if (routeLease(this.#context, demand, this.#context.retries.isOptimistic) === 'nothing') return true;
     this.#ensureBlock();
@@ -264,7 +264,7 @@ export class Script {
   }
 
   /** Runs a part that needs no special handling, after opening an implicit block if necessary. */
-  *#plain(part: Part): Procedure {
+  *#plain(part: Part): Coroutine {
     this.#ensureBlock();
     if (switchesChecks(part.kind)) reportBeforeChange(this.#context, this.#sql(part));
     else if (maySkipChecks(this.#sql(part))) recordSkippedChecks(this.#context);
@@ -281,7 +281,7 @@ export class Script {
     if (part.kind.type === 'local' && part.kind.forgets.what === 'everything') this.#context.advisory.expectRelease();
   }
 
-  *#lock(part: Part, statement: LockStatement): Procedure {
+  *#lock(part: Part, statement: LockStatement): Coroutine {
     const context = this.#context;
     this.#ensureBlock();
     context.willRun(part.locks);
@@ -295,7 +295,7 @@ export class Script {
     });
   }
 
-  *#locking(part: Part, byOid: boolean): Procedure {
+  *#locking(part: Part, byOid: boolean): Coroutine {
     if (this.#context.link.status === 'E') return yield* this.#plain(part);
     this.#ensureBlock();
     yield* this.#block.locking(byOid, this.#plain(part));
@@ -316,7 +316,7 @@ export class Script {
     this.#forward(this.#context.clientSegment(), this.#sql(part));
   }
 
-  *#awaitReplies(): Procedure<boolean> {
+  *#awaitReplies(): Coroutine<boolean> {
     const segment = this.#running;
     this.#running = undefined;
     if (segment !== undefined) {
@@ -327,7 +327,7 @@ export class Script {
     return !this.#failed;
   }
 
-  *#send(segment: ClientSegment, sql: Buffer | string): Procedure {
+  *#send(segment: ClientSegment, sql: Buffer | string): Coroutine {
     this.#forward(segment, sql);
     yield* this.#awaitReplies();
   }
@@ -338,7 +338,7 @@ export class Script {
     this.#block.state = 'implicit';
   }
 
-  *#begin(readWrite: string, unchanged: string): Procedure {
+  *#begin(readWrite: string, unchanged: string): Coroutine {
     const segment = this.#context.clientSegment();
     if (this.#block.state === 'implicit') segment.suppressed = IN_TRANSACTION;
     // Do not add READ WRITE inside a block, where it can fail once a query has run.
@@ -349,7 +349,7 @@ export class Script {
     if (!this.#failed || this.#block.state === 'none') this.#block.state = 'explicit';
   }
 
-  *#ddl(part: Part, prelude?: string): Procedure {
+  *#ddl(part: Part, prelude?: string): Coroutine {
     this.#ensureBlock();
     this.#context.willRun(part.locks);
     const sql = this.#sqlToRun(part);
@@ -360,14 +360,14 @@ export class Script {
    * Runs a job statement. Most are not allowed in a block or with other statements in one Query, and are then forwarded
    * for PostgreSQL to refuse.
    */
-  *#job(part: Part, job: JobStatement): Procedure {
+  *#job(part: Part, job: JobStatement): Coroutine {
     const context = this.#context;
     if (this.#block.state !== 'none' || this.#parts.length > 1)
       return yield* job.inBlocks ? this.#ddl(part, job.prelude) : this.#plain(part);
     yield* this.#block.job(job, context.clientText(this.#sql(part)), this.#offsetOf(part));
   }
 
-  *#setReadOnly(kind: Extract<StatementKind, { type: 'set-read-only' }>): Procedure {
+  *#setReadOnly(kind: Extract<StatementKind, { type: 'set-read-only' }>): Coroutine {
     const { link } = this.#context;
     if (link.status === 'E') {
       this.#context.client.push(takeOwnFailure(this.#context) ?? errorResponse(IN_FAILED_TRANSACTION));

@@ -5,7 +5,7 @@ import { maySkipChecks } from '../backend/replication-role.ts';
 import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { beginUnforeseen, confirmUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { answered, refused, settled } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 import type { ClientSegment, Skip } from '../backend/segments.ts';
@@ -43,7 +43,7 @@ export interface WrappedMessage {
  * unchanged message and the probe are sent in one write. The last CommandComplete is buffered until the commit's
  * outcome is known.
  */
-export function* runWrapped(context: Context, parts: WrappedMessage): Procedure {
+export function* runWrapped(context: Context, parts: WrappedMessage): Coroutine {
   const { message, style, certain, copyIn, skip } = parts;
   yield* settled(context);
   const refusal = certain ? context.commits.refusal() : undefined;
@@ -85,7 +85,7 @@ export function* runWrapped(context: Context, parts: WrappedMessage): Procedure 
 }
 
 /** Runs a FunctionCall of an advisory lock function inside a transaction block. */
-export function* lockingCall(context: Context, message: Buffer): Procedure {
+export function* lockingCall(context: Context, message: Buffer): Coroutine {
   yield* settled(context);
   yield* beginUnforeseen(context);
   context.willRun(false);
@@ -109,7 +109,7 @@ function* concludeImplicit(
   context: Context,
   style: Style,
   parts: { begin?: InjectedSegment; statement: ClientSegment | undefined; probe: Probe | undefined },
-): Procedure {
+): Coroutine {
   const { begin, statement, probe } = parts;
   if (probe !== undefined) yield* answered(probe);
   const failed = begin?.failed ?? statement?.failed;
@@ -128,7 +128,7 @@ function* concludeImplicit(
 }
 
 /** Waits until the statement is done, and forwards the client's CopyData meanwhile. */
-export function* withCopyData(context: Context, statement: ClientSegment): Procedure {
+export function* withCopyData(context: Context, statement: ClientSegment): Coroutine {
   const { stream, link } = context;
   while (!statement.done) {
     while (statement.copying && stream.next()) {
@@ -147,7 +147,7 @@ export function* withCopyData(context: Context, statement: ClientSegment): Proce
  * the text, so it must not run. It is sent as a Parse only, so that a real syntax error still gets PostgreSQL's
  * message.
  */
-export function* checkOnly(context: Context, check: Buffer): Procedure {
+export function* checkOnly(context: Context, check: Buffer): Coroutine {
   yield* settled(context);
   const segment = context.link.add(new InjectedSegment(), check);
   yield* answered(segment);

@@ -3,7 +3,7 @@ import { startPostgres, type TestPostgres } from '../../support/postgres.ts';
 import { seedFrom } from '../../support/seed.ts';
 import { withoutLease, type RunningCluster } from '../../support/running-cluster.ts';
 import { SECTIONS } from './all.ts';
-import { Possible } from './judge.ts';
+import { Possible } from './possible.ts';
 import { allOrders, someOf } from './orders.ts';
 import { COMMITTED } from './run-order.ts';
 import { LEVELS, type Level, type Scenario } from './scenario.ts';

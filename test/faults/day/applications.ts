@@ -76,9 +76,9 @@ export function messages(wrong: (what: string) => void): Duty {
       const listener = await connect({ node: (node % 3) + 1 });
       const sender = await connect();
       const channel = `news_${node}`;
-      const heard: number[] = [];
+      const received: number[] = [];
       const session = { isEnded: false };
-      listener.on('notification', ({ payload }) => heard.push(Number(payload)));
+      listener.on('notification', ({ payload }) => received.push(Number(payload)));
       listener.on('end', () => (session.isEnded = true));
       await listener.query(`LISTEN ${channel}`);
       const sent: number[] = [];
@@ -91,11 +91,11 @@ export function messages(wrong: (what: string) => void): Duty {
         sent.push(id);
       }
       // As on a single server, a terminated session receives no more notifications.
-      await waitFor('what was sent is heard', () => session.isEnded || heard.length >= sent.length, {
+      await waitFor('what was sent is heard', () => session.isEnded || received.length >= sent.length, {
         timeoutMs: 60_000,
-        describe: () => ({ sent, heard }),
+        describe: () => ({ sent, heard: received }),
       });
-      if (!session.isEnded && heard.join() !== sent.join()) wrong(`of ${sent.join()} came ${heard.join()}`);
+      if (!session.isEnded && received.join() !== sent.join()) wrong(`of ${sent.join()} came ${received.join()}`);
     },
   };
 }

@@ -35,7 +35,7 @@ export class LivedInCluster {
 
   private constructor(cluster: TestCluster) {
     this.cluster = cluster;
-    this.busy = new BusyDatabase({ ...this.target(BUSY_DATABASE), tellsOutcomes: false });
+    this.busy = new BusyDatabase({ ...this.target(BUSY_DATABASE), reportsOutcomes: false });
   }
 
   static async start(options: LivedInOptions): Promise<LivedInCluster> {
@@ -65,7 +65,7 @@ export class LivedInCluster {
 
   target(database = this.cluster.database): Target {
     const uris = NODES.map((node) => inDatabase(this.cluster.node(node).uri, database));
-    return { name: 'lived-in cluster', uris: () => uris, tellsOutcomes: true, order: 'strict' };
+    return { name: 'lived-in cluster', uris: () => uris, reportsOutcomes: true, order: 'strict' };
   }
 
   /** The counters that have passed 2^32 on some node. */

@@ -49,8 +49,8 @@ describe('the plan of a recovery', () => {
   });
 
   it('is refused where what was overtaken was never prepared', () => {
-    const held = { ...entry(10), commits: [{ gid: 'g', previous: lsn(310n), isUnprepared: true }] };
-    expect(() => planRecovery([CONSISTENT, entry(11, 300), held, end()], BACKUP, 10)).toThrow(
+    const unprepared = { ...entry(10), commits: [{ gid: 'g', previous: lsn(310n), isUnprepared: true }] };
+    expect(() => planRecovery([CONSISTENT, entry(11, 300), unprepared, end()], BACKUP, 10)).toThrow(
       'an unprepared transaction',
     );
   });

@@ -55,7 +55,7 @@ class Bench {
   }
 
   /** Returns the agent's effects since the last call, as text. */
-  told(): string[] {
+  takeEffects(): string[] {
     return this.effects.splice(0).map((effect) => {
       if (effect.type === 'confirm-locks') return `confirm ${effect.sentAt}`;
       if (effect.type === 'locks-lost') return `${effect.session} lost`;
@@ -79,7 +79,7 @@ describe('a node’s agent for advisory locks', () => {
     bench.deliver();
     bench.agent.tick(300);
     expect(bench.proposed).toHaveLength(3);
-    expect(bench.told()).toEqual([`1 granted until ${LEASE}`, 'confirm 300']);
+    expect(bench.takeEffects()).toEqual([`1 granted until ${LEASE}`, 'confirm 300']);
   });
 
   it('reports a grant once the earlier entries are committed locally', () => {
@@ -88,10 +88,10 @@ describe('a node’s agent for advisory locks', () => {
     bench.committed = logIndex(10);
     bench.acquire(1, 'x');
     bench.deliver();
-    expect(bench.told()).toEqual([]);
+    expect(bench.takeEffects()).toEqual([]);
     bench.committed = logIndex(11);
     bench.agent.onCommitted();
-    expect(bench.told()).toEqual([`1 granted until ${LEASE}`]);
+    expect(bench.takeEffects()).toEqual([`1 granted until ${LEASE}`]);
   });
 
   it('renews the lease by what it knew when it asked, once the log is read up to the answer', () => {
@@ -99,9 +99,9 @@ describe('a node’s agent for advisory locks', () => {
     bench.agent.tick(0);
     bench.acquire(1, 'x');
     bench.deliver();
-    bench.told();
+    bench.takeEffects();
     bench.agent.tick(600);
-    expect(bench.told()).toEqual(['confirm 600']);
+    expect(bench.takeEffects()).toEqual(['confirm 600']);
     bench.agent.onConfirmed(600, logIndex(bench.index + 1), logIndex(bench.index));
     expect(bench.agent.validUntil).toBe(LEASE);
     bench.other('lock', 'y');
@@ -115,13 +115,13 @@ describe('a node’s agent for advisory locks', () => {
     bench.deliver();
     bench.acquire(2, 'x');
     bench.deliver();
-    bench.told();
+    bench.takeEffects();
     bench.agent.tick(LEASE);
-    expect(bench.told()).toEqual(['1 lost', `confirm ${LEASE}`]);
+    expect(bench.takeEffects()).toEqual(['1 lost', `confirm ${LEASE}`]);
     expect(bench.proposed.at(-1)).toMatchObject({ type: 'unlock', session: 1, locks: undefined });
     // The waiting session keeps waiting, and gets its lock when the lease is renewed.
     bench.deliver();
-    expect(bench.told()).toEqual([`2 granted until ${LEASE * 2}`]);
+    expect(bench.takeEffects()).toEqual([`2 granted until ${LEASE * 2}`]);
   });
 
   it('reports a grant again if it arrived too late', () => {
@@ -131,13 +131,13 @@ describe('a node’s agent for advisory locks', () => {
     bench.acquire(1, 'x');
     bench.deliver();
     bench.other('unlock', 'x');
-    expect(bench.told()).toEqual([`1 granted until ${LEASE}`]);
+    expect(bench.takeEffects()).toEqual([`1 granted until ${LEASE}`]);
     // The process was paused, and the clock shows that the grant has expired before the next tick does.
     bench.agent.onLate(1);
     bench.agent.tick(2000);
-    expect(bench.told()).toEqual(['confirm 2000']);
+    expect(bench.takeEffects()).toEqual(['confirm 2000']);
     bench.agent.onConfirmed(2000, logIndex(bench.index), logIndex(bench.index));
-    expect(bench.told()).toEqual([`1 granted until ${2000 + LEASE}`]);
+    expect(bench.takeEffects()).toEqual([`1 granted until ${2000 + LEASE}`]);
   });
 
   it('proposes changes of the PostgreSQL waiters of a waiting session, if they hold locks', () => {
@@ -164,10 +164,10 @@ describe('a node’s agent for advisory locks', () => {
     expect(blocks(2, [1])).toEqual([]);
     bench.acquire(4, 'x');
     bench.deliver();
-    bench.told();
+    bench.takeEffects();
     const [circle] = blocks(4, [1]);
     bench.agent.onEntry(logIndex(++bench.index), circle, bench.locks.blocked(circle as LockWaits));
-    expect(bench.told()).toEqual(['4 failed 40P01']);
+    expect(bench.takeEffects()).toEqual(['4 failed 40P01']);
   });
 
   it('grants claims unless another node has the lock, or had it since', () => {
@@ -175,21 +175,21 @@ describe('a node’s agent for advisory locks', () => {
     bench.agent.tick(0);
     bench.claim(1, 'x');
     bench.deliver();
-    expect(bench.told()).toEqual([`1 granted until ${LEASE}`]);
+    expect(bench.takeEffects()).toEqual([`1 granted until ${LEASE}`]);
 
     const before = bench.index;
     bench.other('lock', 'y');
     bench.claim(2, 'y');
     bench.deliver();
-    expect(bench.told()).toEqual(['2 denied']);
+    expect(bench.takeEffects()).toEqual(['2 denied']);
     bench.deliver();
     bench.other('unlock', 'y');
     bench.claim(2, 'y', before);
     bench.deliver();
-    expect(bench.told()).toEqual(['2 granted, but doubtful']);
+    expect(bench.takeEffects()).toEqual(['2 granted, but doubtful']);
     bench.claim(3, 'z', before);
     bench.deliver();
-    expect(bench.told()).toEqual([`3 granted until ${LEASE}`]);
+    expect(bench.takeEffects()).toEqual([`3 granted until ${LEASE}`]);
   });
 
   it('lets claims wait for sessions of its own node, and only for those', () => {
@@ -199,15 +199,15 @@ describe('a node’s agent for advisory locks', () => {
     bench.deliver();
     bench.claim(2, 'x');
     bench.deliver();
-    expect(bench.told()).toEqual([`1 granted until ${LEASE}`]);
+    expect(bench.takeEffects()).toEqual([`1 granted until ${LEASE}`]);
     bench.agent.onRequest({ type: 'release', session: 1, locks: [['x', false]] });
     bench.deliver();
-    expect(bench.told()).toEqual(['1 released', `2 granted until ${LEASE}`]);
+    expect(bench.takeEffects()).toEqual(['1 released', `2 granted until ${LEASE}`]);
     // Another node queues for the lock before the next local session.
     bench.other('lock', 'x');
     bench.claim(3, 'x');
     bench.deliver();
-    expect(bench.told()).toEqual(['3 denied']);
+    expect(bench.takeEffects()).toEqual(['3 denied']);
   });
 
   it('takes back what is withdrawn, in the log or not', () => {
@@ -219,7 +219,7 @@ describe('a node’s agent for advisory locks', () => {
     bench.deliver();
     bench.deliver(lost);
     expect(bench.locks.isEmpty).toBe(true);
-    expect(bench.told()).toEqual([]);
+    expect(bench.takeEffects()).toEqual([]);
   });
 
   it('releases a lock that was granted after the request was withdrawn', () => {
@@ -232,7 +232,7 @@ describe('a node’s agent for advisory locks', () => {
     expect(bench.locks.isEmpty).toBe(false);
     bench.deliver();
     expect(bench.locks.isEmpty).toBe(true);
-    expect(bench.told()).toEqual([]);
+    expect(bench.takeEffects()).toEqual([]);
   });
 
   it('fails what the log does not take, and everything when the node is out', () => {
@@ -240,16 +240,16 @@ describe('a node’s agent for advisory locks', () => {
     bench.agent.tick(0);
     bench.acquire(1, 'x');
     bench.agent.tick(500);
-    expect(bench.told()).toEqual(['1 failed 57P03']);
+    expect(bench.takeEffects()).toEqual(['1 failed 57P03']);
     bench.acquire(2, 'y');
     bench.deliver();
     bench.acquire(3, 'y');
-    bench.told();
+    bench.takeEffects();
     bench.epoch = epoch(0);
     bench.agent.left('out');
-    expect(bench.told()).toEqual(['2 lost', '3 failed 57P03']);
+    expect(bench.takeEffects()).toEqual(['2 lost', '3 failed 57P03']);
     bench.acquire(4, 'z');
-    expect(bench.told()).toEqual(['4 failed 57P03']);
+    expect(bench.takeEffects()).toEqual(['4 failed 57P03']);
     expect(bench.agent.validUntil).toBe(-Infinity);
   });
 });

@@ -243,7 +243,7 @@ test('a backend that locks whole tables loses only to older or decided transacti
   const [older, younger] = [named(2, 2, 1, 4), named(2, 2, 2, 6)];
   const blocked = (story: Story, theirs: Gid) =>
     story.step({ type: 'blocked', gid: theirs, holder: { type: 'backend', pid: 7, precedence }, table: 't' });
-  const overruled = { type: 'overrule-backend', pid: 7, error: { sqlstate: '40001' } };
+  const aborts = { type: 'overrule-backend', pid: 7, error: { sqlstate: '40001' } };
 
   const story = new Story().join();
   story.admit(2);
@@ -251,7 +251,7 @@ test('a backend that locks whole tables loses only to older or decided transacti
     const message = { t: 'announce', gid: theirs, database: 'app', dependsOn: logIndex(0) } as const;
     story.step({ type: 'message', from: two, message });
   }
-  expect(blocked(story, older)).toMatchObject([overruled]);
+  expect(blocked(story, older)).toMatchObject([aborts]);
   expect(blocked(story, younger)).toEqual([{ type: 'cancel-apply', gid: younger }]);
   const cancelled = { sqlstate: '57014', message: 'cancelled' };
   expect(story.step({ type: 'applied', gid: younger, error: cancelled })).toMatchObject([
@@ -263,7 +263,7 @@ test('a backend that locks whole tables loses only to older or decided transacti
   behind.admit(2);
   const decided = named(2, 1, 3, 7);
   behind.commit(decided);
-  expect(blocked(behind, decided)).toMatchObject([overruled]);
+  expect(blocked(behind, decided)).toMatchObject([aborts]);
 });
 
 test('the index committed by all members is not reported until the members of a snapshot are known', () => {

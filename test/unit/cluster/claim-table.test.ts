@@ -39,8 +39,9 @@ function queueOf(workers: number) {
     for (let now = from; now < until; now++) table.decide(waits, now);
     return rounds;
   };
-  const told = (type: Ruling['type']) => rulings.filter((ruling) => ruling.type === type).map(({ gid }) => gid);
-  return { table, report, run, told };
+  const gidsWithRuling = (type: Ruling['type']) =>
+    rulings.filter((ruling) => ruling.type === type).map(({ gid }) => gid);
+  return { table, report, run, told: gidsWithRuling };
 }
 
 describe('the table of claims', () => {
@@ -49,30 +50,30 @@ describe('the table of claims', () => {
   });
 
   it('grants between two rounds only what other nodes neither hold nor want', () => {
-    const { report, run, told } = queueOf(100);
+    const { report, run, told: gidsWithRuling } = queueOf(100);
     run(0, 1);
     report(1, 'wanted', [], [queue('job')]);
     report(2, 'unrelated', [], [queue('other')]);
     report(1, 'sender', [queue('mail')]);
     report(2, 'held', [], [queue('mail')]);
-    expect([run(1, 2), told('grant')]).toEqual([1, ['unrelated']]);
+    expect([run(1, 2), gidsWithRuling('grant')]).toEqual([1, ['unrelated']]);
   });
 
   it('makes up for a delayed round without another message', () => {
-    const { table, run, told } = queueOf(100);
+    const { table, run, told: gidsWithRuling } = queueOf(100);
     run(0, 1);
     for (const gid of table.gidsOf(1 as NodeId)) table.end(gid, 1);
     expect([run(1, 2), table.needsTimer]).toEqual([1, true]);
     run(2, 50);
-    expect(told('grant')).toHaveLength(100);
+    expect(gidsWithRuling('grant')).toHaveLength(100);
   });
 
   it.each([1, 8])('gives %i workers a quarter of a slice each before it recalls them', (workers) => {
-    const { run, told } = queueOf(workers);
+    const { run, told: gidsWithRuling } = queueOf(workers);
     run(0, 10 * workers);
-    expect(told('recall')).toEqual([]);
+    expect(gidsWithRuling('recall')).toEqual([]);
     run(10 * workers, 10 * workers + 1);
-    expect(told('recall')).toHaveLength(workers);
+    expect(gidsWithRuling('recall')).toHaveLength(workers);
   });
 });
 

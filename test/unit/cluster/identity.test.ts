@@ -19,7 +19,7 @@ const found = (change: Partial<FoundPostgres> = {}): FoundPostgres => ({
   mark,
   ...change,
 });
-const judge = (identity: Identity, isNew: boolean, change: Partial<FoundPostgres> = {}) =>
+const validate = (identity: Identity, isNew: boolean, change: Partial<FoundPostgres> = {}) =>
   validatePostgres(identity, isNew, found(change), logIndex(130))?.code;
 
 describe('the log that belongs to a node', () => {
@@ -50,16 +50,16 @@ describe('the log that belongs to a node', () => {
 
 describe('the PostgreSQL that belongs to a node', () => {
   it('goes on from where it was', () => {
-    expect(judge(own, false)).toBeUndefined();
-    expect(judge(own, false, { committed: logIndex(110), flushed: lsn(6000n) })).toBeUndefined();
+    expect(validate(own, false)).toBeUndefined();
+    expect(validate(own, false, { committed: logIndex(110), flushed: lsn(6000n) })).toBeUndefined();
   });
 
   it('is any that was never part of a cluster, the first time', () => {
     const fresh = newIdentity('dev', nodeId(2));
-    expect(judge(fresh, true, { mark: undefined, committed: logIndex(0) })).toBeUndefined();
-    expect(judge(fresh, true, { mark: undefined })).toBe('other-server');
+    expect(validate(fresh, true, { mark: undefined, committed: logIndex(0) })).toBeUndefined();
+    expect(validate(fresh, true, { mark: undefined })).toBe('other-server');
     // The proxy crashed after marking PostgreSQL, and before recording that in its identity file.
-    expect(judge(fresh, false, { mark: { ...mark, log: fresh.log } })).toBeUndefined();
+    expect(validate(fresh, false, { mark: { ...mark, log: fresh.log } })).toBeUndefined();
   });
 
   it.each([
@@ -74,10 +74,10 @@ describe('the PostgreSQL that belongs to a node', () => {
     ['an old copy, by its WAL', { flushed: lsn(4999n) }, 'went-back'],
     ['one that is ahead of the log', { committed: logIndex(131) }, 'log-behind'],
   ] as const)('is not %s', (_, change, code) => {
-    expect(judge(own, false, change)).toBe(code);
+    expect(validate(own, false, change)).toBe(code);
   });
 
   it('shows that the log is lost when it has a mark and data_dir has no identity', () => {
-    expect(judge(newIdentity('dev', nodeId(2)), true)).toBe('log-lost');
+    expect(validate(newIdentity('dev', nodeId(2)), true)).toBe('log-lost');
   });
 });

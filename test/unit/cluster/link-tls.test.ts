@@ -199,10 +199,10 @@ describe('the files of a certificate', () => {
   });
 
   it('are validated as the other nodes would validate them', async () => {
-    const judge = (files: CertificateFiles, name: string) =>
+    const validate = (files: CertificateFiles, name: string) =>
       ownCertificateProblem(readCredentials(filesOf(files)), 1, name);
-    expect(await judge(good, 'one.test')).toBeUndefined();
-    expect(await judge(good, '10.0.0.1')).toBe('the certificate of node 1 is for DNS:one.test, not for "10.0.0.1"');
-    expect(await judge(await authority.issue('10.0.0.1'), '10.0.0.1')).toBeUndefined();
+    expect(await validate(good, 'one.test')).toBeUndefined();
+    expect(await validate(good, '10.0.0.1')).toBe('the certificate of node 1 is for DNS:one.test, not for "10.0.0.1"');
+    expect(await validate(await authority.issue('10.0.0.1'), '10.0.0.1')).toBeUndefined();
   });
 });

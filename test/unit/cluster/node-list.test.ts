@@ -9,7 +9,7 @@ const [one, two, three, four, five] = [1, 2, 3, 4, 5].map(nodeId);
 describe('the list of nodes', () => {
   let configured: NodeId[];
   /** The latest heartbeat of each peer. */
-  let said: Map<NodeId, Pick<Heartbeat, 'nodes' | 'votes' | 'voters' | 'decided'>>;
+  let peerHeartbeats: Map<NodeId, Pick<Heartbeat, 'nodes' | 'votes' | 'voters' | 'decided'>>;
   let voters: readonly NodeId[];
   let observers: readonly NodeId[];
   let list: NodeList;
@@ -18,7 +18,7 @@ describe('the list of nodes', () => {
 
   beforeEach(() => {
     configured = [one, two, three];
-    said = new Map([two, three].map((node) => [node, { nodes: '1 2 3', votes: true }]));
+    peerHeartbeats = new Map([two, three].map((node) => [node, { nodes: '1 2 3', votes: true }]));
     [voters, observers] = [configured, []];
     hasData = true;
     excluded = [];
@@ -28,8 +28,8 @@ describe('the list of nodes', () => {
       log: pino({ level: 'silent' }),
       connect: () => undefined,
       configured: () => configured,
-      lastHeartbeatOf: (node) => said.get(node) as Heartbeat | undefined,
-      isUp: (node) => said.has(node),
+      lastHeartbeatOf: (node) => peerHeartbeats.get(node) as Heartbeat | undefined,
+      isUp: (node) => peerHeartbeats.has(node),
       hasJoined: () => hasData,
       isExcluded: (node) => excluded.includes(node),
       decided: () => 10,
@@ -45,9 +45,9 @@ describe('the list of nodes', () => {
   const agreeing = { nodes: '1 2 3', voters: '1 2 3', votes: true, decided: logIndex(10) };
 
   it('lets a stopped node go, and the next one only when all have done so', () => {
-    said.set(two, agreeing);
+    peerHeartbeats.set(two, agreeing);
     expect(list.objection(three, true)).toContain('node 3 is still running');
-    said.delete(three);
+    peerHeartbeats.delete(three);
     excluded = [two];
     expect(list.objection(three, true)).toContain('node 2 is not a member');
     excluded = [three];
@@ -65,13 +65,13 @@ describe('the list of nodes', () => {
     ['does not count yet', { ...agreeing, votes: false }],
     ['has not received log entry 10', { ...agreeing, decided: logIndex(9) }],
   ])('keeps a node while another one %s', (reason, beat) => {
-    said = new Map(beat === undefined ? [] : [[two, beat]]);
+    peerHeartbeats = new Map(beat === undefined ? [] : [[two, beat]]);
     expect(list.objection(three, true)).toContain(`node 2 ${reason}`);
   });
 
   it('lets a new node go that never came', () => {
     add(four);
-    for (const node of [two, three]) said.set(node, agreeing);
+    for (const node of [two, three]) peerHeartbeats.set(node, agreeing);
     expect(list.objection(four, true)).toBeUndefined();
     configured = [one, two, three];
     list.reloaded();
@@ -82,14 +82,14 @@ describe('the list of nodes', () => {
     expect(list.objection(four)).toBeUndefined();
     add(four);
     expect([voters, observers]).toEqual([[one, two, three], [four]]);
-    said.set(four, { nodes: '1 2 3 4', votes: false });
-    said.set(two, { nodes: '1 2 3 4', votes: true });
+    peerHeartbeats.set(four, { nodes: '1 2 3 4', votes: false });
+    peerHeartbeats.set(two, { nodes: '1 2 3 4', votes: true });
     expect(list.mayGrantVotingRight(four)).toBe(false);
-    said.set(three, { nodes: '1 2 3 4', votes: true });
+    peerHeartbeats.set(three, { nodes: '1 2 3 4', votes: true });
     expect(list.mayGrantVotingRight(four)).toBe(true);
     list.poll();
     expect(voters).toEqual([one, two, three]);
-    said.set(four, { nodes: '1 2 3 4', votes: true });
+    peerHeartbeats.set(four, { nodes: '1 2 3 4', votes: true });
     hasData = false;
     list.poll();
     expect(voters).toEqual([one, two, three]);
@@ -100,21 +100,21 @@ describe('the list of nodes', () => {
 
   it('waits for a voter that is away, and has no second new node meanwhile', () => {
     add(four);
-    said = new Map([two, four].map((node) => [node, { nodes: '1 2 3 4', votes: true }]));
+    peerHeartbeats = new Map([two, four].map((node) => [node, { nodes: '1 2 3 4', votes: true }]));
     list.poll();
     expect(voters).toEqual([one, two, three]);
     expect(list.objection(five)).toContain('node 4 is not a voter yet');
   });
 
   it('adds none while another node has others, or can not be asked', () => {
-    said.set(two, { nodes: '1 2 3 5', votes: true });
+    peerHeartbeats.set(two, { nodes: '1 2 3 5', votes: true });
     expect(list.objection(four)).toContain('node 2 has other nodes in its configuration (1 2 3 5)');
-    said.delete(two);
+    peerHeartbeats.delete(two);
     expect(list.objection(four)).toContain('node 2 is unreachable');
   });
 
   it('lets a former voter in again though a node is away', () => {
-    said.delete(three);
+    peerHeartbeats.delete(three);
     expect(list.mayGrantVotingRight(two)).toBe(true);
   });
 });

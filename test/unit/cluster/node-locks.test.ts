@@ -97,9 +97,9 @@ describe('advisory locks of the sessions of a node', () => {
     }
     waits.set(101, [900]).set(900, [104, 0]).set(102, [103]).set(103, [102]);
     const wait = open(104, 1);
-    const told = () => events.filter((one) => one.type === 'lock-request' && one.request.type === 'blocks');
-    await waitFor('it is overdue', () => told().length > 1);
-    expect(told()[0]).toEqual({ type: 'lock-request', request: { type: 'blocks', session: 4, blocks: [1] } });
+    const blockReports = () => events.filter((one) => one.type === 'lock-request' && one.request.type === 'blocks');
+    await waitFor('it is overdue', () => blockReports().length > 1);
+    expect(blockReports()[0]).toEqual({ type: 'lock-request', request: { type: 'blocks', session: 4, blocks: [1] } });
     locks.perform({ type: 'lock-answer', session: 4, answer });
     expect(wait.result).toBe('granted');
   });

@@ -32,10 +32,10 @@ describe("what a node remembers of its peers' decision logs", () => {
 
   it('ignores progress of a log that was reported after the handshake began', () => {
     const logs = remembering();
-    const judge = logs.checkerFor(three);
+    const checkLog = logs.checkerFor(three);
     logs.onHeartbeat(three, logIndex(500), true);
-    expect(judge(shown('a', 130))).toBeUndefined();
-    expect(judge(shown('a', 119))).toMatchObject({ had: 120 });
+    expect(checkLog(shown('a', 130))).toBeUndefined();
+    expect(checkLog(shown('a', 119))).toMatchObject({ had: 120 });
   });
 
   it('takes a new log in the place of one that was lost, and then the old one no more', () => {

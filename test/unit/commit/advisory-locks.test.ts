@@ -28,15 +28,17 @@ class Story {
    */
   blocks(who: string, waiters: readonly string[], request = this.#request): string[] {
     const blocks = waiters.map((one) => this.#head(one, 0).session);
-    return told(this.locks.blocked({ type: 'lock-waits', ...this.#head(who, request), blocks } satisfies LockWaits));
+    return formatOutcomes(
+      this.locks.blocked({ type: 'lock-waits', ...this.#head(who, request), blocks } satisfies LockWaits),
+    );
   }
 
   ends(node: string): string[] {
-    return told(this.locks.epochEnded(nodeId(node.charCodeAt(0) - 96), epoch(1)));
+    return formatOutcomes(this.locks.epochEnded(nodeId(node.charCodeAt(0) - 96), epoch(1)));
   }
 
   free(node: string): string[] {
-    return told(this.locks.free(nodeId(node.charCodeAt(0) - 96), epoch(1)));
+    return formatOutcomes(this.locks.free(nodeId(node.charCodeAt(0) - 96), epoch(1)));
   }
 
   get state(): string[] {
@@ -53,12 +55,12 @@ class Story {
   }
 
   #apply(command: LockCommand): string[] {
-    return told(this.locks.apply(command));
+    return formatOutcomes(this.locks.apply(command));
   }
 }
 
 const nameOf = ({ node, session }: { node: number; session: number }) => `${String.fromCharCode(96 + node)}${session}`;
-const told = (outcomes: readonly LockOutcome[]) => outcomes.map((one) => `${nameOf(one)} ${one.result}`);
+const formatOutcomes = (outcomes: readonly LockOutcome[]) => outcomes.map((one) => `${nameOf(one)} ${one.result}`);
 
 describe('advisory locks in the log', () => {
   it('are granted in the order of the queue', () => {

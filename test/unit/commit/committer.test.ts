@@ -44,7 +44,7 @@ describe('lanes', () => {
 });
 
 /** A fake commit connection whose batches complete only when the test completes them. */
-class Held {
+class ManualConnection {
   readonly batches: { indexes: number[]; done: (index: number) => void; end: (error?: Error) => void }[] = [];
 
   commit(entries: readonly DueCommit[], done: (index: DueCommit['index']) => void): Promise<void> {
@@ -63,13 +63,13 @@ const turns = async () => {
 };
 
 function setUp(lanes: number) {
-  const connections = new Map<string, Held>();
+  const connections = new Map<string, ManualConnection>();
   const reported: number[] = [];
   const failures: Error[] = [];
   const committer = new Committer({
     connection: (database, lane) => {
       const key = `${database} ${lane}`;
-      const known = connections.get(key) ?? new Held();
+      const known = connections.get(key) ?? new ManualConnection();
       connections.set(key, known);
       return known;
     },

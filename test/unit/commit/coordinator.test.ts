@@ -245,20 +245,20 @@ test('every client of a decided group is answered, and after a crash only what i
 
 test('a vote for an unprepared transaction waits for its session, without the voter counting as slow', () => {
   const coordinator = proposing();
-  const held = formatGid({ cluster: 'test', node: one, epoch: epoch(1), sequence: 2, clock: 2 });
-  const vote = { gid: held, node: two, epoch: epoch(2) };
+  const unpreparedGid = formatGid({ cluster: 'test', node: one, epoch: epoch(1), sequence: 2, clock: 2 });
+  const vote = { gid: unpreparedGid, node: two, epoch: epoch(2) };
   coordinator.step({
     type: 'begin',
-    gid: held,
+    gid: unpreparedGid,
     database: 'app',
     everywhere: false,
     dependsOn: logIndex(0),
     isUnprepared: true,
     now: 0,
   });
-  coordinator.step({ type: 'prepared', gid: held, now: 0 });
-  coordinator.step({ type: 'announced', gid: held, now: 0 });
+  coordinator.step({ type: 'prepared', gid: unpreparedGid, now: 0 });
+  coordinator.step({ type: 'announced', gid: unpreparedGid, now: 0 });
   expect(coordinator.step({ type: 'vote', ...vote })).toEqual([{ type: 'confirm-held', ...vote }]);
   expect(types(coordinator.step({ type: 'tick', now: 1500 }))).not.toContain('suspect');
-  expect(coordinator.step({ type: 'still-held', ...vote })).toMatchObject([{ type: 'propose', gid: held }]);
+  expect(coordinator.step({ type: 'still-held', ...vote })).toMatchObject([{ type: 'propose', gid: unpreparedGid }]);
 });

@@ -16,7 +16,7 @@ const configured = (settings: object = {}): Config =>
     (path) => `what ${path} contains`,
   );
 
-const told = (running: Config, next: Config): Record<string, string> =>
+const reportedChanges = (running: Config, next: Config): Record<string, string> =>
   Object.fromEntries(changesBetween(running, next).map(({ setting, due }) => [setting, due]));
 
 describe('changes of the configuration', () => {
@@ -25,7 +25,7 @@ describe('changes of the configuration', () => {
   });
 
   it('are none between two readings of one file', () => {
-    expect(told(configured(), configured())).toEqual({});
+    expect(reportedChanges(configured(), configured())).toEqual({});
   });
 
   it('are named as in the file, with what each takes', () => {
@@ -35,7 +35,7 @@ describe('changes of the configuration', () => {
       session: { max_connections: 7 },
       cluster: { name: 'c', secret: 'y'.repeat(16) },
     });
-    expect(told(configured(), next)).toEqual({
+    expect(reportedChanges(configured(), next)).toEqual({
       'cluster.secret': 'restart',
       'heartbeat.timeout': 'restart',
       'log.level': 'reload',
@@ -44,20 +44,20 @@ describe('changes of the configuration', () => {
   });
 
   it('tell nodes apart by id, not by their places in the list', () => {
-    expect(told(configured(), configured({ nodes: NODES.toReversed() }))).toEqual({});
+    expect(reportedChanges(configured(), configured({ nodes: NODES.toReversed() }))).toEqual({});
     const moved = [NODES[0], { id: 2, peer: { host: 'c', port: 1 } }];
-    expect(told(configured(), configured({ nodes: moved }))).toEqual({ 'nodes[2].peer.host': 'reload' });
+    expect(reportedChanges(configured(), configured({ nodes: moved }))).toEqual({ 'nodes[2].peer.host': 'reload' });
     const more = [...NODES, { id: 3, peer: { host: 'c', port: 1 } }];
-    expect(told(configured(), configured({ nodes: more }))).toEqual({ 'nodes[3]': 'restart' });
+    expect(reportedChanges(configured(), configured({ nodes: more }))).toEqual({ 'nodes[3]': 'restart' });
     expect(changesBetween(configured(), configured({ nodes: more }))).toMatchObject([{ adds: 3 }]);
     expect(changesBetween(configured({ nodes: more }), configured())[0].adds).toBeUndefined();
   });
 
   it('see groups that come and go', () => {
     const tls = { listen: { tls: { cert_file: '/cert', key_file: '/key' } } };
-    expect(told(configured(), configured(tls))).toEqual({ 'listen.tls': 'reload' });
-    expect(told(configured(tls), configured())).toEqual({ 'listen.tls': 'reload' });
-    expect(told(configured(), configured({ referee: 'redis://r' }))).toEqual({ referee: 'restart' });
+    expect(reportedChanges(configured(), configured(tls))).toEqual({ 'listen.tls': 'reload' });
+    expect(reportedChanges(configured(tls), configured())).toEqual({ 'listen.tls': 'reload' });
+    expect(reportedChanges(configured(), configured({ referee: 'redis://r' }))).toEqual({ referee: 'restart' });
   });
 
   it('reach whoever holds a part of the running configuration', () => {

@@ -101,7 +101,7 @@ interface Node {
    * The name of the node's voter state, and whether the node has its voting right. Erasing the disk removes the right
    * until a log entry names the new state.
    */
-  memory: { readonly name: string; counts: boolean };
+  voterState: { readonly name: string; counts: boolean };
   /**
    * For each pending read, the highest index that was committed on any node when the read was requested. This node's
    * delivered index may have been lower.
@@ -184,7 +184,7 @@ export class Cluster {
       disk: new MemoryDisk(),
       core: null,
       incarnation: 0,
-      memory: { name: `m${i + 1}`, counts: true },
+      voterState: { name: `m${i + 1}`, counts: true },
       reads: new Map(),
     }));
     this.referee = withReferee ? new RefereeVoter(nodeId(1), this.#pick([0, 0, 100])) : null;
@@ -292,8 +292,8 @@ export class Cluster {
    */
   #emptyDisk(node: Node): void {
     // A node that is still waiting for its voting right is erased again only occasionally.
-    if (this.referee !== null || (!node.memory.counts && this.#prng.below(6) > 0)) return;
-    const forgetful = this.#nodes.filter((one) => one === node || !one.memory.counts);
+    if (this.referee !== null || (!node.voterState.counts && this.#prng.below(6) > 0)) return;
+    const forgetful = this.#nodes.filter((one) => one === node || !one.voterState.counts);
     if (forgetful.length > this.#nodes.length - (Math.floor(this.#nodes.length / 2) + 1)) return;
     const others = this.#shuffled(this.#nodes.filter((one) => one !== node));
     const [leader] = others;
@@ -311,7 +311,7 @@ export class Cluster {
     this.#busy(leader, this.#prng.below(60));
     this.#crash(node);
     node.disk.empty();
-    node.memory = { name: `m${node.id}.${node.disk.former.length}`, counts: false };
+    node.voterState = { name: `m${node.id}.${node.disk.former.length}`, counts: false };
     this.statistics.emptied++;
     this.#start(node);
     // Sometimes the erased node receives part of the log again, or regains its voting right. Then the leader is cut
@@ -353,7 +353,7 @@ export class Cluster {
 
   /** Makes every leader, including stale leaders, propose the voting right for each running node that lacks it. */
   #letSomeIn(): void {
-    for (const { core, memory } of this.#nodes) {
+    for (const { core, voterState: memory } of this.#nodes) {
       if (memory.counts || core === null) continue;
       for (const leader of this.#nodes) {
         const term = leader.core?.term ?? 0;
@@ -367,7 +367,7 @@ export class Cluster {
    * must be persisted first and a crash can prevent that.
    */
   #readOwn(node: Node, upTo: LogIndex): void {
-    const { memory } = node;
+    const { voterState: memory } = node;
     const index = this.#letIn.get(memory.name);
     if (memory.counts || index === undefined || index > upTo || this.#prng.below(4) === 0) return;
     memory.counts = true;
@@ -405,7 +405,7 @@ export class Cluster {
       }
       const last = this.#checker.lastCommitted;
       const done = this.#nodes.every((node) => node.core?.deliveredIndex === last);
-      const allCount = this.#nodes.every(({ memory }) => memory.counts);
+      const allCount = this.#nodes.every(({ voterState: memory }) => memory.counts);
       if (payload !== null && this.#checker.isDelivered(payload) && done && allCount) return;
     }
     throw new SafetyViolation('no progress after all faults ended');
@@ -545,7 +545,7 @@ export class Cluster {
         maxUncommittedBytes: 400,
         maxPendingReads: 4,
         retainEntries: this.#prng.below(3) * 3,
-        learner: node.memory.counts ? undefined : node.memory.name,
+        learner: node.voterState.counts ? undefined : node.voterState.name,
       },
       node.disk.durable,
     );
@@ -594,7 +594,7 @@ export class Cluster {
       const name = /^let in ([^:]+):/.exec(Buffer.from(payload).toString('latin1'))?.[1];
       if (name !== undefined && !this.#letIn.has(name)) this.#letIn.set(name, index);
     }
-    if (core === node.core && !node.memory.counts) this.#readOwn(node, delivered);
+    if (core === node.core && !node.voterState.counts) this.#readOwn(node, delivered);
     return effects;
   }
 

@@ -21,7 +21,7 @@ export class RefereeVoter {
   readonly #keeper: NodeId;
   readonly #lease: number;
   /** Each node's durable record of the referee's state. */
-  readonly #memories = new Map<NodeId, RefereeRecord>();
+  readonly #records = new Map<NodeId, RefereeRecord>();
   /** The ID of the referee record on which each node's adapter relies. A crash of the node clears it. */
   readonly #active = new Map<NodeId, string>();
   /**
@@ -55,8 +55,8 @@ export class RefereeVoter {
       if (this.#active.get(node) === id) this.#active.delete(node);
       return [];
     }
-    const memory = this.#memories.get(node) ?? FORGOTTEN;
-    if (memory.id === id && this.#active.get(node) === id) this.#memories.set(node, found);
+    const memory = this.#records.get(node) ?? FORGOTTEN;
+    if (memory.id === id && this.#active.get(node) === id) this.#records.set(node, found);
     if (request.op === 'vote' && verdict === 'yes') this.granted++;
     if (request.op === 'lead' && verdict === 'yes' && request.index > 0) this.taken++;
     return repliesTo(request, { verdict, term: found.term });
@@ -65,23 +65,23 @@ export class RefereeVoter {
   /** One step of setting up. `position` is where the node's log ends now. */
   maintain(node: NodeId, position: LogPosition, log: readonly number[]): void {
     const { found } = this.#model.run(OWNER, { op: 'look' });
-    const memory = this.#memories.get(node) ?? FORGOTTEN;
+    const memory = this.#records.get(node) ?? FORGOTTEN;
     const step = nextStep(node === this.#keeper, memory, found);
     if (step !== 'ready') this.#active.delete(node);
     switch (step) {
       case 'create': {
         const id = `memory${++this.#made}`;
-        this.#memories.set(node, { ...FORGOTTEN, id });
+        this.#records.set(node, { ...FORGOTTEN, id });
         this.#note(position.lastTerm, position.lastIndex, log);
         this.#model.run(OWNER, { op: 'create', id, replaces: found.id, position });
         return;
       }
       case 'join': {
         const id = found.id ?? '';
-        this.#memories.set(node, FORGOTTEN);
+        this.#records.set(node, FORGOTTEN);
         this.#note(position.lastTerm, position.lastIndex, log);
         if (this.#model.run(OWNER, { op: 'join', id, position }).verdict === 'yes')
-          this.#memories.set(node, { ...FORGOTTEN, id });
+          this.#records.set(node, { ...FORGOTTEN, id });
         return;
       }
       case 'seal':

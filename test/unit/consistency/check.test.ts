@@ -94,16 +94,18 @@ describe('histories with known anomalies', () => {
   });
 
   it('checks a transaction of unknown outcome against the outcome that the cluster reports', () => {
-    const told = (outcome: Outcome) => transaction(1, 'a+1', { outcome, ended: Infinity });
+    const withOutcome = (outcome: Outcome) => transaction(1, 'a+1', { outcome, ended: Infinity });
     const final = (...values: number[]) => new Map([['a', values]]);
-    expect(check({ transactions: [told('committed')], final: final(1) })).toEqual([]);
-    expect(countKinds(check({ transactions: [told('committed')], final: final() }))).toEqual({ 'lost-append': 1 });
-    expect(check({ transactions: [told('aborted')], final: final() })).toEqual([]);
-    expect(countKinds(check({ transactions: [told('aborted')], final: final(1) }))).toEqual({ G1a: 1 });
+    expect(check({ transactions: [withOutcome('committed')], final: final(1) })).toEqual([]);
+    expect(countKinds(check({ transactions: [withOutcome('committed')], final: final() }))).toEqual({
+      'lost-append': 1,
+    });
+    expect(check({ transactions: [withOutcome('aborted')], final: final() })).toEqual([]);
+    expect(countKinds(check({ transactions: [withOutcome('aborted')], final: final(1) }))).toEqual({ G1a: 1 });
     // The time of the commit is unknown, so a later transaction need not see it, even if it is strict or in the same
     // session.
     const later = transaction(2, 'a=', { process: 1, begun: 200, ended: 201, strict: true });
-    expect(check({ transactions: [told('committed'), later], final: final(1) }, { process: true })).toEqual([]);
+    expect(check({ transactions: [withOutcome('committed'), later], final: final(1) }, { process: true })).toEqual([]);
   });
 });
 

@@ -16,12 +16,12 @@ const [TWO, THREE] = [nodeId(2), nodeId(3)];
 const STANDS_AT = 7 as LogIndex;
 const LOG = createLogger('silent', 1);
 /** A time longer than the recloner's polling interval, in milliseconds. */
-const LOOK = 1000;
+const POLL_MS = 1000;
 
 /** Waits for a condition while advancing the recloner's fake timers. */
 const waitFor = (what: string, probe: () => boolean) =>
   waitInTime(what, () => {
-    vi.advanceTimersByTime(LOOK);
+    vi.advanceTimersByTime(POLL_MS);
     return probe();
   });
 

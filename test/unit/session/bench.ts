@@ -48,7 +48,7 @@ export class Bench {
   readonly carried: string[] = [];
   readonly events: SessionEvent[] = [];
   /** The slot that the session gets when it enters the retry queue. */
-  turn: RetrySlot | undefined;
+  retrySlot: RetrySlot | undefined;
   readonly seniors: (Gid | undefined)[] = [];
   /** The state of a ticket that is requested or renewed now. */
   lease: TicketState = 'granted';
@@ -57,7 +57,7 @@ export class Bench {
   refusal: () => PgError | undefined = () => undefined;
   readRefusal: () => PgError | undefined = () => undefined;
   /** The bytes of the latest reply to the client. */
-  said: Buffer = Buffer.alloc(0);
+  lastReply: Buffer = Buffer.alloc(0);
   outcome: CommitOutcome = { type: 'committed', index: logIndex(1) };
   /** The outcomes of the next commits. When the list is empty, `outcome` applies. */
   readonly outcomes: CommitOutcome[] = [];
@@ -121,7 +121,7 @@ export class Bench {
         outcome: () => Promise.resolve('committed'),
         enterRetryQueue: (_senior, wake) => {
           this.wake = wake;
-          return this.turn;
+          return this.retrySlot;
         },
         allocate: (_database, senior) => {
           this.seniors.push(senior);
@@ -197,7 +197,7 @@ export class Bench {
     for (let i = 0; i < 25; i++) await Promise.resolve();
     this.#exchange();
     const answer = lines(messages(this.#client));
-    this.said = this.#client;
+    this.lastReply = this.#client;
     this.#client = Buffer.alloc(0);
     return answer;
   }

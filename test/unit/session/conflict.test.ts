@@ -6,14 +6,14 @@ import { Bench } from './bench.ts';
 
 beforeAll(loadParser);
 
-const OVERRULED = new PgError('40001', 'another node was first');
+const CONFLICT_ERROR = new PgError('40001', 'another node was first');
 const ROW = expect.stringMatching(/^T/) as string;
 
 /** A session whose block has lost a conflict while its client sent nothing. */
 async function lost(): Promise<Bench> {
   const bench = new Bench();
   await bench.say(send.query('BEGIN'), send.query('INSERT 1'));
-  bench.engine.abort(OVERRULED);
+  bench.engine.abort(CONFLICT_ERROR);
   await bench.say();
   return bench;
 }
@@ -44,7 +44,7 @@ describe('a transaction that lost a conflict while its client sent nothing', () 
     expect(await bench.say(send.query('SELECT 1'))).toEqual(['E ERROR 40001 another node was first', 'Z E']);
     expect(await bench.say(...say)).toEqual(told);
     expect(await bench.say(send.query('SELECT 1'))).toEqual([ROW, 'D |value', 'C SELECT 1', 'Z T']);
-    bench.engine.abort(OVERRULED);
+    bench.engine.abort(CONFLICT_ERROR);
     expect(await bench.say(send.query('SELECT 1'))).toEqual(['E ERROR 40001 another node was first', 'Z E']);
   });
 });
@@ -52,11 +52,11 @@ describe('a transaction that lost a conflict while its client sent nothing', () 
 describe('a transaction that loses a conflict while its statement runs', () => {
   it('has lost one, however often it is found in the way until its cancel request arrives', async () => {
     const bench = new Bench();
-    expect(bench.engine.abort(OVERRULED)).toBe(false);
+    expect(bench.engine.abort(CONFLICT_ERROR)).toBe(false);
     bench.server.waits = 1;
     await bench.say(send.query('BEGIN'), send.query('INSERT 1'));
     bench.cancelsTakeTime = true;
-    expect([1, 2, 3].map(() => bench.engine.abort(OVERRULED))).toEqual([true, false, false]);
+    expect([1, 2, 3].map(() => bench.engine.abort(CONFLICT_ERROR))).toEqual([true, false, false]);
   });
 
   it.each<[string, (bench: Bench) => void]>([
@@ -67,7 +67,7 @@ describe('a transaction that loses a conflict while its statement runs', () => {
     bench.server.waits = 1;
     await bench.say(send.query('BEGIN'), send.query('INSERT 1'));
     bench.cancelsTakeTime = true;
-    bench.engine.abort(OVERRULED);
+    bench.engine.abort(CONFLICT_ERROR);
     expect(bench.cancels()).toBe(true);
     end(bench);
     expect(bench.cancels()).toBe(false);
@@ -82,9 +82,9 @@ describe('a transaction that loses a conflict while COMMIT asks what it listens 
     async (_what, statements) => {
       const bench = new Bench();
       await bench.say(send.query('BEGIN'), ...statements.map((sql) => send.query(sql)));
-      bench.server.held.push(ASKS);
+      bench.server.pauseBefore.push(ASKS);
       expect(await bench.say(send.query('COMMIT'))).toEqual([]);
-      bench.engine.abort(OVERRULED);
+      bench.engine.abort(CONFLICT_ERROR);
       expect(await bench.say()).toEqual(['E ERROR 40001 another node was first', 'Z I']);
       expect(bench.begun).toHaveLength(0);
     },

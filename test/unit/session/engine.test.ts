@@ -281,7 +281,7 @@ describe('a session, with its bytes cut at every place', () => {
 
   it('is not taken for read-only again before it is', async () => {
     const bench = new Bench();
-    bench.server.held.push('SET');
+    bench.server.pauseBefore.push('SET');
     await bench.say(send.query('SELECT UNARMED'));
     // Cancel the proxy's SET, as statement_timeout could.
     bench.interrupt();

@@ -52,8 +52,8 @@ export class FakeServer {
    * The upcoming statements before which the server pauses until `interrupt` or `proceed` is called. An element is a
    * statement's first word, or `Close NAME` for a Close message.
    */
-  readonly held: string[] = [];
-  #heldText = '';
+  readonly pauseBefore: string[] = [];
+  #pausedText = '';
   #waiting: 'simple' | 'extended' | undefined;
   status: TransactionStatus = 'I';
   #wrote = false;
@@ -96,7 +96,7 @@ export class FakeServer {
     const how = this.#waiting;
     this.#waiting = undefined;
     if (how === undefined) throw new Error('nothing is held');
-    const out = this.#heldText.startsWith('Close ') ? [empty('3')] : this.#carryOut(this.#heldText);
+    const out = this.#pausedText.startsWith('Close ') ? [empty('3')] : this.#carryOut(this.#pausedText);
     if (how === 'simple') out.push(readyForQuery(this.status));
     return Buffer.concat([...out, this.receive(Buffer.alloc(0))]);
   }
@@ -186,9 +186,9 @@ export class FakeServer {
   }
 
   #holds(text: string): boolean {
-    if (this.held.length === 0 || !text.startsWith(this.held[0])) return false;
-    this.held.shift();
-    this.#heldText = text;
+    if (this.pauseBefore.length === 0 || !text.startsWith(this.pauseBefore[0])) return false;
+    this.pauseBefore.shift();
+    this.#pausedText = text;
     this.#waiting = 'extended';
     return true;
   }

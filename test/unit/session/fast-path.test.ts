@@ -20,14 +20,14 @@ const known = (): SafetyNames => ({
   },
 });
 
-function benchWithReach(): Bench {
+function benchWithSideEffects(): Bench {
   const bench = new Bench();
   bench.names = known();
   return bench;
 }
 
 /** Returns the argument of the first probe that lists the sequences of a fast-path transaction. */
-const confinedTo = ({ server }: Bench): string | undefined =>
+const fastPathSequences = ({ server }: Bench): string | undefined =>
   /multimaster\.probe\('.*?', \w+, (.*?)\)/.exec(server.executed.join('\n'))?.[1];
 
 describe('the question whether a transaction wrote', () => {
@@ -46,28 +46,28 @@ describe('the question whether a transaction wrote', () => {
       statements.map((sql) => send.query(sql)),
       [...statements.map((sql) => send.run(sql)), send.sync()],
     ]) {
-      const bench = benchWithReach();
+      const bench = benchWithSideEffects();
       await bench.say(...say);
-      expect(confinedTo(bench)).toBe(sequences);
+      expect(fastPathSequences(bench)).toBe(sequences);
     }
   });
 
   it('does not use the fast path for statements that ran under two schema versions', async () => {
-    const bench = benchWithReach();
+    const bench = benchWithSideEffects();
     await bench.say(send.query('BEGIN'), send.query('INSERT INTO t VALUES (1)'));
     bench.names = known();
     await bench.say(send.query('COMMIT'));
-    expect(confinedTo(bench)).toBe('NULL');
+    expect(fastPathSequences(bench)).toBe('NULL');
   });
 
   it('is asked again, closely, where the schema has changed while the statement ran', async () => {
-    const bench = benchWithReach();
-    bench.server.held.push('INSERT');
+    const bench = benchWithSideEffects();
+    bench.server.pauseBefore.push('INSERT');
     await bench.say(send.query('INSERT INTO t VALUES (1)'));
     bench.names = { ...bench.names, changingSince: lsn(1n) };
     bench.proceed();
     expect(await bench.say()).toEqual(['C INSERT 0 1', 'Z I']);
-    expect(confinedTo(bench)).toBe(`'{1,2}'`);
+    expect(fastPathSequences(bench)).toBe(`'{1,2}'`);
     expect(bench.server.executed.at(-2)).toContain('multimaster.unseen_change');
   });
 });

@@ -16,7 +16,7 @@ const PROTOCOLS: [string, Buffer][] = [
 /** A session on a node that does not hold the lease. */
 function withoutTheLease(): Bench {
   const bench = new Bench({ hasLease: true, statementRetries: 3 });
-  bench.turn = { granted: true, end: () => undefined };
+  bench.retrySlot = { granted: true, end: () => undefined };
   bench.lease = 'waiting';
   return bench;
 }

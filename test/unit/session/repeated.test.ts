@@ -15,7 +15,7 @@ const GRANTED = { granted: true, end: () => undefined };
 
 const losing = (losses: number, options: ConstructorParameters<typeof Bench>[0] = {}): Bench => {
   const bench = new Bench({ statementRetries: 3, ...options });
-  bench.turn = GRANTED;
+  bench.retrySlot = GRANTED;
   for (let n = 0; n < losses; n++) bench.outcomes.push(LOST);
   return bench;
 };
@@ -135,7 +135,7 @@ describe('a statement that is the whole of a transaction and loses a conflict', 
 });
 
 describe('an abort that hits what the session itself has sent', () => {
-  const OVERRULED = new PgError('40001', 'another node was first');
+  const CONFLICT_ERROR = new PgError('40001', 'another node was first');
   const PROTOCOLS: [string, Buffer][] = [
     ['a Query', send.query(INSERT)],
     ['a batch', Buffer.concat([send.run(INSERT), send.sync()])],
@@ -143,9 +143,9 @@ describe('an abort that hits what the session itself has sent', () => {
 
   it.each(PROTOCOLS)('BEGIN: it is a lost conflict like any other, %s', async (_name, say) => {
     const bench = losing(0);
-    bench.server.held.push('BEGIN');
+    bench.server.pauseBefore.push('BEGIN');
     expect(await bench.say(say)).toEqual([]);
-    bench.engine.abort(OVERRULED);
+    bench.engine.abort(CONFLICT_ERROR);
     expect((await bench.say()).slice(-2)).toEqual(['C INSERT 0 1', 'Z I']);
     expect(bench.events.filter((event) => event === 'repeated')).toHaveLength(1);
     expect(bench.begun).toHaveLength(1);
@@ -155,9 +155,9 @@ describe('an abort that hits what the session itself has sent', () => {
     'BEGIN: the client is told of the conflict, and not of a cancel request, %s',
     async (_name, say) => {
       const bench = losing(0, { statementRetries: 0 });
-      bench.server.held.push('BEGIN');
+      bench.server.pauseBefore.push('BEGIN');
       await bench.say(say);
-      bench.engine.abort(OVERRULED);
+      bench.engine.abort(CONFLICT_ERROR);
       const heard = await bench.say();
       expect(heard.slice(-2)).toEqual(['E ERROR 40001 another node was first', 'Z I']);
       expect(heard.join()).not.toContain('57014');
@@ -174,10 +174,10 @@ describe('an abort that hits what the session itself has sent', () => {
     ],
   ])('%s: the conflict is reported to the client once', async (_name, statements, held) => {
     const bench = losing(0);
-    bench.server.held.push(held);
+    bench.server.pauseBefore.push(held);
     await bench.say(...statements.map((sql) => send.query(sql)));
-    expect(bench.server.held).toEqual([]);
-    bench.engine.abort(OVERRULED);
+    expect(bench.server.pauseBefore).toEqual([]);
+    bench.engine.abort(CONFLICT_ERROR);
     expect((await bench.say())[0]).toBe('E ERROR 40001 another node was first');
     const next = await bench.say(send.query('SELECT 2'));
     expect(next.join()).not.toContain('40001');
@@ -186,13 +186,13 @@ describe('an abort that hits what the session itself has sent', () => {
   it.each(PROTOCOLS)('ROLLBACK: a second abort is ignored until it has ended, %s', async (_name, say) => {
     const bench = losing(0);
     bench.server.waits = 1;
-    bench.server.held.push('ROLLBACK');
+    bench.server.pauseBefore.push('ROLLBACK');
     expect(await bench.say(say)).toEqual([]);
-    bench.engine.abort(OVERRULED);
+    bench.engine.abort(CONFLICT_ERROR);
     await bench.say();
     expect(bench.server.executed.at(-1)).toBe('ROLLBACK');
     // The blocked replay checks again, finds the same blocker, and aborts it a second time.
-    bench.engine.abort(OVERRULED);
+    bench.engine.abort(CONFLICT_ERROR);
     expect(await bench.say()).toEqual([]);
     bench.proceed();
     expect((await bench.say()).slice(-2)).toEqual(['C INSERT 0 1', 'Z I']);
@@ -205,10 +205,10 @@ describe('an abort that hits what the session itself has sent', () => {
     async (_name, say) => {
       const bench = losing(0);
       bench.server.failures.push('23505');
-      bench.server.held.push('ROLLBACK');
+      bench.server.pauseBefore.push('ROLLBACK');
       await bench.say(say);
       expect(bench.server.executed.at(-1)).toBe('ROLLBACK');
-      bench.engine.abort(OVERRULED);
+      bench.engine.abort(CONFLICT_ERROR);
       await bench.say();
       expect(bench.server.executed.filter((sql) => sql === 'ROLLBACK')).toHaveLength(2);
       expect(bench.server.status).toBe('I');
@@ -218,15 +218,15 @@ describe('an abort that hits what the session itself has sent', () => {
 });
 
 describe("a cancel request of the session's own that is still on its way", () => {
-  const OVERRULED = new PgError('40001', 'another node was first');
+  const CONFLICT_ERROR = new PgError('40001', 'another node was first');
 
   it('hits nothing of a batch that is run again, whose names are being taken back', async () => {
     const bench = losing(1);
     bench.cancelsTakeTime = true;
-    bench.server.held.push('Close s');
+    bench.server.pauseBefore.push('Close s');
     expect(await bench.say(send.parse(INSERT, 's'), send.bind([], 's'), send.execute(), send.sync())).toEqual([]);
-    bench.engine.abort(OVERRULED);
-    bench.server.held.push('INSERT');
+    bench.engine.abort(CONFLICT_ERROR);
+    bench.server.pauseBefore.push('INSERT');
     bench.proceed();
     await bench.say();
     expect(runs(bench)).toBe(1);
@@ -287,7 +287,7 @@ describe('what is not run again', () => {
   it('a statement that has changed a setting that is reported to the client', async () => {
     const bench = losing(1);
     expect(await bench.say(send.query('INSERT 1 REPORT'))).toEqual(['E ERROR 40001 lost', 'Z I']);
-    expect(bench.said.toString('latin1')).toContain('TimeZone');
+    expect(bench.lastReply.toString('latin1')).toContain('TimeZone');
   });
 
   it('a statement whose outcome its client does not want any more', async () => {
@@ -340,7 +340,7 @@ describe('a statement that waits in the retry queue', () => {
   const waiting = async (say: Buffer[]): Promise<{ bench: Bench; grant: () => void }> => {
     const bench = losing(1);
     const turn = { granted: false, end: () => undefined };
-    bench.turn = turn;
+    bench.retrySlot = turn;
     expect(await bench.say(...say)).toEqual([]);
     expect(runs(bench)).toBe(1);
     const grant = (): void => {

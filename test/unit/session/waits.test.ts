@@ -67,7 +67,7 @@ const CASES: Record<WaitReason, Case> = {
     arrange: (bench) => {
       Object.assign(bench.options.commits.lease, { isAvailable: false });
       bench.outcomes.push(LOST);
-      bench.turn = { granted: false, end: nothing };
+      bench.retrySlot = { granted: false, end: nothing };
     },
   },
   'read barrier': {
@@ -135,7 +135,7 @@ const CASES: Record<WaitReason, Case> = {
     arrange: ({ options, server }, timeouts) => {
       server.rows.set('session_user', ['61', '61']);
       server.rows.set('pg_stat_force_next_flush', [...timeouts, 'notice', ...timeouts]);
-      server.held.push('CALL');
+      server.pauseBefore.push('CALL');
       const submit: ClusterJobs['submit'] = (_database, _job, { settings }, wake) => {
         const request = ungranted(wake, Number(settings['lock_timeout']), Number(settings['statement_timeout']));
         return {

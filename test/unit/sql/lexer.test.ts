@@ -9,7 +9,7 @@ const names = hashNames({
   taintedRelations: new Set(['tainted', 'Odd']),
   hidesLocks: false,
 });
-const judge = (sql: string): Verdict => {
+const verdictOf = (sql: string): Verdict => {
   const bytes = Buffer.from(sql);
   return examine(bytes, 0, bytes.length, names);
 };
@@ -100,19 +100,19 @@ const PARSE = [
 
 describe('the lexer', () => {
   it.each(READS)('takes for a read: %s', (sql) => {
-    expect(judge(sql)).toBe('read');
+    expect(verdictOf(sql)).toBe('read');
   });
 
   it.each(PLAIN)('takes for a statement that may write: %s', (sql) => {
-    expect(judge(sql)).toBe('plain');
+    expect(verdictOf(sql)).toBe('plain');
   });
 
   it.each(LOCKING)('takes for a statement that may lock rows: %s', (sql) => {
-    expect(judge(sql)).toBe('locking');
+    expect(verdictOf(sql)).toBe('locking');
   });
 
   it.each(PARSE)('leaves to the parser: %s', (sql) => {
-    expect(judge(sql)).toBe('parse');
+    expect(verdictOf(sql)).toBe('parse');
   });
 
   it('never reads beyond its range', () => {
@@ -150,7 +150,7 @@ describe('the lexer against the parser', () => {
     for (let i = 0; i < 60_000; i++) {
       let sql = below(2) === 0 ? 'select ' : '';
       for (let n = 1 + below(9); n > 0; n--) sql += FRAGMENTS[below(FRAGMENTS.length)];
-      if (judge(sql) !== 'read') continue;
+      if (verdictOf(sql) !== 'read') continue;
       const statements = parse(sql);
       if (statements === undefined) continue;
       reads++;

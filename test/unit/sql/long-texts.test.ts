@@ -10,7 +10,7 @@ beforeAll(loadParser);
 const NAMES = { volatileNames: new Set<string>(), taintedRelations: new Set<string>(), hidesLocks: false };
 const UTF8 = { encoding: 'UTF8', standardStrings: true };
 
-function judge(sql: string, reading = UTF8): string[] | undefined {
+function classifyText(sql: string, reading = UTF8): string[] | undefined {
   const text = Buffer.from(sql);
   const statements = classifyLong(text, reading, { hashes: hashNames(NAMES), hidden: undefined });
   return statements?.map(({ kind, start, end }) => `${kind.type}: ${text.toString('utf8', start, end)}`);
@@ -18,7 +18,7 @@ function judge(sql: string, reading = UTF8): string[] | undefined {
 
 describe('a long text', () => {
   it('is cut where the grammar would cut it', () => {
-    expect(judge('INSERT INTO t VALUES (1);; SELECT f() -- ;\n; begin; /* ; */ commit;\n')).toEqual([
+    expect(classifyText('INSERT INTO t VALUES (1);; SELECT f() -- ;\n; begin; /* ; */ commit;\n')).toEqual([
       'write: INSERT INTO t VALUES (1);; SELECT f() -- ;\n',
       'begin: begin',
       'commit: commit',
@@ -31,19 +31,19 @@ describe('a long text', () => {
     'CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT 1 AS end; SELECT 2; END',
     'CREATE FUNCTION begin() RETURNS int LANGUAGE sql AS $x$ SELECT 1; SELECT 2 $x$',
   ])('holds %s as one statement', (sql) => {
-    expect(judge(`${sql}; ROLLBACK`)).toEqual([`ddl: ${sql}`, 'rollback: ROLLBACK']);
+    expect(classifyText(`${sql}; ROLLBACK`)).toEqual([`ddl: ${sql}`, 'rollback: ROLLBACK']);
   });
 
   it.each(['NOTIFY a', 'LISTEN a', 'CREATE TEMP TABLE t (a int)'])(
     'keeps %s apart, as another text runs for it',
     (sql) => {
-      expect(judge(`DELETE FROM t; ${sql}`)).toEqual(['write: DELETE FROM t', `write: ${sql}`]);
+      expect(classifyText(`DELETE FROM t; ${sql}`)).toEqual(['write: DELETE FROM t', `write: ${sql}`]);
     },
   );
 
   it('is refused as a whole where a part of it has a syntax error', () => {
-    expect(judge('BEGIN; INSERT INTO t VALUES (1,); COMMIT')).toBeUndefined();
-    expect(judge('BEGIN; INSERT INTO t VALUES (1); COMMIT; SELEC 1')).toBeUndefined();
+    expect(classifyText('BEGIN; INSERT INTO t VALUES (1,); COMMIT')).toBeUndefined();
+    expect(classifyText('BEGIN; INSERT INTO t VALUES (1); COMMIT; SELEC 1')).toBeUndefined();
   });
 
   it('knows how many characters precede each statement', () => {
@@ -57,13 +57,13 @@ describe('a text that the server reads in another way', () => {
   const escapes = { encoding: 'UTF8', standardStrings: false };
 
   it('has backslashes that take the next character with them', () => {
-    expect(judge("BEGIN; SELECT 'it\\'s; COMMIT; --'; ROLLBACK", escapes)).toEqual([
+    expect(classifyText("BEGIN; SELECT 'it\\'s; COMMIT; --'; ROLLBACK", escapes)).toEqual([
       'begin: BEGIN',
       "write: SELECT 'it\\'s; COMMIT; --'",
       'rollback: ROLLBACK',
     ]);
     // To a server with standard strings the string ends at the second quote.
-    expect(judge("BEGIN; SELECT 'it\\'; COMMIT; --'")).toHaveLength(3);
+    expect(classifyText("BEGIN; SELECT 'it\\'; COMMIT; --'")).toHaveLength(3);
   });
 
   it('has characters whose second byte looks like a quote or a backslash', () => {
@@ -77,31 +77,31 @@ describe('a text that the server reads in another way', () => {
   });
 
   it('has words that are keywords to newer servers only, and escapes of another encoding', () => {
-    expect(judge('CREATE TABLE t (system_user text, json_value int)')?.[0]).toMatch(/^ddl/);
-    expect(judge("SET a.b = 1; SELECT E'\\xe4', json_value(1)")).toHaveLength(2);
+    expect(classifyText('CREATE TABLE t (system_user text, json_value int)')?.[0]).toMatch(/^ddl/);
+    expect(classifyText("SET a.b = 1; SELECT E'\\xe4', json_value(1)")).toHaveLength(2);
   });
 });
 
 describe('the thread for long texts', () => {
   const classifier = new Classifier(() => NAMES);
-  const judgeLater = async (sql: string): Promise<readonly string[] | undefined> =>
+  const classifyTextLater = async (sql: string): Promise<readonly string[] | undefined> =>
     (await classifier.classifyLater(Buffer.from(sql), UTF8))?.map(({ kind }: Statement) => kind.type);
 
   it('classifies text that is nested more deeply than any server accepts', async () => {
     const terms = (count: number, term: string, by: string): string => Array(count).fill(term).join(by);
-    expect(await judgeLater(`CREATE VIEW v AS ${terms(20_000, 'SELECT 1', ' UNION ALL ')}; ROLLBACK`)).toEqual([
+    expect(await classifyTextLater(`CREATE VIEW v AS ${terms(20_000, 'SELECT 1', ' UNION ALL ')}; ROLLBACK`)).toEqual([
       'ddl',
       'rollback',
     ]);
-    expect(await judgeLater(`SET a.b = 1; SELECT ${terms(50_000, "'a'", '||')}`)).toEqual(['local', 'write']);
-    expect(await judgeLater(`SELECT ${'('.repeat(20_000)}1${')'.repeat(20_000)}; COMMIT`)).toBeUndefined();
-    expect(await judgeLater('ROLLBACK')).toEqual(['rollback']);
+    expect(await classifyTextLater(`SET a.b = 1; SELECT ${terms(50_000, "'a'", '||')}`)).toEqual(['local', 'write']);
+    expect(await classifyTextLater(`SELECT ${'('.repeat(20_000)}1${')'.repeat(20_000)}; COMMIT`)).toBeUndefined();
+    expect(await classifyTextLater('ROLLBACK')).toEqual(['rollback']);
   });
 
   it('takes many statements, and a statement of many rows', async () => {
     const inserts = Array(50_000).fill("INSERT INTO t (a, b) VALUES (1, 'x')").join(';\n');
-    expect(await judgeLater(inserts)).toEqual(['write']);
+    expect(await classifyTextLater(inserts)).toEqual(['write']);
     const savepoints = Array(1200).fill('SAVEPOINT a').join(';');
-    expect(await judgeLater(savepoints)).toHaveLength(1200);
+    expect(await classifyTextLater(savepoints)).toHaveLength(1200);
   });
 });

@@ -12,7 +12,7 @@ import {
   type Conflict,
   type ScopeHolder,
   type Verdict,
-} from './passing.ts';
+} from './verdict.ts';
 import type { LeaseNodeSettings } from './settings.ts';
 import { WaitGraph } from './wait-graph.ts';
 

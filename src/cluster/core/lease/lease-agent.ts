@@ -7,7 +7,7 @@
  *   What is a claim, and what are its states?    claim.ts, own-claim.ts
  *   How do claims reach the arbiter?             node-claims.ts, arbiter.ts
  *   Which request is granted next?               claim-table.ts, wait-graph.ts
- *   When may another node get a held scope?      passing.ts
+ *   When may another node get a held scope?      verdict.ts
  *   How do stand-ins and deadlocks end?          long-transactions.ts
  *   When does the lease move, and where?         whole-lease.ts, tickets.ts, lease-requests.ts
  *   When do reads need the lease?                migrations.ts
@@ -15,7 +15,7 @@
  *
  * A request for scopes takes one round trip to the arbiter. It waits longer because:
  *
- *   1. A transaction of another node holds an overlapping scope. `Verdict` in passing.ts names the steps of that wait.
+ *   1. A transaction of another node holds an overlapping scope. `Verdict` in verdict.ts names the steps of that wait.
  *   2. Another node's earlier request has waited for `lease.slice` (`queuedBehind` in claim-table.ts).
  *   3. The arbiter has delayed its next round because many transactions wait (`ClaimTable.decide`).
  *   4. The arbiter lacks the first report of some member (`Knowledge` in arbiter.ts).

@@ -4,7 +4,7 @@ import { DENIED_SETTING, keysSql } from '../../../sql/advisory.ts';
 import { PgError } from '../../../runtime/errors.ts';
 import { errorResponse, noticeResponse } from '../../../wire/backend-messages.ts';
 import { answered, settled, CANCELLED } from '../../context.ts';
-import type { Context, Procedure } from '../../context.ts';
+import type { Context, Coroutine } from '../../context.ts';
 import { literal } from '../../../runtime/sql-text.ts';
 import { statementWith } from '../../backend/injected.ts';
 import type { Style } from '../../backend/injected.ts';
@@ -47,7 +47,7 @@ export function queryKeys(
  * Acquires a statement's advisory locks from the cluster, in the order of its calls, before the statement takes them in
  * PostgreSQL. If the result is an error, the statement must not run.
  */
-export function* takeLocks(context: Context, locks: LockStatement, query: InjectedSegment): Procedure<Taken> {
+export function* takeLocks(context: Context, locks: LockStatement, query: InjectedSegment): Coroutine<Taken> {
   yield* answered(query);
   const row = query.rows.at(0);
   // The query for the keys has failed, usually because a key is out of range. The statement would fail likewise.
@@ -85,7 +85,7 @@ function* take(
   lock: { readonly key: string; readonly shared: boolean },
   { effect }: LockCall,
   { idleTimeout, ...limits }: Omit<AcquireOptions, 'wait'> & { readonly idleTimeout: string },
-): Procedure<'denied' | PgError | undefined> {
+): Coroutine<'denied' | PgError | undefined> {
   const { advisory } = context;
   if (advisory.has(lock)) return undefined;
   const wait = advisory.acquire(lock, { wait: effect === 'lock', ...limits }, context.wake);
@@ -129,7 +129,7 @@ function notMember({ detail, hint }: PgError): PgError {
  * Stores in a setting which pg_try_advisory_* calls of the next statement must return false. The caller clears the
  * setting afterwards, by passing an empty set.
  */
-export function* setDenied(context: Context, denied: ReadonlySet<number>): Procedure {
+export function* setDenied(context: Context, denied: ReadonlySet<number>): Coroutine {
   const value = denied.size === 0 ? '' : `,${[...denied].join()},`;
   const sql = `SELECT pg_catalog.set_config('${DENIED_SETTING}', ${literal(value)}, false)`;
   yield* answered(context.inject('extended', sql));
@@ -140,7 +140,7 @@ export function* setDenied(context: Context, denied: ReadonlySet<number>): Proce
  * so that the lock is available on every node once the client has its reply. Does nothing yet in a failed transaction,
  * where no query can run.
  */
-export function* reconcileLocks(context: Context, style: Style): Procedure {
+export function* reconcileLocks(context: Context, style: Style): Coroutine {
   const { advisory } = context;
   if (!advisory.dirty) return;
   yield* settled(context);
@@ -167,7 +167,7 @@ export function* reconcileLocks(context: Context, style: Style): Procedure {
     yield* waitFor(context, 'advisory settlement', { isOver: () => release.result !== undefined });
 }
 
-function* confirmOrUnlock(context: Context, style: Style, lock: HeldLock): Procedure {
+function* confirmOrUnlock(context: Context, style: Style, lock: HeldLock): Coroutine {
   if (!context.advisory.isTracking) yield* beginUnforeseen(context);
   const wait = context.advisory.confirm(lock, context.wake);
   if (wait !== undefined) yield* waitFor(context, 'advisory settlement', { isOver: () => wait.result !== undefined });

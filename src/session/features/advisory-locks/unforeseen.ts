@@ -2,7 +2,7 @@ import { PgError } from '../../../runtime/errors.ts';
 import { mayCallLockFunction } from '../../../sql/advisory.ts';
 import { releasingRoutine } from '../../../sql/releasing-routines.ts';
 import { answered, refused } from '../../context.ts';
-import type { Context, Procedure } from '../../context.ts';
+import type { Context, Coroutine } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { HeldLock } from '../../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
@@ -17,7 +17,7 @@ import { waitFor } from '../../wait.ts';
  * holds one of them, the transaction is rolled back as after any other conflict. That is rare, because the locks that
  * other nodes held when the statement began are also held on this server (cluster/advisory-locks/lock-stand-in.ts).
  */
-export function* beginUnforeseen(context: Context): Procedure {
+export function* beginUnforeseen(context: Context): Coroutine {
   const { advisory, backend, wake } = context;
   advisory.track({
     backend: backend.pid,
@@ -34,7 +34,7 @@ const DEFINES_ROUTINE = /\b(?:create|replace)\s+(?:function|procedure)\b/i;
  * Called before a statement that defines an object. Side-effect analysis sees neither uncommitted nor temporary
  * objects, so the session itself records, until the end of `scope`, that the object may take advisory locks.
  */
-export function* recordDefinition(context: Context, sql: Buffer, scope: 'transaction' | 'session'): Procedure {
+export function* recordDefinition(context: Context, sql: Buffer, scope: 'transaction' | 'session'): Coroutine {
   const { advisoryIfUsed, classifier, commits, transaction } = context;
   if (commits.advisoryLocks === undefined) return;
   const source = context.decode(sql, 0, sql.length);
@@ -58,7 +58,7 @@ export function* recordDefinition(context: Context, sql: Buffer, scope: 'transac
  * Queries the backend's locks after a statement, and has the cluster confirm the new ones. Returns an error if the
  * statement must be rolled back.
  */
-export function* confirmUnforeseen(context: Context, style: Style, byOid: boolean): Procedure<PgError | undefined> {
+export function* confirmUnforeseen(context: Context, style: Style, byOid: boolean): Coroutine<PgError | undefined> {
   const check = takeCallCheck(context);
   const query =
     check === undefined ? context.injectFixed(style, HELD_SQL) : context.inject(style, `${HELD_SQL}, ${check}`);
@@ -79,7 +79,7 @@ export function* confirmLocks(
   style: Style,
   held: readonly HeldLock[],
   byOid = context.classifier.hidesLocksByOid,
-): Procedure<PgError | undefined> {
+): Coroutine<PgError | undefined> {
   const { advisory } = context;
   const newLocks = held.filter((lock) => !advisory.has(lock));
   const hasReleased = held.length - newLocks.length < advisory.held.length;
@@ -103,7 +103,7 @@ const BY_OID = refused(
   "Use the object's name: pg_advisory_xact_lock(hashtext('public.t')).",
 );
 
-function* namedByOid(context: Context, style: Style, locks: readonly HeldLock[]): Procedure<PgError | undefined> {
+function* namedByOid(context: Context, style: Style, locks: readonly HeldLock[]): Coroutine<PgError | undefined> {
   const ids = locks
     .flatMap(({ key }) => (key.includes(',') ? key.split(',').map((half) => Number(half) >>> 0) : [Number(key)]))
     .filter((id) => id >= FIRST_OID && id < 2 ** 32);
@@ -118,7 +118,7 @@ function* namedByOid(context: Context, style: Style, locks: readonly HeldLock[])
 const FIRST_OID = 16_384;
 const CATALOGS = ['pg_class', 'pg_proc', 'pg_type', 'pg_namespace'];
 
-function* confirmLock(context: Context, lock: HeldLock): Procedure<PgError | undefined> {
+function* confirmLock(context: Context, lock: HeldLock): Coroutine<PgError | undefined> {
   const { advisory } = context;
   const refusal = context.commits.refusal();
   if (refusal !== undefined) return refusal;
@@ -163,7 +163,7 @@ const conflict = (lock?: HeldLock): PgError =>
  * often a lock was taken, so each is unlocked until pg_locks no longer shows it. Must not be called in a failed
  * transaction.
  */
-export function* unlockDisowned(context: Context, style: Style): Procedure {
+export function* unlockDisowned(context: Context, style: Style): Coroutine {
   const { advisory } = context;
   for (const lock of advisory.takeDisowned()) {
     const call = `pg_catalog.pg_advisory_unlock${lock.shared ? '_shared' : ''}(${argumentsOf(lock)})`;
@@ -172,7 +172,7 @@ export function* unlockDisowned(context: Context, style: Style): Procedure {
   }
 }
 
-function* holds(context: Context, style: Style, lock: HeldLock): Procedure<boolean> {
+function* holds(context: Context, style: Style, lock: HeldLock): Coroutine<boolean> {
   const query = context.injectFixed(style, HELD_SQL);
   yield* answered(query);
   return heldLocks(query.rows.at(0)?.[0] ?? null).some((one) => one.key === lock.key && one.shared === lock.shared);

@@ -64,7 +64,7 @@ describe('two transactions of different nodes', () => {
 it('a replay that is known to lose is not begun, once PostgreSQL has shown a conflict on its table', async () => {
   const open = new Map<Gid, Replay>();
   const [begun, ended, logged]: Gid[][] = [[], [], []];
-  let isLookedAt = false;
+  let isChecked = false;
   const blocked = { holder: { type: 'backend', pid: 2 }, between: [], wanted: WANTED };
   const database = {
     key: 'app',
@@ -93,7 +93,7 @@ it('a replay that is known to lose is not begun, once PostgreSQL has shown a con
     log: { warn: (fields: { gid: Gid }) => logged.push(fields.gid) },
     events: {
       blocked: (loser: Gid, { type }: { type: string }) => {
-        isLookedAt = true;
+        isChecked = true;
         if (type === 'transaction') open.get(loser)!.isCancelled = true;
       },
       applied: (one: Gid) => ended.push(one),
@@ -105,7 +105,7 @@ it('a replay that is known to lose is not begun, once PostgreSQL has shown a con
     await Promise.resolve();
   };
   await replay(gid(2));
-  await waitFor('the look at the first replay', () => isLookedAt);
+  await waitFor('the look at the first replay', () => isChecked);
   replays.stop();
   replays.ownDecoded(gid(1), 'app', FIRST);
   await replay(gid(2, 2));

@@ -134,7 +134,7 @@ describe('statements', () => {
 
 describe('foreign key checks', () => {
   const child = table([{ ...column('id'), key: true }, column('a'), column('v')], [PARENT]);
-  const look = (...messages: Buffer[]) => {
+  const checkKeys = (...messages: Buffer[]) => {
     const checks = new ForeignKeyChecks();
     for (const message of messages) checks.add(child, readRowChange(message));
     const sink = { prepared: vi.fn(), once: vi.fn(), ask: vi.fn(), copy: vi.fn() };
@@ -150,22 +150,22 @@ describe('foreign key checks', () => {
       ['3', null],
       ['4', '6'],
     ].map(([id = null, a = null]) => m.insert(1, [id, a, 'v']));
-    expect(look(...messages)).toEqual({ before: 0, keys: ['5', '6'] });
+    expect(checkKeys(...messages)).toEqual({ before: 0, keys: ['5', '6'] });
   });
 
   it('ask the row before an update that does not say whether the key changes', () => {
-    expect(look(m.update(1, ['1', '5', 'v']))).toEqual({ before: 1, keys: [] });
-    expect(look(m.update(1, ['1', undefined, 'v']), m.update(1, ['1', null, 'v']))).toEqual({
+    expect(checkKeys(m.update(1, ['1', '5', 'v']))).toEqual({ before: 1, keys: [] });
+    expect(checkKeys(m.update(1, ['1', undefined, 'v']), m.update(1, ['1', null, 'v']))).toEqual({
       before: 0,
       keys: [],
     });
-    expect(look(m.remove(1, 'K', ['1', null, null]))).toEqual({ before: 0, keys: [] });
+    expect(checkKeys(m.remove(1, 'K', ['1', null, null]))).toEqual({ before: 0, keys: [] });
   });
 
   it('know from the old row whether the key changed', () => {
     const old = { kind: 'O', row: ['1', '5', 'v'] } as const;
-    expect(look(m.update(1, ['1', '5', 'w'], old))).toEqual({ before: 0, keys: [] });
-    expect(look(m.update(1, ['1', '6', 'v'], old))).toEqual({ before: 0, keys: ['6'] });
+    expect(checkKeys(m.update(1, ['1', '5', 'w'], old))).toEqual({ before: 0, keys: [] });
+    expect(checkKeys(m.update(1, ['1', '6', 'v'], old))).toEqual({ before: 0, keys: ['6'] });
   });
 
   it('keep keys apart that look alike when they are joined', () => {

@@ -28,26 +28,26 @@ async function knownSchema(onQuery: (sql: string, schema: KnownSchema) => void):
 }
 
 it('reads the schema once for all changes made during the previous read', async () => {
-  let looks = 0;
-  const schema = await knownSchema((sql) => (looks += Number(sql.includes('AS callers'))));
+  let schemaReads = 0;
+  const schema = await knownSchema((sql) => (schemaReads += Number(sql.includes('AS callers'))));
   const changes = Array.from({ length: 300 }, (_, i) => `change ${i}` as Gid);
   for (const gid of changes) schema.add(gid);
   await Promise.all(changes.map((gid) => schema.committed(gid)));
-  expect(looks).toBe(3);
+  expect(schemaReads).toBe(3);
 });
 
 it('does not go by a reach that was read while the schema changed, and reads it once more', async () => {
   vi.useFakeTimers();
   const gid = 'change' as Gid;
-  let looks = 0;
+  let schemaReads = 0;
   const schema = await knownSchema((sql, its) => {
-    if (!sql.includes('AS unbounded') || ++looks > 1) return;
+    if (!sql.includes('AS unbounded') || ++schemaReads > 1) return;
     its.add(gid);
     its.committing(gid);
   });
   await vi.runAllTimersAsync();
-  expect([looks, schema.safety.sideEffects, schema.safety.changingSince]).toEqual([1, undefined, 0n]);
+  expect([schemaReads, schema.safety.sideEffects, schema.safety.changingSince]).toEqual([1, undefined, 0n]);
   await schema.committed(gid);
   await vi.runAllTimersAsync();
-  expect([looks, schema.safety.sideEffects?.sequences]).toEqual([2, []]);
+  expect([schemaReads, schema.safety.sideEffects?.sequences]).toEqual([2, []]);
 });

@@ -35,7 +35,7 @@ function setUp({ maySuspend = true } = {}) {
   };
   const reader = new LiveReader({
     database: 'app',
-    maySuspend: maySuspend,
+    maySuspend,
     receivedBefore: ZERO_LSN,
     log: createLogger('silent'),
     control: {
@@ -108,11 +108,11 @@ it('stays active while transactions are in progress', async () => {
   await seconds(2);
   expect(reader.isSuspended).toBe(true);
   reader.stop();
-  const home = setUp({ maySuspend: false });
-  await home.reader.begin('slot');
+  const firstDatabase = setUp({ maySuspend: false });
+  await firstDatabase.reader.begin('slot');
   await seconds(60);
-  expect(home.reader.isSuspended).toBe(false);
-  home.reader.stop();
+  expect(firstDatabase.reader.isSuspended).toBe(false);
+  firstDatabase.reader.stop();
 });
 
 it('waits for a walsender when all are in use', async () => {

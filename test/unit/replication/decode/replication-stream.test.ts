@@ -24,14 +24,14 @@ describe('a replication stream', () => {
       closed: () => undefined,
     });
     const started = stream.start('slot', {}, 1000);
-    const tell = (type: number, bytes: Buffer): void => answer?.message?.(type, bytes, 0, bytes.length);
+    const deliver = (type: number, bytes: Buffer): void => answer?.message?.(type, bytes, 0, bytes.length);
     const data = (text: string): Buffer =>
       Buffer.concat([Buffer.alloc(5), Buffer.from('w'), Buffer.alloc(24), Buffer.from(text)]);
-    tell('W'.charCodeAt(0), Buffer.alloc(8));
+    deliver('W'.charCodeAt(0), Buffer.alloc(8));
     await started;
-    tell(Backend.copyData, data('before'));
+    deliver(Backend.copyData, data('before'));
     stream.stop();
-    tell(Backend.copyData, data('after'));
+    deliver(Backend.copyData, data('after'));
     expect(seen).toEqual(['before']);
   });
 });

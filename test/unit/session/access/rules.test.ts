@@ -102,7 +102,7 @@ describe('the rule that applies', () => {
 });
 
 describe('a client whose address has no line', () => {
-  const judge = (proxyMethod: string, unlisted: 'refuse' | 'password', more: string[] = []): string => {
+  const verdictFor = (proxyMethod: string, unlisted: 'refuse' | 'password', more: string[] = []): string => {
     const parties = { applicant: applicant('ann'), client: from('192.0.2.1'), proxy: SOCKET };
     const verdict = checkClient(rules(`local all all ${proxyMethod}`, ...more), parties, unlisted);
     return verdict.type === 'admitted' ? verdict.proof : verdict.error.message;
@@ -110,11 +110,11 @@ describe('a client whose address has no line', () => {
 
   it('is refused, or lets itself be asked as before, but for a password only', () => {
     const none = 'no pg_hba.conf entry for host "192.0.2.1", user "ann", database "shop", no encryption';
-    expect(judge('scram-sha-256', 'refuse')).toBe(none);
-    expect(judge('scram-sha-256', 'password')).toBe('sasl');
-    expect(judge('trust', 'password')).toBe(none);
-    expect(judge('peer', 'password')).toBe(none);
-    expect(judge('scram-sha-256', 'password', ['host all all all reject'])).toMatch(/rejects connection/);
+    expect(verdictFor('scram-sha-256', 'refuse')).toBe(none);
+    expect(verdictFor('scram-sha-256', 'password')).toBe('sasl');
+    expect(verdictFor('trust', 'password')).toBe(none);
+    expect(verdictFor('peer', 'password')).toBe(none);
+    expect(verdictFor('scram-sha-256', 'password', ['host all all all reject'])).toMatch(/rejects connection/);
   });
 });
 
@@ -145,7 +145,7 @@ describe('each method of pg_hba.conf for the client, beside each for its proxy',
 });
 
 describe('rules that are looked at before a client comes', () => {
-  const look = (lines: HbaRule[], reach: ClientOrigins = 'anywhere', proxy = SOCKET): string[] =>
+  const problemsOf = (lines: HbaRule[], reach: ClientOrigins = 'anywhere', proxy = SOCKET): string[] =>
     examineRules({
       rules: lines,
       clientOrigins: reach,
@@ -160,7 +160,7 @@ describe('rules that are looked at before a client comes', () => {
   it('are reported where PostgreSQL requires weaker authentication of the proxy', () => {
     // Debian's default pg_hba.conf.
     expect(
-      look(
+      problemsOf(
         rules('local all postgres peer', 'local all all peer', 'host all all 127.0.0.1 255.255.255.255 scram-sha-256'),
       ),
     ).toEqual(['less 3 1 for all', 'less 3 2 for all']);
@@ -170,14 +170,16 @@ describe('rules that are looked at before a client comes', () => {
       'host all all 127.0.0.1 255.255.255.255 trust',
       'host all all all scram-sha-256',
     );
-    expect(look(docker)).toEqual(['less 3 1 for all']);
-    expect(look(docker, [from('127.0.0.1')])).toEqual([]);
+    expect(problemsOf(docker)).toEqual(['less 3 1 for all']);
+    expect(problemsOf(docker, [from('127.0.0.1')])).toEqual([]);
   });
 
   it('may leave out the role of the proxy', () => {
     const lines = rules('local all postgres peer', 'local all all scram-sha-256', 'host all all all scram-sha-256');
-    expect(look(lines)).toEqual(['less 3 1 postgres']);
-    expect(look([...rules('host all all all scram-sha-256'), ...lines.slice(0, 2)])).toEqual(['less 1 1 postgres']);
+    expect(problemsOf(lines)).toEqual(['less 3 1 postgres']);
+    expect(problemsOf([...rules('host all all all scram-sha-256'), ...lines.slice(0, 2)])).toEqual([
+      'less 1 1 postgres',
+    ]);
   });
 
   it('do not count where another one comes first', () => {
@@ -186,11 +188,11 @@ describe('rules that are looked at before a client comes', () => {
       'host all all 10.0.0.0 255.0.0.0 trust',
       'host all all 10.1.0.0 255.255.0.0 md5',
     ];
-    expect(look(rules(...lines))).toEqual([]);
+    expect(problemsOf(rules(...lines))).toEqual([]);
   });
 
   it('tell what does not pass, and where there is no way', () => {
-    expect(look(rules('host all all all gss'))).toEqual(['unjudgeable 1 - for all']);
-    expect(look(rules('host all all all md5', 'local all all reject'))).toEqual(['no-way 1 2 for all']);
+    expect(problemsOf(rules('host all all all gss'))).toEqual(['unjudgeable 1 - for all']);
+    expect(problemsOf(rules('host all all all md5', 'local all all reject'))).toEqual(['no-way 1 2 for all']);
   });
 });

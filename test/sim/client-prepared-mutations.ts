@@ -1,11 +1,11 @@
-const PARKED = 'src/commit/core/client-prepared.ts';
+const CLIENT_PREPARED = 'src/commit/core/client-prepared.ts';
 const PARTICIPANT = 'src/commit/core/participant.ts';
 const LOG_STATE = 'src/commit/core/log-state.ts';
 const PEERS = 'src/cluster/core/peer-transactions.ts';
 const FINISHER = 'src/cluster/core/finisher.ts';
 
 /** Deliberate faults in the clients' own two-phase commit; see mutations.ts. */
-export const PARKED_MUTATIONS = [
+export const CLIENT_PREPARED_MUTATIONS = [
   {
     name: 'parked: ends with its epoch',
     edits: [[PARTICIPANT, "if (t.state === 'prepared' && this.#view.isClientPrepared(t.gid)) return;", '']],
@@ -16,11 +16,11 @@ export const PARKED_MUTATIONS = [
   },
   {
     name: 'parked: others commit while no holder votes',
-    edits: [[PARKED, 'one.holders.length > 0 && !hasHolderAmong(one, members)', 'false']],
+    edits: [[CLIENT_PREPARED, 'one.holders.length > 0 && !hasHolderAmong(one, members)', 'false']],
   },
   {
     name: 'parked: a member that lacks it writes on after its COMMIT',
-    edits: [[PARKED, 'index !== undefined && committed < index', 'false']],
+    edits: [[CLIENT_PREPARED, 'index !== undefined && committed < index', 'false']],
   },
   {
     name: 'parked: a copy counts as a holder',

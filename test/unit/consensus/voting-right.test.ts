@@ -13,24 +13,24 @@ const fresh = (name: string): VoterState => ({ name, counts: false, founders: nu
 class Voter {
   readonly id: NodeId;
   /** The voter's state on disk. */
-  memory: VoterState;
-  standing: VotingRight;
+  voterState: VoterState;
+  votingRight: VotingRight;
   readonly #voters: readonly NodeId[];
   #memories = 1;
 
   constructor(id: number, voters: readonly NodeId[]) {
     this.id = nodeId(id);
     this.#voters = voters;
-    this.memory = fresh(`${id}.1`);
-    this.standing = new VotingRight(this.id, voters, this.memory);
+    this.voterState = fresh(`${id}.1`);
+    this.votingRight = new VotingRight(this.id, voters, this.voterState);
   }
 
   restart(): void {
-    this.standing = new VotingRight(this.id, this.#voters, this.memory);
+    this.votingRight = new VotingRight(this.id, this.#voters, this.voterState);
   }
 
   forget(): void {
-    this.memory = fresh(`${this.id}.${++this.#memories}`);
+    this.voterState = fresh(`${this.id}.${++this.#memories}`);
     this.restart();
   }
 }
@@ -71,7 +71,7 @@ class Run {
   }
 
   #ask(voter: Voter): void {
-    const { question } = voter.standing;
+    const { question } = voter.votingRight;
     if (question === undefined) return;
     for (const to of this.voters)
       if (to !== voter) this.#network.push({ from: voter.id, to: to.id, message: question });
@@ -89,19 +89,21 @@ class Run {
 
   #arrive(from: NodeId, voter: Voter, message: VotingRightMessage): void {
     if (message.t === 'memories') {
-      const answer = voter.standing.answer(from, message.known);
+      const answer = voter.votingRight.answer(from, message.known);
       if (answer !== undefined) this.#network.push({ from: voter.id, to: from, message: answer });
       return;
     }
-    if (voter.standing.onAnswer(from, message) !== 'counts') return;
+    if (voter.votingRight.onAnswer(from, message) !== 'counts') return;
     // The voter may crash before its voting right is durable.
     if (this.prng.below(6) === 0) voter.restart();
     else this.#counts(voter);
   }
 
   #counts(voter: Voter): void {
-    voter.memory = voter.standing.memory;
-    const now = this.voters.filter(({ memory }) => memory.counts).map(({ memory }) => memory.name);
+    voter.voterState = voter.votingRight.memory;
+    const now = this.voters
+      .filter(({ voterState: memory }) => memory.counts)
+      .map(({ voterState: memory }) => memory.name);
     for (const quorum of this.#quorumsOf(now)) {
       // While any voter state of an earlier majority survives, every later majority must intersect that majority.
       for (const before of this.#quorums) {
@@ -135,7 +137,7 @@ test('a voter that counts has shared its majority with every one that counts lat
   for (let seed = 1; seed <= 3000; seed++) {
     const run = new Run(seed);
     for (let i = 0; i < 400; i++) run.step(true);
-    for (const { memory } of run.voters) if (memory.founders !== null) founded++;
+    for (const { voterState: memory } of run.voters) if (memory.founders !== null) founded++;
   }
   expect(founded).toBeGreaterThan(500);
 });
@@ -145,9 +147,9 @@ test('if no voter loses its state, all voters begin with the same list', () => {
     const run = new Run(seed);
     for (let i = 0; i < 600; i++) run.step(false);
     run.settle();
-    const lists = run.voters.map(({ memory }) => JSON.stringify(memory.founders));
+    const lists = run.voters.map(({ voterState: memory }) => JSON.stringify(memory.founders));
     expect(new Set(lists).size, `seed ${seed}: ${lists.join(' ')}`).toBe(1);
-    expect(run.voters.every(({ memory }) => memory.counts)).toBe(true);
+    expect(run.voters.every(({ voterState: memory }) => memory.counts)).toBe(true);
   }
 });
 

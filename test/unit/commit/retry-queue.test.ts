@@ -7,13 +7,13 @@ const lostAt = (clock: number) => formatGid({ cluster: 'c', node: nodeId(1), epo
 const PATIENCE = 2000;
 
 describe('retry slots of clients that lost a conflict', () => {
-  let turns: RetryQueue;
+  let retryQueue: RetryQueue;
   let woken: number[];
-  const enter = (seniority: number): RetrySlot => turns.enter(lostAt(seniority), () => woken.push(seniority));
+  const enter = (seniority: number): RetrySlot => retryQueue.enter(lostAt(seniority), () => woken.push(seniority));
 
   beforeEach(() => {
     vi.useFakeTimers();
-    turns = new RetryQueue(PATIENCE);
+    retryQueue = new RetryQueue(PATIENCE);
     woken = [];
   });
 
@@ -29,7 +29,7 @@ describe('retry slots of clients that lost a conflict', () => {
 
   it('let several try at once at first, and fewer when they lose', () => {
     expect([1, 2, 3, 4, 5].map((n) => enter(n).granted)).toEqual([true, true, true, true, false]);
-    turns = new RetryQueue(PATIENCE);
+    retryQueue = new RetryQueue(PATIENCE);
     narrow();
     expect([1, 2].map((n) => enter(n).granted)).toEqual([true, false]);
   });
@@ -50,7 +50,7 @@ describe('retry slots of clients that lost a conflict', () => {
     early.end('lost');
     middle.end('lost');
     expect(woken).toEqual([9, 3, 5, 8]);
-    expect(turns.waiting).toBe(0);
+    expect(retryQueue.waiting).toBe(0);
   });
 
   it('are not lost with a client that leaves while it waits', () => {
@@ -75,7 +75,7 @@ describe('retry slots of clients that lost a conflict', () => {
   });
 
   it('are granted to every client if the timeout is zero', () => {
-    turns = new RetryQueue(0);
+    retryQueue = new RetryQueue(0);
     expect(Array.from({ length: 20 }, (_, n) => enter(n).granted)).not.toContain(false);
   });
 });

@@ -1,5 +1,5 @@
 import { CANCELLED, settled } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
+import type { Context, Coroutine } from '../context.ts';
 import { ProgressNotices } from '../frontend/progress-notices.ts';
 import { valuesMoved } from '../features/sequences.ts';
 import { retry, type Retryable } from './retry.ts';
@@ -26,9 +26,9 @@ const MAX_LOCK_RETRIES = 10;
  */
 export function* runWithRetries(
   context: Context,
-  run: (isRetry: boolean) => Procedure,
+  run: (isRetry: boolean) => Coroutine,
   alwaysRetries: () => boolean = () => false,
-): Procedure {
+): Coroutine {
   yield* settled(context);
   const statement = new BufferedStatement(context, run, alwaysRetries);
   if ((yield* retry(context, statement)) === 'cancelled') {
@@ -41,7 +41,7 @@ export function* runWithRetries(
 class BufferedStatement implements Retryable {
   readonly queues = true;
   readonly #context: Context;
-  readonly #run: (isRetry: boolean) => Procedure;
+  readonly #run: (isRetry: boolean) => Coroutine;
   readonly #alwaysRetries: () => boolean;
   readonly #notices: ProgressNotices;
   #conflictRetries: number;
@@ -51,7 +51,7 @@ class BufferedStatement implements Retryable {
   #hasLost = false;
   #hasDeadlocked = false;
 
-  constructor(context: Context, run: (isRetry: boolean) => Procedure, alwaysRetries: () => boolean) {
+  constructor(context: Context, run: (isRetry: boolean) => Coroutine, alwaysRetries: () => boolean) {
     this.#context = context;
     this.#run = run;
     this.#alwaysRetries = alwaysRetries;
@@ -59,7 +59,7 @@ class BufferedStatement implements Retryable {
     this.#notices = new ProgressNotices(context.client, context.statementRetries > 0, context.wake);
   }
 
-  *attempt(isRetry: boolean): Procedure<boolean> {
+  *attempt(isRetry: boolean): Coroutine<boolean> {
     const { client, retries, retryBytes } = this.#context;
     if (isRetry) client.discard();
     client.startBuffering(retryBytes);
@@ -80,7 +80,7 @@ class BufferedStatement implements Retryable {
   }
 
   /** Counts a retry against the limit for this kind of failure. Returns false if none is left. */
-  *#takeRetry(sqlstate: string): Procedure<boolean> {
+  *#takeRetry(sqlstate: string): Coroutine<boolean> {
     const advisory = this.#context.advisoryIfUsed;
     // Session-level advisory locks survive the rollback, so a further attempt may run into the same deadlock.
     if (sqlstate === '40P01' && this.#hasDeadlocked && advisory?.any === true) return false;

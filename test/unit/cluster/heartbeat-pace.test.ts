@@ -30,9 +30,9 @@ it('a peer that is reachable again gets a heartbeat at once', () => {
 
 it('polls less often while idle, until something happens', () => {
   const pace = new HeartbeatPace(100, 2000);
-  const looks = Array.from({ length: 22 }, () => pace.next());
-  expect(looks.slice(0, 20)).toEqual(Array.from({ length: 20 }, () => 100));
-  expect(looks.slice(20)).toEqual([250, 250]);
+  const delays = Array.from({ length: 22 }, () => pace.next());
+  expect(delays.slice(0, 20)).toEqual(Array.from({ length: 20 }, () => 100));
+  expect(delays.slice(20)).toEqual([250, 250]);
   pace.wake();
   expect(pace.next()).toBe(100);
 });

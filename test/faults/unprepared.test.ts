@@ -54,11 +54,11 @@ it.each([
   { point: 'coordinator.origin.lent', what: 'postgres', held: byProcedure, rows: 1 },
 ] as const)(
   'an unprepared transaction ends alike on all nodes when its $what dies at $point',
-  async ({ point, what, held, rows }) => {
+  async ({ point, what, held: unprepared, rows }) => {
     const file = join(faults, '1');
     writeFileSync(file, what === 'proxy' ? point : `${point} ${cluster.node(1).pids.postgres}`);
     // A backend outlives its postmaster briefly, so the statement may still succeed.
-    const [answer] = await Promise.allSettled([query(cluster.node(1).uri, held(++last))]);
+    const [answer] = await Promise.allSettled([query(cluster.node(1).uri, unprepared(++last))]);
     if (what === 'proxy') expect(answer.status).toBe('rejected');
     await waitFor(`the ${what} dies`, async () => (await cluster.status()).nodes[0][what] === 'stopped', PATIENCE);
     await cluster.dev('start', '1', what);
@@ -70,7 +70,7 @@ it('a node that was away gets unprepared transactions from the others', async ()
   await cluster.dev('kill', '3');
   last += 1;
   for (const node of [1, 2])
-    for (const held of [byFunction, byProcedure]) await query(cluster.node(node).uri, held(last));
+    for (const unprepared of [byFunction, byProcedure]) await query(cluster.node(node).uri, unprepared(last));
   await cluster.dev('start', '3');
   await expectEverywhere(last, 4);
 });

@@ -4,7 +4,7 @@ import type { SimNode } from './node.ts';
 import { Violation } from './trace.ts';
 
 /** The part of the oracle that tracks and checks client-prepared transactions. */
-export class ParkedOracle {
+export class ClientPreparedOracle {
   /** The transactions for which a client has sent PREPARE TRANSACTION. */
   readonly asked = new Set<Gid>();
   /**
@@ -20,7 +20,7 @@ export class ParkedOracle {
     this.#nodes = nodes;
   }
 
-  park(gid: Gid, name: string, holders: readonly number[]): void {
+  prepare(gid: Gid, name: string, holders: readonly number[]): void {
     if (this.ended.has(gid) || [...this.open.values()].some((one) => one.name === name))
       throw new Violation('one PARK', `${gid} is parked twice, or "${name}" is in use`);
     this.open.set(gid, { name, holders });
@@ -53,9 +53,9 @@ export class ParkedOracle {
   /**
    * Checks the answer to PREPARE TRANSACTION. If the transaction has been rolled back since, either answer is valid.
    */
-  answered(gid: Gid, told: CoordinatorOutcome['type']): void {
-    if (told === 'unknown' || this.ended.get(gid) === false) return;
-    if ((this.open.has(gid) || this.ended.has(gid)) !== (told === 'committed'))
-      throw new Violation('I6', `PREPARE TRANSACTION of ${gid} is answered as ${told}`);
+  answered(gid: Gid, outcome: CoordinatorOutcome['type']): void {
+    if (outcome === 'unknown' || this.ended.get(gid) === false) return;
+    if ((this.open.has(gid) || this.ended.has(gid)) !== (outcome === 'committed'))
+      throw new Violation('I6', `PREPARE TRANSACTION of ${gid} is answered as ${outcome}`);
   }
 }

@@ -24,7 +24,7 @@ describe.each(BOTH_VERSIONS)('side-effect analysis, on $name', ({ postgresBin: b
   beforeEach(() => client.query('BEGIN'));
   afterEach(() => client.query('ROLLBACK'));
 
-  const reachAfter = async (sql: string) => {
+  const sideEffectsAfter = async (sql: string) => {
     await client.query(sql);
     return await loadSideEffects(client);
   };
@@ -51,7 +51,7 @@ describe.each(BOTH_VERSIONS)('side-effect analysis, on $name', ({ postgresBin: b
     `CREATE FUNCTION t() RETURNS void LANGUAGE internal STABLE AS 'pg_stat_reset'`,
     'CREATE AGGREGATE t(int) (SFUNC = int4pl, STYPE = int)',
   ])('assumes any side effect for a name whose use may run code: %s', async (sql) => {
-    expect((await reachAfter(sql))?.unbounded).toContain('t');
+    expect((await sideEffectsAfter(sql))?.unbounded).toContain('t');
   });
 
   it.each([
@@ -60,7 +60,7 @@ describe.each(BOTH_VERSIONS)('side-effect analysis, on $name', ({ postgresBin: b
     WITH_CHILD('ON DELETE CASCADE'),
     'CREATE DOMAIN d AS text CHECK (length(VALUE) > 0); CREATE TABLE t (x d); CREATE INDEX ON t (lower(x))',
   ])('finds no side effect for a table without such code: %s', async (sql) => {
-    expect((await reachAfter(sql))?.unbounded.includes('t')).toBe(false);
+    expect((await sideEffectsAfter(sql))?.unbounded.includes('t')).toBe(false);
   });
 
   it('assumes any side effect for functions that may write, and for catalogs', async () => {
@@ -76,16 +76,16 @@ describe.each(BOTH_VERSIONS)('side-effect analysis, on $name', ({ postgresBin: b
     'CREATE VIEW "größe" AS SELECT 1',
     `CREATE VIEW ${'v'.repeat(70)} AS SELECT 1`,
   ])('has no result if code can run without being named in a statement: %s', async (sql) => {
-    expect(await reachAfter(sql)).toBeUndefined();
+    expect(await sideEffectsAfter(sql)).toBeUndefined();
   });
 
   it('has the sequences of each table, and those of its parent', async () => {
-    const reach = await reachAfter(`
+    const sideEffects = await sideEffectsAfter(`
       CREATE TABLE t (x int GENERATED ALWAYS AS IDENTITY, y int DEFAULT nextval('q')) PARTITION BY LIST (y);
       CREATE TABLE u PARTITION OF t DEFAULT; CREATE TABLE none (x int)`);
     const { rows } = await client.query<{ oids: number[] }>(
       `SELECT ARRAY['q'::regclass, 't_x_seq'::regclass]::oid[] AS oids`,
     );
-    expect(Object.fromEntries(reach?.sequences ?? [])).toEqual({ t: rows[0].oids, u: rows[0].oids });
+    expect(Object.fromEntries(sideEffects?.sequences ?? [])).toEqual({ t: rows[0].oids, u: rows[0].oids });
   });
 });

@@ -15,7 +15,7 @@ afterAll(() => removeTempDir(directory));
 const log = pino({ level: 'silent' });
 
 /** Every state file that a proxy reads at startup, with sample content and a function that reads its fields. */
-const NOTES = [
+const STATE_FILES = [
   [
     'identity.json',
     {
@@ -51,7 +51,7 @@ const NOTES = [
   ],
 ] as const;
 
-describe.each(NOTES)('%s', (name, said, read) => {
+describe.each(STATE_FILES)('%s', (name, said, read) => {
   const path = join(directory, name);
 
   it('says all that it must, or is refused by its name', async () => {

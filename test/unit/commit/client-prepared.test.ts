@@ -26,7 +26,7 @@ const admit = (node: NodeId, lost?: Gid[]): LogCommand => ({
  * Returns a log in which entry 3 is a client-prepared transaction of node 1, the only member. The commands `later`
  * follow.
  */
-function parkedAnd(...later: LogCommand[]): LogState {
+function clientPreparedAnd(...later: LogCommand[]): LogState {
   const state = new LogState();
   for (const command of [admit(one), { type: 'upgrade', version: CLIENT_PREPARED_SINCE } as const, PARK, ...later])
     state.apply(logIndex(state.index + 1), decodeCommand(encodeCommand(command)));
@@ -41,31 +41,33 @@ it('accepts no PARK entry before all nodes can read it', () => {
 });
 
 it('knows a late copy of a PARK, also after its ROLLBACK', () => {
-  expect(verdict(parkedAnd(), PARK, 2)).toBe('already-committed');
-  expect(verdict(parkedAnd({ type: 'rollback', gid, finishedBy: one }), PARK, 2)).toBe('already-committed');
+  expect(verdict(clientPreparedAnd(), PARK, 2)).toBe('already-committed');
+  expect(verdict(clientPreparedAnd({ type: 'rollback', gid, finishedBy: one }), PARK, 2)).toBe('already-committed');
 });
 
 it('admits no holder that has yet to read of what it holds', () => {
-  expect(verdict(parkedAnd(), admit(one), 2)).toBe('behind');
-  expect(verdict(parkedAnd(), admit(two), 2)).toBeUndefined();
+  expect(verdict(clientPreparedAnd(), admit(one), 2)).toBe('behind');
+  expect(verdict(clientPreparedAnd(), admit(two), 2)).toBeUndefined();
 });
 
 it('commits nothing while the holders are away, and all but the client-prepared one when they lost it', () => {
-  const away = parkedAnd(admit(two), EXCLUDE_ONE);
+  const away = clientPreparedAnd(admit(two), EXCLUDE_ONE);
   expect([verdict(away, WRITE), verdict(away, COMMIT_PREPARED)]).toEqual(['holders-away', 'holders-away']);
-  const lost = parkedAnd(admit(two), admit(one, [gid]));
+  const lost = clientPreparedAnd(admit(two), admit(one, [gid]));
   expect([verdict(lost, WRITE), verdict(lost, COMMIT_PREPARED)]).toEqual([undefined, 'holders-away']);
 });
 
 it('remembers in a snapshot who has to bring it in', () => {
-  const state = LogState.restore(decodeSnapshot(encodeSnapshot(parkedAnd(admit(two), COMMIT_PREPARED).snapshot())));
+  const state = LogState.restore(
+    decodeSnapshot(encodeSnapshot(clientPreparedAnd(admit(two), COMMIT_PREPARED).snapshot())),
+  );
   expect(verdict(state, { ...WRITE, committed: logIndex(4) })).toBe('origin-lacks');
   expect(verdict(state, { ...WRITE, committed: logIndex(5) })).toBeUndefined();
 });
 
 it("refuses another node's SERIALIZABLE transactions that overlap it", () => {
   const inTerm = (term: number): LogCommand => ({ ...WRITE, serializable: logIndex(term), committed: logIndex(6) });
-  expect(verdict(parkedAnd(admit(two), admit(one)), inTerm(4))).toBe('not-home');
-  const ended = parkedAnd(admit(two), admit(one), COMMIT_PREPARED);
+  expect(verdict(clientPreparedAnd(admit(two), admit(one)), inTerm(4))).toBe('not-home');
+  const ended = clientPreparedAnd(admit(two), admit(one), COMMIT_PREPARED);
   expect([verdict(ended, inTerm(4)), verdict(ended, inTerm(6))]).toEqual(['not-home', undefined]);
 });
