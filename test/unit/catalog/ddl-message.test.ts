@@ -48,9 +48,9 @@ describe('replay of a schema statement', () => {
     ).toEqual([
       `SELECT pg_catalog.set_config('multimaster.sequences', '', true)`,
       expect.stringContaining(`('DateStyle', E'SQL, ''\\\\')) v (name, setting)`),
-      expect.stringMatching(/run_as\('a"b', ARRAY\['DROP TABLE t'\],[^]* session_role => 'c', path => 'x, y'/),
+      expect.stringMatching(/run_as\('a"b', ARRAY\['DROP TABLE t'\],[^]* session_role => 'c',\s+path => 'x, y'/),
       'SELECT pg_catalog.pg_advisory_unlock_all()',
-      expect.stringMatching(/set_config\(v\.name, NULL, true\).*,DateStyle\}/),
+      expect.stringMatching(/set_config\(v\.name, NULL, true\)\s.*,DateStyle\}/),
       `SELECT pg_catalog.set_config('multimaster.sequences', '', true)`,
     ]);
   });
