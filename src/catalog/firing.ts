@@ -24,7 +24,7 @@ export interface LoginTrigger {
 
 const LOGIN_TRIGGERS = `
 SELECT pg_catalog.format(
-    'event trigger %I fires on login: where it writes nobody can connect, as sessions begin read-only',
+    'event trigger %I fires on login: if it writes, no client can connect, because sessions begin read-only',
     e.evtname) AS why,
   pg_catalog.format('SET session_replication_role = replica;  ALTER EVENT TRIGGER %I DISABLE;', e.evtname) AS cure
 FROM pg_catalog.pg_event_trigger e WHERE e.evtevent = 'login' AND e.evtenabled <> 'D' ORDER BY e.evtname`;

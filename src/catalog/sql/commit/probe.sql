@@ -6,9 +6,9 @@
 -- - Null if the session must run the full probe (session/commit/probe.ts), because the transaction used a feature that
 --   needs more work, or a sequence that may need an allocation.
 --
--- Sessions call `probe`. For a fast-path transaction (sql/side-effects.ts), `confined_to` lists the sequences that it may have
--- used, and `probe` runs just one query for each that it did use. For other transactions `confined_to` is null, and
--- `written` reads the counters of all catalogs and sequences.
+-- Sessions call `probe`. For a fast-path transaction (sql/side-effects.ts), `confined_to` lists the sequences that it
+-- may have used, and `probe` runs just one query for each that it did use. For other transactions `confined_to` is
+-- null, and `written` reads the counters of all catalogs and sequences.
 --
 -- The code is written for speed:
 --
