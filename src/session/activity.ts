@@ -2,7 +2,7 @@ import type { WaitReason } from './wait-reasons.ts';
 
 type Steps = Iterator<void, void, void>;
 
-/** Callbacks by which a waiting procedure passes session events on to its pending request to the cluster. */
+/** Callbacks by which a coroutine that waits for the cluster learns of a cancel request or the session's end. */
 export interface WaitCallbacks {
   /** Called when the client sends a cancel request during the wait. */
   readonly cancel?: () => void;
@@ -20,7 +20,7 @@ interface Waiting {
 /**
  * ```
  * dispatching ──authenticate──▶ authenticating ──authenticated──▶ running
- * dispatching ──start──▶ running ──the procedure returns──▶ dispatching
+ * dispatching ──start──▶ running ──the coroutine returns──▶ dispatching
  * running ──beginWait──▶ waiting ──endWait──▶ running
  * any state ──close──▶ closed
  * ```
@@ -29,18 +29,19 @@ type State =
   /** The client is logging in. Only its password messages are forwarded to the server. */
   | { readonly type: 'authenticating'; readonly coroutine: Steps }
   /**
-   * No procedure is running, and the dispatcher reads the client's messages. Forwarded statements may still be running.
+   * No coroutine is running, and the dispatcher reads the client's messages. The server may still be running statements
+   * that were forwarded earlier.
    */
   | { readonly type: 'dispatching' }
-  /** A procedure is exchanging messages with the server or the client. Later statements queue behind it. */
+  /** A coroutine is exchanging messages with the server or the client. Later statements queue behind it. */
   | { readonly type: 'running'; readonly coroutine: Steps }
-  /** The procedure waits inside the proxy (wait.ts), where PostgreSQL can neither cancel it nor time it out. */
+  /** The coroutine waits inside the proxy (wait.ts), where PostgreSQL can neither cancel it nor time it out. */
   | Waiting
   | { readonly type: 'closed' };
 
 const DISPATCHING: State = { type: 'dispatching' };
 
-/** A session's state machine: the procedure that it runs, and whether its client has cancelled or disconnected. */
+/** A session's state machine: the coroutine that it runs, and whether its client has cancelled or disconnected. */
 export class Activity {
   #state = DISPATCHING;
   #cancelRequests = 0;
@@ -91,13 +92,11 @@ export class Activity {
     if (this.#state.type === 'dispatching') this.#state = { type: 'running', coroutine };
   }
 
-  /**
-   * Runs the procedure up to its next `yield`. Returns true if the procedure has finished and dispatching continues.
-   */
+  /** Runs the coroutine up to its next `yield`. Returns true if it has finished and the session is still open. */
   resume(): boolean {
     const state = this.#state;
     if (state.type === 'dispatching' || state.type === 'closed') return false;
-    // The procedure itself may close the session.
+    // The coroutine itself may close the session.
     if (state.coroutine.next().done !== true || this.#state.type === 'closed') return false;
     this.#state = DISPATCHING;
     return true;

@@ -3,12 +3,15 @@ import type { Logger } from '../runtime/log.ts';
 import type { Classifier } from '../sql/classifier.ts';
 import { ScopeAnalyzer } from '../sql/scopes/analyzer.ts';
 
-/** Milliseconds that sessions wait for the schema to be reloaded. After that they use the previous analyzer. */
+/** Milliseconds that sessions wait for a schema reload. After that they compute scopes from the previous schema. */
 const LOAD_TIMEOUT = 2000;
 /** The age, in milliseconds, that an analysis must have before `invalidateIfOld` discards it. */
 const MIN_RELOAD_AGE = 10_000;
 
-/** The latest analysis of each database, shared by the sessions of this process. A database has one classifier. */
+/**
+ * The latest analysis of each database, shared by the sessions of this process. The key identifies the database,
+ * because each database has exactly one `Classifier`.
+ */
 const LATEST = new WeakMap<Classifier, Analysis>();
 
 /** Loads one version of a database's schema in the background, and provides the `ScopeAnalyzer` for that version. */
@@ -27,8 +30,8 @@ export class Analysis {
   static of(classifier: Classifier, claims: Claims, database: string, log: Logger): Analysis {
     const latest = LATEST.get(classifier);
     const { edition, changingSince } = classifier;
-    // While a schema change commits, the catalog can change although the edition stays the same. During that time an
-    // analysis is shared only if it is still loading.
+    // `edition` identifies a version of the schema. While a schema change commits, though, the catalogs can change
+    // under the same edition. A finished analysis may then be stale, so share only one that is still loading.
     const isUsable = (candidate: Analysis): boolean =>
       candidate.#edition === edition && (changingSince === undefined || candidate.#waiting !== undefined);
     if (latest !== undefined && isUsable(latest)) return latest;
@@ -47,7 +50,7 @@ export class Analysis {
     return analysis;
   }
 
-  /** Whether the wait for the schema is over. If it is not, `wake` is called when it ends. */
+  /** Returns true if the schema load has finished or timed out. Otherwise `wake` is called when that happens. */
   isReady(wake: () => void): boolean {
     return this.#waiting?.add(wake) === undefined;
   }

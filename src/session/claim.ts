@@ -13,7 +13,7 @@ const rowOf = ({ table, equalities }: Scope): string => JSON.stringify([table, e
 export class SessionClaim {
   /** The scopes in which FETCH or COMMIT may take locks. */
   deferred: readonly Scope[] = [];
-  /** The table for which the waiting statement's NOWAIT has failed. */
+  /** Set if a statement with NOWAIT was refused its scopes: the table to name in the error. */
   refusedTable: string | undefined;
   readonly #handle: ClaimHandle;
   readonly #wake: () => void;
@@ -22,7 +22,8 @@ export class SessionClaim {
   #wanted: readonly Scope[] | undefined;
   #running: readonly Scope[] = [];
   /**
-   * The other unique keys of rows, from the last lookup. Cached because the next statements often use the same rows.
+   * For each row that a statement selected by one unique key, the values of its other unique keys. The last lookup is
+   * cached, because the next statements often use the same rows.
    */
   #otherKeys: ReadonlyMap<string, readonly Equality[]> | undefined;
   #requests = 0;
@@ -77,12 +78,12 @@ export class SessionClaim {
     this.#isAsking = false;
   }
 
-  /** The scopes of the pending request for whose rows the other unique keys have not been looked up. */
+  /** The requested scopes that still lack `otherKeys`, the values of the selected row's remaining unique keys. */
   get scopesWithoutKeys(): readonly Scope[] {
     return this.#wanted?.filter(({ otherKeys }) => otherKeys === undefined) ?? [];
   }
 
-  /** Sends the pending request again, with the other unique keys that were found for its rows. */
+  /** Adds the values of each selected row's remaining unique keys to the pending request, and sends it again. */
   refine(found: readonly (readonly [Scope, readonly Equality[]])[]): void {
     if (found.length === 0) return;
     this.#otherKeys = new Map(found.map(([scope, keys]) => [rowOf(scope), keys]));

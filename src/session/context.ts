@@ -27,8 +27,12 @@ import { Activity } from './activity.ts';
 import { TransactionPhase } from './phase.ts';
 
 /**
- * The session events that metrics count. 'confined' is a commit on the fast path, and 'victim' a rollback after a lost
- * conflict. 'retried' is a read that is run again as a write, and 'repeated' a retry of a failed statement.
+ * The session events that metrics count. The less obvious names are:
+ * - 'wrapped': an implicit transaction that the proxy runs in a transaction block.
+ * - 'confined': a commit on the fast path.
+ * - 'retried': a statement that was classified as a read, and is run again as a write.
+ * - 'repeated': a retry of a failed statement, for example after a conflict.
+ * - 'victim': a rollback after a lost conflict.
  */
 export type SessionEvent =
   | 'read'
@@ -79,17 +83,13 @@ export interface ContextParts {
   readonly retryBytes: number;
   /** Resumes the session after an event that came from neither socket, such as a timer or a reply from the cluster. */
   readonly wake: () => void;
-  /**
-   * Terminates the session with this error, for example because its advisory locks may be granted to other sessions.
-   */
+  /** Terminates the session with this error, for example when it has lost its advisory locks in the cluster. */
   readonly onLost: (error: PgError) => void;
   /** Aborts the current transaction, and reports this error to the client. */
   readonly fail: (error: PgError) => void;
 }
 
-/**
- * The state of a client's session, shared by all its procedures. The state of the server connection is in `backend`.
- */
+/** The state of a client's session, shared by all its coroutines. The server connection's state is in `backend`. */
 export class Context implements ContextParts {
   readonly link: ServerLink;
   readonly stream: ClientStream;
@@ -137,7 +137,7 @@ export class Context implements ContextParts {
     return this.#transaction;
   }
 
-  /** Set during a CALL or DO that commits or rolls back internally. Injected statements then run through the gate. */
+  /** Set during a CALL or DO that commits or rolls back internally. The proxy's own SQL then runs at the gate. */
   get gate(): Gate | undefined {
     return this.call.gate;
   }
@@ -163,15 +163,18 @@ export class Context implements ContextParts {
     return (this.reads.usesLease ?? this.commits.lease.isDefault) && this.commits.lease.isAvailable;
   }
 
-  /** True if any query may take advisory locks through an object whose name the classifier does not know. */
+  /**
+   * True if even a harmless-looking query may take advisory locks, through a temporary or uncommitted object that the
+   * statement classifier cannot see.
+   */
   get queriesMayLock(): boolean {
     const { definesLocks, hasViews } = this.backend.temporary;
     return definesLocks || this.transaction.advisory.definesLocks || (hasViews && this.classifier.hidesAdvisoryLocks);
   }
 
   /**
-   * True if the classifier may not know all functions and views that write, so that an apparent read needs a read-write
-   * transaction.
+   * True if a statement classified as a read may still write, and so needs a read-write transaction. That is the case
+   * during a schema change and with temporary views, when the proxy does not know every function or view that writes.
    */
   get readsMayWrite(): boolean {
     return this.classifier.changingSince !== undefined || this.backend.temporary.hasViews;
@@ -186,9 +189,7 @@ export class Context implements ContextParts {
     return this.link.toClient;
   }
 
-  /**
-   * Sends a statement of the proxy to the backend. It is encoded like the client's texts, because it may quote them.
-   */
+  /** Sends the proxy's own SQL to the backend. It uses the client's encoding, because it may quote the client's SQL. */
   inject(style: Style, sql: string): InjectedSegment {
     return this.gate?.inject(sql) ?? this.link.add(new InjectedSegment(), statement(style, this.encode(sql)));
   }
@@ -241,15 +242,16 @@ export class Context implements ContextParts {
     this.reads.transactionEnded();
     this.#transaction = new Transaction();
     if (this.link.status !== 'T') this.modes.endChain();
-    // Return to the normal phase at once, so that the next transaction can lose a conflict too. It may begin without an
-    // idle moment, in the same batch or through AND CHAIN.
+    // Forget a lost conflict at once, or the next transaction could not be aborted by a new one. This cannot wait until
+    // the session is idle, because a pipeline or AND CHAIN can begin the next transaction immediately.
     if (this.link.status !== 'E') this.phase.blockEnded();
   }
 
   /**
-   * Records a statement of the transaction, and must be called before the statement is sent. `mayLock` is true if its
-   * text may lock rows or tables, and `isSet` if it is SET or RESET. Without `words`, it is assumed to have any side
-   * effect.
+   * Records a statement of the transaction. Call this before the statement is sent.
+   * - `mayLock`: its text shows that it may lock rows or tables.
+   * - `isSet`: it is SET or RESET.
+   * - `words`: the hashed words of its text, for side-effect analysis. Without them, it rules out the fast path.
    */
   willRun(mayLock: boolean, isSet = false, words?: WordHashes): void {
     if (!isSet) this.transaction.willRun(this.classifier.sideEffects, words);
@@ -260,12 +262,11 @@ export class Context implements ContextParts {
   /**
    * The WAL position from which to scan for the transaction's locks, or undefined if it is not known to have taken any.
    *
-   * The classifier is consulted again here, because a function that locks may have been created during the transaction.
-   * A statement may have called it before the classifier knew of it.
+   * The mark 'may have locked' is not enough: a statement may have called a new function that takes locks, before the
+   * classifier knew of that function. The classifier is therefore consulted again.
    *
-   * The position is the start of the transaction, not that of the first locking statement. Earlier records are needed
-   * to attribute a lock that follows a write: the first record of a subtransaction, and the old location of an updated
-   * row.
+   * The scan begins at the start of the transaction, not at its first locking statement. To interpret a lock that
+   * follows a write, it needs earlier WAL records: a subtransaction's first record, and an updated row's old location.
    */
   get locksSince(): Lsn | undefined {
     const { hidesLocks, changingSince } = this.classifier;
@@ -280,8 +281,8 @@ export class Context implements ContextParts {
   }
 
   /**
-   * Called before a statement that locks whole tables. Assigns the gid early, so that the transaction has its conflict
-   * priority from this point on.
+   * Called before a statement that locks whole tables. From here on, the transaction loses conflicts only to older
+   * transactions. Its age is part of its gid, so the gid is assigned at this point.
    */
   takeConflictPriority(): void {
     this.ensureGid();
@@ -301,8 +302,8 @@ export class Context implements ContextParts {
   }
 
   /**
-   * Joins the node's retry queue before a transaction begins, if the session has lost a conflict and does not use the
-   * lease. Returns the slot to wait for, if any.
+   * Joins the queue that limits how many of this node's sessions retry at once. Returns the slot to wait for, if any.
+   * Only a session that has lost a conflict and does not use the write lease has to queue.
    */
   joinRetryQueue(): RetrySlot | undefined {
     if (this.retries.firstLost === undefined || this.usesLease) return undefined;
@@ -344,7 +345,7 @@ export class Context implements ContextParts {
   }
 }
 
-/** Waits until the server has answered all these segments. */
+/** Waits until the server has sent ReadyForQuery for each of these requests. */
 export function* answered(...segments: readonly { readonly done: boolean }[]): Coroutine {
   while (segments.some((segment) => !segment.done)) yield;
 }

@@ -40,7 +40,10 @@ const HIGH_WATER = 64 * 1024;
  * authentication messages of up to 64 kB.
  */
 export const AUTHENTICATION_BYTES = 2 * HIGH_WATER;
-/** Milliseconds for which a transaction block that locks whole tables keeps its conflict priority while it is idle. */
+/**
+ * A transaction that locks whole tables is protected from being aborted by younger transactions. It loses this
+ * protection while it has been idle for more than this many milliseconds.
+ */
 const PRIORITY_IDLE_TIMEOUT = 1000;
 /** Zero bytes that complete a partly forwarded CopyData message when the proxy aborts a COPY. */
 const PADDING = Buffer.alloc(64 * 1024);
@@ -63,14 +66,14 @@ export interface EngineOptions {
   readonly backend: Backend;
   /** Called during startup, when `backend.key` has been set. */
   readonly onKey: (key: CancelKey) => void;
-  /** Runs a step that no socket event caused, and then writes the resulting output to both sockets. */
+  /** Runs `step` and then flushes the output to both sockets. Used for events from timers and from the cluster. */
   readonly run: (step: () => void) => void;
   readonly retryBytes: number;
   /** The maximum bytes of buffered client input. A session that exceeds it is terminated. */
   readonly maxInput?: number | undefined;
   /**
-   * Terminates the session with this error, for example because its advisory locks may be granted to other sessions. A
-   * commit in progress gets its outcome first.
+   * Terminates the session with this error, for example when it has lost its advisory locks in the cluster. If a commit
+   * is in progress, the client gets its outcome first.
    */
   readonly onLost: (error: PgError) => void;
   readonly statementRetries: number;
@@ -78,7 +81,7 @@ export interface EngineOptions {
 
 /**
  * The protocol logic of one session, without sockets: it takes bytes from client and server, and produces the bytes to
- * send. A client's message is either forwarded unchanged or handled by a procedure. Only one procedure runs at a time,
+ * send. A client's message is either forwarded unchanged or handled by a coroutine. Only one coroutine runs at a time,
  * and later messages wait for it.
  */
 export class Engine implements ConflictVictim {
@@ -90,14 +93,14 @@ export class Engine implements ConflictVictim {
   readonly #stream = new ClientStream();
   readonly #dispatcher: Dispatcher;
   #retry: PassSegment | undefined;
-  /** True if the retry queue has granted this session its slot, and the client's message has yet to be dispatched. */
+  /** True if the session has finished queueing to retry after a conflict, but has not yet dispatched its statement. */
   #hasRetrySlot = false;
   #pumping = false;
-  /** The time of the server's last reply in a transaction that has conflict priority, in monotonic milliseconds. */
+  /** The time of the server's last reply in a transaction that locks whole tables, in monotonic milliseconds. */
   #answeredAt = 0;
   /**
-   * The segment of an aborted COPY whose last CopyData message was completed with padding. The server may report the
-   * padding as invalid data, and the client must not see that error.
+   * A COPY that the proxy aborted in the middle of a CopyData message, by filling the message with zero bytes. The
+   * server may report those bytes as invalid data, and the client must not see that error.
    */
   #padded: Segment | undefined;
 
@@ -253,7 +256,8 @@ export class Engine implements ConflictVictim {
 
   abort(error: PgError): boolean {
     const { lease, hasRun } = this.#context.transaction;
-    // A transaction that waits before its first statement has no locks, so the abort was meant for an earlier one.
+    // A transaction that still waits for the lease before its first statement has no locks, and blocks no replay.
+    // Unless the error is a deadlock (40P01), the abort was meant for the session's previous transaction.
     const hasNoLocks = !hasRun && (lease.ticket?.state === 'waiting' || lease.claim?.isNew === true);
     return (!hasNoLocks || error.sqlstate === '40P01') && this.#abort(error);
   }
@@ -280,8 +284,8 @@ export class Engine implements ConflictVictim {
     const [segment] = this.#link.queue;
     this.#link.copying = false;
     if (segment instanceof ClientSegment) segment.copying = false;
-    // CopyFail cannot be sent in the middle of a CopyData message, and the client may be slow to send the rest.
-    // Complete the message with padding instead.
+    // CopyFail cannot be sent in the middle of a CopyData message, and the client may be slow to send the rest. Fill
+    // the rest of the message with zero bytes.
     for (let rest = this.#stream.rest; rest > 0; rest -= PADDING.length)
       this.#link.toServer.push(PADDING.subarray(0, Math.min(rest, PADDING.length)));
     if (this.#stream.rest > 0) this.#padded = segment;
@@ -356,7 +360,7 @@ export class Engine implements ConflictVictim {
     return open === undefined ? loseConflict(this.#context) : new Batch(this.#context, open).run(false);
   }
 
-  /** Cleans up while no reply is outstanding. Returns a procedure if one must run before the client's next message. */
+  /** Cleans up while no reply is outstanding. Returns a coroutine if one must run before the client's next message. */
   #housekeeping(): Coroutine | undefined {
     const context = this.#context;
     // An idle session has no transaction left to roll back.

@@ -22,13 +22,14 @@ type Phase =
   /** The transaction has lost a conflict, and holds its locks until the session has rolled it back. */
   | { readonly type: 'aborted'; readonly loss: Loss }
   /**
-   * The session is rolling the transaction back and opening an empty block, because the client expects to be in one.
+   * The session is rolling back after a lost conflict. It then sends BEGIN, because the client believes that its
+   * transaction block is still open.
    */
   | { readonly type: 'replacing'; readonly loss: Loss }
   /**
-   * The backend is in the empty block that replaced the aborted transaction. The block is put into the failed state
-   * only when the client executes a statement. A Parse must still succeed, because it never loses a conflict on a
-   * single server, and some drivers treat its failure as permanent.
+   * The transaction was rolled back after a lost conflict, and an empty transaction block has taken its place. The
+   * proxy fails that block only when the client executes a statement. Until then a Parse must succeed: on a single
+   * server it never fails from a conflict, and some drivers treat its failure as permanent.
    */
   | { readonly type: 'doomed'; readonly loss: Loss; hasFailed: boolean }
   /** The commit has begun. Only the coordinator can decide the outcome, and the session must stay open until it has. */
@@ -37,8 +38,8 @@ type Phase =
 const NORMAL: Phase = { type: 'normal' };
 
 /**
- * The phase of the client's transaction. It is not part of `Transaction`, because a lost conflict outlasts the
- * rollback. An event has no effect in a phase that it does not apply to, except that `beginCommit` throws.
+ * The phase of the client's transaction. It is not part of `Transaction`, because a lost conflict must be remembered
+ * after the rollback. A transition that is called in the wrong phase does nothing; only `beginCommit` throws.
  */
 export class TransactionPhase {
   #phase = NORMAL;
@@ -57,12 +58,14 @@ export class TransactionPhase {
     return this.#phase.type === 'aborted' ? this.#phase.loss : undefined;
   }
 
-  /** The conflict that the transaction has lost, if an empty block has already replaced the transaction. */
+  /** The lost conflict, once the proxy has rolled the transaction back and opened an empty one in its place. */
   get doomed(): Readonly<Loss> | undefined {
     return this.#phase.type === 'doomed' ? this.#phase.loss : undefined;
   }
 
-  /** True if the block must fail before the client's next statement runs. */
+  /**
+   * True if the proxy has opened an empty transaction after a lost conflict, and must fail it before a statement runs.
+   */
   get mustFailBlock(): boolean {
     return this.#phase.type === 'doomed' && !this.#phase.hasFailed;
   }
@@ -105,16 +108,17 @@ export class TransactionPhase {
   }
 
   /**
-   * Returns the conflict's error, if the client must get it in place of the server's error `sqlstate`. In the empty
-   * block that replaced the transaction, the server knows only that the block has failed (25P02) or lacks a savepoint
-   * (3B001).
+   * Returns the error of a lost conflict, if the client must get it in place of the server's error `sqlstate`. The
+   * proxy has replaced the losing transaction with an empty one, so the server can report only the symptoms: a failed
+   * transaction (25P02) or a missing savepoint (3B001).
    */
   reportDoomed(sqlstate: string): PgError | undefined {
     if (this.#phase.type !== 'doomed') return undefined;
     const { loss } = this.#phase;
     const lacksSavepoint = sqlstate === '3B001';
     if (!lacksSavepoint && (sqlstate !== '25P02' || loss.isReported)) return undefined;
-    // A client may continue as if ROLLBACK TO SAVEPOINT had worked. It gets the error again, at COMMIT at the latest.
+    // The client may ignore the failure of its ROLLBACK TO SAVEPOINT. Treat the conflict as unreported then, so that
+    // the client gets the error again, at COMMIT at the latest.
     loss.isReported = !lacksSavepoint;
     return loss.error;
   }
@@ -124,7 +128,8 @@ export class TransactionPhase {
   }
 
   /**
-   * Throws unless the phase is `normal`. Only procedures call this, so the exception ends the session, not the process.
+   * Throws unless the phase is `normal`. Only the session's coroutines call this, and `Session` catches their
+   * exceptions, so the process survives.
    */
   beginCommit(): void {
     if (!this.isNormal) throw new Error(`cannot commit a transaction in phase "${this.#phase.type}"`);

@@ -30,7 +30,7 @@ export class Session implements Reader {
   /** True while the write buffer of the client's socket is full (backpressure). */
   #clientFull = false;
   #isClientPaused = true;
-  /** True between `hold` and `release`, while neither socket is read. */
+  /** True while the proxy throttles this session's input, and so reads from neither socket. */
   #isThrottled = false;
   #draining: PgError | undefined;
   #terminationError: PgError | undefined;

@@ -28,13 +28,13 @@ type Mark =
 /** A client's PREPARE TRANSACTION. */
 interface ClientPrepared {
   readonly name: ClientName;
-  /** True if the transaction has a transaction ID only so that it can be prepared. */
+  /** True if the transaction wrote nothing. It was assigned a transaction ID only so that it can be prepared. */
   readonly onlyReads: boolean;
-  /** The sequences whose values a separate transaction has allocated. */
+  /** The OIDs of the sequences whose used values are already allocated to this node, by separate transactions. */
   readonly allocatedSequences: readonly number[];
 }
 
-/** The injected statements that directly precede the probe. */
+/** The statements that the proxy sends directly before the probe. */
 interface BeforeProbe {
   /** Fires the deferred triggers that may take advisory locks. */
   readonly earlyTriggers: InjectedSegment | undefined;
@@ -72,7 +72,7 @@ export class Transaction {
     return this.#hasRun;
   }
 
-  /** True if the transaction locks whole tables; see `ConflictVictim.precedence`. */
+  /** True if the transaction locks whole tables, which protects it from being aborted by younger transactions. */
   get hasTableLockPriority(): boolean {
     return this.#hasTableLockPriority;
   }

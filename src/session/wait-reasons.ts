@@ -10,9 +10,12 @@ interface WaitRules {
   readonly cancel: 'fails' | 'delegated' | 'coordinator' | 'ignored';
   /**
    * The effect of lock_timeout and statement_timeout.
-   * - `fails`: the wait ends with the error of the shorter one. The session cannot read them before BEGIN, or inside a
-   *   procedure that commits, so they do not apply there.
-   * - `delegated`: the request to the cluster carries them, and its result reports their expiry.
+   * - `fails`: the wait ends with the error of the shorter timeout.
+   * - `delegated`: the session passes the timeouts to the cluster, which reports when one expires.
+   *
+   * `fails` needs an open transaction block, in which the session reads the settings. Autocommit statements have one
+   * too, because the proxy sends its own BEGIN first. No timeout applies while the BEGIN of a SERIALIZABLE transaction
+   * itself waits, or inside a stored procedure that commits.
    */
   readonly timeout: 'fails' | 'delegated' | 'ignored';
   /**
@@ -31,15 +34,23 @@ const UNINTERRUPTED = { cancel: 'ignored', timeout: 'ignored', conflict: 'ignore
 export const WAIT_REASONS = {
   // Waits before the statement runs.
 
-  /** The session has lost a conflict, and earlier losers retry first. Limited by `conflicts.retry_patience`. */
+  /**
+   * The session has lost a conflict, and sessions that lost earlier retry first. Limited by `conflicts.retry_patience`.
+   * Sessions that use the write lease, as is the default, never queue.
+   */
   'retry queue': { cancel: 'fails', timeout: 'ignored', conflict: 'ignored' },
-  /** This node has yet to commit what the session's read level requires. Limited by `reads.wait_timeout`. */
+  /**
+   * This node has yet to commit the transactions that multimaster.read_level or multimaster.read_after requires.
+   * Limited by `reads.wait_timeout`.
+   */
   'read barrier': { cancel: 'delegated', timeout: 'ignored', conflict: 'ends' },
   /** The statement reads pg_prepared_xacts, or a function or view whose result the proxy supplies. */
   'cluster state': UNINTERRUPTED,
   /** Another thread is parsing a long or deeply nested text. */
   'parser thread': { cancel: 'fails', timeout: 'ignored', conflict: 'ignored' },
-  /** The write lease must move to this node: for SERIALIZABLE, or while some proxy is too old for scopes. */
+  /**
+   * The write lease must move to this node: for SERIALIZABLE, or while some proxy's version does not support scopes.
+   */
   'whole lease': { cancel: 'fails', timeout: 'fails', conflict: 'ends' },
   /** The arbiter has yet to grant the statement's rows, keys or tables. Another node's transaction may have them. */
   'lease scopes': { cancel: 'fails', timeout: 'fails', conflict: 'fails' },
@@ -50,12 +61,12 @@ export const WAIT_REASONS = {
   /** The cluster has yet to grant an advisory lock that the statement names. */
   'advisory lock': { cancel: 'delegated', timeout: 'delegated', conflict: 'fails' },
   /**
-   * The statement may take advisory locks that its text does not show. The locks that other nodes hold are first taken
-   * on this server too, so that the statement waits for them.
+   * The statement may take advisory locks that its text does not show. The proxy first takes, on this server, the
+   * advisory locks that other nodes hold, so that the statement blocks on them in PostgreSQL.
    */
   'advisory stand-ins': { cancel: 'ignored', timeout: 'ignored', conflict: 'ends' },
 
-  // Waits in place of running the statement.
+  // Waits while the cluster runs the statement on the session's behalf.
 
   /**
    * Every node runs a job, such as CREATE INDEX CONCURRENTLY. The waiting session holds a snapshot only briefly, if at

@@ -1,6 +1,6 @@
 // Every wait of a statement inside the proxy goes through this file. PostgreSQL does not know of such a wait, so cancel
 // requests, lock_timeout and statement_timeout are handled here. wait-reasons.ts lists the waits and their rules. A
-// procedure that only waits for a message from the server or the client needs none of this.
+// coroutine that only waits for a message from the server or the client needs none of this.
 
 import { LEASE_TIMES } from '../commit/core/lease-times.ts';
 import type { Timeout } from '../ports/commits.ts';
@@ -23,9 +23,12 @@ interface Wait extends WaitCallbacks {
    * The condition that ends the wait, checked after every event. An event from the cluster must call `Context.wake`.
    */
   readonly isOver: () => boolean;
-  /** An earlier value of `Activity.cancelRequests`, if requests from before the wait also count. */
+  /**
+   * The value of `Activity.cancelRequests` after which cancel requests count. By default, its value when the wait
+   * begins. Pass an older value to include requests that arrived before the wait.
+   */
   readonly cancelsSince?: number;
-  /** A procedure that injects statements at the beginning of the wait. */
+  /** A coroutine that runs first, and may send statements to the backend. `isOver` is checked after it returns. */
   readonly meanwhile?: Coroutine | undefined;
   readonly keepActive?: KeepActiveOptions;
   readonly timed?: TimedWait;
@@ -33,19 +36,21 @@ interface Wait extends WaitCallbacks {
 
 /**
  * The options of a wait that is subject to lock_timeout and statement_timeout, like a lock wait in PostgreSQL. Such a
- * wait also ends if an earlier statement fails.
+ * wait also ends if an earlier statement in the pipeline fails the transaction.
  */
 interface TimedWait {
   readonly style: Style;
-  /** False if the backend must run nothing but SHOW, because SET TRANSACTION may follow. */
+  /** False if the proxy may run only SHOW during the wait. A query would make a later SET TRANSACTION fail. */
   readonly mayQuery: boolean;
   /** Marks the lease request as urgent. Called if the session's timeout is short. */
   readonly hurry: () => void;
-  /** Ends the open segment of a batch and waits for its replies, so that the proxy can inject statements. */
+  /**
+   * Sends a Sync after the messages forwarded so far and awaits their replies, so that the proxy can run its own SQL.
+   */
   readonly awaitReplies?: (() => Coroutine<boolean>) | undefined;
   /**
-   * Runs once, after `LEASE_TIMES.briefWait` and when earlier statements have ended. If it returns an error, the wait
-   * ends.
+   * Runs once, when the wait has lasted `LEASE_TIMES.briefWait` and the backend has finished all earlier statements. If
+   * it returns an error, the wait ends with that error.
    */
   readonly onIdle?: () => Coroutine<PgError | undefined>;
 }
@@ -61,7 +66,9 @@ interface KeepActiveOptions {
   readonly avoidsSnapshot: boolean;
 }
 
-/** The options for a given reason. With this type, the compiler checks that a wait supplies what its rules need. */
+/**
+ * The options for one wait reason. `cancel` and `timed` are required if its rules use them, and forbidden otherwise.
+ */
 type WaitOf<Reason> = Wait &
   (Reason extends ReasonWith<{ cancel: 'delegated' }> ? Required<Pick<Wait, 'cancel'>> : { cancel?: never }) &
   (Reason extends ReasonWith<{ timeout: 'fails' }> ? Required<Pick<Wait, 'timed'>> : { timed?: never });
@@ -94,7 +101,8 @@ export function* waitFor(context: Context, reason: WaitReason, wait: Wait): Coro
 
   if (isAborted() && conflict === 'fails') return phase.reportAbort();
   if (isCancelled()) return CANCELLED;
-  // An abort also cancels injected statements. Ignore their error, which would hide the conflict.
+  // A lost conflict also cancels the statements that the proxy runs during the wait. Ignore their error, which would
+  // hide the conflict.
   return isAborted() ? undefined : failure;
 }
 
@@ -109,7 +117,7 @@ export function* waitForResult<T>(
   return result.value();
 }
 
-/** A promise in the form that a procedure can poll. */
+/** A promise in the form that a coroutine can poll. */
 interface Watched<T> {
   readonly isOver: () => boolean;
   /** Throws unless `isOver()`. */
@@ -138,7 +146,8 @@ export function watch<T>(context: Context, promise: Promise<T>): Watched<T> {
 export function handleCancel(context: Context): boolean {
   const { activity, phase } = context;
   activity.cancelRequested();
-  // Test the phase, not the wait, so that statements such as PREPARE TRANSACTION are not cancelled either.
+  // During a commit, the coordinator gets the request even if the session is not waiting in the proxy. On the server,
+  // the request could cancel PREPARE TRANSACTION.
   if (phase.isCommitting) {
     phase.interruptCommit(CANCELLED);
     return true;
@@ -182,6 +191,10 @@ export const isInUsableBlock = ({ link, gate }: Context): boolean => link.status
 /**
  * Waits until `isOver`, or until lock_timeout or statement_timeout expires. Most waits are brief, so the costly steps
  * come in stages: first `onIdle`, then reading the timeouts, and last keeping the backend active.
+ *
+ * The timeouts differ from those of a single server in two ways:
+ * - They are read only after about 100 ms (`briefWait` plus `readTimeoutsAfter`), so a smaller value expires late.
+ * - They start again from zero when the statement reaches PostgreSQL, which does not count the time spent here.
  */
 function* untilTimeout(context: Context, wait: TimedWait, isOver: () => boolean): Coroutine<PgError | undefined> {
   const { style } = wait;
@@ -215,7 +228,10 @@ function* untilTimeout(context: Context, wait: TimedWait, isOver: () => boolean)
   return failure ?? (isOver() ? undefined : timeout?.error);
 }
 
-/** Suspends the wait for statements that may block in PostgreSQL, so that cancel requests are sent there. */
+/**
+ * Runs statements that may block in PostgreSQL. The session leaves the state `waiting` meanwhile, so that a client's
+ * cancel request is forwarded to the server.
+ */
 function* onServer<T>({ activity }: Context, statements: Coroutine<T>): Coroutine<T> {
   const { wait } = activity;
   activity.endWait();

@@ -30,9 +30,8 @@ export class ClientStream {
 
   readonly #limit: number;
   #position = 0;
-  /** The number of bytes of the current CopyData message that have not been exposed yet. */
   #rest = 0;
-  /** The number of bytes to discard on arrival, because `dropRest` abandoned their CopyData message. */
+  /** The number of bytes yet to arrive of a CopyData message that `dropRest` has abandoned. They will be discarded. */
   #toDiscard = 0;
   #tail: Buffer[] = [];
   #tailLength = 0;
@@ -50,12 +49,12 @@ export class ClientStream {
     return this.bytes.length - this.#position + this.#tailLength;
   }
 
-  /** The number of bytes of the current CopyData message that have not been exposed yet. */
+  /** The number of bytes of the current CopyData message that later calls of `next` will deliver. */
   get rest(): number {
     return this.#rest;
   }
 
-  /** The number of messages that `next` has exposed. */
+  /** The number of messages that `next` has delivered. */
   get taken(): number {
     return this.#taken;
   }
@@ -87,7 +86,7 @@ export class ClientStream {
     this.#large = undefined;
   }
 
-  /** Makes `next` expose the current message again. The message must be complete. */
+  /** Makes `next` deliver the current message again. The message must be complete. */
   putBack(): void {
     this.#position = this.start;
     this.#taken--;
@@ -101,7 +100,7 @@ export class ClientStream {
     return all;
   }
 
-  /** Discards the rest of a partly exposed CopyData message, including the bytes that have not arrived yet. */
+  /** Discards the rest of a partly read CopyData message, including the bytes that have not arrived yet. */
   dropRest(): void {
     const here = Math.min(this.#rest, this.buffered);
     if (here > 0) this.#gather();
@@ -122,7 +121,7 @@ export class ClientStream {
     return true;
   }
 
-  /** Returns the type of the message that `next` would expose, or undefined if `next` would return false. */
+  /** Returns the type of the next message without consuming it, or undefined if `next` would return false. */
   peek(): number | undefined {
     if (this.#rest > 0) return this.buffered > 0 ? Frontend.copyData : undefined;
     if (!this.#have(HEADER)) return undefined;
@@ -139,8 +138,9 @@ export class ClientStream {
    * that happened.
    */
   lookAhead(visit: (type: number, bytes: Buffer, start: number, end: number) => boolean): boolean {
-    // If `bytes` is large and starts at the current position, join the later chunks only on demand, to avoid copying a
-    // large message. The position is 0 in that case, so joining them within the loop changes no offsets.
+    // `#gather` copies all unread input into one buffer, which shifts offsets unless the position is 0. It therefore
+    // normally runs before the loop. For a large buffer at position 0, the costly copy can wait until the loop needs
+    // it.
     if (this.#position > 0 || this.bytes.length <= LARGE_MESSAGE) this.#gather();
     let at = this.#position;
     for (;;) {

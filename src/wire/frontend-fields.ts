@@ -79,7 +79,7 @@ export function readStatementName(bytes: Buffer, start: number, end: number): st
   return latin1(bytes, start + 6, cstringEnd(bytes, start + 6, end) ?? end);
 }
 
-/** Decodes a name. Most statements and portals are unnamed, so the empty name has a fast path. */
+/** Decodes a name. Most statements and portals are unnamed, so the empty name skips the call of `toString`. */
 function latin1(bytes: Buffer, start: number, end: number): string {
   return start === end ? '' : bytes.toString('latin1', start, end);
 }

@@ -19,14 +19,15 @@ const NO_TYPES = Buffer.alloc(2);
 const NO_VALUES = Buffer.alloc(6);
 
 /**
- * Returns how many bytes of `text` the writer references instead of copying: all of a large buffer, and otherwise none.
+ * Returns the number of bytes of `text` that need no space in the write buffer. A large Buffer needs none, because the
+ * writer keeps a reference to it. Any other text is copied, and yields 0.
  */
 const uncopied = (text: Text): number => (typeof text !== 'string' && isLarge(text.length) ? text.length : 0);
 
 const FIRST_SIZE = 4096;
 /**
- * Above this many bytes, `take` returns the write buffer itself and allocates a new buffer. A copy would cost more, and
- * keeping such a large buffer would waste memory.
+ * `take` copies output of up to this many bytes. For more, it hands over the write buffer itself and allocates a new
+ * one: that is cheaper than the copy, and the writer does not keep a large buffer.
  */
 const MAX_COPIED_OUTPUT = 256 * 1024;
 

@@ -4,8 +4,8 @@ const HEADER = 5;
 
 export interface ServerSink {
   /**
-   * Called once for each message that `wants` has declined, possibly before its body has arrived. Returns true to
-   * forward the message, or false to drop it. In a run of forwarded rows, it may be called for the first row only.
+   * Called for each message for which `wants` returned false, possibly before its body has arrived. Returns true to
+   * forward the message, or false to drop it. Of consecutive forwarded rows, only the first may cause a call.
    */
   stream(type: number): boolean;
   /**
@@ -69,7 +69,7 @@ export class ServerStream {
     }
   }
 
-  /** Forwards a run of complete messages of the given type as a single range, and returns the offset after the run. */
+  /** Forwards consecutive complete messages of the given type as one range, and returns the offset after the last. */
   #passMore(chunk: Buffer, from: number, type: number): number {
     let at = from;
     while (at + HEADER <= chunk.length && chunk[at] === type) {

@@ -2,7 +2,7 @@ import type { BackendSocket, CancelKey } from './backend-socket.ts';
 import type { InjectedSegment } from './segments.ts';
 import { Statements } from './statements.ts';
 
-/** The socket methods that procedures may call. Only `Session` reads from the socket and writes to it. */
+/** The socket methods that coroutines may call. Only `Session` reads from the socket and writes to it. */
 export type BackendControl = Pick<BackendSocket, 'destroy' | 'cancelWhile'>;
 
 /** The kind of a backend's cursors WITH HOLD: 'writing' if the query of any of them may write. */
@@ -10,10 +10,13 @@ export type HoldableCursors = 'reading' | 'writing';
 
 /** The temporary tables of a backend; see session/features/temporary-tables.ts. */
 class TemporaryState {
-  /** The injected statement that set up the backend's temporary schema. */
+  /** The statement that the proxy sent to set up the backend's temporary schema. */
   opened: InjectedSegment | undefined;
   any = false;
-  /** True if the session has created a temporary view. The shared classifier does not know which functions it calls. */
+  /**
+   * True if the session has created a temporary view. The statement classifier, which all sessions share, does not know
+   * which functions such a view calls.
+   */
   hasViews = false;
   /** True if the session has created a temporary object that may take advisory locks. */
   definesLocks = false;
@@ -22,8 +25,8 @@ class TemporaryState {
   /** True if the schema statement in progress changes a temporary object. */
   isChanged = false;
   /**
-   * True if multimaster.enter_temporary_schema() has renamed the temporary schema for the statement in progress,
-   * because that statement may create a sequence in it.
+   * True if the temporary schema is renamed for the duration of the current statement, which may create a sequence in
+   * it. Under its usual name, the schema would not accept the unlogged relations that emulate temporary ones.
    */
   isSchemaRenamed = false;
 
@@ -45,7 +48,8 @@ export class Backend<Socket extends BackendControl = BackendControl> {
   /** The OID of multimaster.probe(), once the first probe has returned it. */
   probeOid: number | undefined;
   /**
-   * True if any statement has set a timeout with SET LOCAL. Never reset, because a prepared statement can run again.
+   * True if the client has ever sent a SET LOCAL for a timeout. The flag is never reset, because that SET LOCAL may be
+   * a prepared statement, which can run again without its text being sent.
    */
   usesLocalTimeouts = false;
   /** Set if the client has ever run or prepared a statement that declares a cursor WITH HOLD. */
@@ -53,7 +57,8 @@ export class Backend<Socket extends BackendControl = BackendControl> {
   /** True if LISTEN or UNLISTEN was ever run. */
   mayListen = false;
   /**
-   * Set when the proxy itself sends cancel requests. Until `done`, they may cancel any statement that the backend runs.
+   * Set when the proxy itself cancels a statement. Until `done` is true, a cancel request may still be in flight, and
+   * could hit the backend's next statement.
    */
   ownCancel: { readonly done: boolean } | undefined;
   /** The number of the client's cancel requests in flight. */
@@ -76,9 +81,7 @@ export class Backend<Socket extends BackendControl = BackendControl> {
     if (this.holdsCursors !== 'writing') this.holdsCursors = cursors ?? this.holdsCursors;
   }
 
-  /**
-   * Sends cancel requests to the backend while `needed` returns true, and calls `wake` when none is in flight any more.
-   */
+  /** Sends cancel requests while `needed` returns true. Calls `wake` after the last request has completed. */
   interrupt(needed: () => boolean, wake: () => void): void {
     const cancel = { done: this.key === undefined };
     this.ownCancel = cancel;

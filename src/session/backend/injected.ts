@@ -2,12 +2,13 @@ import { FrontendWriter, parameterTypes, parameterValues } from '../../wire/fron
 import type { FormattedParameter, Text } from '../../wire/frontend.ts';
 
 /**
- * The protocol in which the proxy injects a statement into a client's session.
+ * The protocol in which the proxy injects a statement, that is, sends SQL of its own on a client's backend.
  *
- * 'simple' sends a Query, and is used while the client's own message is a Query. Between extended-protocol messages
- * 'extended' is required, because a Query would destroy the client's unnamed statement. That style uses one reserved
- * name for statement and portal, and closes both before and after each use. It therefore still works after the client's
- * DISCARD ALL, or after an error that left the statement behind.
+ * - 'simple' sends a Query. It is used while the client's own message is a Query.
+ * - 'extended' is required between extended-protocol messages, where a Query would destroy the unnamed statement.
+ *
+ * The extended style uses one reserved name for its statement and portal, and closes both before and after each use. It
+ * therefore still works after the client's DISCARD ALL, or after an error that left the statement behind.
  */
 export type Style = 'simple' | 'extended';
 
@@ -15,7 +16,7 @@ const NAME = '_pgmm';
 /** Bytes to reserve for the message headers around a statement's text. */
 const FRAMING = 128;
 
-/** Each call has its own writer, so that an exception cannot leave a partial message to another session. */
+/** Creates a new writer. In a shared one, an exception could leave half a message for another session to send. */
 const writerFor = (text: Text = ''): FrontendWriter => new FrontendWriter(FRAMING + Math.min(text.length, 4096));
 const closeReserved = (writer: FrontendWriter): FrontendWriter => writer.closePortal(NAME).closeStatement(NAME);
 
@@ -37,7 +38,8 @@ export function parseMessage(name: Buffer, sql: Buffer, types: Buffer): Buffer {
 }
 
 /**
- * Builds a Close for a client's prepared statement. Names are decoded as Latin-1, so this restores the original bytes.
+ * Builds a Close for a client's prepared statement. The name was decoded as Latin-1, so encoding it the same way
+ * restores the client's bytes.
  */
 export function closeStatement(name: string): Buffer {
   return writerFor(name).closeStatement(Buffer.from(name, 'latin1')).take();
@@ -75,7 +77,7 @@ export const describePortal = (name: Buffer): Buffer => writerFor(name).describe
 
 const encoded = new Map<string, Buffer>();
 
-/** Like `statement`, for the few texts that never change. Each is encoded once. */
+/** Builds the messages that run a constant text, such as COMMIT, and caches them. */
 export function fixedStatement(style: Style, sql: string): Buffer {
   const key = `${style} ${sql}`;
   const known = encoded.get(key);

@@ -16,17 +16,18 @@ export function withoutOwnCalls(message: Buffer): Buffer {
 }
 
 /**
- * The routines in PostgreSQL's source whose DEBUG messages the proxy causes. They report each event trigger that fires,
- * and the growth of catalog caches that the proxy's queries fill.
+ * The C functions in PostgreSQL that emit DEBUG messages because of the proxy: when an event trigger fires, and when
+ * the proxy's queries make a catalog cache grow.
  */
 const PROXY_DEBUG_ROUTINES = /^(?:EventTriggerInvoke|RehashCatCache)/;
 /** The routine in PostgreSQL's source that implements PL/pgSQL's RAISE. */
 const RAISE = 'exec_stmt_raise';
 
 /**
- * Whether a notice is a DEBUG message of PostgreSQL about the proxy's work in the session. Each schema statement causes
- * about a dozen of them. A statement that the proxy's functions run with EXECUTE counts as the client's. `isInjected`
- * is true if the running statement was sent by the proxy.
+ * Whether a notice is a DEBUG message that PostgreSQL emits because of the proxy's own work. Each schema statement
+ * causes about a dozen such messages. SQL that the proxy's functions run with EXECUTE counts as the client's work.
+ *
+ * `isInjected` is true if the running statement was sent by the proxy.
  */
 export function isOwnDebugging(notice: Buffer, isInjected: boolean): boolean {
   if (!notice.includes('VDEBUG\0')) return false;

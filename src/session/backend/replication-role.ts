@@ -2,7 +2,7 @@ import { Needle } from '../../runtime/needle.ts';
 import { switchesChecks } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 
-/** Fragments that find "session_replication_role" in lower case, in upper case and with capitalized words. */
+/** Substrings of "session_replication_role". They omit the "r", so that "Replication_" matches too. */
 const PARTS = ['eplication_', 'EPLICATION_'].map((part) => new Needle(part));
 
 /**

@@ -2,7 +2,7 @@ import type { Rewrite } from '../../sql/kinds.ts';
 import { charactersOf } from '../../sql/source.ts';
 import { editError, readErrorFields } from '../../wire/backend-messages.ts';
 
-/** Matches an internal query that consists of a prefix from the proxy, followed by the client's own text. */
+/** Matches an error's internal query (field q) if the proxy built that query by prefixing the client's text. */
 const PROXY_PREFIX = /^CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|^\/\* pgmm \*\//;
 /**
  * Matches the first line of an error's CONTEXT that belongs to the proxy. The lines before it are the client's calls.
@@ -36,8 +36,8 @@ function clientsPart(stack: string): string | null {
 }
 
 /**
- * Rewords "cannot run inside a transaction block" if a function ran the statement. The block is one that the proxy
- * opened, so the client gets the message that PostgreSQL would have given without it.
+ * Corrects the error "cannot run inside a transaction block" for a statement that a function ran. The client knows
+ * nothing of the block, which the proxy opened, so it gets the message that PostgreSQL gives outside a block.
  */
 export function withoutOwnBlock(message: Buffer): Buffer {
   if (readErrorFields(message)['W'] === undefined) return message;

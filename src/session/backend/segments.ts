@@ -8,8 +8,8 @@ import type { Prepared } from './statements.ts';
 import { isAsynchronous } from '../../wire/server-stream.ts';
 
 /**
- * A run of messages that the server answers with exactly one ReadyForQuery: a Query, a FunctionCall, or the messages up
- * to a Sync. Replies arrive in order, so the oldest unfinished segment handles each message from the server.
+ * A sequence of messages that the server answers with exactly one ReadyForQuery: a Query, a FunctionCall, or the
+ * messages up to a Sync. Replies arrive in order, so each belongs to the oldest unfinished segment.
  */
 export abstract class Segment {
   /** True once the segment's last message (Query, FunctionCall or Sync) has been sent. */
@@ -19,14 +19,14 @@ export abstract class Segment {
   declare status: TransactionStatus | undefined;
   /** The first ErrorResponse that the server sent for this segment. */
   declare failed: Buffer | undefined;
-  /** True if the segment may contain transaction control. The transaction status is then unknown until it is done. */
+  /** True if the messages may begin or end a transaction, so that its status is unknown until ReadyForQuery. */
   declare control: boolean;
   /** The segment's Parse and Close messages in order, to be matched with ParseComplete and CloseComplete. */
   declare readonly parses: Prepared[];
   declare readonly closes: (string | undefined)[];
   declare parsed: number;
   declare closedNames: number;
-  /** The effects of the segment's unanswered DEALLOCATE and DISCARD ALL, to be matched with CommandComplete. */
+  /** The prepared statements that each pending DEALLOCATE or DISCARD ALL drops when its CommandComplete arrives. */
   declare readonly forgets: Forgets[];
   /**
    * True for the client's statements, whose errors the client receives. False for statements that the proxy injects.
@@ -45,7 +45,7 @@ export abstract class Segment {
     this.forgets = [];
   }
 
-  /** Records which prepared statements the segment's next statement drops if it succeeds. */
+  /** Records the prepared statements that a DEALLOCATE or DISCARD ALL will drop if it succeeds. */
   willForget(forgets: Forgets): void {
     if (forgets.what !== 'nothing') this.forgets.push(forgets);
   }
@@ -61,12 +61,12 @@ export abstract class Segment {
   abstract whole(type: number, message: Buffer): boolean;
 }
 
-/** A segment whose messages and replies are forwarded unchanged. */
+/** A client's request, up to one ReadyForQuery, whose messages and replies are forwarded unchanged. */
 export class PassSegment extends Segment {
   readonly isFromClient = true;
-  /** True if the segment runs in an implicit transaction, which the backend's default makes read-only. */
+  /** True outside a transaction block. Writes then fail, because the proxy keeps default_transaction_read_only on. */
   readonly implicit: boolean;
-  /** The client's messages, kept so that they can be run again if the read turns out to write. */
+  /** The client's messages, kept so that they can be run again if a statement classified as a read tries to write. */
   retained: Buffer | undefined;
   /** The prepared statements that the segment executes. */
   readonly executes: Prepared[] = [];
@@ -75,9 +75,9 @@ export class PassSegment extends Segment {
   notices = 0;
   rows = false;
   retry = false;
-  /** True if a statement in the segment may change the session's read level. */
+  /** True if one of the statements may change a read setting, such as multimaster.read_level. */
   setsReads = false;
-  /** False if the proxy injects the segment's Sync, so that the client does not expect the ReadyForQuery. */
+  /** False if the final Sync comes from the proxy. The client then expects no ReadyForQuery. */
   forwardsReady = true;
 
   constructor(implicit: boolean, retained?: Buffer) {
@@ -132,7 +132,7 @@ export class InjectedSegment extends Segment {
   }
 }
 
-/** An injected Describe, whose RowDescription is kept. */
+/** A Describe that the proxy sends for its own use. The RowDescription is stored and not forwarded. */
 export class DescribingSegment extends InjectedSegment {
   description = Buffer.alloc(0);
 
@@ -158,7 +158,7 @@ export interface Skip {
  */
 export class ClientSegment extends Segment {
   readonly isFromClient = true;
-  /** The injected BEGIN that precedes this segment. If the BEGIN fails, this segment's reply is dropped. */
+  /** The BEGIN that the proxy sent before the client's statement. If it fails, the statement's reply is dropped. */
   readonly after: InjectedSegment | undefined;
   /** The number of characters that precede this statement in the client's Query. It is added to error positions. */
   readonly offset: number;
@@ -171,13 +171,13 @@ export class ClientSegment extends Segment {
   /** True if the client's last message was a Flush. The client then waits for the replies, so none may be buffered. */
   flushing = false;
   /**
-   * `executes` counts the Execute messages sent, and `flushed` those that preceded a Flush. The client may be waiting
-   * for the completion of the latter.
+   * `executes` counts the Execute messages sent. `flushed` is that count at the client's last Flush: the client may be
+   * waiting for the replies to those messages, so they must not stay buffered.
    */
   executes = 0;
   flushed = 0;
   #ended = 0;
-  /** The SQLSTATE of a notice to drop, because only the proxy's injected BEGIN causes it. */
+  /** The SQLSTATE of a notice to hide from the client, because it arises only from the BEGIN that the proxy added. */
   suppressed: string | undefined;
   buffered: Buffer[] = [];
   /** The number of notices forwarded to the client. */

@@ -22,8 +22,8 @@ import type { Statements } from './statements.ts';
 
 const READ_ONLY_SETTING = 'default_transaction_read_only';
 /**
- * The length of the RowDescription that a rule's rewritten NOTIFY adds to a reply, and that the client must not see.
- * Only RowDescriptions of this length have to be inspected.
+ * The proxy replaces NOTIFY in a rule with a query, whose RowDescription must be hidden from the client. This is the
+ * length of that message, so RowDescriptions of other lengths need no inspection.
  */
 const RULE_RESULT_LENGTH = textRow(RULE_COLUMN, '').description.length;
 /** The command tags of the statements that drop prepared statements. */
@@ -45,8 +45,8 @@ export interface LinkEvents {
 }
 
 /**
- * The protocol state of a session's connection to PostgreSQL. Tracks the unanswered segments and the status that the
- * server reports, and decides which replies are forwarded to the client.
+ * The protocol state of a session's connection to PostgreSQL. Tracks the status that the server reports and the
+ * unanswered requests (one `Segment` per expected ReadyForQuery), and decides which replies the client gets.
  */
 export class ServerLink implements ServerSink {
   readonly toClient: ClientOutbox;
@@ -64,7 +64,7 @@ export class ServerLink implements ServerSink {
   standardStrings = true;
   /** The session user. */
   user = '';
-  /** The number of unfinished segments that may contain transaction control. */
+  /** The number of unanswered requests that may begin or end a transaction. */
   controlInFlight = 0;
   /** The last time at which no transaction was open, in monotonic milliseconds. The current transaction began later. */
   idleAt = performance.now();
@@ -104,20 +104,20 @@ export class ServerLink implements ServerSink {
     return segment;
   }
 
-  /** Marks a segment that is already queued as transaction control, so that later messages wait for its reply. */
+  /** Marks a queued request as transaction control, so that the client's later messages wait for its reply. */
   markControl(segment: Segment): void {
     if (segment.control) return;
     segment.control = true;
     this.controlInFlight++;
   }
 
-  /** The last segment, if its Sync has not been sent. */
+  /** The last request in the queue, if its Sync has not been sent yet. */
   get open(): Segment | undefined {
     const last = this.queue.at(-1);
     return last?.closed === false ? last : undefined;
   }
 
-  /** Returns and clears the error of an injected statement that has put the transaction into the failed state. */
+  /** If one of the proxy's own statements has failed the transaction, returns that error and forgets it. */
   takeOwnFailure(): Buffer | undefined {
     const failure = this.#ownFailure;
     this.#ownFailure = undefined;
@@ -191,7 +191,9 @@ export class ServerLink implements ServerSink {
     }
   }
 
-  /** Passes a message that the link has inspected to the current segment, whole or streamed as the segment prefers. */
+  /**
+   * Passes an inspected message to the request that it answers: to `whole` if that request wants it, else to `stream`.
+   */
   #toSegment(type: number, message: Buffer): boolean {
     const segment = this.queue.at(0);
     return segment?.wants(type) === true ? segment.whole(type, message) : this.stream(type);
@@ -231,7 +233,7 @@ export class ServerLink implements ServerSink {
   #ready(message: Buffer): boolean {
     this.status = readReady(message);
     const segment = this.queue.shift();
-    // PostgreSQL sends ReadyForQuery only after it has received the last message of a segment.
+    // PostgreSQL sends ReadyForQuery only in reply to a Query, FunctionCall or Sync.
     if (segment?.closed !== true) throw new ProtocolViolation('unexpected ReadyForQuery from the server');
     if (segment.control) this.controlInFlight--;
     segment.done = true;
@@ -240,10 +242,11 @@ export class ServerLink implements ServerSink {
     for (let i = segment.parsed; i < segment.parses.length; i++) this.#statements.withdraw(segment.parses[i]);
     if (this.status === 'I') {
       this.idleAt = performance.now();
-      // If an injected transaction ends while later segments are queued, their portals belong to the next transaction
-      // and must be kept.
+      // Forget the portals of the finished transaction. The exception is a statement of the proxy with more requests
+      // queued behind it: the recorded portals belong to those requests, which have yet to run.
       if (segment.isFromClient || this.queue.length === 0) this.#statements.endTransaction();
-      // A COMMIT that can succeed is never simply forwarded, so a block that ends here was rolled back.
+      // The proxy handles every COMMIT that can succeed. If a forwarded statement has ended the transaction block, it
+      // was therefore a rollback.
       if (segment instanceof PassSegment) this.undoReadOnly();
     }
     if (segment.isFromClient || this.status !== 'E') this.#ownFailure = undefined;
@@ -252,7 +255,10 @@ export class ServerLink implements ServerSink {
     return segment instanceof PassSegment && segment.forwardsReady && !segment.retry;
   }
 
-  /** Applies DEALLOCATE or DISCARD ALL at once: a later error does not undo it, and a later Parse is not affected. */
+  /**
+   * Forgets the prepared statements that a completed DEALLOCATE or DISCARD ALL has dropped. This cannot wait for
+   * ReadyForQuery: the drop survives a later error, and must not remove a statement that is prepared afterwards.
+   */
   #acknowledgeCommand(segment: Segment, message: Buffer): void {
     const forgets = segment.forgets.at(0);
     if (forgets === undefined || !FORGETTING_TAG.test(message.toString('latin1', 5))) return;

@@ -22,7 +22,7 @@ export interface Demand {
   readonly source?: StatementSource | undefined;
 }
 
-/** Returns the demand of a prepared statement with the parameters of a Bind message added. */
+/** Adds the parameters of a Bind message to a statement's properties, so that its scopes can be computed. */
 export function boundDemand({ kind, locks, source }: Demand, bind: Buffer): Demand {
   return { kind, locks, source: source && { text: source.text, parameterTypes: source.parameterTypes, bind } };
 }
@@ -32,7 +32,7 @@ export interface Prepared extends Demand {
   readonly name: string;
   /** Changes from read to write if the statement turns out to write. */
   kind: StatementKind;
-  /** The version of the list of unsafe names against which `kind` was last checked; see sql/unsafe-since.ts. */
+  /** The version of `UnsafeSince`, the list of names whose use may write, at which `kind` was last checked. */
   edition?: number;
   /** True if the statement may lock rows or tables. */
   locks: boolean;
@@ -43,7 +43,10 @@ export interface Prepared extends Demand {
    * session/features/advisory-locks/unchecked-calls.ts.
    */
   readonly readText?: Buffer | undefined;
-  /** The hashes of the statement's words, if it is a query that the lexer understands. Empty for BEGIN and COMMIT. */
+  /**
+   * The hashes of the words in the text, for side-effect analysis. Empty for BEGIN and COMMIT, and otherwise undefined
+   * unless the statement is a query that the lexer understands.
+   */
   readonly words?: WordHashes | undefined;
   /** The tables that the statement inserts into, and the sequences that it names; see sql/sequence-targets.ts. */
   readonly targets?: readonly string[];
@@ -51,7 +54,7 @@ export interface Prepared extends Demand {
   readonly asksProxy: boolean;
   /** True if the text mentions pg_prepared_xacts. */
   readonly asksPrepared?: boolean;
-  /** True if the statement may change the session's read level. */
+  /** True if the statement may change a read setting, such as multimaster.read_level. */
   readonly setsReads: boolean;
   readonly checks?: ChecksEffect | undefined;
   /** The parameter type list of the Parse message. Kept only for advisory lock statements, CALL and DO. */
@@ -76,9 +79,9 @@ export const UNKNOWN: Prepared = {
 /**
  * A backend's prepared statements and portals, by name.
  *
- * A Parse applies at once to the messages that follow it, but stays pending until the server acknowledges it.
- * PostgreSQL refuses a Parse whose name is in use, and skips messages after an error. If such a Parse were recorded for
- * good, the proxy could take a name for a SELECT while the server has a COMMIT under it.
+ * A Parse applies at once to the messages that follow it, but stays pending until the server acknowledges it. The
+ * server may never do so: it refuses a name that is in use, and skips messages after an error. If a failed Parse stayed
+ * on record, the proxy could believe that a name means a SELECT while on the server it means COMMIT.
  */
 export class Statements {
   readonly #confirmed = new Map<string, Prepared>();
@@ -87,10 +90,10 @@ export class Statements {
   /** The Bind message of each portal whose statement may write, take locks or call a procedure. */
   readonly #binds = new Map<string, Buffer>();
 
-  /** The pending statements that have taken the name of a statement with special handling, such as COMMIT. */
+  /** Each unacknowledged Parse that reuses the name of a statement that the proxy must intercept, such as COMMIT. */
   readonly #shadowing = new Set<Prepared>();
 
-  /** True if a name would refer to a statement with special handling again, should a pending Parse fail. */
+  /** True if an unacknowledged Parse reuses the name of a statement such as COMMIT. If it fails, the COMMIT stays. */
   get isAmbiguous(): boolean {
     return this.#shadowing.size > 0;
   }
@@ -115,7 +118,10 @@ export class Statements {
     this.#confirmed.delete(keyOf(name));
   }
 
-  /** Returns `UNKNOWN` for a statement created with the SQL command PREPARE. It can only be a query, but may write. */
+  /**
+   * Looks up a prepared statement. A name that no Parse has defined may come from the SQL command PREPARE, so the
+   * result is then `UNKNOWN`: a query that may write.
+   */
   find(name: string): Prepared {
     return this.#pending.get(keyOf(name)) ?? this.#confirmed.get(keyOf(name)) ?? UNKNOWN;
   }

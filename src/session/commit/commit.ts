@@ -146,7 +146,7 @@ const WITH_HOLDABLE_CURSOR = refused(
   'Declare the cursor outside a function, or in a transaction without savepoints.',
 );
 
-/** Returns the reason, if any, why the write cannot be coordinated. */
+/** Returns the reason, if any, why a transaction that wrote must not commit. */
 function writeRefusal(context: Context, written: Written): PgError | undefined {
   if (written.hasHoldableCursor) return WITH_HOLDABLE_CURSOR;
   return (written.isSerializable ? admitSerializable(context) : undefined) ?? context.commits.refusal();
@@ -187,7 +187,10 @@ function* endAfterFailedPrepare(
 
 // ---- extra steps for features; a plain write needs none of them
 
-/** Does the work that a probe has found to be necessary first, and then restarts the commit with a full probe. */
+/**
+ * Restarts the commit with a full probe. First allocates sequence values, or sends changes of roles and databases, if
+ * the previous probe's `result` calls for that.
+ */
 function* probeAgain(
   context: Context,
   style: Style,
@@ -259,7 +262,10 @@ function* setUpFeatures(context: Context, style: Style, written: Written): Corou
   return Buffer.isBuffer(listening) ? failureOf(context, listening) : { unprepared, listening };
 }
 
-/** Cleans up after PREPARE TRANSACTION, or its substitute for an unprepared transaction, has failed. */
+/**
+ * Cleans up after a failure of PREPARE TRANSACTION, or of the statement that an unprepared transaction runs in its
+ * place.
+ */
 function abandonFeatures(context: Context, gid: Gid, { unprepared, listening }: Features): void {
   unprepared?.lose();
   if (listening.length > 0) void context.commits.releaseNotifications?.(context.database, gid);
@@ -268,7 +274,10 @@ function abandonFeatures(context: Context, gid: Gid, { unprepared, listening }: 
 const hasStepsAfterCommit = ({ reads, backend, classifier }: Context): boolean =>
   reads.level === 'session' || backend.mayListen || classifier.defersTriggers !== false;
 
-/** Runs the features' steps that follow a successful commit, before the client gets its reply. */
+/**
+ * Runs between a successful commit and the reply to the client: reports the token for multimaster.read_after, applies
+ * LISTEN and UNLISTEN, and completes sequence allocations.
+ */
 function* afterCommit(
   context: Context,
   style: Style,

@@ -37,7 +37,7 @@ export function* commitExplicit(
   return chain ? { error, modes: readModes(probe) } : { error };
 }
 
-/** Commits an implicit transaction. `probe` is the result of `sendProbeAhead`, if that was called. */
+/** Commits an implicit transaction. `probe` is given if the probe was already sent along with the statement. */
 export function* commitImplicit(context: Context, style: Style, probe?: Probe): Coroutine<CommitError> {
   if (probe !== undefined) return yield* commitTransaction(context, style, probe);
   return (yield* commitExplicit(context, style, false)).error;
@@ -53,17 +53,19 @@ const modesSql = ({ isolation, readOnly, deferrable }: Modes): string =>
   `ISOLATION LEVEL ${isolation}, ${readOnly ? 'READ ONLY' : 'READ WRITE'}, ${deferrable ? '' : 'NOT '}DEFERRABLE`;
 
 /**
- * Corrects the modes of a transaction that the server has begun for AND CHAIN. `before` is the transaction status at
- * the time that statement was sent.
+ * Corrects the modes, such as READ ONLY, of a transaction that the server has begun for AND CHAIN. `before` is the
+ * status of the previous transaction.
  *
- * A failure undoes the modes that BEGIN specified, so after a failed transaction the server uses its defaults. If the
- * failed transaction was itself chained, the new one must inherit its modes, which only the proxy still knows.
- * Otherwise the client's default must apply, not the backend's, which is read-only.
+ * If the previous transaction failed, the server has forgotten the modes of its BEGIN, and uses the backend's defaults.
+ * That is wrong in two cases:
+ * - The failed transaction came from COMMIT AND CHAIN, which the proxy emulates with BEGIN. Its modes must carry over.
+ * - The client's default is read-write. The backend's default is not, because the proxy keeps it read-only.
  */
 export function* restoreChainedModes(context: Context, style: Style, before: TransactionStatus): Coroutine {
   const { link } = context;
   if (link.status !== 'T') return;
-  // Without a failure the server has carried the modes over itself, and will also do so after later failures.
+  // If the previous transaction did not fail, the server has chained the modes itself. It keeps such modes even after a
+  // failure, so the proxy can forget its copy.
   if (before !== 'E') context.modes.endChain();
   else if (context.modes.chained !== undefined)
     yield* answered(context.inject(style, `SET TRANSACTION ${modesSql(context.modes.chained)}`));

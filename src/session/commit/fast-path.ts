@@ -11,14 +11,12 @@ export class FastPath {
   #isRuledOut = false;
   #isReliedOn = false;
 
-  /** True if the short probe has skipped its scan of the catalogs. */
+  /** True if the probe was told to take the fast path, and so to skip its check for catalog writes. */
   get isReliedOn(): boolean {
     return this.#isReliedOn;
   }
 
-  /**
-   * Records that the short probe takes the fast path. Returns the sequences that the probe must check, as an SQL array.
-   */
+  /** Records that the probe takes the fast path. Returns the sequences that it must still check, as an SQL array. */
   relyOn(): string {
     this.#isReliedOn = true;
     return `{${this.sequences.join(',')}}`;

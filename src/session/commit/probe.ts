@@ -34,10 +34,7 @@ export type Probe = Pick<InjectedSegment, 'done' | 'failed' | 'rows'>;
 export interface Written {
   readonly type: 'written';
   readonly level: CommitLevel;
-  /**
-   * True if the probe skipped its scan of the catalogs, because side-effect analysis (sql/side-effects.ts) allowed
-   * that.
-   */
+  /** True if the probe took the fast path, and so skipped its check for catalog writes. */
   readonly isFastPath: boolean;
   readonly isSerializable: boolean;
   /** True if there are signs that PREPARE TRANSACTION would fail (catalog/sql/transactions/unprepared.sql). */
@@ -52,7 +49,7 @@ export type ProbeResult =
   | Written
   /** The transaction wrote nothing, or only temporary tables. */
   | { readonly type: 'read-only'; readonly advisoryLocks: readonly HeldLock[] | undefined }
-  /** The short probe could not decide, so the full probe must run. */
+  /** The cheap form of the probe was not enough for this transaction, so `sendFullProbe` must follow. */
   | { readonly type: 'inconclusive' }
   /** Values of the transaction's sequences must be allocated to this node before the transaction is probed again. */
   | { readonly type: 'sequences'; readonly allocations: SequenceAllocations }
@@ -60,7 +57,10 @@ export type ProbeResult =
   | { readonly type: 'shared-objects' }
   | { readonly type: 'failed'; readonly error: Buffer | undefined };
 
-/** Sends the short or the full probe, as the transaction requires. With `chain`, the result also serves `readModes`. */
+/**
+ * Sends the probe: the cheap, short form if possible, and otherwise the full form with the checks of optional features.
+ * With `chain` (AND CHAIN), the probe also fetches the transaction's modes for `readModes`.
+ */
 export function sendProbe(context: Context, style: Style, chain = false): Probe {
   const earlyTriggers = fireLockingTriggers(context, style);
   context.transaction.willProbe({ earlyTriggers, onCommit: sendOnCommit(context, style) });
@@ -97,8 +97,8 @@ const isFastPath = ({ transaction, classifier, backend }: Context): boolean =>
 const writer = new FrontendWriter();
 
 /**
- * The first short probe of a backend is a statement, which also returns the function's OID. Later ones are a
- * FunctionCall, which PostgreSQL neither parses nor plans.
+ * Sends the probe as one call of multimaster.probe(). A backend's first call is a SELECT, which also fetches the
+ * function's OID. Later calls use that OID in a FunctionCall message, which PostgreSQL neither parses nor plans.
  */
 function sendShortProbe(context: Context, style: Style): Probe {
   const { backend, link, transaction } = context;
@@ -115,9 +115,7 @@ function sendShortProbe(context: Context, style: Style): Probe {
   return link.add(new OidSegment(backend), statement(style, sql));
 }
 
-/**
- * A backend's first short probe. Removes the probe function's OID from the result row, and stores it for later calls.
- */
+/** A backend's first call of multimaster.probe(). Moves the function's OID from the result row to `probeOid`. */
 class OidSegment extends InjectedSegment {
   readonly #backend: Context['backend'];
 
@@ -136,7 +134,7 @@ class OidSegment extends InjectedSegment {
 /** The offset of the result in a FunctionCallResponse. The four bytes before it are the result's length. */
 const RESULT_OFFSET = 9;
 
-/** A short probe sent as a FunctionCall. Stores the result as a row, so that it is read like that of a statement. */
+/** A probe sent as a FunctionCall message. Stores the result as a row, as if a SELECT had returned it. */
 class CallSegment extends InjectedSegment {
   override wants(type: number): boolean {
     return type === Backend.functionCallResponse;
@@ -264,14 +262,17 @@ const levelOf = ({ commits }: Context, commit: string | null): CommitLevel =>
   commitLevel(commit?.slice(commit.lastIndexOf(' ') + 1), commits.defaultLevel);
 const isMarkedUnprepared = (commit: string | null): boolean => commit?.startsWith('held ') === true;
 
-/** Returns the statements that declared cursors WITH HOLD, if the probe may have made their transaction read-only. */
+/**
+ * Returns the statements that declared the transaction's cursors WITH HOLD. The probe lists them only if it may have
+ * made the transaction read-only, in which case their queries cannot write at COMMIT.
+ */
 export function readCursors(probe: Probe): Buffer[] | undefined {
   const commit = probe.rows[0].at(1);
   const found = typeof commit === 'string' ? CURSORS.exec(commit) : null;
   return found?.[1].split(',').map((hex) => Buffer.from(hex, 'hex'));
 }
 
-/** The modes of a transaction that was probed with `chain`. */
+/** Returns the transaction's modes from the result of a probe that was sent for COMMIT AND CHAIN. */
 export function readModes(probe: Probe): Modes {
   const [, , isolation, readOnly, deferrable] = probe.rows[0];
   return { isolation: isolation ?? 'READ COMMITTED', readOnly: readOnly === 'on', deferrable: deferrable === 'on' };

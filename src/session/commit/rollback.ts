@@ -27,7 +27,8 @@ export function* rollBack(context: Context, style: Style): Coroutine {
     // A transaction can lose a conflict at any time, so a cancel request can hit even the ROLLBACK.
     yield* awaitOwnCancel(context);
   }
-  // End the abort only after the rollback. Until then the transaction blocks the winner, and would be aborted again.
+  // Leave the phase `aborted` only after the rollback. Until then the transaction still blocks the winner of the
+  // conflict, which would abort it a second time.
   if (lost) context.phase.abortEnded();
   // A function may have taken or released session-level advisory locks, which a rollback does not undo.
   if (context.advisoryIfUsed?.isTracking === true && !context.backend.isLost) context.advisory.dirty = true;
@@ -41,16 +42,16 @@ export function takeAbort(context: Context): Buffer | undefined {
 }
 
 /**
- * Returns the error to report when an injected statement has failed. If the transaction has lost a conflict, that is
- * the likely cause, and its error is returned instead of `failed`.
+ * Returns the error to report when one of the proxy's own statements has failed with `failed`. If the transaction has
+ * lost a conflict, that is the likely cause, so the conflict's error takes precedence.
  */
 export function failureOf(context: Context, failed: Buffer): Buffer {
   return takeAbort(context) ?? failed;
 }
 
 /**
- * Returns the error to send in place of 25P02 ("current transaction is aborted"), if the transaction failed in an
- * injected statement, whose error the client has not seen.
+ * If one of the proxy's own statements has failed the transaction, returns the cause. The client has not seen that
+ * error yet, and gets it in place of 25P02 ("current transaction is aborted").
  */
 export function takeOwnFailure(context: Context): Buffer | undefined {
   const ownFailure = context.link.takeOwnFailure();

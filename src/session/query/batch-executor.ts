@@ -44,8 +44,8 @@ import { sequencesFor } from '../features/sequence-order.ts';
 import { continuesPipeline, executesOnce } from './look-ahead.ts';
 
 /**
- * Runs the statements of a `Batch`, each according to its kind, after opening the implicit transaction and taking the
- * write lease as needed. `Script` does the same for the statements of a Query.
+ * Runs the statements of a batch (the extended-protocol messages up to a Sync), each according to its kind. First opens
+ * a transaction and takes the write lease, if needed. `Script` does the same for the statements of a Query.
  */
 export class BatchExecutor {
   readonly #context: Context;
@@ -55,7 +55,10 @@ export class BatchExecutor {
   readonly #fail: (error: Buffer) => void;
   /** True if a statement has already run in the implicit transaction. */
   #hasExecuted = false;
-  /** True if the last statement left PostgreSQL's implicit transaction open, in which no job can run. */
+  /**
+   * True if the previous statement, such as a SET, left PostgreSQL's own implicit transaction open. A job cannot follow
+   * it, because jobs run outside transactions.
+   */
   #followsLocal = false;
 
   constructor(context: Context, sender: BatchSender, block: Block, fail: (error: Buffer) => void) {
@@ -152,9 +155,9 @@ export class BatchExecutor {
   }
 
   /**
-   * Runs a CALL or DO that commits or rolls back internally. It cannot do so in the proxy's block, in which it was
-   * bound, so that block is rolled back first. Returns false if the caller must execute the statement in the ordinary
-   * way.
+   * Runs a CALL or DO that commits or rolls back internally. The proxy sent BEGIN before the Bind, and a procedure
+   * cannot commit inside a transaction block, so that block is rolled back first. Returns false if the caller must
+   * execute the statement in the ordinary way.
    */
   *#committingCall(prepared: Prepared, portal: string): Coroutine<boolean> {
     const context = this.#context;
@@ -162,8 +165,8 @@ export class BatchExecutor {
     const bind = context.backend.statements.bindMessageOf(portal);
     if (!(yield* this.#sender.awaitReplies())) return true;
     const call = yield* examineCall(context, 'extended', { sql: textOf(prepared).bytes, kind: prepared.kind });
-    // A gate cannot be used if more statements follow in the pipeline. PostgreSQL would keep the procedure's last
-    // transaction open for them, but a gate must end that transaction with the call.
+    // With a gate, the procedure's last transaction must end when the call returns. If more statements follow before
+    // the Sync, PostgreSQL would keep that transaction open for them, so a gate cannot be used.
     if (call === undefined || (yield* continuesPipeline(context))) return false;
     this.#sender.sendBuffered();
     yield* rollBack(context, 'extended');
@@ -209,8 +212,8 @@ export class BatchExecutor {
   }
 
   /**
-   * Sets up the temporary schema before the client's BEGIN is bound. This takes a Sync, which would destroy the portal
-   * if it came between Bind and Execute.
+   * Sets up the temporary schema before the Bind of the client's BEGIN. It cannot wait until the Execute, because the
+   * setup sends a Sync, which would destroy the bound portal.
    */
   *beforeBlock(): Coroutine {
     const context = this.#context;
@@ -220,7 +223,10 @@ export class BatchExecutor {
     if (!this.#sender.failed) openTemporarySchema(context, 'extended');
   }
 
-  /** Waits for the read barrier if an earlier statement of this batch has changed the session's read level. */
+  /**
+   * If an earlier statement has changed a setting such as multimaster.read_level, waits until this node's data is as
+   * current as the new value requires.
+   */
   *applyReadLevel(): Coroutine {
     if (!this.#context.reads.changed || this.#block.state === 'none') return;
     yield* this.#sender.awaitReplies();
@@ -234,8 +240,8 @@ export class BatchExecutor {
     const bare = kind.unchanged === 'BEGIN' || kind.unchanged === 'START TRANSACTION';
     if (this.#block.state !== 'none' && bare) {
       if (!(yield* this.#sender.awaitReplies())) return;
-      // The proxy prepared this BEGIN with READ WRITE added, which can fail in a block that has already run a query.
-      // Emulate the statement instead of running it.
+      // At Parse, the proxy rewrote this BEGIN to BEGIN READ WRITE, which can fail in a transaction that has already
+      // run a query. Answer the client without executing the statement.
       if (context.link.status === 'T') {
         this.#beginInBlock(kind.unchanged);
         return;
@@ -261,7 +267,10 @@ export class BatchExecutor {
     if (!this.#sender.failed) yield* answered(context.injectFixed('extended', 'SET TRANSACTION READ ONLY'));
   }
 
-  /** Emulates BEGIN inside a block. An explicit block gets only a warning, and an implicit block becomes explicit. */
+  /**
+   * Emulates BEGIN inside a transaction block. If the client opened the block, it gets a warning. If the proxy opened
+   * it for an implicit transaction, the block becomes the client's.
+   */
   #beginInBlock(sql: string): void {
     this.#sender.sendBuffered();
     if (this.#block.state === 'explicit') this.#context.client.push(noticeResponse(ALREADY_IN_TRANSACTION));
@@ -271,7 +280,7 @@ export class BatchExecutor {
   }
 
   /**
-   * Runs a job statement. Most are not allowed inside a transaction, and are forwarded there for PostgreSQL to refuse.
+   * Runs a job statement. Inside a transaction most jobs are not allowed, and are forwarded for PostgreSQL to refuse.
    */
   *#job(prepared: Prepared, job: JobStatement, forward: Forward): Coroutine {
     if (this.#block.state === 'none') yield* this.#jobOutsideBlock(job, textOf(prepared));
@@ -280,8 +289,8 @@ export class BatchExecutor {
   }
 
   /**
-   * Runs a job on every node. If the statement commits internally, PostgreSQL would leave its last transaction open for
-   * the rest of the pipeline, so an implicit block is opened afterwards.
+   * Runs a job on every node. Some jobs, such as VACUUM, consist of several transactions, and PostgreSQL would leave
+   * the last one open until the Sync. To match that, the proxy opens a transaction if more messages follow.
    */
   *#jobOutsideBlock(job: JobStatement, text: ClientText): Coroutine {
     const context = this.#context;
@@ -341,7 +350,7 @@ export class BatchExecutor {
     else forward();
   }
 
-  /** Runs the statement in a segment of its own. */
+  /** Runs the statement between two Syncs, so that its replies are separate from those of other statements. */
   *#inOwnSegment(forward: Forward): Coroutine {
     if (!(yield* this.#sender.awaitReplies())) return;
     forward();
@@ -372,7 +381,7 @@ export class BatchExecutor {
   }
 }
 
-/** Returns the text of a statement whose kind requires it to be kept, for example to be sent to other nodes. */
+/** Returns the text of a prepared statement. Throws unless its kind is one whose text is kept, such as DDL. */
 function textOf({ kind, text }: Prepared): ClientText {
   if (text === undefined) throw new Error(`the text of a statement of type "${kind.type}" was not kept`);
   return text;

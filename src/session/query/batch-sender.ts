@@ -11,23 +11,24 @@ import { failureOf } from '../commit/rollback.ts';
 export interface Repetition {
   readonly skip: Skip;
   /**
-   * The named statements that the first attempt prepared. Their Parse is skipped, unless the batch closes them first.
+   * The named statements that the first attempt prepared. They still exist on the server, so the second attempt skips
+   * their Parse, unless a Close precedes it.
    */
   readonly acknowledged: Set<string>;
 }
 
 /**
- * Sends the messages of one batch to the server. Tracks the open segment, the buffered replies, and whether the batch
- * has failed.
+ * Sends a batch (a client's extended-protocol messages up to its Sync) to the server. The proxy may split the batch
+ * into segments with Syncs of its own. Tracks the open segment, the buffered replies, and whether the batch has failed.
  */
 export class BatchSender {
   readonly #context: Context;
   readonly #skip: Skip | undefined;
-  /** The open segment, to which the client's messages are added. */
+  /** Tracks the messages sent since the last Sync. Undefined if there are none. */
   segment: Segment | undefined;
   /** The BEGIN that the proxy injected for the current implicit transaction, if any. */
   begin: InjectedSegment | undefined;
-  /** The final replies of the last finished segment, which the client has not been sent yet. */
+  /** The replies that are still withheld from the client, normally the last CommandComplete. */
   buffered: Buffer[] = [];
   failed = false;
   #flushing = false;
@@ -60,8 +61,8 @@ export class BatchSender {
   }
 
   /**
-   * Adds a client's message to the open segment. `rewrite` is given for an Execute whose statement was rewritten at
-   * Parse time. Such an Execute must be alone in its segment.
+   * Forwards a client's message to the server. `rewrite` is given for an Execute whose statement the proxy rewrote at
+   * Parse time. Such an Execute must be the only one between two Syncs.
    */
   forward(bytes: Buffer, start: number, end: number, rewrite?: Rewrite): void {
     const segment = this.open();
@@ -87,7 +88,7 @@ export class BatchSender {
     this.buffered = [];
   }
 
-  /** Ends the open segment with an injected Sync, and waits for its replies. Returns false if the batch has failed. */
+  /** Sends a Sync after any forwarded messages, and waits for their replies. Returns false if the batch has failed. */
   *awaitReplies(): Coroutine<boolean> {
     const segment = this.close();
     if (segment !== undefined) {

@@ -20,12 +20,13 @@ import { executesOnce, isPreparatory, executesStatement } from './look-ahead.ts'
 import { BatchExecutor } from './batch-executor.ts';
 
 /**
- * Handles the extended-protocol messages up to a Sync one by one (see "Pipelining" in PostgreSQL's manual).
+ * Handles a batch, the extended-protocol messages up to a Sync, one by one (see "Pipelining" in PostgreSQL's manual).
  *
- * Outside a block, the messages form one implicit transaction. The proxy injects BEGIN before the first message that
- * may need it, and the probe after the client's Sync. To do other work between two messages it injects a Sync, which
- * does not end the transaction inside a block. After an error, the rest of the batch is skipped, as the server would
- * skip it.
+ * Outside a transaction block, the messages form one implicit transaction. The proxy sends BEGIN before the first
+ * message that may need a transaction, and the probe after the client's Sync.
+ *
+ * To do its own work between two messages, the proxy sends an extra Sync. After BEGIN, a Sync does not end the
+ * transaction. After an error, the proxy skips the rest of the batch, as the server would.
  */
 export class Batch {
   readonly #context: Context;
@@ -39,8 +40,8 @@ export class Batch {
   #hasOnlyPrepared: boolean;
 
   /**
-   * `open` is the segment with the messages of this batch that the dispatcher has already forwarded. `recorded`
-   * receives every message, so that the batch can be retried.
+   * `open` is given if the dispatcher has already forwarded the first messages of this batch, and tracks their replies.
+   * `recorded` receives every message, so that the batch can be retried.
    */
   constructor(context: Context, open: Segment | undefined, repetition?: Repetition, recorded?: RecordedBatch) {
     this.#context = context;
@@ -141,7 +142,7 @@ export class Batch {
     this.#sender.setFlushing(type === Frontend.flush);
   }
 
-  /** Reads `failed` again after a `yield`, across which TypeScript assumes that the property keeps its value. */
+  /** The same as `#sender.failed`, for use after a `yield`, where TypeScript wrongly assumes that it is unchanged. */
   get #hasFailed(): boolean {
     return this.#sender.failed;
   }
@@ -202,15 +203,15 @@ export class Batch {
     const context = this.#context;
     const lost = context.phase.aborted;
     if (this.#block.state === 'none' || lost === undefined) {
-      // End the abort before waiting. Cancel requests otherwise continue until the open segment is answered, which may
-      // need a Sync that the client has not sent yet.
+      // Leave the phase `aborted` first, which stops the proxy's cancel requests. They would otherwise continue until
+      // ReadyForQuery, and the client may not have sent its Sync yet.
       context.phase.abortEnded();
       yield* awaitOwnCancel(context);
       return;
     }
     const isUsableBlock = (yield* this.#sender.awaitReplies()) && this.#block.state === 'explicit';
-    // A batch that only prepares statements must succeed. The client gets the error when it next executes a statement;
-    // see `doomed` in phase.ts.
+    // A batch that only prepares statements must succeed, because some drivers treat a failed Parse as permanent. The
+    // client gets the conflict's error when it next executes a statement.
     if (isUsableBlock && this.#hasOnlyPrepared && !executesStatement(context, Frontend.parse))
       return yield* loseConflict(context);
     if (!lost.isReported) {
@@ -233,12 +234,12 @@ export class Batch {
 }
 
 /**
- * Whether a commit's error comes from the client's own constraints or triggers. Before any other error the buffered
- * CommandComplete is dropped, because a client might take it for success.
+ * Whether a commit's error comes from the client's own constraints or triggers. Only then does the client get the
+ * statement's CommandComplete before the error. In other cases it might mistake that message for success.
  */
 const isViolation = (error: Buffer): boolean => /^(2[23]|42|P0)/.test(readSqlState(error));
 
-/** Runs a batch outside a block, and retries it after a lost conflict if its messages allow that. */
+/** Runs the messages up to a Sync as an implicit transaction, and retries them after a lost conflict if possible. */
 export function repeatableBatch(context: Context): Coroutine {
   const recorded = new RecordedBatch(context);
   const attempt = (isRetry: boolean): Coroutine => {

@@ -22,8 +22,8 @@ export const ALREADY_IN_TRANSACTION = new PgError('25001', 'there is already a t
   severity: 'WARNING',
 });
 /**
- * Returns PostgreSQL's error for a command that is not allowed in an implicit transaction. The proxy must raise it,
- * because the server sees the proxy's explicit block and would accept the command.
+ * Returns PostgreSQL's error for a command that is not allowed in an implicit transaction. The proxy must raise it:
+ * having received the proxy's BEGIN, the server would accept the command.
  */
 export const onlyInBlock = (command: string): PgError =>
   new PgError('25P01', `${command} can only be used in transaction blocks`);
@@ -39,7 +39,7 @@ export interface Protocol {
   awaitReplies(): Coroutine<boolean>;
   /** Sends the client the buffered CommandComplete of the last statement. */
   release(): void;
-  /** Drops the buffered CommandComplete, because the statement has failed after all. */
+  /** Drops the buffered CommandComplete, when the proxy fails a statement that the server has completed. */
   discard(): void;
   /** Sends the client an ErrorResponse, and skips the remaining statements. */
   fail(error: Buffer): void;
@@ -90,7 +90,10 @@ export class Block {
     return this.#end(forward, () => this.#prepare(name));
   }
 
-  /** Calls `end` to end an open block. Outside a block or in a failed one, the server handles the statement. */
+  /**
+   * Handles COMMIT or PREPARE TRANSACTION. Calls `end` if a transaction block is open and has not failed. Otherwise
+   * forwards the statement to the server, unless a lost conflict has yet to be reported.
+   */
   *#end(forward: Forward, end: () => Coroutine): Coroutine {
     const context = this.#context;
     const protocol = this.#protocol;
@@ -128,8 +131,8 @@ export class Block {
   *#prepare(name: string): Coroutine {
     const { style } = this.#protocol;
     if (this.state === 'implicit') {
-      // PostgreSQL prepares the implicit transaction of a Query. In the extended protocol it commits the transaction
-      // instead, and reports the tag ROLLBACK.
+      // Imitate PREPARE TRANSACTION without BEGIN. In the simple protocol, PostgreSQL prepares the implicit
+      // transaction. In the extended protocol, it commits the transaction but reports the tag ROLLBACK.
       if (style === 'extended') return yield* this.#commit(false, 'ROLLBACK');
       this.#context.client.push(noticeResponse(NO_TRANSACTION));
     }
@@ -140,7 +143,7 @@ export class Block {
   }
 
   /**
-   * Runs COMMIT PREPARED or ROLLBACK PREPARED outside a block. Inside one, callers forward it for PostgreSQL to refuse.
+   * Runs COMMIT PREPARED or ROLLBACK PREPARED. Not called inside a transaction block, where PostgreSQL refuses both.
    */
   *finish(statement: FinishPrepared): Coroutine {
     const protocol = this.#protocol;
@@ -169,8 +172,8 @@ export class Block {
   }
 
   /**
-   * Refuses AND CHAIN in an implicit block. A Query's block is rolled back right afterwards. A batch's block lasts
-   * until the Sync, and so must be put into the failed state.
+   * Refuses AND CHAIN in an implicit transaction. In the simple protocol, the caller rolls back right afterwards. In
+   * the extended protocol the transaction lasts until the Sync, and so must be put into the failed state.
    */
   *#refuseChain(command: string): Coroutine {
     const error = onlyInBlock(`${command} AND CHAIN`);
@@ -188,7 +191,10 @@ export class Block {
     this.syncWithServer();
   }
 
-  /** Waits for the transactions that use the tables that a migration will lock. Returns false if it must not run. */
+  /**
+   * If the statement is a migration, waits for the transactions that use the tables it will lock. Returns false if the
+   * statement must not run.
+   */
   *tables(kind: StatementKind): Coroutine<boolean> {
     const context = this.#context;
     if (this.state === 'none' || !isMigration(context, kind)) return true;
@@ -273,8 +279,8 @@ export class Block {
   }
 
   /**
-   * Runs a query that reads default_transaction_read_only, with the client's value in effect. The value is set with SET
-   * LOCAL, so reads that are forwarded outside a block remain read-only.
+   * Runs a query that reads default_transaction_read_only. The proxy keeps that setting on, but the query must see the
+   * client's value. SET LOCAL applies that value, so that later autocommit reads still cannot write.
    */
   *withClientsDefault(run: Coroutine): Coroutine {
     const { link } = this.#context;
@@ -290,9 +296,7 @@ export class Block {
     return this.#succeeds(this.#context.injectFixed(this.#protocol.style, sql));
   }
 
-  /**
-   * Injects `sql`, if given, in preparation for the client's statement. Returns false if that statement must not run.
-   */
+  /** Runs the proxy's `sql`, if any, before the client's statement. Returns false if the latter must not run. */
   *prelude(sql: string | undefined): Coroutine<boolean> {
     if (sql === undefined) return true;
     if (!(yield* this.#protocol.awaitReplies())) return false;

@@ -10,19 +10,21 @@ import { retry, type Retryable } from './retry.ts';
  */
 const RETRYABLE_ERRORS = new Set(['40001', '40P01']);
 /**
- * The maximum number of retries after a sequence has run out of this node's values, regardless of the session's limit.
- * Few are needed, because the next allocation is as large as the failed attempt required.
+ * The maximum number of retries after a statement has used up this node's sequence block. They do not count as retries
+ * after conflicts. Few are needed, because the next block is as large as the failed attempt required.
  */
 const MAX_SEQUENCE_RETRIES = 3;
 /**
- * The maximum number of retries for a statement that has lost an advisory lock, or for which `isAlwaysRetried` is true.
+ * The maximum number of retries for a statement that has lost a conflict over an advisory lock, or that is retried even
+ * if retries are disabled (`isAlwaysRetried`).
  */
 const MAX_LOCK_RETRIES = 10;
 
 /**
- * Runs a statement that is alone in an implicit transaction, and buffers its reply so that it can be retried. `run`
- * must end the transaction and send everything up to ReadyForQuery. No retry follows an attempt that releases or
- * overflows the buffer. If `alwaysRetries` returns true, the session's retry limit does not apply; see repeatable.ts.
+ * Runs a statement that is alone in an implicit transaction, and buffers its reply so that it can be retried. Once the
+ * buffer has been sent to the client, for example because it overflowed, no retry is possible.
+ * - `run` makes one attempt. It must end the transaction and produce the whole reply, including ReadyForQuery.
+ * - `alwaysRetries` returns true if the statement is retried even beyond the session's retry limit.
  */
 export function* runWithRetries(
   context: Context,

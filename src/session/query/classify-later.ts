@@ -4,8 +4,8 @@ import type { Classified, ClassifyState } from './classify.ts';
 import { waitFor, watch } from '../wait.ts';
 
 /**
- * Waits for the parser thread to classify a text for which `classify` returned 'later'. Meanwhile the server runs none
- * of the client's statements, except earlier ones of the same batch. A cancel request ends the wait.
+ * Classifies a long or deeply nested text in the parser thread, and waits for the result. The client's later statements
+ * wait too, but earlier ones in the same pipeline may still be running. A cancel request ends the wait.
  */
 export function* classifyLater(
   context: Context,

@@ -62,7 +62,7 @@ type Outline =
   /** The text must be parsed in another thread, so as not to delay other sessions; see classify-later.ts. */
   | { readonly type: 'later' };
 
-/** A classification that no longer waits for the parser thread. */
+/** A final classification: any result except 'later', which defers the text to the parser thread. */
 export type Classified = Exclude<Classification, { type: 'later' }>;
 
 export type Plain = Extract<Classification, { type: 'plain' }>;
@@ -100,8 +100,8 @@ export function classify(state: ClassifyState, bytes: Buffer, start: number, end
 }
 
 /**
- * Classifies a text that the lexer can read. If `readable` had to mask some of its bytes, `original` is the client's
- * unmasked text, which the server must get.
+ * Classifies a text that is normalized for the proxy's lexer. Normalizing masks the bytes that the lexer would misread,
+ * as in some client encodings. If any were masked, `original` is the client's text, which the server must get.
  */
 function classifyReadable(
   state: ClassifyState,
@@ -152,7 +152,10 @@ export function classifyStatements(state: ClassifyState, statements: readonly St
 
 const holdsCursor = (kind: StatementKind): boolean => kind.type === 'local' && kind.holdsCursor === true;
 
-/** True if the statement takes and releases an advisory lock through a routine that its transaction has defined. */
+/**
+ * True if the statement calls a routine that both takes and releases an advisory lock, and that was defined earlier in
+ * the same transaction.
+ */
 export function releasesUnseen(
   { transaction, link }: ClassifyState,
   { kind, start, end }: Pick<Statement, 'kind' | 'start' | 'end'>,
@@ -165,8 +168,8 @@ export function releasesUnseen(
 }
 
 /**
- * Refines a statement's kind by the functions and relations that it may use. A COPY TO, or a cursor WITH HOLD whose
- * query runs at COMMIT, is checked by the lexer as if it were a SELECT.
+ * Refines a statement's kind by the functions and relations that it may use. For example, the query of a COPY TO or of
+ * a cursor WITH HOLD may call a function that writes, so it is checked like a SELECT.
  */
 function refineByNames(state: ClassifyState, statement: Statement, text: Buffer): Statement {
   const { kind, start, end } = statement;
@@ -189,8 +192,9 @@ const MISREAD = refused(
 );
 
 /**
- * Whether the proxy would run a corrupted version of the statement. Rewritten statements and two-phase names are taken
- * from the result of `readable`, in which some of the client's bytes may be masked.
+ * Whether the proxy would run a corrupted version of the statement. Before parsing, `readable` masks the bytes that the
+ * parser would misread. That does harm if the proxy reuses the parsed text: in a rewritten statement, or as the name of
+ * a prepared transaction.
  */
 function isMisread({ link }: ClassifyState, { kind, start, end }: Statement, text: Buffer): boolean {
   if (rewriteOf(kind) === undefined && kind.type !== 'prepare-transaction' && kind.type !== 'finish-prepared')
@@ -213,7 +217,8 @@ function isExecutable(state: ClassifyState, { executes }: Statement): boolean {
 function summarize(statements: readonly Statement[], text: Buffer): Classified {
   if (statements.length === 0) return READING;
   if (statements.length > 1) {
-    // If a statement changes the read level, run the statements one by one, so that later ones use the new level.
+    // If a statement changes a setting such as multimaster.read_level, run the statements one by one, so that the proxy
+    // can apply the new value to the later ones.
     if (statements.some(({ kind, setsReads }) => changesReads(kind) || setsReads))
       return { type: 'several', statements, text };
     const locks = statements.some((statement) => statement.locks);
@@ -250,7 +255,7 @@ function summarize(statements: readonly Statement[], text: Buffer): Classified {
 const namesReadSetting = (text: Buffer): boolean =>
   text.includes('multimaster.') && (text.includes('multimaster.read_') || text.includes('multimaster.write_lease'));
 
-/** Whether a Query may read data, so that the session's read level applies to it. */
+/** Whether a Query may read data, so that multimaster.read_level applies to it. */
 export function readsData(classification: Classification): boolean {
   switch (classification.type) {
     case 'read':
@@ -333,8 +338,8 @@ export function asParsed(classification: Classified): ParsedText {
 const PARSED_READ: ParsedText = { kind: READ, text: undefined, locks: false, query: true };
 
 /**
- * Refuses an unparsable text at Execute. If PostgreSQL rejects the text too, the client gets that error first, at
- * Parse.
+ * The kind of a prepared statement that the proxy cannot parse. The proxy refuses it only at Execute, so that a real
+ * syntax error gets PostgreSQL's own message at Parse.
  */
 const UNPARSED = unsupported('the proxy could not parse the query', 'Send its statements one by one.');
 

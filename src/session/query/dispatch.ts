@@ -42,7 +42,7 @@ import { sequenceDumpQuery } from '../../sql/sequence-dump.ts';
 import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
 import type { PgError } from '../../runtime/errors.ts';
 
-/** A procedure that waits, and returns the error that has ended the wait, if any. */
+/** A coroutine that waits, and returns the error that has ended the wait, if any. */
 type Wait = Coroutine<PgError | undefined>;
 
 const DOUBTFUL_READ = { style: 'simple', certain: false, copyIn: false, locks: false, isRead: true } as const;
@@ -54,19 +54,22 @@ const SET_CONFIG = 2078;
 
 /**
  * The result of dispatching the client's next message: 'passed' if it was forwarded, 'wait' if no message can be
- * handled yet, or the procedure that will handle it.
+ * handled yet, or the coroutine that will handle it.
  */
 export type Dispatched = 'passed' | 'wait' | Coroutine;
 
-/** Handles the client's messages while no procedure is running, each according to its route (route.ts). */
+/** Handles the client's messages while no coroutine is running. Forwards each, or returns a coroutine to handle it. */
 export class Dispatcher {
   readonly #context: Context;
   readonly #retryBytes: number;
-  /** True if the results of the proxy's functions and views have been supplied for the client's next Query or batch. */
+  /** True if the backend already has the cluster data, as for multimaster.nodes, that the next request reads. */
   #answered = false;
-  /** True if the client's next Query or batch has already waited for the read barrier. */
+  /** True if the next request has already waited until this node is as current as multimaster.read_level requires. */
   #hasAwaitedReadLevel = false;
-  /** The cached classification of a Query that was put back to wait, with the message's number in the stream. */
+  /**
+   * The classification of a Query that had to wait and will be dispatched again. `message` is the Query's sequence
+   * number in the client's stream.
+   */
   #classified: { readonly message: number; readonly query: Classified } | undefined;
 
   constructor(context: Context, retryBytes: number) {
@@ -76,13 +79,14 @@ export class Dispatcher {
 
   next(): Dispatched {
     const { stream, link } = this.#context;
-    // Until transaction control is answered, it is unknown whether the next message runs inside a block.
+    // While a statement such as BEGIN or ROLLBACK is unanswered, the next message's transaction status is unknown.
     if (link.controlInFlight > 0) return 'wait';
     const type = stream.peek();
     if (type === undefined) return 'wait';
     if (this.#context.phase.mustFailBlock && executesStatement(this.#context, type)) return failDoomed(this.#context);
     if (link.open === undefined && isStatement(type)) {
-      // An error skips messages only up to the Sync, so this statement runs even if an earlier Parse fails.
+      // An unanswered Parse may have reused the name of a statement such as COMMIT. Wait for its result: if it fails,
+      // the server skips messages only up to the Sync, and this request could then execute the old statement.
       if (link.queue.length > 0 && this.#context.backend.statements.isAmbiguous) return 'wait';
       const refusal = link.status === 'E' ? undefined : this.#context.commits.readRefusal();
       if (refusal !== undefined) return this.refuse(refusal);
@@ -120,8 +124,8 @@ export class Dispatcher {
   }
 
   /**
-   * Returns a procedure that waits for the read barrier, if the next Query or batch needs that for the session's read
-   * level. Returns 'wait' if more input is needed to decide.
+   * Returns a coroutine that waits until this node is as current as the session's read settings require, if the next
+   * request reads data. Returns 'wait' if more input is needed to decide.
    */
   #checkReadLevel(): Coroutine | 'wait' | undefined {
     const context = this.#context;
@@ -140,8 +144,8 @@ export class Dispatcher {
   }
 
   /**
-   * Returns a procedure that supplies the results of the proxy's functions and views, if the next Query or batch uses
-   * any. Returns 'wait' if the rest of the batch has yet to arrive.
+   * If the next request reads cluster data, such as the view multimaster.nodes, returns a coroutine that supplies that
+   * data to the backend. Returns 'wait' if the rest of the request has yet to arrive.
    */
   #checkQuestions(): Coroutine | 'wait' | undefined {
     const context = this.#context;
@@ -157,7 +161,7 @@ export class Dispatcher {
     else yield* this.refuse(error);
   }
 
-  /** Runs a segment again in a read-write transaction, after it was forwarded as a read and tried to write. */
+  /** Runs a request again in a read-write transaction, after it was forwarded as a read and tried to write. */
   repeat(segment: PassSegment): Coroutine {
     const context = this.#context;
     const message = segment.retained ?? Buffer.alloc(0);
@@ -171,13 +175,15 @@ export class Dispatcher {
     return new Batch(context, undefined, { skip, acknowledged }).run(false);
   }
 
-  /** Fails the client's next statement. Its read barrier and its answers must not count for the one after it. */
+  /**
+   * Fails the client's next statement. Resets the flags for its completed waits, so that no other statement skips them.
+   */
   refuse(error: PgError): Coroutine {
     this.#hasAwaitedReadLevel = this.#answered = false;
     return refuseNext(this.#context, error);
   }
 
-  /** Reclassifies the statements of a segment as writes, after it has failed in read-only mode. */
+  /** Reclassifies the statements of a request as writes, after it has failed in read-only mode. */
   reclassifyAsWrite(segment: PassSegment): void {
     const { retained } = segment;
     for (const prepared of segment.executes) {
@@ -188,7 +194,7 @@ export class Dispatcher {
     if (retained !== undefined) survey.learn(this.#context, retained);
   }
 
-  /** Forwards the current message to the server, without starting a segment for it. */
+  /** Forwards the current message to the server, without expecting a further ReadyForQuery for it. */
   #pass(): Dispatched {
     const { stream, link } = this.#context;
     if (stream.type === Frontend.copyDone || stream.type === Frontend.copyFail) link.copying = false;
@@ -249,15 +255,15 @@ export class Dispatcher {
   }
 
   /**
-   * Requests what a statement in a block needs of the write lease. Returns true if the statement has to wait for it.
+   * Requests the scopes, or the whole lease, for a statement in a transaction block. Returns true if it has to wait.
    */
   #lacksLease(demand: Demand): boolean {
     return !takeLease(this.#context, demand, routeLease(this.#context, demand));
   }
 
   /**
-   * Returns the wait for the lease or for sequences that the current Query needs in a transaction block, if any. A
-   * Query that runs as a `Script` of several statements waits before each of them instead.
+   * Returns a coroutine if the current Query, in a transaction block, must first wait for the lease or for a sequence
+   * handover. Queries of type 'several' are left to `Script`, which waits before each statement.
    */
   #waitInBlock(query: Classified): Wait | undefined {
     const context = this.#context;
@@ -271,7 +277,7 @@ export class Dispatcher {
     return lacksSequences(context, targets) ? awaitSequences(context) : undefined;
   }
 
-  /** Puts the current message back, so that it is dispatched again after the wait. */
+  /** Puts the current message back into the stream, so that it is dispatched again when `wait` has finished. */
   #dispatchAfter(wait: Wait): Coroutine {
     this.#context.stream.putBack();
     return this.#waitOrRefuse(wait);
@@ -284,7 +290,7 @@ export class Dispatcher {
     else this.#hasAwaitedReadLevel = this.#answered = true;
   }
 
-  /** Carries out the route of the current Query. */
+  /** Runs the current Query in the way that `routeQuery` has chosen. */
   #follow(route: Route): Dispatched {
     const context = this.#context;
     switch (route.type) {
@@ -388,7 +394,7 @@ export class Dispatcher {
     this.#begin(kind);
   }
 
-  /** Runs the current Query as a `Script` of one statement of the given kind. */
+  /** Runs the current Query through `Script`, treating its whole text as one statement of the given kind. */
   #wholeQuery(
     kind: StatementKind,
     { locks, query, setsReads = false }: Pick<Plain, 'locks' | 'query' | 'setsReads'>,
@@ -429,8 +435,8 @@ export class Dispatcher {
   }
 
   /**
-   * Dispatches a new batch outside a block. The batch is forwarded only if all its messages up to the Sync are known to
-   * be reads. Otherwise `Batch` handles it.
+   * Dispatches the extended-protocol messages up to the next Sync, outside a transaction block. They are forwarded in
+   * one piece if they only read. Otherwise `Batch` handles them one by one.
    */
   #implicitBatch(): Dispatched {
     const context = this.#context;
@@ -450,14 +456,16 @@ export class Dispatcher {
   }
 
   /**
-   * Forwards an extended-protocol message in a block. If the proxy must act first, `Batch` takes over until the Sync.
+   * Forwards an extended-protocol message in a transaction block. If the message needs more than forwarding, such as a
+   * wait for the lease, `Batch` handles it and all further messages up to the Sync.
    */
   #extended(type: number): Dispatched {
     const context = this.#context;
     const { stream } = context;
     const { statements } = context.backend;
     const { bytes, start, end } = stream;
-    // An earlier statement of this batch has changed the read level, so this message may need the read barrier.
+    // An earlier statement before the Sync has changed a setting such as multimaster.read_level, so this message may
+    // have to wait for more current data.
     if (context.reads.changed && context.link.open !== undefined)
       return new Batch(context, context.link.open).run(true);
     switch (type) {

@@ -20,8 +20,8 @@ export function recordText(context: Context, query: Classification, bytes: Buffe
 }
 
 /**
- * Records that a Query may change the read level or the default isolation level. For a Query of several statements,
- * `Script` tracks the read level itself.
+ * Records that a Query may change the default isolation level, or a read setting such as multimaster.read_level. In a
+ * Query of several statements, `Script` tracks the read settings itself.
  */
 export function recordSettings(context: Context, query: Classified): void {
   if (query.type === 'plain' ? query.setsReads === true : query.type === 'local' && changesReads(query.statement.kind))

@@ -40,7 +40,8 @@ export function* failTransaction(context: Context, style: Style): Coroutine {
 }
 
 /**
- * Fails the block with an injected statement, and discards that error. The caller reports the real one to the client.
+ * Fails the transaction block by running an invalid statement. That statement's error is discarded, because the caller
+ * reports the real cause to the client.
  */
 function* failBlock(context: Context, style: Style): Coroutine {
   yield* answered(context.injectFixed(style, FAIL));
@@ -48,9 +49,9 @@ function* failBlock(context: Context, style: Style): Coroutine {
 }
 
 /**
- * Rolls back a transaction that has lost a conflict, and leaves the backend in a new, failed block. The rollback
- * releases all locks, which a mere error would not do after a savepoint. The new block keeps the transaction status
- * that the client expects.
+ * Rolls back a transaction that has lost a conflict, then begins a new one and fails it, so that the client sees the
+ * status that it expects after an error. Merely failing the original transaction would not do: it would keep the locks
+ * taken before a savepoint.
  */
 export function* replaceWithFailedBlock(context: Context): Coroutine {
   yield* replaceBlock(context);
@@ -58,15 +59,15 @@ export function* replaceWithFailedBlock(context: Context): Coroutine {
 }
 
 /**
- * Aborts the client's block as after a lost conflict, when the session itself finds that a completed statement must be
- * undone. The caller must send `error` to the client.
+ * Rolls back the client's whole transaction, and leaves a failed transaction block in its place. Used when the session
+ * finds that a completed statement must be undone. The caller must send `error` to the client.
  */
 export function* abortBlock(context: Context, error: PgError): Coroutine {
   context.phase.abort(error, { isReported: true });
   yield* replaceWithFailedBlock(context);
 }
 
-/** Fails the empty block that has replaced a transaction after a lost conflict. */
+/** Fails the empty transaction that the proxy opened after it rolled back the loser of a conflict. */
 export function* failDoomed(context: Context): Coroutine {
   if (!context.phase.mustFailBlock) return;
   context.phase.blockFailed();
@@ -89,7 +90,8 @@ function* replaceBlock(context: Context): Coroutine {
 }
 
 /**
- * Rolls back a client's block that has lost a conflict, and replaces it with an empty block that has not failed yet.
+ * Rolls back a client's transaction that has lost a conflict, and begins an empty one in its place. `failDoomed` fails
+ * the new transaction when the client next executes a statement.
  */
 export function* loseConflict(context: Context): Coroutine {
   yield* settled(context);

@@ -9,21 +9,27 @@ const FUNCTION = new RegExp(
   String.raw`\bmultimaster"?\s*\.\s*"?` +
     String.raw`(outcome|current_gid|in_doubt|token|nodes|transactions|lease|table_waits|conflicts|events|settings)\b`,
 );
-/** The views that need the overview of the cluster. */
+/** Matches the monitoring views for which the proxy must collect the cluster's status. */
 const VIEW = /\bmultimaster"?\s*\.\s*"?(nodes|lease|table_waits|conflicts|events|settings)\b/;
 const GID = /pgmm:[a-z0-9_-]+:\d+:[0-9a-z]+:[0-9a-z]+:[0-9a-z]+/g;
-/** The bytes at the start of each message that are searched. A longer message is assumed to be bulk data. */
+/** Only this many bytes at the start of a message are searched. The rest is assumed to be bulk data. */
 export const SEARCHED_BYTES = 64 * 1024;
 
-/** The information that the client's next Query or batch needs from the proxy; see features/questions.ts. */
+/**
+ * The cluster data that the client's next request reads, for example through multimaster.outcome() or
+ * multimaster.nodes. Only the proxy has this data, and features/questions.ts supplies it to the backend.
+ */
 export interface Questions {
-  /** The gids in the messages' texts and parameters. Undefined if they use none of the proxy's functions and views. */
+  /**
+   * The gids that appear in the request's texts and parameters. Undefined if the request uses none of the proxy's
+   * functions and views.
+   */
   readonly names: ReadonlySet<string> | undefined;
   readonly asksViews: boolean;
   /** True if a statement mentions pg_prepared_xacts. */
   readonly prepared: boolean;
   readonly extended: boolean;
-  /** True if the messages have arrived up to the end of the batch. */
+  /** True if the whole request has arrived: a Query, or all messages up to a Sync or Flush. */
   readonly whole: boolean;
 }
 
@@ -53,8 +59,8 @@ export function findQuestions({ stream, backend }: Context): Questions | undefin
         if (asksProxy(bytes, start, end)) scan(bytes, start, end);
         return false;
       case Frontend.bind:
-        // The statement may have been prepared in an earlier batch. Its text is not available then, so if it needs any
-        // information from the proxy, assume that it needs the views too.
+        // The statement may have been prepared in an earlier request, so its text is not at hand. If it uses any of the
+        // proxy's functions or views, assume that it also reads the monitoring views.
         if (names === undefined) {
           const name = readBind(bytes, start, end)?.statement ?? '';
           const statement = backend.statements.find(name);

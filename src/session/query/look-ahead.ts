@@ -6,8 +6,8 @@ import type { Context, Coroutine } from '../context.ts';
 import { asParsed, classify, readsData } from './classify.ts';
 
 /**
- * Scans the client's next Query or batch without consuming it, to find whether it reads data. `whole` is true if it has
- * arrived up to its end, or up to a Flush.
+ * Scans the client's next request without consuming it. In the result, `showsData` is true if the request reads data,
+ * and `whole` is true if all of it has arrived: a Query, or the messages up to a Sync or Flush.
  */
 export function lookAhead(context: Context): { whole: boolean; extended: boolean; showsData: boolean } {
   const found = { whole: false, extended: true, showsData: false };
@@ -48,7 +48,7 @@ export function lookAhead(context: Context): { whole: boolean; extended: boolean
   return found;
 }
 
-/** Whether the next message, or the batch that it begins, does more than prepare and describe statements. */
+/** Whether the client's next request may do more than Parse, Describe and Close. `next` is its first message type. */
 export function executesStatement(context: Context, next: number): boolean {
   if (!isExtended(next)) return next !== Frontend.terminate && next !== Frontend.sync;
   let prepares = false;
@@ -62,7 +62,7 @@ export function executesStatement(context: Context, next: number): boolean {
 export const isPreparatory = (type: number): boolean =>
   type === Frontend.parse || type === Frontend.describe || type === Frontend.close;
 
-/** True if the next batch has arrived up to its Sync, and has at most one Execute and no Flush. */
+/** True if the client's messages have arrived up to the next Sync, and contain at most one Execute and no Flush. */
 export function executesOnce({ stream }: Context): boolean {
   const found = { executes: 0, last: 0 };
   stream.lookAhead((type) => {
@@ -74,8 +74,8 @@ export function executesOnce({ stream }: Context): boolean {
 }
 
 /**
- * If more bytes than this follow an Execute without a Sync, they are assumed to belong to another statement. The value
- * must be below the amount of input at which the engine pauses the client's socket.
+ * If this many bytes follow an Execute and still contain no Sync, assume that another statement follows. The value must
+ * be below `HIGH_WATER` in engine.ts, at which the session stops reading from the client.
  */
 const MAX_BYTES_BEFORE_SYNC = 32 * 1024;
 

@@ -1,7 +1,7 @@
 /** Maps an upper-case ASCII letter to lower case. */
 const fold = (byte: number): number => byte | 0x20;
 
-/** The bytes at the start of each text that are searched. A longer text is assumed to be bulk data. */
+/** Only this many bytes at the start of a text are searched. The rest is assumed to be bulk data. */
 const SEARCHED_BYTES = 64 * 1024;
 const NAME = Uint8Array.from(Buffer.from('pg_prepared_xacts'), fold);
 const LAST = NAME.length - 1;

@@ -3,9 +3,11 @@ import { PROXY_MARK } from '../../catalog/sql/constants.ts';
 const MARK = Buffer.from(PROXY_MARK);
 
 /**
- * Erases the proxy's mark from the start of a client's text, so that a client cannot call functions reserved for the
- * proxy. The buffer is changed in place. The mark is an empty statement and a comment, so the text keeps its meaning
- * and its positions.
+ * Blanks out PROXY_MARK if a client's text begins with it. That prefix identifies the proxy's own statements, and would
+ * let the client call functions reserved for the proxy.
+ *
+ * The buffer is changed in place. The prefix is only an empty statement and a comment, so the text keeps its meaning
+ * and its error positions.
  */
 export function eraseProxyMark(bytes: Buffer, start: number, end: number): void {
   if (bytes[start] !== MARK[0] || end - start < MARK.length) return;

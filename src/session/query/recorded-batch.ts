@@ -8,8 +8,8 @@ import { InjectedSegment } from '../backend/segments.ts';
 const STATEMENT = 0x53; // 'S': a Close of a statement, not of a portal
 
 /**
- * Records the messages of an extended-protocol batch for a retry. A batch can be retried only if it has a single
- * Execute, of a repeatable statement. It must also have no Flush, after which the client waits for the replies so far.
+ * Stores a client's extended-protocol messages up to a Sync, so that they can be retried. A retry requires a single
+ * Execute, of a statement that is safe to run again. A Flush rules it out, because replies can then not be withheld.
  */
 export class RecordedBatch {
   readonly #context: Context;
@@ -27,12 +27,13 @@ export class RecordedBatch {
     this.#context = context;
   }
 
-  /** Records a message before it is processed. `isSkipped`: the batch has failed, so the message has no effect. */
+  /** Stores a message before it is processed. `isSkipped` is true if it will be ignored because of an earlier error. */
   record(type: number, bytes: Buffer, start: number, end: number, isSkipped: boolean): void {
     if (this.#isAbandoned) return;
     this.#messages.push(bytes.subarray(start, end));
     this.#length += end - start;
-    // A skipped Execute may have no bound portal to check. Allow it here, and let the next attempt check it.
+    // After an error the Bind may have been skipped too, so the statement of an Execute is unknown. Accept the Execute;
+    // the next attempt checks whether its statement may be retried.
     const isAllowed =
       (isSkipped && type === Frontend.execute && !this.#executed) || this.#allows(type, bytes, start, end);
     if (this.#length <= this.#context.retryBytes && isAllowed) return;

@@ -11,8 +11,8 @@ const OUTLIVES_ROLLBACK = /advisory|set_config|dblink/i;
 const USES_SEQUENCE = /insert|merge|nextval/i;
 
 /**
- * Whether the session may retry statements at all: after a conflict if retries are enabled, or after a sequence has run
- * into another node's block.
+ * Whether the session has any reason to retry statements. Either retries after conflicts are enabled, or sequences are
+ * allocated in blocks, so that a statement can fail by using up this node's block.
  */
 export const mayRepeat = ({ statementRetries, ddl }: Context): boolean =>
   statementRetries > 0 || ddl.sequences?.inBlocks() === true;
@@ -20,13 +20,14 @@ export const mayRepeat = ({ statementRetries, ddl }: Context): boolean =>
 const OTHER_CONNECTION = /dblink/i;
 
 /**
- * Whether a statement is retried regardless of the session's retry limit. A statement that locks whole tables would
- * otherwise always lose against steady writes. A statement whose advisory locks could not be foreseen can succeed on a
- * retry, because the locks that it lost are then held on this server too, and it waits for them.
+ * Whether a statement is retried regardless of the session's retry limit. There are two cases:
+ * - It locks whole tables. Without retries it would always lose against steady writes.
+ * - It takes advisory locks that its text does not show, and fails if another node holds one of them. By the next
+ *   attempt the proxy holds that lock on this server too, so the statement waits for it and can succeed.
  */
 export const isAlwaysRetried = (kind: StatementKind): boolean => kind.type === 'locking' || locksTables(kind);
 
-/** Whether the text of an `isAlwaysRetried` statement permits a retry: it must fit the buffer and not use dblink. */
+/** Whether a statement's text meets the minimum conditions for a retry: it fits the buffer and does not use dblink. */
 export const textAllowsRetry = (context: Context, bytes: Buffer, start: number, end: number): boolean =>
   end - start <= context.retryBytes && !OTHER_CONNECTION.test(bytes.toString('latin1', start, end));
 

@@ -36,7 +36,10 @@ export class RetryState {
     this.leaveQueue('committed');
   }
 
-  /** Returns a new slot in the node's retry queue, unless the session has one or has lost no conflict recently. */
+  /**
+   * Joins the queue that limits how many of this node's sessions retry at once. Returns undefined if the session is
+   * already in the queue, or has not lost a conflict recently.
+   */
   joinQueue(commits: Commits, wake: () => void): RetrySlot | undefined {
     if (this.#firstLost === undefined || this.#slot !== undefined) return undefined;
     this.#slot = commits.enterRetryQueue(this.#firstLost, wake);

@@ -5,9 +5,9 @@ import { waitFor } from '../wait.ts';
 
 /** A statement that is alone in an implicit transaction, and whose failed attempts the client does not see. */
 export interface Retryable {
-  /** False if the statement bypasses the node's retry queue. */
+  /** Whether retries go through the queue that limits how many of this node's sessions retry at once. */
   readonly queues: boolean;
-  /** Runs the statement and ends its transaction. Returns true if it has failed, and its limits allow a retry. */
+  /** Runs the statement and ends its transaction. Returns true if the attempt has failed and may be retried. */
   attempt(isRetry: boolean): Coroutine<boolean>;
 }
 
@@ -22,9 +22,11 @@ export function* retry(context: Context, statement: Retryable): Coroutine<'ended
     yield* awaitOwnCancel(context);
     const slot = statement.queues ? context.joinRetryQueue() : undefined;
     const isOver = (): boolean => slot?.granted !== false || !mayRetry(context);
+    // Call waitFor even if the session does not queue: it also reports any cancel request that has arrived since the
+    // first attempt began.
     const cancelled = yield* waitFor(context, 'retry queue', { isOver, cancelsSince });
     context.link.idleAt = performance.now();
-    // No transaction was open, so an abort during the wait was meant for the failed attempt.
+    // No transaction is open between attempts, so an abort that arrived meanwhile was meant for the failed attempt.
     context.phase.abortEnded();
     if (cancelled !== undefined) return 'cancelled';
     if (!mayRetry(context)) break;

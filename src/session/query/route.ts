@@ -9,7 +9,7 @@ import { beginsSerializable, refused } from '../context.ts';
 import type { Context } from '../context.ts';
 import type { Classified, Plain } from './classify.ts';
 
-/** The state on which a route depends. `Context` provides it; no function in this file changes it. */
+/** The session state that determines how a statement is run. `Context` provides it, and this file only reads it. */
 export interface RouteState {
   readonly link: Readonly<Pick<Context['link'], 'status' | 'clientReadOnly'>>;
   readonly classifier: Pick<
@@ -28,11 +28,11 @@ export type Begin = Extract<StatementKind, { type: 'begin' }>;
 
 /** The way in which the dispatcher runs a Query. */
 export type Route =
-  /** Forward a read outside a block. It runs read-only, and is run again as a write if it tries to write. */
+  /** Forward an autocommit read. It runs read-only, and is run again as a write if it tries to write. */
   | { readonly type: 'read' }
   /**
-   * Run an apparent read that may call functions unknown to the classifier. It gets a transaction block and a check for
-   * advisory locks, but not the write lease, because it is unlikely to write.
+   * Run a statement that looks like a read, but may call functions that the proxy has not analyzed. It runs in a
+   * transaction block and is checked for advisory locks. It is unlikely to write, so it does not take the write lease.
    */
   | { readonly type: 'doubtful read' }
   /** Forward the Query. With `control`, later messages wait for its reply, which may change the transaction status. */
@@ -138,8 +138,8 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
     case 'begin':
       return PASS;
     case 'rollback':
-      // `Script` releases the transaction's advisory locks in the cluster before it answers the client, so that other
-      // sessions can take them by then.
+      // If the session has advisory locks, do not just forward the ROLLBACK. `Script` releases the transaction's locks
+      // in the cluster before it replies, so that they are free when the client sees the reply.
       return kind.chain || state.advisoryIfUsed?.any === true ? script([statement]) : PASS_CONTROL;
     case 'commit':
       return kind.chain ? script([statement]) : COMMIT;
@@ -155,7 +155,11 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
  * The part of the write lease that a statement waits for. With 'whole', the lease must first move to this node, and the
  * scopes are requested afterwards.
  *
- * A statement waits in this order: for the read barrier, the lease, the users of `kind.tables`, and its sequences.
+ * The lease is the second of four things that a statement may wait for, in this order:
+ * - the commits that multimaster.read_level requires on this node;
+ * - the lease;
+ * - for a migration, the transactions that use its tables;
+ * - the handover of its sequences.
  */
 export type LeaseNeed = 'nothing' | 'scopes' | 'whole';
 
@@ -182,8 +186,9 @@ export function routeLease(
   if (!usesLease) return 'nothing';
   const need = commits.lease.claims !== undefined ? 'scopes' : mayAsk ? 'whole' : 'nothing';
   if (locksTables(kind)) return need;
-  // A statement cannot be retried once part of its result has been sent, so it needs its scopes if the result may be
-  // large. A locking statement, such as one that fetches work from a queue table, may return many rows.
+  // A statement may skip the lease only if it can be retried, which is impossible once its result overflows the reply
+  // buffer. Expect that after an earlier overflow, and for a locking statement such as SELECT FOR UPDATE on a queue
+  // table, which may return many rows.
   const mayReturnMuch = need === 'scopes' && (demand.locks || context.client.hasOverflowed);
   if (isOptimistic && !isSerializable && kind.tables === undefined && !mayReturnMuch) return 'nothing';
   return writes || (inBlock && (readsBeforeMigration(context, kind) || takesDeferredLocks(context, kind)))
@@ -199,8 +204,9 @@ function mayWrite({ transaction, link }: Context, { kind, locks }: Demand): bool
 }
 
 /**
- * Whether a read in a block needs the lease because of a migration in this database. A block that has read a table
- * could not write to it later, once the migration has locked the table on another node.
+ * Whether a read in a transaction block must wait for the lease because this database has a migration in progress.
+ * Otherwise the transaction could read a table and then be unable to write to it, because the migration has locked it
+ * on another node in between.
  */
 function readsBeforeMigration({ commits, database, transaction, link }: Context, kind: StatementKind): boolean {
   if (commits.lease.migrations?.databases.includes(database) !== true) return false;
@@ -230,7 +236,10 @@ export function routeFunctionCall({ link, commits }: RouteState, oid: number): C
   return takesLocks && link.status === 'T' ? { type: 'locking' } : PASS;
 }
 
-/** Decides whether an Execute in a block is simply forwarded, or `Batch` must handle the rest of its batch. */
+/**
+ * Decides how to run an Execute in a transaction block: 'pass' forwards it, and 'batch' lets `Batch` handle it and all
+ * further messages up to the Sync.
+ */
 export function routeExecute(state: RouteState, prepared: Prepared): 'pass' | 'batch' {
   if (prepared.kind.type === 'read' && mayLockUnseen(state, prepared)) return 'batch';
   return needsBatch(state, prepared.kind) || needsSettingsReport(state, prepared) ? 'batch' : 'pass';
@@ -253,7 +262,10 @@ function needsBatch({ classifier, commits }: RouteState, kind: StatementKind): b
   }
 }
 
-/** True if the other nodes must be sent the session's settings before a prepared statement runs. */
+/**
+ * True if a prepared statement may change settings that the replay depends on, such as session_replication_role. The
+ * session must then report its settings to the other nodes before the statement runs.
+ */
 export function needsSettingsReport({ classifier, transaction }: RouteState, { kind, checks }: Prepared): boolean {
   if (checks === 'may skip') return true;
   return (
@@ -265,7 +277,10 @@ export function needsSettingsReport({ classifier, transaction }: RouteState, { k
 export const mayTakeHiddenLocks = ({ classifier, link, queriesMayLock }: RouteState): boolean =>
   (classifier.hidesAdvisoryLocks || queriesMayLock === true) && !link.clientReadOnly;
 
-/** True if a read in a block may take or release advisory locks through an object that has changed lately. */
+/**
+ * True if a statement that is classified as a read may still take or release advisory locks. That can happen while the
+ * schema is changing, or if an object that the statement uses has changed since its Parse.
+ */
 export function mayLockUnseen({ classifier, advisoryIfUsed, link }: RouteState, prepared?: Prepared): boolean {
   if (!classifier.hidesAdvisoryLocks || link.status === 'E') return false;
   if (advisoryIfUsed?.isTracking === true && !advisoryIfUsed.any) return false;

@@ -45,11 +45,11 @@ const IN_FAILED_TRANSACTION = new PgError(
   'current transaction is aborted, commands ignored until end of transaction block',
 );
 
-/** A run of statements that go to the server as one Query. */
+/** Consecutive statements of the client's Query that are sent to the server together. */
 interface Part {
   /** The kind of the part's first statement. */
   readonly kind: StatementKind;
-  /** The kind of a statement in the part that may write. Equal to `kind` if there is none. */
+  /** The kind of the last statement in this part that may write, or `kind` if no statement may. */
   writer: StatementKind;
   readonly setsReads: boolean;
   /** The number of characters that precede the part in the Query, if known. */
@@ -74,7 +74,7 @@ export class Script {
   readonly #parts: Part[];
   readonly #isSingle: boolean;
   readonly #block: Block;
-  /** The statement that was forwarded and has not been waited for. */
+  /** The statement that was sent to the server, until `#awaitReplies` collects its reply. */
   #running: ClientSegment | undefined;
   /** The last finished statement, whose CommandComplete is still buffered. */
   #last: ClientSegment | undefined;
@@ -131,8 +131,8 @@ export class Script {
   }
 
   /**
-   * True if the Query is a single statement outside a block that locks whole tables. False in a read-only session,
-   * where the statement is left for PostgreSQL to refuse.
+   * True if the Query is a single autocommit statement that locks whole tables. False in a read-only session, where the
+   * statement is left for PostgreSQL to refuse.
    */
   get #isExclusive(): boolean {
     return (
@@ -174,7 +174,8 @@ export class Script {
   *#part(part: Part): Coroutine {
     const kind = releasesUnseen(this.#context, part, this.#text) ? RELEASED : part.kind;
     const { reads } = this.#context;
-    // An earlier statement of this Query has changed the read level, so wait for the read barrier again.
+    // An earlier statement of this Query has changed a setting such as multimaster.read_level. Wait until this node's
+    // data is as current as the new value requires.
     if (reads.changed && takesSnapshot(kind)) {
       const error = yield* awaitReadLevel(this.#context, 'simple');
       if (error !== undefined) {
@@ -239,7 +240,7 @@ export class Script {
     }
   }
 
-  /** Takes the write lease if the part needs it. Returns false if the wait has failed. */
+  /** Waits for the write lease if the statements in `part` need it. Returns false if that ends in an error. */
   *#lease(part: Part): Coroutine<boolean> {
     const demand = { kind: part.writer, locks: part.locks, source: { text: this.#sql(part) } };
     if (routeLease(this.#context, demand, this.#context.retries.isOptimistic) === 'nothing') return true;
@@ -258,12 +259,12 @@ export class Script {
     return rewrite === undefined ? this.#sql(part) : this.#context.encode(rewrite.sql);
   }
 
-  /** Returns the number of characters before a part. Error positions need it, because the server sees only the part. */
+  /** Returns the number of characters that precede `part` in the client's Query, for correcting error positions. */
   #offsetOf({ before, start }: Part): number {
     return before ?? countCharacters(this.#text, 0, start, this.#context.link.encoding);
   }
 
-  /** Runs a part that needs no special handling, after opening an implicit block if necessary. */
+  /** Runs statements that need no special handling. Sends BEGIN first if no transaction is open. */
   *#plain(part: Part): Coroutine {
     this.#ensureBlock();
     if (switchesChecks(part.kind)) reportBeforeChange(this.#context, this.#sql(part));
@@ -341,7 +342,8 @@ export class Script {
   *#begin(readWrite: string, unchanged: string): Coroutine {
     const segment = this.#context.clientSegment();
     if (this.#block.state === 'implicit') segment.suppressed = IN_TRANSACTION;
-    // Do not add READ WRITE inside a block, where it can fail once a query has run.
+    // The proxy normally adds READ WRITE to BEGIN, because the backend's default is read-only. It does not inside a
+    // transaction block, where READ WRITE can fail once a query has run.
     yield* this.#send(
       segment,
       this.#context.link.clientReadOnly || this.#block.state !== 'none' ? unchanged : readWrite,
@@ -406,7 +408,8 @@ function joinPlain(statements: readonly Statement[]): Part[] {
   const parts: Part[] = [];
   for (const { kind, setsReads, before, start, end, locks } of statements) {
     const last = parts.at(-1);
-    // A statement that changes the read level ends its part, so that the following statements use the new level.
+    // Do not join a statement to one that changes a setting such as multimaster.read_level. The proxy must apply the
+    // new value between the two.
     if (last !== undefined && isPlain(kind) && isPlain(last.kind) && !changesReads(last.kind) && !last.setsReads) {
       last.end = end;
       if (kind.type === 'write') last.writer = kind;

@@ -6,7 +6,7 @@ import { PassSegment } from '../backend/segments.ts';
 import type { Prepared } from '../backend/statements.ts';
 import { recordDefaultLevel } from './effects.ts';
 
-/** A batch that can be forwarded in one piece: its range in the client's stream, and its segment. */
+/** Messages up to a Sync that can be forwarded in one piece. `segment` will track their replies. */
 interface ForwardableBatch {
   readonly segment: PassSegment;
   readonly bytes: Buffer;
@@ -38,7 +38,8 @@ function batch(context: Context, limit: number): ForwardableBatch | 'wait' | 'at
     return found.needsBatch === true;
   });
   if (found.whole !== undefined) return found.whole;
-  // Withdraw the statements that the scan has registered. The next scan, or `Batch`, registers them again.
+  // Nothing was sent, so forget the Parse messages that this scan has registered. The next scan, or `Batch`, registers
+  // them again.
   for (const prepared of segment.parses) context.backend.statements.withdraw(prepared);
   return found.needsBatch === undefined && stream.buffered < limit ? 'wait' : 'attend';
 }
@@ -52,7 +53,7 @@ function isForwardable(
   end: number,
 ): boolean {
   const { statements } = context.backend;
-  // Messages that follow a change of the read level may need the read barrier, so they cannot simply be forwarded.
+  // After a change of a setting such as multimaster.read_level, a message may have to wait for more current data.
   if (segment.setsReads && type !== Frontend.close) return false;
   switch (type) {
     case Frontend.parse: {

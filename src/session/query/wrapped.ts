@@ -39,9 +39,11 @@ export interface WrappedMessage {
 }
 
 /**
- * Runs an autocommit statement that may write, inside a transaction block that the proxy opens. BEGIN, the client's
- * unchanged message and the probe are sent in one write. The last CommandComplete is buffered until the commit's
- * outcome is known.
+ * Runs an autocommit statement that may write, inside a transaction block that the proxy opens. The last
+ * CommandComplete is buffered until the commit's outcome is known.
+ *
+ * Normally BEGIN, the client's unchanged message and the probe are sent in one write. If the statement has to wait for
+ * the lease or for a sequence handover, BEGIN is sent first, and the rest follows after the wait.
  */
 export function* runWrapped(context: Context, parts: WrappedMessage): Coroutine {
   const { message, style, certain, copyIn, skip } = parts;
@@ -76,7 +78,8 @@ export function* runWrapped(context: Context, parts: WrappedMessage): Coroutine 
   const statement = context.clientSegment({ after: begin, skip });
   statement.closed = true;
   context.link.add(statement, message);
-  // The probe cannot be sent ahead during COPY: a server that waits for CopyData would report a protocol violation.
+  // Send the probe at once to save a round trip, except after COPY FROM STDIN. A server that expects CopyData would
+  // treat the probe as a protocol violation.
   const probe = copyIn ? undefined : sendProbeAhead(context, style);
   yield* withCopyData(context, statement);
   yield* concludeImplicit(context, style, { begin, statement, probe });
@@ -119,7 +122,7 @@ function* concludeImplicit(
     return;
   }
   if (context.link.status === 'I') {
-    // This should be impossible, because statements that can end a transaction block are never wrapped.
+    // This should be impossible, because statements that can end a transaction never reach `runWrapped`.
     context.hooks.log.error({ database: context.database }, 'a statement ended the transaction it was wrapped in');
   }
   const error = yield* commitImplicit(context, style, probe);
