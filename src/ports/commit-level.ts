@@ -1,6 +1,8 @@
 /**
- * How long a client waits for its commit. With `on`, the transaction is decided, prepared on every member and committed
- * locally. With `remote_apply`, it is committed on every member.
+ * How long a client waits for its commit:
+ *
+ * - `on`: until the transaction is prepared on every member, decided, and committed on this node.
+ * - `remote_apply`: until it is committed on every member.
  */
 export type CommitLevel = 'on' | 'remote_apply';
 

@@ -31,7 +31,7 @@ export interface CommitRequest {
   readonly serializable?: LogIndex | undefined;
   /** Set for an unprepared transaction, which its session keeps open until the decision. */
   readonly unprepared?: UnpreparedTransaction | undefined;
-  /** The client's name for a client-prepared transaction. The outcome `committed` then means that it is prepared. */
+  /** Set if the client has run PREPARE TRANSACTION. The outcome `committed` then means only "prepared". */
   readonly clientName?: ClientName | undefined;
   /** How long the transaction's replay may wait for a table lock. */
   readonly timeout?: Timeout | undefined;
@@ -55,17 +55,18 @@ export interface Commits {
    */
   readRefusal(): PgError | undefined;
   /**
-   * Allocates the gid of a transaction, at the latest before its probe. An unused gid needs no cleanup.
+   * Allocates a transaction's gid, which also determines its conflict priority. Must be called before the probe is
+   * sent. An unused gid needs no cleanup.
    *
-   * `senior` is the gid with which the session lost a conflict, if it has not committed since. The new gid inherits
-   * that priority, so a client that retries eventually wins (as in wound-wait: Rosenkrantz, Stearns, Lewis, 1978).
-   * `isLeased` means that the transaction takes the write lease, which gives it priority over all that do not.
+   * - `senior` is the gid with which the session lost a conflict, if it has not committed since. The new gid inherits
+   *   that priority, so a client that retries eventually wins (wound-wait: Rosenkrantz, Stearns, Lewis, 1978).
+   * - `isLeased` means that the transaction uses the write lease, and so wins against all transactions that do not.
    */
   allocate(database: string, senior?: Gid, isLeased?: boolean): Gid;
   /**
-   * Puts a client that lost a conflict into the retry queue (commit/retry-queue.ts). Its transaction may begin when the
-   * result is `granted`, and `wake` is called if that happens later. Returns undefined if the conflict is too old to
-   * count.
+   * Queues a client whose transaction `senior` lost a conflict, so that the losers on this node retry one at a time.
+   * The client may retry once the returned slot is `granted`; if it has to wait, `wake` is called then. Returns
+   * undefined if the conflict was so long ago that the client need not queue.
    */
   enterRetryQueue(senior: Gid, wake: () => void): RetrySlot | undefined;
   /**
@@ -100,14 +101,14 @@ export interface Commits {
    */
   releaseNotifications?(database: string, gid: Gid): Promise<void>;
   /**
-   * Whether an unprepared transaction may commit. Another member must exist, which keeps the transaction if this node
-   * loses it.
+   * Whether an unprepared transaction may commit. This requires a second member, because a crash of this node would
+   * otherwise lose the only copy of the transaction.
    */
   canCommitUnprepared?(): boolean;
   readonly twoPhase?: TwoPhase;
 }
 
-/** Replicates the locks that a transaction has taken on this node other than by changing rows. */
+/** Replicates the locks that a transaction has taken without changing rows, as with SELECT FOR UPDATE. */
 export interface LockCarrier {
   /** Returns an LSN that precedes all WAL that is written after the call. */
   position(database: string): Lsn;
@@ -118,13 +119,16 @@ export interface LockCarrier {
   carry(gid: Gid, since: Lsn): void;
 }
 
-/** The committer's replication origin, which records the committed log index. A session borrows it for one COMMIT. */
+/**
+ * The replication origin in which the committer records the committed log index. A session borrows it for the COMMIT of
+ * an unprepared transaction.
+ */
 export interface LentOrigin {
   readonly name: string;
   readonly position: Lsn;
   /** The commit timestamp, in seconds since the Unix epoch. */
   readonly time: number;
-  /** The signature that multimaster.take_origin() checks before it lets the session use the origin. */
+  /** A signature that proves to multimaster.take_origin() that the committer has lent this replication origin. */
   readonly seal: string;
 }
 
@@ -133,15 +137,11 @@ export interface LentOrigin {
  * (docs/internals/unprepared.md).
  */
 export interface UnpreparedTransaction {
-  /** The transaction ID in PostgreSQL. `LentOrigin.seal` is valid only for this ID. */
+  /** The transaction ID in PostgreSQL. The committer lends its replication origin only to this transaction. */
   readonly xid: bigint;
-  /**
-   * Calls `isOpen` when a new round trip to PostgreSQL shows that the transaction is still open, and otherwise never.
-   */
+  /** Queries PostgreSQL, and calls `isOpen` only if the reply shows that the transaction is still open. */
   confirm(isOpen: () => void): void;
-  /**
-   * Resolves when the transaction is committed and the replication origin is released. Rejects if that is uncertain.
-   */
+  /** Commits under the given replication origin, and then releases it. Rejects if either step may have failed. */
   commit(origin: LentOrigin): Promise<void>;
   /** Resolves when the transaction is rolled back. */
   rollBack(): Promise<void>;
@@ -150,14 +150,14 @@ export interface UnpreparedTransaction {
 /** A transaction that is being committed. */
 export interface PendingCommit {
   /**
-   * Resolves when a coordinator in another process has registered the transaction. PREPARE TRANSACTION must wait for
-   * that, because a decoded transaction with an unknown gid is treated as abandoned. Never rejects.
+   * Set only in a worker. Resolves when the coordinator in the core has registered the gid, and never rejects. PREPARE
+   * TRANSACTION must wait for this, because the core treats a prepared transaction with an unknown gid as abandoned.
    */
   readonly known?: Promise<void>;
   prepared(error: PgError | undefined): void;
   /**
-   * Aborts the transaction if its replay waits for a table lock: at once, or when the wait reaches `after`
-   * milliseconds.
+   * Aborts the transaction, but only if its replay is waiting for a table lock. With `after`, the replay may first wait
+   * for that many milliseconds.
    */
   interrupt(error: PgError, after?: number): void;
   /** Reports that the session of an unprepared transaction has ended. */

@@ -4,29 +4,33 @@ import type { Gid } from '../runtime/ids.ts';
 /** A local session whose transaction may have to be aborted because it blocks a replay. */
 export interface ConflictVictim {
   /**
-   * The gid of the open transaction if it has conflict priority, so that it loses only against older transactions. A
-   * transaction has priority once it has taken the write lease, or while it runs a statement that locks whole tables.
-   * Undefined for other transactions that are not yet prepared, which lose against every replay.
+   * The open transaction's gid, while only the replay of an older transaction may abort it. This protection applies:
+   *
+   * - once the transaction has requested the write lease;
+   * - once it locks whole tables, except while it has been idle for more than a second.
+   *
+   * If undefined, the transaction loses against every replay until it is prepared.
    */
   readonly precedence: Gid | undefined;
   /**
-   * True for a table rewrite. A replay that it blocks waits as on a single server, and the replay's vote does not count
-   * as overdue meanwhile.
+   * True if the session is rewriting a table. A replay then waits for the session, as a writer would on a single
+   * server, and this node's vote does not count as overdue meanwhile.
    */
   readonly isRewrite?: boolean;
   /**
-   * True for a client's session. The replay of a schema statement under the lease waits only for such sessions. The
-   * proxy's own sessions may be waiting for that statement's node, and no server would detect that deadlock.
+   * True for a client's session, as opposed to one of the proxy's own. A replayed schema statement may wait for a
+   * client's table locks. It must not wait for the proxy's sessions: those may be waiting for the statement's origin,
+   * and no server would detect that deadlock.
    */
   readonly isClient?: boolean;
   /**
-   * Whether the session uses the lease, and so expects no 40001. Even a replay without the lease then waits for its
-   * table locks.
+   * Whether the session has the write lease turned on. Its client then expects no error 40001, so a replay waits for
+   * the session's table locks even if the replayed transaction did not use the lease.
    */
   readonly usesLease?: boolean;
   /**
-   * The gid of the session's unprepared transaction, while that waits for its outcome. Conflicts with such a
-   * transaction follow the rules for prepared transactions.
+   * The gid of the session's unprepared transaction, while its commit is being decided. In a conflict, such a
+   * transaction is treated as if it were prepared.
    */
   readonly unpreparedGid?: Gid | undefined;
   /**

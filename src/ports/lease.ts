@@ -12,15 +12,17 @@ export interface LeaseRequest {
 }
 
 /**
- * The state of a request for the whole lease. `granted` lets the transaction run, and is also used when the node could
- * not obtain the lease. `revoked` means that the transaction lost the lease while it was open.
+ * The state of a transaction's request that its node hold the write lease.
+ *
+ * - `granted`: the transaction may run. The node either holds the lease, or has given up trying to get it.
+ * - `revoked`: the transaction has lost the lease while it was open.
  */
 export type TicketState = 'waiting' | 'granted' | 'revoked';
 
-/** One transaction's request for the whole lease. */
+/** A transaction's request for the "whole lease": it waits until its own node is the lease holder. */
 export interface LeaseTicket {
   readonly state: TicketState;
-  /** Requests the lease again for a revoked ticket. */
+  /** Requests the lease again, after `state` has become `revoked`. */
   renew(): void;
   /** Marks the request as urgent, because the waiting statement has a short timeout. */
   hurry(): void;
@@ -30,9 +32,9 @@ export interface LeaseTicket {
 
 /** A session's message to the core about its transaction's claim. */
 export type ClaimStep =
-  /** Requests scopes. A transaction numbers its requests from 1, and has at most one open request. */
+  /** Requests scopes. A transaction numbers its requests from 1, and has at most one pending at a time. */
   | { readonly type: 'ask'; readonly request: number; readonly scopes: readonly Scope[] }
-  /** Marks the open request as urgent, because the waiting statement has a short timeout. */
+  /** Marks the pending request as urgent, because the waiting statement has a short timeout. */
   | { readonly type: 'hurry' }
   | { readonly type: 'withdraw' }
   /**
@@ -42,11 +44,11 @@ export type ClaimStep =
   | { readonly type: 'running'; readonly granted: number; readonly scopes: readonly Scope[] };
 
 export type ClaimNotice =
-  /** The statement may run. `isHeld` is false if this node could not reach the arbiter. */
+  /** The statement may run. If `isHeld` is false, it runs without its scopes, because the arbiter is unreachable. */
   | { readonly type: 'granted'; readonly request: number; readonly isHeld: boolean }
-  /** A statement with NOWAIT would have to wait. */
+  /** The request is refused, because the statement has NOWAIT and would have to wait. */
   | { readonly type: 'refused'; readonly request: number; readonly table: string }
-  /** The transaction must ask again for every scope that its next statements need. */
+  /** Another node waits for this claim. Later statements must request their scopes again, even those granted before. */
   | { readonly type: 'recalled' };
 
 export interface ClaimHandle {
@@ -63,7 +65,10 @@ export interface Claims {
   open(transaction: LeaseRequest, listener: (notice: ClaimNotice) => void): ClaimHandle;
 }
 
-/** The write lease (docs/internals/lease.md). One node at a time holds it. */
+/**
+ * The write lease (docs/internals/lease.md). One node at a time holds it, but all members write concurrently: the lease
+ * holder acts as the arbiter, and grants scopes to the transactions of every node.
+ */
 export interface Lease {
   /** The value of `multimaster.write_lease` for sessions that do not set it. */
   readonly isDefault: boolean;
@@ -74,14 +79,17 @@ export interface Lease {
   readonly isAvailable: boolean;
   /** Undefined while some proxy is too old to coordinate migrations. */
   readonly migrations?: Migrations | undefined;
-  /** Undefined while some proxy is too old for scopes. With scopes, only SERIALIZABLE transactions need `request`. */
+  /** Undefined while some proxy is too old for scopes. Otherwise, only SERIALIZABLE transactions call `request`. */
   readonly claims?: Claims | undefined;
   /**
-   * Checks a SERIALIZABLE transaction that has written. Returns the term to pass in `CommitRequest.serializable`, or
-   * the reason why it must not commit on this node. The transaction began later than `after`, in monotonic
-   * milliseconds.
+   * Checks whether a SERIALIZABLE transaction that has written may commit on this node. Returns the lease term for
+   * `CommitRequest.serializable`, or the client's error. `after` is a reading of performance.now() from before the
+   * transaction began.
    */
   admit(after: number): LogIndex | PgError;
-  /** Requests the whole lease. `wake` is called at each change of the ticket's state after this call has returned. */
+  /**
+   * Requests that this node hold the lease for a transaction. `wake` is called whenever the result's `state` changes,
+   * but not during this call.
+   */
   request(request: LeaseRequest, wake: () => void): LeaseTicket;
 }

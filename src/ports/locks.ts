@@ -9,8 +9,8 @@ export interface HeldLock {
 
 export interface LockWait {
   /**
-   * Undefined until the wait is over. An error can be sent to the client unchanged. `doubtful` is a grant after which
-   * the statement must run again; see `UnforeseenLocks.confirm`.
+   * Undefined until the wait is over. An error can be sent to the client unchanged. `doubtful` means that the lock is
+   * granted, but that the statement must run again, because another node may have held the lock while it ran.
    */
   readonly result: 'granted' | 'doubtful' | 'denied' | 'released' | PgError | undefined;
   /** Withdraws the request, and ends the wait with `error`. In a worker, the lock may already have been granted. */
@@ -23,9 +23,7 @@ export interface AcquireOptions {
   /** The session's lock_timeout and statement_timeout in milliseconds. 0 disables a timeout. */
   readonly lockTimeout: number;
   readonly statementTimeout: number;
-  /**
-   * Milliseconds of waiting after which PostgreSQL is polled for the backends that this session's transaction blocks.
-   */
+  /** Milliseconds of waiting before deadlock detection starts to ask PostgreSQL which backends this session blocks. */
   readonly deadlockTimeout: number;
   /** The process ID of the session's backend. */
   readonly backend: number;
@@ -36,12 +34,14 @@ export interface AcquireOptions {
  * session then requests them from the cluster with `confirm`, before the statement's results become visible.
  */
 export interface UnforeseenLocks {
-  /** Whether the statement may begin. The locks that other nodes hold must first be taken on the local server too. */
+  /** Whether the statement may begin. The proxy must first take other nodes' advisory locks on the local server. */
   readonly ready: boolean;
   /**
-   * Requests from the cluster a lock that the local server has granted. The result is `denied` if another node holds
-   * the lock. It is `doubtful` if another node may have held the lock since the statement began, so that the statement
-   * may have missed that node's changes. The lock is then granted, so that the statement can run again.
+   * Requests from the cluster a lock that the local server has already granted. Besides `granted`, the result can be:
+   *
+   * - `denied`: another node holds the lock.
+   * - `doubtful`: the lock is granted, but another node may have held it since the statement began. The statement may
+   *   have missed that node's changes, and must run again.
    */
   confirm(lock: HeldLock, wake: () => void): LockWait;
   /** Whether another node has held any advisory lock since the statement began. */
@@ -54,7 +54,7 @@ export interface UnforeseenOptions {
   /** The process ID of the session's backend. */
   readonly backend: number;
   readonly wake: () => void;
-  /** Called when the cluster grants a lock for which the statement has waited because another node held it. */
+  /** Called when the statement has waited for another node's lock, and the cluster grants that lock to this session. */
   readonly granted: (lock: HeldLock) => void;
   /** Called when the statement cannot get the lock that it waits for, as in a deadlock. */
   readonly failed: (error: PgError) => void;

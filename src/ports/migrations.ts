@@ -1,7 +1,7 @@
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { ForeseenLocks, StrongMode } from '../sql/lock-modes.ts';
 
-/** A statement that is about to lock tables. Its transaction holds the write lease. */
+/** A statement that is about to lock tables, in a transaction that uses the write lease. */
 export interface Migration extends Pick<ForeseenLocks, 'locks' | 'when'> {
   readonly gid: Gid;
   readonly database: string;
@@ -9,7 +9,7 @@ export interface Migration extends Pick<ForeseenLocks, 'locks' | 'when'> {
   readonly backend: number;
   readonly role: string;
   readonly searchPath: string;
-  /** Milliseconds for which the statement may wait for the users of its tables, or undefined for no limit. */
+  /** Milliseconds for which the statement may wait for other transactions' table locks. Undefined means no limit. */
   readonly limit: number | undefined;
   /** Whether the statement may wait in the lock queue of the local server. */
   readonly mayQueue: boolean;
@@ -39,30 +39,34 @@ export interface NodeUser extends TableUser {
 
 export type MigrationStep =
   | { readonly type: 'run' }
-  /** The table users have ended, but the migration released the lease during the wait and must request it again. */
+  /**
+   * The blocking transactions have ended. The migration gave up the lease while it waited, and must request it again.
+   */
   | { readonly type: 'ask-again' }
   /**
-   * All table users are on this node. The session waits for these locks in PostgreSQL, and cancels that wait if
-   * `Migrations.contested` resolves.
+   * All blocking transactions are on this node, so the session waits for `locks` in PostgreSQL's own lock queue. It
+   * must leave that queue if `Migrations.contested` resolves.
    */
   | { readonly type: 'queue'; readonly locks: readonly RelationLock[] }
   /**
-   * A table user may be waiting for the migration. The statement runs, so that PostgreSQL can detect a real deadlock.
+   * A blocking transaction may itself be waiting for the migration. The statement runs without further waiting in the
+   * proxy, so that PostgreSQL detects the deadlock if there is one.
    */
   | { readonly type: 'deadlock' }
   | { readonly type: 'timed-out'; readonly user: NodeUser };
 
 /**
- * Makes statements that lock tables wait for those tables' users (docs/internals/migrations.md). No promise rejects.
+ * Makes a statement that locks tables wait for the transactions that use those tables on any node
+ * (docs/internals/migrations.md). The returned promises never reject.
  */
 export interface Migrations {
   /**
-   * The databases in which transaction blocks must take the write lease before they read. A change replaces the array,
-   * so callers can compare by identity.
+   * The databases with pending migrations. In these, a transaction block must request the write lease even to read. A
+   * change replaces the array, so callers can compare by identity.
    */
   readonly databases: readonly string[];
   wait(migration: Migration): Promise<MigrationStep>;
-  /** Resolves when the migration must leave its lock queue, because another node is waiting for the lease. */
+  /** Resolves when another node waits for the lease, so that the migration must leave PostgreSQL's lock queue. */
   contested(gid: Gid): Promise<void>;
   /** Ends a pending `wait` or `contested`. The end of the transaction has the same effect. */
   stop(gid: Gid): void;

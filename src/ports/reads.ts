@@ -13,7 +13,7 @@ export type ReadLevel = 'local' | 'session' | 'strict';
 export const READ_LEVELS: readonly ReadLevel[] = ['local', 'session', 'strict'];
 
 export interface ReadNeeds {
-  /** Whether the read must see every transaction that was decided before the wait began. */
+  /** Whether the read must see every transaction that was decided before the call of `Reads.wait`. */
   readonly strict: boolean;
   /** The log index up to which this node must have committed before the read. */
   readonly after: LogIndex | undefined;
@@ -34,8 +34,8 @@ export interface Reads {
    */
   wait(needs: ReadNeeds, wake: () => void): ReadWait;
   /**
-   * Returns a token that makes another node wait until it has committed up to `index`. Without `index`, the token
-   * covers every commit that may be visible on this node.
+   * Returns a value for `multimaster.read_after`, with which a read on another node waits until that node has committed
+   * up to `index`. Without `index`, the read waits for every commit that may be visible on this node.
    */
   token(index?: LogIndex): string;
   /** Returns the token's log index, or undefined if the text is not a token of this cluster. */

@@ -35,13 +35,13 @@ export interface Sequences {
   /** All data nodes. */
   readonly nodes: readonly NodeId[];
   /**
-   * Returns the content of the transactional logical message that sends the result of multimaster.claim_values() to the
-   * other nodes.
+   * Builds the logical message that reports a transaction's sequence allocations to the other nodes. `allocations`
+   * comes from multimaster.claim_values().
    */
   allocationMessage(gid: Gid, allocations: string): string;
   /**
-   * Records the values that this node has taken from a sequence as allocated to it, in a separate transaction. Returns
-   * false on failure. `wasSet` is true if setval() has moved the sequence.
+   * Allocates to this node the values that it has already drawn from a sequence. Runs in a separate transaction, and
+   * returns false on failure. `wasSet` is true if setval() has moved the sequence.
    */
   allocateUsed(database: string, relation: number, wasSet: boolean): Promise<boolean>;
   /** Allocates more values for the sequence whose OID is `relation`. Never rejects. */
@@ -55,7 +55,7 @@ export interface Sequences {
 
 /** Requests the handover of sequences before a statement uses them, so that values increase over time across nodes. */
 export interface SequenceMover {
-  /** A counter that changes whenever the result of an earlier `fetch` may have become stale. */
+  /** A counter that changes whenever sequences that `fetch` has moved to this node may have to be fetched again. */
   readonly edition: number;
   /**
    * Moves the targets' sequences to this node. A target is the name of a table or sequence as written in the statement.
@@ -76,7 +76,7 @@ export interface SharedObjects {
 /** Passes the session's statements to a procedure that waits at a gate (catalog/sql/transactions/gate.sql). */
 export interface Mailbox {
   readonly number: number;
-  /** Posts a statement. `token` is the value that the procedure sent when it asked for the statement. */
+  /** Passes one statement. `token` identifies the procedure's request, and comes from the notice that it has sent. */
   post(token: string, statement: string): Promise<void>;
   close(): void;
 }
@@ -95,9 +95,10 @@ export interface DdlAnnouncer {
   /** Whether the database has the functions with which the proxy creates temporary tables. */
   readonly temporaryTables?: boolean;
   /**
-   * Returns the content of the transactional logical message that precedes a schema statement, and the value of
-   * multimaster.ddl with which the event triggers accept the statement. `ordinal` numbers the transaction's schema
-   * statements from 0.
+   * Prepares a schema statement for replication. `ordinal` orders the statement within its transaction. Returns:
+   *
+   * - `message`: the content of the logical message to write to the WAL before the statement runs.
+   * - `token`: the value for the setting multimaster.ddl, by which the event triggers recognize the statement.
    */
   announce(gid: Gid, ordinal: number, ddl: AnnouncedDdl): { readonly message: Buffer | string; readonly token: string };
 }

@@ -30,11 +30,11 @@ import type { Channel } from './channel.ts';
  * sockets.
  */
 export const DESCRIPTORS = {
-  /** Carries the worker's frames, and the replies to its synchronous calls. The worker uses blocking I/O on it. */
+  /** Carries all messages to the core, and the replies to synchronous calls. The worker uses blocking I/O on it. */
   calls: 4,
-  /** Carries all other frames from the core to the worker. */
+  /** Carries all other messages from the core to the worker. */
   events: 5,
-  /** The file with the version stamp; see stamp.ts. */
+  /** The file with a counter that the core increments whenever the workers' cached state becomes stale. */
   stamp: 6,
 } as const;
 
@@ -50,8 +50,8 @@ export interface MirroredState {
   readonly migrating: readonly string[] | undefined;
   readonly inBlocks: boolean;
   /**
-   * The value of `SequenceMover.edition`. ServedState does not compare it, because each change advances the stamp
-   * directly.
+   * The value of `SequenceMover.edition`. `ServedState` need not watch this field for changes, because the code that
+   * changes it invalidates the workers' caches itself.
    */
   readonly frontsEdition: number;
 }
@@ -69,10 +69,10 @@ export interface Versioned<Value> {
   readonly value?: Value;
 }
 
-/** Readings that change constantly, but are safe to use when stale. */
+/** The core's hybrid clock and WAL positions. They change constantly, but a worker can safely use stale values. */
 export interface Readings {
   readonly clock: number;
-  /** A WAL position for each requested database; see LockCarrier. */
+  /** The result of `LockCarrier.position` for each requested database. */
   readonly positions: readonly Lsn[];
 }
 
@@ -110,7 +110,10 @@ export interface StateCalls {
     readonly settings: Versioned<Settings>;
     readonly clock: number;
   };
-  /** Undefined while the database is not connected. */
+  /**
+   * Returns the catalog data for classifying statements, or undefined while the core is not connected to the database.
+   * `known` is the version number that the worker already has.
+   */
   safety(database: string, known: number): Versioned<SafetyNames> | undefined;
   readings(databases: readonly string[]): Readings;
 }
@@ -122,7 +125,7 @@ export interface ClientCalls {
   isFull: ConnectionCounters['isFull'];
   takePlace: ConnectionCounters['take'];
   leavePlace: ConnectionCounters['leave'];
-  /** Registers a session's backend, or updates its state; see ConflictVictim. */
+  /** Registers a session's backend, or updates the fields of `ConflictVictim` by which the core resolves conflicts. */
   victim(pid: number, precedence: Gid | undefined, unprepared: Gid | undefined, usesLease: boolean): void;
   removeVictim(pid: number): void;
   /** Forwards a cancel request to the worker that owns the backend. Resolves to false if no worker does. */
@@ -137,13 +140,15 @@ export interface CommitCalls
     Pick<LockCarrier, 'carry'> {
   /** Reserves `count` sequence numbers for the worker's gids, and returns the first number. */
   reserveGids(count: number): number;
-  /** `after` is a time on the machine's clock; see machine-clock.ts. */
+  /** Calls `Lease.admit`. `after` is on the monotonic clock that all processes share (machine-clock.ts). */
   admitSerializable(after: number): LogIndex | PgError;
-  /** Requests a lease ticket. The core reports the ticket's states through `leaseChanged`. */
+  /** Requests that this node hold the lease for a transaction. The core replies through `leaseChanged`. */
   requestLease(request: LeaseRequest): void;
   useTicket(gid: Gid, action: 'renew' | 'hurry' | 'end'): void;
   lockSchema(database: string): Promise<LockSchema | undefined>;
-  /** Passes a step to the transaction's claim, which the first step opens. The core replies through `claimNotice`. */
+  /**
+   * Sends a message about a transaction's claim, and opens the claim if it is new. Replies come through `claimNotice`.
+   */
   stepClaim(transaction: LeaseRequest, step: ClaimStep): void;
   endClaim(gid: Gid): void;
   awaitTables(migration: Migration): Promise<MigrationStep>;
@@ -171,8 +176,8 @@ export interface CommitCalls
 export type LockResult = NonNullable<LockWait['result']>;
 
 /**
- * Identifies one wait of a session for advisory locks. `grantsSeen` counts the `tookLock` calls that the session has
- * received.
+ * Identifies one wait of a session for advisory locks. `grantsSeen` acknowledges the core's grants: it is the number of
+ * `tookLock` calls that the session has received so far.
  */
 export interface LockWaitId {
   readonly session: number;
@@ -187,7 +192,7 @@ export interface LockCalls {
   release(waitId: LockWaitId, locks: readonly (readonly [key: string, shared: boolean])[]): void;
   /** Cancels the session's last wait and returns its result. The wait may already have ended with a grant. */
   cancelLock(session: number, error: PgError): LockResult;
-  /** Starts tracking a statement that may take unforeseen locks. Resolves when the statement may begin. */
+  /** Starts to track a statement whose advisory locks are not known in advance. Resolves when it may begin. */
   follow(session: number, backend: number): Promise<void>;
   unfollow(session: number): void;
   isContested(session: number): boolean;

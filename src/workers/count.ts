@@ -8,11 +8,11 @@ export interface Machine {
   readonly memory: number;
 }
 
-/** With fewer CPU cores, no workers are started: PostgreSQL and the main process can use all cores themselves. */
-const MIN_CORES = 4;
 /**
- * One worker keeps two cores of PostgreSQL busy, because a short read costs PostgreSQL about twice as much CPU time.
+ * Below this number of CPUs, no workers are started, because PostgreSQL and the main process can keep all CPUs busy.
  */
+const MIN_CORES = 4;
+/** One CPU for the worker and two for PostgreSQL, where a short read takes about twice as much CPU time. */
 const CORES_PER_WORKER = 3;
 /** The machine memory required for each worker. A busy worker itself uses about 140 MB. */
 const MEMORY_PER_WORKER = 512 * 2 ** 20;

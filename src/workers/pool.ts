@@ -37,7 +37,7 @@ export interface WorkerPoolOptions {
 
 /** Milliseconds between two checks of the workers. Each check replaces the workers that have exited. */
 const CHECK_INTERVAL = 1000;
-/** A worker is killed after this many checks without a report, because its sessions may be blocking the cluster. */
+/** A worker that stays silent for this many checks is killed, because its sessions may be blocking the cluster. */
 const MAX_SILENT_CHECKS = 20;
 /** Milliseconds, beyond the drain time, that a worker gets to confirm that it has stopped. */
 const STOP_MARGIN = 1000;
@@ -88,7 +88,7 @@ export class WorkerPool implements Listener {
     return port;
   }
 
-  /** Starts the periodic checks. `failure` is the exit reason of an initial worker that never became ready, if any. */
+  /** Starts to check the workers periodically. Throws if a worker exited during startup, for the reason `failure`. */
   #watch(failure: string | undefined): void {
     if (this.#isStopped) return;
     if (failure !== undefined) throw new Error(`a worker exited before it accepted clients: ${failure}`);
@@ -114,7 +114,7 @@ export class WorkerPool implements Listener {
     this.#state.renew(this.#settings(tls));
   }
 
-  /** Called after each step of the node core. */
+  /** Invalidates the workers' caches if the node's state has changed. Called after each event that the node handles. */
   progressed(): void {
     this.#state.refresh();
   }

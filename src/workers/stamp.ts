@@ -2,9 +2,9 @@ import { closeSync, openSync, readSync, rmSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 
 /**
- * A version counter that shows workers that the core's state has changed. A message could arrive too late, because a
- * worker may read a client's statement before a message that was sent earlier. The counter is stored in an unlinked
- * file, since Node.js processes have no shared memory.
+ * A counter that the core increments to invalidate its workers' caches. A message would not be enough, because a worker
+ * might handle a client's next statement before it reads the message. The counter is stored in an unlinked file, since
+ * Node.js processes have no shared memory.
  */
 export class Stamp {
   readonly descriptor: number;

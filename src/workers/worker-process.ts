@@ -100,8 +100,8 @@ export class WorkerProcess {
   }
 
   /**
-   * Ends the worker's sessions. Waits first for the sockets in transit, which use another channel and could be
-   * overtaken.
+   * Ends the worker's sessions. First waits until the worker has received all client sockets. They travel on a separate
+   * channel, so the `stop` call could otherwise arrive before them.
    */
   async stop(drain: number): Promise<void> {
     if (this.#inTransit.size > 0)
@@ -109,7 +109,7 @@ export class WorkerProcess {
     await this.channel.request('stop', drain);
   }
 
-  /** Returns the number of calls to this method since the worker's last report. */
+  /** Called at each periodic check. Returns the number of checks since the worker last reported to the core. */
   countSilence(): number {
     return this.#isReady ? ++this.#silence : 0;
   }
@@ -151,7 +151,7 @@ export class WorkerProcess {
     for (const socket of this.#inTransit.values()) socket.destroy();
     this.clients.onWorkerExit();
     this.#schema.onWorkerExit();
-    // Release the advisory locks last, because a lock's next holder must see the commits made under it.
+    // Release the advisory locks last, because the next session to take a lock must see the commits made under it.
     void this.#commits.onWorkerExit().then(() => this.#locks.onWorkerExit());
   }
 }

@@ -35,8 +35,8 @@ interface Connection extends Queries {
 
 export interface AccessCheckOptions {
   /**
-   * Opens a connection as the proxy's own role. Its source address is taken for that of sessions, unless `sessionHost`
-   * is set.
+   * Opens a connection as the proxy's own role. Unless `sessionHost` is set, client sessions are assumed to reach
+   * PostgreSQL from the same address as this connection.
    */
   readonly connect: () => Promise<Connection>;
   readonly unlisted: Unlisted;
@@ -44,7 +44,7 @@ export interface AccessCheckOptions {
   readonly ownRules?: () => readonly AccessRule[] | undefined;
   /** Whether sessions connect to PostgreSQL with TLS, so that `hostssl` lines apply to them. */
   readonly encryptsSessions?: boolean;
-  /** The loopback address through which sessions connect to PostgreSQL, if the proxy's own connections use another. */
+  /** The loopback address through which client sessions reach PostgreSQL, if it differs from that of `connect`. */
   readonly sessionHost?: string | undefined;
   readonly log: Logger;
   /** Called when a check finds that PostgreSQL has reloaded pg_hba.conf, so that the rules may have changed. */
@@ -109,7 +109,7 @@ export class HbaAccessCheck implements AccessCheck {
     };
   }
 
-  /** Returns the rules and the facts about a client, both for the same version of pg_hba.conf. */
+  /** Reads the rules and the client's role memberships and defaults. Starts over if pg_hba.conf has been reloaded. */
   async #readRulesAndFacts(
     connection: Connection,
     caller: Caller,

@@ -12,8 +12,8 @@ import type { Unlisted } from './verdict.ts';
 /** A problem in pg_hba.conf (`found`) and its fix (`cure`), worded for an administrator. */
 export interface Advice {
   /**
-   * `failed` prevents the proxy from starting: the file has an error, or a line requires authentication that no
-   * client's connection through the proxy would be asked for.
+   * `failed` prevents the proxy from starting. Either pg_hba.conf has an error, or all clients of some line would be
+   * refused, because PostgreSQL asks the proxy's connection for weaker authentication than that line requires.
    */
   readonly status: 'warning' | 'failed';
   readonly found: string;

@@ -21,8 +21,8 @@ const EXTERNAL_METHODS: ReadonlyMap<string, Proof> = new Map([
 ]);
 
 /**
- * Returns the proof that a rule requires. Undefined if that proof cannot pass through a proxy, such as a client
- * certificate, a Kerberos ticket or the operating system's user name.
+ * Returns the authentication exchange that a rule requires. Undefined if the rule needs something that cannot pass
+ * through a proxy, such as a client certificate, a Kerberos ticket or the operating system's user name.
  */
 export function proofFor({ method, options }: HbaRule): Proof | undefined {
   if (options.some((option) => option.startsWith('clientcert='))) return undefined;
@@ -30,8 +30,8 @@ export function proofFor({ method, options }: HbaRule): Proof | undefined {
 }
 
 /**
- * Whether `applied`, the rule that PostgreSQL applies to the proxy's connection, is at least as strict as `own`, the
- * rule that matches the client. If `applied` is stricter, the client must satisfy it.
+ * Whether the rule `applied` is at least as strict as the rule `own`. `own` matches the client's connection. `applied`
+ * matches the proxy's connection, so it is the rule that PostgreSQL makes the client satisfy.
  */
 export function isStrictEnough(applied: HbaRule, own: HbaRule): boolean {
   const proof = proofFor(own);

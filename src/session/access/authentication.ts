@@ -4,7 +4,7 @@ import { BINDING_FAILS, wantedBinding } from './channel-binding.ts';
 import { isWeaker } from './auth-methods.ts';
 import type { Proof } from './auth-methods.ts';
 
-/** The code of AuthenticationOk. `REQUESTS` has those of the password requests ("Message Formats" in the manual). */
+/** The codes of AuthenticationOk and of the password requests ("Message Formats" in PostgreSQL's manual). */
 const OK = 0;
 const REQUESTS: ReadonlyMap<number, Proof> = new Map([
   [3, 'password'],
@@ -20,9 +20,9 @@ export interface AuthenticationOptions {
 }
 
 /**
- * Watches a client's authentication exchange, and verifies that PostgreSQL requests at least the required proof. The
- * earlier check of pg_hba.conf is not enough: the rules may have changed since they were read, and an edited file that
- * has not been reloaded differs from the rules in effect.
+ * Watches a client's authentication, and verifies that PostgreSQL uses at least the method that pg_hba.conf requires
+ * for the client. Reading the rules beforehand is not enough: they may have changed since, and an edited file that has
+ * not been reloaded differs from the rules in effect.
  */
 export class Authentication {
   readonly #required: Proof;

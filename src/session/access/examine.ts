@@ -16,7 +16,7 @@ export interface Finding {
    */
   readonly problem: 'less' | 'unjudgeable' | 'no-way';
   readonly own: HbaRule;
-  /** The line that PostgreSQL applies to the proxy's connection, instead of the client's line `own`. */
+  /** The line that matches the proxy's connection, and that PostgreSQL therefore applies. `own` matches the client. */
   readonly applied: HbaRule | undefined;
   readonly users: readonly string[];
   /** Whether the line fails for every role that it matches, not counting the proxy's own role. */
@@ -49,7 +49,7 @@ export function examineRules(setup: AccessSetup): Finding[] {
 
 type ApplicantProblem = { readonly applicant: Applicant } & ReturnType<typeof problemOf>;
 
-/** Merges the roles that have the same problem and the same applied line into one finding. */
+/** Merges into one finding the roles that share both a problem and the line that matches the proxy's connection. */
 function group(results: readonly ApplicantProblem[]): Omit<Finding, 'own' | 'isForAll'>[] {
   const found = new Map<string, { problem: Finding['problem']; applied: HbaRule | undefined; users: string[] }>();
   for (const { problem, applied, applicant } of results) {

@@ -11,10 +11,10 @@ export const INPUT_TOO_LARGE: PgError = fatal('54000', 'terminating connection b
   hint: 'Send smaller statements or parameters, or use COPY.',
 });
 
-/** The connection counters of the whole proxy: one for each role and client address, and the total, SESSIONS. */
+/** Counts the whole proxy's connections: per role, per client address, and in total under the name SESSIONS. */
 export interface ConnectionCounters {
   isFull(name: string, limit: number): boolean;
-  /** Increments a counter. Returns false instead if the counter has reached the limit. */
+  /** Increments a counter and returns true, unless the counter has reached the limit. */
   take(name: string, limit: number): boolean;
   leave(name: string): void;
 }

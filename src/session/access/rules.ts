@@ -28,7 +28,7 @@ export interface Origin {
   readonly networks: readonly Network[];
 }
 
-/** The role and database that a client requests, with the facts from the server that matching a rule needs. */
+/** The role and database that a client requests, and the catalog data needed to match them against pg_hba.conf. */
 export interface Applicant {
   readonly user: string;
   readonly database: string;

@@ -13,16 +13,16 @@ export type Unlisted = 'refuse' | 'password';
 
 export interface Parties {
   readonly applicant: Applicant;
-  /** The client's origin, as PostgreSQL would see it on a direct connection. */
+  /** Where the client connects from, as PostgreSQL would see it on a direct connection. */
   readonly client: Origin;
-  /** The origin of the connection that the proxy opens for this client. */
+  /** Where the proxy connects from, when it opens this client's connection to PostgreSQL. */
   readonly proxy: Origin;
 }
 
 /**
- * Checks a client against pg_hba.conf. The rule that matches the client is the one to enforce, but PostgreSQL applies
- * the rule that matches the proxy's connection. So the client is admitted only if the proxy's rule is at least as
- * strict as its own.
+ * Checks a client against pg_hba.conf. The rule that matches the client should be enforced, but PostgreSQL applies the
+ * rule that matches the proxy's connection. So the client is admitted only if the proxy's rule is at least as strict as
+ * the client's.
  */
 export function checkClient(rules: readonly HbaRule[], parties: Parties, unlisted: Unlisted): Verdict {
   const { applicant, client, proxy } = parties;

@@ -23,8 +23,8 @@ import { POSSIBLE_WRITE, type StatementKind } from '../../sql/kinds.ts';
 type Overloads = readonly { readonly id: string; readonly name: string; readonly text: ProcedureText }[];
 
 /**
- * A CALL or DO that runs COMMIT or ROLLBACK. `procedures` has the called procedures that do so, directly or indirectly,
- * by their names as written in the calls.
+ * A CALL or DO that runs COMMIT or ROLLBACK. `procedures` lists the called procedures that end transactions, directly
+ * or through further calls. Its keys are their names as written in the calls.
  */
 export interface CommittingCall {
   readonly statement: ProcedureText;
@@ -66,7 +66,10 @@ export function* examineCall(
   }
 }
 
-/** Whether every release of an advisory lock has a gate, either in the statement or in a copied procedure. */
+/**
+ * Whether the call would stop at a gate before every release of an advisory lock. Gates can be added only to the
+ * statement itself and to `procedures`.
+ */
 function unlocksAtGates(
   { classifier }: Context,
   call: ProcedureText,
@@ -107,8 +110,8 @@ export interface CallOptions {
 }
 
 /**
- * Runs a committing CALL or DO outside a transaction block, using temporary copies of its procedures that have gates.
- * Sends the whole reply except ReadyForQuery. Returns true if the statement has failed.
+ * Runs a CALL or DO that ends transactions itself. Its procedures are replaced by temporary copies, to which gates are
+ * added. Sends the whole reply except ReadyForQuery, and returns true if the statement has failed.
  */
 export function* runCall(context: Context, call: CommittingCall, options: CallOptions): Coroutine<boolean> {
   const { style } = options;
@@ -138,7 +141,7 @@ export function* runCall(context: Context, call: CommittingCall, options: CallOp
   context.call.end();
   context.client.push(...gate.answer);
   if (error !== undefined) context.client.push(withoutCopies(error));
-  // If this cleanup fails, the copies are dropped before the next call.
+  // If this cleanup fails, the next `runCall` drops the temporary procedures.
   yield* runLocally(context, style, [DROP_COPIES]);
   while (!context.link.serverReadOnly) yield* restoreReadOnlyDefault(context);
   yield* reconcileLocks(context, style);
@@ -183,7 +186,7 @@ function* beginTransaction(context: Context, { style, locks, takesLocks }: CallO
   context.resetTransaction();
   yield* reconcileLocks(context, style);
   if (takesLocks || mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
-  // A cancel request that ends the wait also ends the procedure, at its next gate.
+  // The result can be ignored: if a cancel request ends this wait for the lease, `serveGates` ends the procedure.
   yield* leaseFor(context, style, { kind: POSSIBLE_WRITE, locks });
   context.willRun(locks);
 }
@@ -210,8 +213,8 @@ function* serveGates(context: Context, gate: Gate, options: CallOptions, cancels
 }
 
 /**
- * Has the cluster confirm the procedure's advisory locks before the procedure unlocks one. The lock is released in the
- * cluster only when the transaction has ended, so that its next holder sees the transaction's writes.
+ * Has the cluster confirm the procedure's advisory locks before the procedure unlocks one. The cluster releases that
+ * lock only after the transaction, so that the next session to take it sees the transaction's writes.
  */
 function* confirmBeforeUnlock(context: Context, gate: Gate, style: Style): Coroutine<CommitError> {
   const { advisory, classifier } = context;
@@ -223,8 +226,8 @@ function* confirmBeforeUnlock(context: Context, gate: Gate, style: Style): Corou
 }
 
 /**
- * Hides the rewrite in an ErrorResponse. Removes the temporary schema from the names of the copies, and drops the error
- * position, which refers to the rewritten text.
+ * Edits an ErrorResponse to hide that temporary copies of the procedures have run. Removes `pg_temp.` from their names,
+ * and drops the error position, which refers to the rewritten statement.
  */
 const withoutCopies = (error: Buffer): Buffer =>
   editError(error, (code, value) => {

@@ -6,7 +6,9 @@ const ADVISORY_LOCKS = refused(
   'cannot PREPARE a transaction that holds advisory locks in a coordinated database',
   'Lock a row instead, or take the advisory lock for the session.',
 );
-/** PostgreSQL's own error for this case. The hint of ADVISORY_LOCKS would suggest a lock that the client has. */
+/**
+ * PostgreSQL's own error. ADVISORY_LOCKS would mislead here: it suggests a session-level lock, which the client has.
+ */
 const MIXED_LOCKS = new PgError(
   '0A000',
   'cannot PREPARE while holding both session-level and transaction-level locks on the same object',
@@ -24,10 +26,12 @@ const NAMES_IN_USE = new PgError(
 );
 
 /**
- * Returns the reason, if any, why a client cannot prepare this transaction, or cannot commit it while client-prepared
- * transactions exist.
- * - The cluster's advisory locks end with their session, which a prepared transaction may outlive.
- * - Renames are unsafe: a node that lacks a prepared transaction replays it after its commit, using the old names.
+ * Returns the error, if any, for a transaction that is incompatible with clients' two-phase commit:
+ *
+ * - A client cannot prepare a transaction with transaction-level advisory locks. The cluster releases them when the
+ *   session ends, and a prepared transaction may outlive its session.
+ * - A rename of a schema, role or enum label cannot be prepared, or committed while client-prepared transactions exist.
+ *   A node that has missed such a transaction replays it only after its commit, and would use the old names.
  */
 export function clientPrepareRefusal({ transaction, advisory, commits }: Context): PgError | undefined {
   if (transaction.clientPrepared === undefined)

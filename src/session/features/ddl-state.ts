@@ -13,7 +13,7 @@ export class SchemaChanges {
     return this.#count > 0;
   }
 
-  /** True if a statement has renamed an object without locking its users; see sql/renames.ts. */
+  /** True if a statement has renamed a schema, a role or an enum label. Such a rename waits for no writer. */
   get renames(): boolean {
     return this.#renames;
   }
@@ -23,12 +23,15 @@ export class SchemaChanges {
     return this.#isLastExplained;
   }
 
-  /** The value of multimaster.shared_rows() at the last point when no change of a shared object was left to send. */
+  /**
+   * The count of changed rows in shared catalogs, such as pg_authid, up to which the changes have been sent to the
+   * other nodes. A higher result of multimaster.shared_rows() means that there is more to send.
+   */
   get sharedRows(): string | undefined {
     return this.#sharedRows;
   }
 
-  /** Records a statement that is about to be announced. Returns its number, counted from 1. */
+  /** Records a schema statement that is about to run. Returns its number in the transaction, counted from 1. */
   add(statement: string): number {
     this.#renames ||= renamesWithoutLock(statement);
     this.#isLastExplained = EXPLAIN.test(statement);

@@ -81,9 +81,9 @@ export function* describeDdl(context: Context, style: Style, text: ClientText): 
 }
 
 /**
- * Announces a schema statement before it runs. Writes its text, roles and settings to the transaction's WAL, where they
- * are decoded in order with the row changes, and sets the token by which the event triggers recognize an announced
- * statement. Returns the error, if any.
+ * Announces a schema statement to the other nodes before it runs: writes its text, roles and settings to the WAL, where
+ * they are decoded in order with the row changes. Also sets multimaster.ddl, which shows the event triggers that this
+ * has been done. Returns the error, if any.
  */
 export function* announceDdl(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
   try {
@@ -122,8 +122,8 @@ function* announce(context: Context, style: Style, text: ClientText): Coroutine<
   const setToken = `pg_catalog.set_config('multimaster.ddl', ${literal(token)}, true)`;
   const names = Buffer.from([ddl.role, ddl.sessionRole, ddl.statement].join(' ')).toString('hex');
   const noteRoles = `multimaster.note_roles(multimaster.from_utf8(pg_catalog.decode('${names}', 'hex')))`;
-  // First handle the unannounced catalog changes of earlier functions and DO blocks. After the statement, they could
-  // not be distinguished from its own changes.
+  // Earlier functions and DO blocks may have changed catalogs without the proxy's knowledge. Send or refuse those
+  // changes first, because afterwards they could not be distinguished from this statement's.
   const calls = [WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)];
   const announced = context.inject(
     style,
@@ -158,8 +158,8 @@ const WITH_TRIGGERS =
   `CASE WHEN pg_catalog.current_setting('session_replication_role') = 'replica' ` +
   `THEN multimaster.switch_triggers('origin') END`;
 /**
- * The query that follows a schema statement. It also forces a flush of statistics: another backend runs the commit, so
- * this backend's pending counts for a dropped table or index would otherwise keep its statistics entry alive.
+ * The query that follows a schema statement. It also flushes this backend's pending statistics. COMMIT PREPARED runs in
+ * another backend, so pending counts for a dropped table or index would keep its statistics entry alive.
  */
 const END_SQL =
   'SELECT multimaster.shared_rows(), pg_catalog.pg_stat_force_next_flush(), ' +
@@ -171,8 +171,8 @@ const SETTLE_SQL = `${PROXY_MARK}SELECT multimaster.settle_new_tables()`;
 
 /**
  * Marks the end of a schema statement in the WAL, so that other nodes know which row changes belong to it. Also clears
- * the announcement's token, which must not cover the next statement. Event triggers cannot do this, because not every
- * schema statement fires one.
+ * multimaster.ddl, or the event triggers would assume that the next statement has been sent to those nodes too. The
+ * triggers cannot do this themselves, because not every schema statement fires one.
  *
  * Returns the error, if any. The transaction has then failed, so the client must get the error in place of
  * CommandComplete.

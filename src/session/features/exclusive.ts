@@ -25,7 +25,7 @@ export interface ExclusiveStatement {
   readonly locks: boolean;
 }
 
-/** The limit includes the first attempt. A retry keeps its conflict priority, so ever fewer transactions are older. */
+/** The limit includes the first attempt. Retries keep their conflict priority, so each is more likely to win. */
 const MAX_ATTEMPTS = 10;
 
 type Attempt = { readonly done: true } | { readonly done: false; readonly lost: Buffer };
@@ -45,7 +45,7 @@ export function* exclusive(context: Context, statement: ExclusiveStatement): Cor
   let tries = 0;
   let lockTimeout: number | undefined;
   const result = yield* retry(context, {
-    // A wait in the retry queue could exceed lock_timeout.
+    // Do not queue behind this node's other retries, because that wait could exceed lock_timeout.
     queues: false,
     *attempt() {
       last.attempt = yield* attemptOnce(context, statement, sent);
@@ -81,7 +81,7 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, sent: { n
   const endError =
     segment.failed === undefined && statement.kind.type === 'ddl' ? yield* endDdl(context, 'simple') : undefined;
   if (endError !== undefined) return yield* fail(context, endError);
-  // If a lost conflict has not interrupted the statement itself, the commit detects it.
+  // The statement may have succeeded although the transaction has lost a conflict. The commit detects that.
   if (segment.failed === undefined) return yield* commit(context, segment);
   if (segment.withheld) return yield* lose(context);
   // The client already has the statement's own error, so there is no retry even if a conflict was also lost.

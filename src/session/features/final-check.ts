@@ -10,8 +10,8 @@ import { waitForResult } from '../wait.ts';
 const EXPECT_OWN_KIND = 'multimaster.expect_own_kind()';
 
 /**
- * An SQL condition for deferrable triggers that the classifier cannot know: the transaction may have created one, or a
- * temporary table has one. 2620 is the OID of pg_trigger.
+ * An SQL condition that is true if there may be deferrable triggers that the proxy does not know of: those created in
+ * this transaction, and those on temporary tables. 2620 is the OID of pg_trigger.
  */
 const HAS_UNKNOWN_TRIGGERS = `pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.>) 0
   OR pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on'
@@ -37,7 +37,7 @@ export const mayDeferLocks = ({ classifier, backend, gate, queriesMayLock }: Con
   gate === undefined &&
   (queriesMayLock || (classifier.hidesAdvisoryLocks && (classifier.defersTriggers !== false || backend.temporary.any)));
 
-/** Fires the deferred triggers that may take advisory locks ahead of the probe, so that the probe finds their locks. */
+/** Fires deferred triggers early if they may take advisory locks, so that the probe finds those locks. */
 export function fireLockingTriggers(context: Context, style: Style): InjectedSegment | undefined {
   if (!mayDeferLocks(context)) return undefined;
   const names = [...context.classifier.lockingFunctions].map(textOf).join(', ');

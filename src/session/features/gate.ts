@@ -11,9 +11,10 @@ interface Injected {
 }
 
 /**
- * The segment of a running CALL or DO that ends transactions itself (catalog/sql/transactions/gate.sql). While the
- * procedure waits at a gate, it executes the statements that the session injects, so its transactions take the usual
- * commit path. An injected COMMIT lets the procedure continue to its next gate, and a ROLLBACK terminates it.
+ * Receives the server's replies to a CALL or DO that ends transactions itself (catalog/sql/transactions/gate.sql).
+ * While the procedure waits at a gate, it executes the proxy's statements, which are passed to `inject`. Its
+ * transactions can therefore take the usual commit path. Injecting COMMIT lets the procedure continue to its next gate,
+ * and ROLLBACK terminates it.
  */
 export class Gate extends Segment {
   readonly isFromClient = true;
@@ -39,7 +40,7 @@ export class Gate extends Segment {
     this.#unreachable = unreachable;
   }
 
-  /** Whether the procedure waits at a gate with no injected statement running. */
+  /** Whether the procedure waits at a gate, and is not running a statement for the proxy. */
   get isSettled(): boolean {
     return this.at !== undefined && this.#running === undefined;
   }
@@ -51,7 +52,7 @@ export class Gate extends Segment {
     return segment;
   }
 
-  /** Called when the procedure has ended. Returns the injected statements that were queued behind its last COMMIT. */
+  /** Called when the procedure has ended. Returns the proxy's statements that were queued behind the final COMMIT. */
   end(): readonly Injected[] {
     const all = [...(this.#running === undefined ? [] : [this.#running]), ...this.#waiting];
     const last = all.findIndex(({ sql }) => sql === 'COMMIT');
@@ -101,8 +102,9 @@ export class Gate extends Segment {
 }
 
 /**
- * The state of a session's committing CALL or DO (call.ts). The mailbox carries injected statements to the backend. It
- * is opened before the CALL or DO is sent, and closed after it has ended.
+ * The state of a CALL or DO that ends transactions itself (call.ts). The session's connection is busy with that
+ * statement, so the proxy passes its own statements to the procedure through `#mailbox`. The mailbox is open from
+ * before the CALL or DO is sent until it has ended.
  */
 export class CallState {
   #mailbox: Mailbox | undefined;
@@ -120,7 +122,7 @@ export class CallState {
     this.#gate = gate;
   }
 
-  /** Called when the CALL or DO has ended. Returns the injected statements that must go directly to the server. */
+  /** Called when the CALL or DO has ended. Returns the proxy's remaining statements, to be sent in the usual way. */
   returned(): readonly Injected[] {
     const remaining = this.#gate?.end() ?? [];
     this.#gate = undefined;

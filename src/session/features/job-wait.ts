@@ -20,12 +20,12 @@ interface SubmittedJob {
 }
 
 /**
- * The shortest timeout, in milliseconds, with which the client's backend runs await_job(). The job may wait briefly for
- * that backend, which could exceed a shorter timeout.
+ * The client's backend runs await_job() only if lock_timeout and statement_timeout allow this many milliseconds. The
+ * job may have to wait briefly for that backend, and a shorter timeout could then make the job fail.
  */
 const SHORTEST_TIMEOUT = 1000;
 
-/** The segment of await_job(). Its notices are dropped, because they only test whether the proxy is still connected. */
+/** Receives the reply to await_job(). Drops its notices, which only test whether the proxy is still connected. */
 class AwaitJobSegment extends InjectedSegment {
   override stream(type: number): boolean {
     return type === Backend.notification;

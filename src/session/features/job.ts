@@ -24,8 +24,8 @@ const TIMEOUTS = ['lock_timeout', 'statement_timeout'];
 /** The session's settings that apply to a job in addition to those of any schema statement. */
 const JOB_SETTINGS = [...TIMEOUTS, 'client_min_messages'];
 /**
- * Reads the job's settings, and the timeouts in milliseconds. Also forces a flush of statistics: another backend runs
- * the job, and this backend's pending counts for the table must not be added after it.
+ * Reads the job's settings, and the timeouts in milliseconds. Also flushes this backend's pending statistics, which
+ * would otherwise be added to the table's counters after another backend has run the job.
  */
 const JOB_SETTINGS_SQL = `SELECT ${JOB_SETTINGS.map((name) => `pg_catalog.current_setting('${name}')`).join(', ')},
   ${TIMEOUTS.map(
@@ -34,8 +34,8 @@ const JOB_SETTINGS_SQL = `SELECT ${JOB_SETTINGS.map((name) => `pg_catalog.curren
   pg_catalog.pg_stat_force_next_flush()`;
 
 /**
- * Runs a statement that cannot run in a transaction block as a job, and waits until every node has finished it. Returns
- * the error, if any. `offset` is the number of characters before the statement in the client's text.
+ * Runs a job, such as CREATE INDEX CONCURRENTLY, and waits until every node has finished it. Returns the error, if any.
+ * `offset` is the number of characters before the statement in the client's text.
  */
 export function* runJob(
   context: Context,
@@ -59,7 +59,7 @@ export function* runJob(
   if (limits.failed !== undefined) return failureOf(context, limits.failed);
   const settings = { ...ddl.settings };
   JOB_SETTINGS.forEach((name, i) => (settings[name] = limits.rows[0][i] ?? '0'));
-  // With a client_encoding other than UTF-8, the names in `job` were read as raw bytes. Parse the converted text.
+  // Unless client_encoding is UTF-8, non-ASCII names in `job` are garbled. Parse the text again, as converted to UTF-8.
   const kind = text.encoding === 'UTF8' || isAscii(text.bytes) ? undefined : classify(ddl.statement)?.at(0)?.kind;
   const wait = context.ddl.jobs.submit(
     context.database,

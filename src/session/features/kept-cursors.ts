@@ -32,7 +32,7 @@ const AFTER_DEFERRED = refused(
   'Close the cursor before COMMIT, or declare it in a separate transaction.',
 );
 
-/** True if `keepCursors` looks for cursors in this session. */
+/** Whether the session may have cursors WITH HOLD, and has a temporary schema in which to save their rows. */
 export const keepsCursors = ({ backend }: Context): boolean =>
   backend.holdsCursors !== undefined && backend.temporary.isOpen;
 
@@ -44,8 +44,8 @@ export const keepsCursors = ({ backend }: Context): boolean =>
 export function* keepCursors(context: Context, style: Style): Coroutine<readonly KeptCursor[] | Buffer> {
   if (!keepsCursors(context)) return [];
   const { holdsCursors } = context.backend;
-  // A transaction without writes commits in read-only mode, which keeps a cursor's query from writing. That fails with
-  // savepoints, because the end of a savepoint undoes the mode.
+  // Cursors usually need saving only if the transaction has written. Otherwise the proxy makes it read-only before
+  // COMMIT, so that their queries cannot write. That does not work inside a savepoint, whose end undoes the mode.
   const mayWrite = holdsCursors === 'writing' || context.transaction.isMarked('savepoints') || context.readsMayWrite;
   const cursors = context.injectFixed(style, NEW_CURSORS + (mayWrite ? '' : HAS_WRITTEN));
   yield* answered(cursors);

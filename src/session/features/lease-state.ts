@@ -13,7 +13,7 @@ export class TransactionLease {
   #needsOneTerm = false;
   #leaseTerm: LogIndex | undefined;
 
-  /** The request for the whole lease. */
+  /** The transaction's request that this node be the lease holder. */
   get ticket(): LeaseTicket | undefined {
     return this.#ticket;
   }
@@ -48,8 +48,8 @@ export class TransactionLease {
   }
 
   /**
-   * Called before a request for the lease. A session that has turned the lease off still requests it for SERIALIZABLE,
-   * but gets no conflict priority from it.
+   * Called before a request for the lease. `usesLease` is false if the session has turned the lease off, and needs it
+   * only for SERIALIZABLE. Such a transaction gets no advantage in conflicts.
    */
   willRequest(usesLease: boolean): void {
     this.#hasPriority = usesLease;
@@ -80,7 +80,7 @@ export class TransactionLease {
     return undefined;
   }
 
-  /** Releases the whole lease and the scopes. Idempotent. */
+  /** Ends both the transaction's request for the lease and its claim. Idempotent. */
   release(): void {
     this.#ticket?.end();
     this.#claim?.end();

@@ -13,11 +13,14 @@ export function recordReadOnly({ transaction }: Context, sql: string): void {
   if (READ_ONLY.test(sql)) transaction.mark('read only');
 }
 
-/** Requests the whole lease or the scopes that a statement needs. Returns false if the statement has to wait. */
+/**
+ * Requests what a statement needs: its scopes, and possibly the "whole lease", which makes this node the lease holder.
+ * Returns false if the statement has to wait.
+ */
 export const takeLease = (context: Context, demand: Demand, need: LeaseNeed): boolean =>
   need === 'nothing' || ((need === 'scopes' || takeWhole(context)) && takeScopes(context, demand));
 
-/** Waits until the request of `takeLease` is granted. Returns the error that has ended the wait, if any. */
+/** Waits until the request that `takeLease` has made is granted. Returns an error if the wait fails or is cancelled. */
 export function* awaitLease(
   context: Context,
   style: Style,
@@ -51,7 +54,7 @@ function* awaitWhole(context: Context, style: Style): Coroutine<PgError | undefi
   return error;
 }
 
-/** Takes the lease if the statement needs it. Returns the error that has ended the wait, if any. */
+/** Requests the lease or scopes that a statement needs, and waits for them. Returns the error, if any. */
 export function* leaseFor(context: Context, style: Style, demand: Demand): Coroutine<PgError | undefined> {
   if (takeLease(context, demand, routeLease(context, demand, context.retries.isOptimistic))) return undefined;
   return yield* awaitLease(context, style, demand);
@@ -59,15 +62,15 @@ export function* leaseFor(context: Context, style: Style, demand: Demand): Corou
 
 const COMMIT: Demand = { kind: { type: 'commit', chain: false }, locks: false };
 
-/** Takes the scopes that deferred triggers and constraints need at COMMIT. Returns the error of the wait, if any. */
+/** Waits for the scopes that deferred triggers and constraints need at COMMIT. Returns the error, if any. */
 export function* leaseForDeferred(context: Context, style: Style): Coroutine<PgError | undefined> {
   if (context.transaction.lease.claim === undefined || takeScopes(context, COMMIT)) return undefined;
   return yield* awaitScopes(context, style, COMMIT);
 }
 
 /**
- * Takes the whole lease for a SERIALIZABLE transaction that may write, before it takes its snapshot. Returns the error
- * that has ended the wait, if any.
+ * Waits until this node is the lease holder. A SERIALIZABLE transaction that may write must do so before it takes its
+ * snapshot. Returns the error, if any.
  */
 export function* leaseForSerializable(context: Context): Coroutine<PgError | undefined> {
   context.modes.serializableRequested();

@@ -27,7 +27,7 @@ export function* dueListening(context: Context, style: Style): Coroutine<readonl
 
 const RESET_ALL: Rewrite = { sql: perform('multimaster.reset_all_but_listening()'), tag: 'RESET' };
 
-/** Returns a replacement for RESET ALL, which would clear the setting that stores pending LISTEN and UNLISTEN. */
+/** Rewrites RESET ALL so that it keeps the setting in which the transaction's LISTEN and UNLISTEN wait for COMMIT. */
 export const keepListening = ({ transaction }: Context, kind: StatementKind): Rewrite | undefined =>
   transaction.isMarked('listens') && resetsAll(kind) ? RESET_ALL : undefined;
 

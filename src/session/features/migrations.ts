@@ -12,16 +12,16 @@ import { leaseFor } from './lease.ts';
 import { endsWait, readTimeout, waitFor, watch } from '../wait.ts';
 
 /**
- * The maximum number of waits for a table's users. The statement then runs and queues for its locks in PostgreSQL, so
- * that a steady stream of new users cannot starve it.
+ * How many times a migration waits in the proxy for the transactions that use its tables. After that it runs, and
+ * queues for its locks in PostgreSQL, so that a steady stream of new transactions cannot starve it.
  */
 const MAX_WAITS = 5;
 
 const SAVEPOINT = 'SAVEPOINT "multimaster lock"';
 
 /**
- * Whether a statement has to wait for the users of its tables. A SERIALIZABLE transaction never does, because the wait
- * may give up the lease.
+ * Whether a statement must first wait for the transactions that use its tables. Never true under SERIALIZABLE: such a
+ * transaction must keep the lease throughout, and a waiting migration may have to give it up.
  */
 export const isMigration = ({ commits, transaction }: Context, kind: StatementKind): boolean =>
   kind.tables !== undefined &&
@@ -109,8 +109,8 @@ class TableWait {
   }
 
   /**
-   * Waits for the locks in PostgreSQL's lock queue. LOCK TABLE runs in a savepoint, so that it can be cancelled without
-   * failing the transaction when the queue keeps another node from getting the lease.
+   * Waits for the locks in PostgreSQL's lock queue, with LOCK TABLE. The proxy cancels that statement if another node
+   * starts to wait for the lease. A savepoint keeps the cancellation from failing the transaction.
    */
   *#queue(locks: readonly RelationLock[]): Coroutine<MigrationStep | PgError> {
     const context = this.#context;
@@ -135,7 +135,7 @@ class TableWait {
     if (context.activity.isCancelledSince(this.#cancelsSince) || context.link.status !== 'T')
       return ended[0].error ?? CANCELLED;
     if (leaves && error?.sqlstate === CANCELLED.sqlstate) return { type: 'ask-again' };
-    // After any other error of LOCK TABLE the statement runs, and PostgreSQL reports what is wrong with it.
+    // Errors such as a timeout go to the client. For the others, run the client's statement, which raises its own.
     return error !== undefined && endsWait(error) ? error : { type: 'run' };
   }
 }

@@ -7,8 +7,9 @@ const OWN_CHANNEL = Buffer.from(`${SENDER_CHANNEL}\0`);
 
 /**
  * Restores the sender's process ID in one client's notifications, because applications recognize their own
- * notifications by it. The proxy delivers notifications through another backend, and precedes them with one on
- * SENDER_CHANNEL that has the sender's ID. PostgreSQL never interleaves the notifications of different transactions.
+ * notifications by it. They arrive with the ID of the proxy's backend that delivers them. That backend therefore first
+ * sends the original ID, in an extra notification on SENDER_CHANNEL. This works because PostgreSQL never interleaves
+ * the notifications of different transactions.
  */
 export class Senders {
   #named: { readonly deliverer: number; readonly sender: number } | undefined;

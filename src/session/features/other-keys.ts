@@ -7,9 +7,11 @@ import { endsWait } from '../wait.ts';
 const SAVEPOINT = 'SAVEPOINT "multimaster keys"';
 
 /**
- * Looks up the other unique keys of the rows that a statement waits for, because an application may lock a row by name
- * and write it by ID. The lookup runs with the client's privileges, so that waits reveal nothing about rows that the
- * client may not read. Returns the error that ends the wait, if any.
+ * Looks up all unique keys of the rows that a waiting statement wants, and adds them to its scopes. If one transaction
+ * selects a row by name and another by ID, the arbiter can then determine whether it is the same row.
+ *
+ * The lookup runs with the client's privileges, so that waits reveal nothing about rows that the client may not read.
+ * Returns an error if the waiting statement must fail.
  */
 export function* findOtherKeys(context: Context, style: Style): Coroutine<PgError | undefined> {
   const { claim, analysis } = context.transaction.lease;
@@ -22,7 +24,7 @@ export function* findOtherKeys(context: Context, style: Style): Coroutine<PgErro
   context.willRun(false, false, []);
   const saved = context.injectFixed(style, SAVEPOINT);
   const queries = lookups.map(({ sql }) => context.inject(style, sql));
-  // The rollback releases the table locks, for which a migration might wait.
+  // Roll back to release the lookups' table locks, which could block a migration.
   const ended = ['ROLLBACK TO', 'RELEASE'].map((command) => context.injectFixed(style, `${command} ${SAVEPOINT}`));
   yield* answered(...ended);
   const error = [saved, ...queries, ...ended].find(({ failed }) => failed !== undefined)?.error;

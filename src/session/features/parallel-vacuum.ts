@@ -7,8 +7,8 @@ import { failureOf } from '../commit/rollback.ts';
 
 /**
  * Runs VACUUM (PARALLEL) of named tables, on this server only. PostgreSQL disables parallel workers for a temporary
- * table, with a warning. It does not recognize the unlogged tables that the proxy creates in their place, so this
- * function does the same for them. Returns the error, if any.
+ * table, with a warning. The proxy implements temporary tables as unlogged tables, so it must imitate that behavior.
+ * Returns the error, if any.
  */
 export function* vacuumInParallel(
   context: Context,

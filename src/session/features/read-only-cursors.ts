@@ -15,9 +15,8 @@ const NOT_ANALYZED = new PgError('40001', 'could not determine whether the query
 });
 
 /**
- * Returns an error unless the queries of all these cursors WITH HOLD are known to only read. A transaction without
- * writes commits in read-only mode, but that is not enough: a function in a cursor's query could catch the error that
- * its write raises.
+ * Returns an error if the query of any of these cursors WITH HOLD may write. Such a query runs during COMMIT. Making
+ * the transaction read-only first is not enough, because a function in the query could catch the resulting error.
  */
 export function* cursorRefusal(context: Context, declarations: readonly Buffer[]): Coroutine<PgError | undefined> {
   const { classifier, link, backend } = context;
@@ -30,6 +29,7 @@ export function* cursorRefusal(context: Context, declarations: readonly Buffer[]
   }
   if (!context.readsMayWrite) return undefined;
   if (backend.temporary.hasViews) return MAY_WRITE;
-  // If `keepCursors` has run and has not saved this cursor, the schema was not changing when COMMIT began.
+  // The schema has just changed. If `keepCursors` ran, the change came after COMMIT began and can be ignored: that
+  // function would otherwise have saved these cursors.
   return keepsCursors(context) && context.gate === undefined ? undefined : NOT_ANALYZED;
 }

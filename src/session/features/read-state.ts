@@ -12,12 +12,14 @@ export const LEASE_SETTING = 'multimaster.write_lease';
 type SettingValues = readonly [level: string, after: string, lease: string];
 
 /**
- * A session's cached settings for how current its reads must be; see session/features/reads.ts.
+ * A session's cache of multimaster.read_level, read_after and write_lease.
  *
- * The real values are in PostgreSQL, where ALTER ROLE, SET LOCAL and savepoints affect them, and PostgreSQL does not
- * report their changes. So the session queries them at login, and before the first read after a statement that may have
- * changed them. If that statement is in a transaction block, the session queries them before each read of the block,
- * and once after its end. A session that never changes them runs only the query at login.
+ * The real values are in PostgreSQL, where ALTER ROLE, SET LOCAL and savepoints affect them. PostgreSQL does not report
+ * their changes, so the session queries them:
+ *
+ * - at login, which is the only query for a session that never changes them;
+ * - before the first read after a statement that may have changed them;
+ * - if that statement is in a transaction block, before each later read of the block, and once after its end.
  */
 export class ReadState {
   /** Whether the client has been warned that this node is not a member of the cluster. */
@@ -26,13 +28,11 @@ export class ReadState {
   active = true;
   /** Whether a statement may have changed the settings since they were last queried. */
   changed = true;
-  /**
-   * Whether the cache may be stale: `changed` is set, or the transaction that changed a setting may still undo that.
-   */
+  /** Whether the cache may be stale. Unlike `changed`, this stays true as long as a rollback could undo the change. */
   unsettled = true;
   /** The session's read level. Only `applySettings` changes it. */
   level: ReadLevel;
-  /** `multimaster.write_lease`, which is read together with the others. Undefined if the session has not set it. */
+  /** The value of `multimaster.write_lease`, or undefined if the session has not set it. */
   usesLease: boolean | undefined;
   #after: LogIndex | undefined;
   #keepsSnapshot: boolean | undefined;

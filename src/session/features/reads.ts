@@ -21,8 +21,8 @@ const CURRENT = `SELECT ${SETTINGS.map((name) => `pg_catalog.current_setting('${
 const SHOW_ISOLATION = 'SHOW transaction_isolation';
 
 /**
- * Reads the settings after login, because ALTER ROLE, ALTER DATABASE or the connection's options may have set them. An
- * invalid value causes a warning.
+ * Reads the session's read level and lease settings after login, because ALTER ROLE, ALTER DATABASE or the connection's
+ * options may have set them. An invalid value causes a warning.
  */
 export function* beginReads(context: Context): Coroutine {
   const error = yield* querySettings(context, 'simple');
@@ -31,7 +31,7 @@ export function* beginReads(context: Context): Coroutine {
   context.client.push(noticeResponse(new PgError(sqlstate, message, { severity: 'WARNING', detail, hint })));
 }
 
-/** Warns the client, once for each outage, that a node outside the cluster may lack committed transactions. */
+/** Warns the client that data may be stale while this node is not a member. Warns only once for each outage. */
 export function warnOfOldData(context: Context): void {
   const { reads } = context;
   const refusal = context.commits.refusal();
@@ -82,15 +82,15 @@ function* learnIsolation(context: Context, style: Style): Coroutine {
   context.reads.isolationShown(shown.rows.at(0)?.[0]);
 }
 
-/** Sends the client the token of its committed transaction, if the read level is `session`. */
+/** At read level `session`, sends the client a token with which reads on other nodes can wait for this commit. */
 export function reportToken(context: Context, index: LogIndex): void {
   if (context.reads.level !== 'session') return;
   context.client.push(parameterStatus(TOKEN, context.commits.reads.token(index)));
 }
 
 /**
- * Queries the settings, and returns an error if one is invalid. Outside a transaction block, the last valid values are
- * then restored. Inside a block, the rollback after the error restores them.
+ * Queries read_level, read_after and write_lease, and returns an error if one is invalid. Outside a transaction block,
+ * this function then restores the last valid values. Inside a block, the rollback after the error does so.
  */
 function* querySettings(context: Context, style: Style): Coroutine<PgError | undefined> {
   yield* settled(context);

@@ -8,7 +8,9 @@ import type { Context, Coroutine } from '../context.ts';
 import { findOtherKeys } from './other-keys.ts';
 import { isInUsableBlock, waitFor } from '../wait.ts';
 
-/** Builds a request for the lease. This assigns the gid, with the lease's priority if the session uses the lease. */
+/**
+ * Builds a request for the lease. Also assigns the gid, which is backdated to win conflicts if the lease is turned on.
+ */
 export function leaseRequest(context: Context): LeaseRequest {
   context.transaction.lease.willRequest(context.usesLease);
   return { gid: context.ensureGid(), database: context.database, backend: context.backend.pid };
@@ -29,12 +31,18 @@ function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Dem
   if (scopes.some(({ isWeak }) => isWeak === true)) analysis.invalidateIfOld();
   const isParse = source.parameterTypes !== undefined && source.bind === undefined;
   if (!isParse || scopes.length === 0) return scopes;
-  // A Parse needs only TABLE_USE. But if the statement will need the whole database, request that at once: two
-  // transactions that each upgraded their scope would wait for each other.
+  // A Parse locks no rows, so TABLE_USE is enough. But if executing the statement will need the whole database, request
+  // that at once: two transactions that both upgraded from TABLE_USE would wait for each other.
   return [scopes.some(({ mode }) => mode === 'any') ? WHOLE_DATABASE : TABLE_USE];
 }
 
-/** Requests the scopes of a statement. Returns false if the statement has to wait for them. */
+/**
+ * Requests a statement's scopes from the arbiter, unless the transaction already has them. Returns false if the
+ * statement has to wait in the proxy; cluster/core/lease/verdict.ts decides for how long.
+ *
+ * A grant does not mean that the rows are free. If a long transaction of another node has locked them, the statement
+ * then waits in PostgreSQL, for that transaction's stand-in.
+ */
 export function takeScopes(context: Context, demand: Demand): boolean {
   const { transaction, commits } = context;
   const { claims } = commits.lease;
@@ -48,9 +56,11 @@ export function takeScopes(context: Context, demand: Demand): boolean {
 }
 
 /**
- * Waits for a statement's scopes as if for a lock. Returns the error that has ended the wait, if any. The wait also
- * ends, without an error, if an earlier statement has failed. `awaitReplies` ends the extended-protocol batch in
- * progress.
+ * Waits until the arbiter grants a statement's scopes. Returns an error after a cancel request, a timeout or a failed
+ * NOWAIT, like a lock wait. Stops waiting, without an error, if an earlier pipelined statement has failed.
+ *
+ * In the extended protocol, `awaitReplies` sends a Sync and waits for the replies, so that the proxy can run its own
+ * queries meanwhile.
  */
 export function* awaitScopes(
   context: Context,

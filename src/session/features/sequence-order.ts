@@ -4,21 +4,21 @@ import { TokenBucket } from '../../runtime/token-bucket.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { waitFor } from '../wait.ts';
 
-/** The rate limit for each target. Statements beyond this rate run without waiting for a sequence handover. */
+/** The rate limit for each table or sequence. Statements beyond it run without waiting for a sequence handover. */
 const [BURST, PER_SECOND] = [50, 5];
-/** The most statements that wait for one target at a time. More indicate a high rate, so they run without waiting. */
+/** How many statements may wait for the same handover. More indicate a high rate, so the others do not wait. */
 const MAX_WAITING = 3;
 const MAX_TARGETS = 10_000;
 
 interface Target {
   readonly name: string;
   readonly uses: TokenBucket;
-  /** The value of `SequenceMover.edition` when the target's sequences were last fetched. */
+  /** `SequenceMover.edition` at the last handover request. No new request is needed until that counter changes. */
   edition: number | undefined;
   waiting: number;
 }
 
-/** The targets by name and database, shared by all sessions of the process. */
+/** The state of each table or sequence, by name and database. All sessions of the process share it. */
 const TARGETS = new WeakMap<SequenceMover, Map<string, Target>>();
 
 function targetOf(sequenceMover: SequenceMover, database: string, name: string): Target {
@@ -33,8 +33,8 @@ function targetOf(sequenceMover: SequenceMover, database: string, name: string):
 }
 
 /**
- * Starts moving a statement's sequences to this node if necessary (sequences/handovers.ts), and returns true if the
- * statement has to wait for that. The first call after the wait is for the same statement, and returns false.
+ * Starts the handover of a statement's sequences to this node if necessary (sequences/handovers.ts). Returns true if
+ * the statement has to wait. The statement is dispatched again after the handover, and that call returns false.
  */
 export function lacksSequences(context: Context, names: readonly string[]): boolean {
   const { transaction, database, link } = context;

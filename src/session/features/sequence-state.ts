@@ -4,8 +4,8 @@ interface TableName {
 }
 
 /**
- * A session's failures that suggest that a sequence has run into another node's values (sequences.ts). Reading a
- * failure with a `take` method clears it.
+ * Remembers a session's errors that may mean that a sequence has run into another node's values (sequences.ts). The
+ * `take` methods clear what they return.
  */
 export class SequenceFailures {
   #duplicateIn: TableName | undefined;
@@ -46,7 +46,7 @@ export class SequenceFetch {
     return this.#current?.state ?? 'none';
   }
 
-  /** Starts a fetch, and returns the callback that marks it as done. A late callback does not affect a newer fetch. */
+  /** Marks a handover as in progress. The returned callback marks it as done, and never affects a newer handover. */
   begin(): () => void {
     this.#current = { state: 'in progress' };
     const fetch = this.#current;

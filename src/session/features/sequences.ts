@@ -14,8 +14,8 @@ import { waitForResult } from '../wait.ts';
 const RENEWAL_WAIT = 2000;
 
 /**
- * Returns the probe's expression that allocates the sequence values which the transaction has used. Undefined if the
- * session has no way to send allocations to other nodes.
+ * Returns an SQL expression for the probe. It allocates to this node the sequence values that the transaction has used.
+ * Undefined if the proxy does not manage sequences.
  */
 export function allocationExpression({ ddl, transaction }: Context): string | undefined {
   if (ddl.sequences === undefined) return undefined;
@@ -92,7 +92,7 @@ async function extend({ ddl: { sequences }, database }: Context, relations: read
 
 const UNIQUE_VIOLATION = '23505';
 
-/** Inspects an error for the client, and records the table of a unique violation, which a sequence may have caused. */
+/** If an error is a unique violation, remembers its table, because a sequence may have produced the duplicate. */
 export function recordDuplicate(context: Context, sqlstate: string, message: Buffer): void {
   if (sqlstate !== UNIQUE_VIOLATION || context.ddl.sequences?.inBlocks() !== true) return;
   const { s: schema, t: table } = readErrorFields(message);
@@ -100,8 +100,8 @@ export function recordDuplicate(context: Context, sqlstate: string, message: Buf
 }
 
 /**
- * Checks, after the transaction has ended, whether a sequence caused the recorded unique violation. If so, moves the
- * sequence to other values and returns true.
+ * Checks whether the last unique violation came from a sequence that ran into another node's values. If so, moves the
+ * sequence to free values and returns true. Called after the transaction has ended.
  */
 export function* moveSequenceAfterDuplicate(context: Context): Coroutine<boolean> {
   const { ddl, database } = context;
@@ -111,7 +111,7 @@ export function* moveSequenceAfterDuplicate(context: Context): Coroutine<boolean
   return yield* waitForResult(context, 'sequence allocation', hasMoved);
 }
 
-/** Whether a failed statement is worth a retry, because it used another node's values and the sequence has moved on. */
+/** Whether a statement failed by using another node's sequence values, and a retry would get values of this node. */
 export function* valuesMoved(context: Context): Coroutine<boolean> {
   return context.sequenceFailures.takeLoss() || (yield* moveSequenceAfterDuplicate(context));
 }

@@ -28,7 +28,7 @@ export function* becomeSerializable(context: Context, style: Style): Coroutine<B
 
 /** Checks the lease for a SERIALIZABLE transaction that wrote. Returns the reason, if any, why it must not commit. */
 export function admitSerializable({ commits, gate, link, transaction }: Context): PgError | undefined {
-  // In a committing procedure, multimaster.ready_to_hold() refuses SERIALIZABLE, whichever node holds the lease.
+  // A procedure that commits needs no check here, because multimaster.ready_to_hold() always refuses SERIALIZABLE.
   if (gate !== undefined || transaction.clientPrepared?.onlyReads === true) return undefined;
   return transaction.lease.admit(commits.lease, link.idleAt);
 }

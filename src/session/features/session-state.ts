@@ -9,8 +9,9 @@ const reportSessionSql = (names = 'NULL', ofUser = 'NULL'): string =>
   `multimaster.tell_session(${names}, ${ofUser}, pg_catalog.current_schemas(false))`;
 
 /**
- * Sends the session's settings if the transaction uses checksums. The server must decide this, because the transaction
- * itself may have created the first table that has them (catalog/sql/replay/generated-columns.sql).
+ * Sends the session's settings to the other nodes if the transaction has written generated columns that they verify by
+ * checksum (catalog/sql/replay/generated-columns.sql). The test is in SQL, because the proxy does not know of a table
+ * that the transaction itself has created.
  */
 const REPORT_FOR_CHECKSUMS = `CASE WHEN pg_catalog.current_setting('multimaster.checksums', true)
   OPERATOR(pg_catalog.<>) '' THEN ${reportSessionSql()} END`;
@@ -25,9 +26,9 @@ export function sessionExpression(context: Context): string {
 }
 
 /**
- * Returns an expression that sends the other nodes the settings and the role under which the transaction has written
- * its rows so far. Undefined if no value computed for a row depends on them, so that ordinary writes cost nothing
- * extra.
+ * Returns an SQL expression that sends the session's settings and role to the other nodes, which need them to replay
+ * the rows written so far. Undefined if no value computed for a row depends on the session, so that ordinary writes
+ * cost nothing extra.
  */
 function settingsExpression({ classifier }: Context): string | undefined {
   const depends = classifier.dependsOnSession;
@@ -55,13 +56,19 @@ export function recordSkippedChecks({ transaction }: Context): void {
   transaction.mark('may skip checks');
 }
 
-/** Reports the session's state before an Execute that may change it. Called between two parts of a batch. */
+/**
+ * Sends the other nodes the session's settings before an Execute that may change them. The caller must first wait for
+ * the replies to all earlier messages.
+ */
 export function reportBeforeExecute(context: Context, { checks }: Prepared): void {
   if (checks === 'may skip') recordSkippedChecks(context);
   else reportSessionState(context, 'extended', checks === 'switches', true);
 }
 
-/** Reports the session's settings before a Parse that mentions set_config(), if it begins a batch inside a block. */
+/**
+ * Sends the other nodes the session's settings before a Parse that mentions set_config(). Applies only inside a
+ * transaction block, to the first message of an extended-protocol batch.
+ */
 export function reportBeforeParse(context: Context, message: Buffer): void {
   const { link, classifier, transaction } = context;
   if (link.status !== 'T' || link.open !== undefined || !transaction.hasRun) return;
@@ -70,10 +77,10 @@ export function reportBeforeParse(context: Context, message: Buffer): void {
 }
 
 /**
- * Reports the session's state before a Query that may change it inside a transaction block, because the rows so far
- * were written under the old settings. Changes inside the client's functions are not detected.
+ * Sends the other nodes the session's settings before a Query that may change them inside a transaction block. The rows
+ * written so far must be replayed under the old settings. Changes inside the client's functions are not detected.
  *
- * Nothing is sent before the transaction's first statement: the report takes a snapshot, after which PostgreSQL refuses
+ * Nothing is sent before the transaction's first statement: sending takes a snapshot, after which PostgreSQL refuses
  * SET TRANSACTION ISOLATION LEVEL.
  */
 export function reportBeforeChange(context: Context, message: Buffer): void {
@@ -87,13 +94,16 @@ export function reportBeforeChange(context: Context, message: Buffer): void {
   reportSessionState(context, 'simple', ofChecks, ofSession);
 }
 
-/** Reports the session's state before a RESET ALL in a Query that runs statement by statement. */
+/** Sends the other nodes the session's settings before a RESET ALL, in a Query that runs statement by statement. */
 export function reportBeforeReset(context: Context, kind: StatementKind): void {
   if (resetsAll(kind) && context.link.status === 'T' && context.transaction.hasRun)
     reportSessionState(context, 'simple', true, true);
 }
 
-/** Sends the state of foreign key checks, the settings, or both, if the transaction has written anything so far. */
+/**
+ * If the transaction has written, reports to the other nodes whether foreign keys were checked (`ofChecks`), and the
+ * session's settings (`ofSession`).
+ */
 function reportSessionState(context: Context, style: Style, ofChecks: boolean, ofSession: boolean): void {
   const session = ofSession ? settingsExpression(context) : undefined;
   const reports = [...(ofChecks ? [REPORT_CHECKS] : []), ...(session === undefined ? [] : [session])];

@@ -13,9 +13,9 @@ const CANNOT_REPLICATE = refused(
 );
 
 /**
- * Sends the other nodes the transaction's unannounced changes to roles and other shared objects, for which no event
- * trigger fires. The changes travel within the transaction (catalog/sql/roles/shared-objects.sql). Returns the error,
- * if any.
+ * Replicates the changes that functions and DO blocks have made to roles and other server-wide objects. No event
+ * trigger fires for such objects. The changes are sent as part of the transaction
+ * (catalog/sql/roles/shared-objects.sql). Returns the error, if any.
  */
 export function* sendSharedObjects(context: Context, style: Style): Coroutine<Buffer | undefined> {
   const before = yield* findCommitted(context);
@@ -32,7 +32,7 @@ export function* sendSharedObjects(context: Context, style: Style): Coroutine<Bu
   return sent.failed;
 }
 
-/** Reads the committed state of the shared objects on another connection. Returns undefined if that is not possible. */
+/** Reads the committed state of roles and other server-wide objects, on another connection. Undefined on failure. */
 function* findCommitted(context: Context): Coroutine<SharedObjects | undefined> {
   const { ddl, database, hooks } = context;
   if (ddl.sharedObjects === undefined) return undefined;

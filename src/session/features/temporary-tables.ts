@@ -16,8 +16,8 @@ const OPEN = ['BEGIN READ WRITE', 'SELECT multimaster.open_temporary_schema()', 
 
 /**
  * Creates the session's temporary schema in a separate transaction, because a transaction that creates it cannot be
- * prepared. This must precede the first transaction that may create a temporary table. Any explicit transaction block
- * may do so, because its statements are not known in advance.
+ * prepared. Must be called before any transaction that may create a temporary table. That includes every explicit
+ * transaction block, whose statements are not known in advance.
  */
 export function openTemporarySchema(context: Context, style: Style): void {
   if (context.backend.temporary.isOpen || context.ddl.temporaryTables !== true || context.link.clientReadOnly) return;
@@ -34,8 +34,8 @@ export function openIfNeeded(context: Context, style: Style, makesTemporary = fa
 }
 
 /**
- * Sends the query that runs the ON COMMIT actions of temporary tables, ahead of the probe. Its argument says whether
- * the deferred triggers have already run, as they have at a gate.
+ * Runs the ON COMMIT actions of temporary tables, before the probe. The argument of apply_on_commit() is true if the
+ * deferred triggers have already fired, which is the case at a procedure's gate.
  */
 export function sendOnCommit(context: Context, style: Style): InjectedSegment | undefined {
   const { backend, transaction, gate } = context;
@@ -69,8 +69,9 @@ export function* applyOnCommit(context: Context, style: Style): Coroutine {
 }
 
 /**
- * Ends the session with the error of an unknown outcome. The transaction keeps the tables locked and may commit at any
- * time, so the next statement could find rows that ON COMMIT should have removed.
+ * Terminates a session whose commit has an unknown outcome while ON COMMIT actions are still due. They cannot run,
+ * because the transaction keeps the temporary tables locked. It may commit at any time, and the session would then see
+ * rows that ON COMMIT should have removed.
  */
 export function* terminateBeforeOnCommit(context: Context, { sqlstate, message, detail, hint }: PgError): Coroutine {
   const reason = 'The session is terminated because the ON COMMIT actions of its temporary tables cannot run.';
@@ -118,8 +119,10 @@ export function* concernsTemporary(context: Context, style: Style, text: ClientT
 }
 
 /**
- * Returns how a schema statement that names no temporary relation still uses the temporary schema: it `creates` an
- * object there because pg_temp is first in search_path, or it `calls` a temporary function.
+ * Detects a schema statement that uses the temporary schema without naming a temporary relation:
+ *
+ * - `creates`: it creates an object there, because pg_temp is first in search_path.
+ * - `calls`: it calls a temporary function.
  */
 export function temporarySchemaUse({ statement, settings }: AnnouncedDdl): 'creates' | 'calls' | undefined {
   const isFirst = /^\s*"?pg_temp\b/.test(settings['search_path'] ?? '');
@@ -129,7 +132,10 @@ export function temporarySchemaUse({ statement, settings }: AnnouncedDdl): 'crea
   return callsTemporary(only.node) ? 'calls' : undefined;
 }
 
-/** Lets the next statement run unannounced. The event triggers will find that it has created a temporary object. */
+/**
+ * Lets the next schema statement run without sending it to the other nodes. The event triggers accept that, because the
+ * object that it creates is temporary.
+ */
 export function* leaveUnannounced(context: Context, style: Style): Coroutine<Buffer | undefined> {
   const { temporary } = context.backend;
   temporary.any = temporary.isChanged = true;
@@ -142,8 +148,9 @@ export function* leaveUnannounced(context: Context, style: Style): Coroutine<Buf
 const MAY_ADD_SEQUENCE = /\balter\s+table\b[^]*\badd\b[^]*\b((small|big)?serial[248]?|identity)\b/i;
 
 /**
- * Prepares for an ALTER TABLE that may add a serial or identity column to a temporary table. The column's sequence is
- * unlogged like the table, and can be created in the temporary schema only after enter_temporary_schema().
+ * Prepares for an ALTER TABLE that may add a serial or identity column to a temporary table. The proxy's temporary
+ * tables are unlogged tables, so the new sequence is unlogged too. PostgreSQL allows that in the temporary schema only
+ * while enter_temporary_schema() has renamed the schema.
  */
 export function* enterForSequence(context: Context, style: Style, text: ClientText): Coroutine<Buffer | undefined> {
   context.backend.temporary.isSchemaRenamed = MAY_ADD_SEQUENCE.test(text.bytes.toString('latin1'));

@@ -79,8 +79,8 @@ export function* finishPrepared(context: Context, style: Style, { name, tag }: F
   yield* answered(query);
   if (query.failed !== undefined) return query.failed;
   const [hexName, hexRole, superuser, level] = query.rows[0];
-  // A conflict may have aborted the session too late to cancel the query above. No transaction is open, so there is
-  // nothing to roll back.
+  // The session may have lost a conflict just as the query above finished. Wait for the proxy's cancel request, and
+  // clear the abort: no transaction is open, so there is nothing to roll back.
   yield* awaitOwnCancel(context);
   context.phase.abortEnded();
   context.phase.beginCommit();

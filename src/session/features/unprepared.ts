@@ -24,7 +24,7 @@ export function staysUnprepared(
 ): boolean {
   if (gate !== undefined) return true;
   if (transaction.clientPrepared !== undefined) return false;
-  // Both indications can be false positives. So if an unprepared commit is not possible, PREPARE is tried anyway.
+  // The mark and `mayNotPrepare` can be false positives. So if an unprepared commit is impossible, try PREPARE anyway.
   return (
     (transaction.isMarked('unpreparable') || mayNotPrepare) &&
     !isSerializable &&
@@ -62,7 +62,10 @@ export class UnpreparedInSession implements UnpreparedTransaction {
     this.xid = xid;
   }
 
-  /** Waits until no cancel request can hit the later COMMIT. Returns the statement to run in place of PREPARE. */
+  /**
+   * Waits for cancel requests in flight, which could otherwise interrupt the COMMIT. Returns the statement to run in
+   * place of PREPARE TRANSACTION.
+   */
   *begin(gid: Gid): Coroutine<string> {
     const context = this.#context;
     yield* awaitOwnCancel(context);
@@ -101,7 +104,9 @@ export class UnpreparedInSession implements UnpreparedTransaction {
     });
   }
 
-  /** Records that the session no longer has the transaction. A requested rollback succeeds, and a commit fails. */
+  /**
+   * Marks the transaction as no longer open in this session. From then on, `rollBack` resolves and `commit` rejects.
+   */
   lose(): void {
     this.#isOver = true;
     if (this.#endRequest?.origin === undefined) this.#endRequest?.done();
@@ -137,8 +142,8 @@ export class UnpreparedInSession implements UnpreparedTransaction {
   }
 
   /**
-   * Commits under the replication origin that the committer has lent, and returns whether the transaction has
-   * committed. The outcome is queried, because an error in a procedure may have occurred before or after the COMMIT.
+   * Commits under the committer's replication origin, and returns whether the transaction has committed. The server is
+   * asked for the transaction's status, because a procedure's error does not show whether its COMMIT took effect.
    */
   *#commit({ name, position, time, seal }: LentOrigin): Coroutine<boolean> {
     const [context, style] = [this.#context, this.#style];

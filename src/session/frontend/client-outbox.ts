@@ -24,7 +24,7 @@ export class ClientOutbox extends Outbox {
   /** Called for each notice that the server sends. */
   onNotice: (() => void) | undefined;
 
-  /** Starts to buffer the output. Beyond `limit` bytes, everything is released. Call only between whole messages. */
+  /** Starts to buffer the output. Beyond `limit` bytes, it is sent and buffering stops. Call only between messages. */
   startBuffering(limit: number): void {
     this.#buffered = [];
     this.#available = limit;
@@ -60,7 +60,10 @@ export class ClientOutbox extends Outbox {
     this.push(...kept);
   }
 
-  /** Removes the buffered notices that precede the first row or the completion, and sends those that are `wanted`. */
+  /**
+   * Takes the notices out of the buffered reply, up to its first row or CommandComplete. Sends those that `wanted`
+   * accepts, and drops the others.
+   */
   releaseNotices(wanted: (notice: Buffer) => boolean): void {
     if (this.#buffered === undefined) return;
     const bytes = Buffer.concat(this.#buffered);

@@ -23,7 +23,7 @@ const SHORT_ITERATION = 0.2;
 /** Milliseconds after which the port closes even though clients keep connecting. */
 const CLOSE_LIMIT = 500;
 
-/** The sockets on which the proxy listens for clients. Accepted connections stay paused until their receiver reads. */
+/** The sockets on which the proxy listens for clients. Each new connection is passed to `accept` paused. */
 export class ClientPort {
   readonly #accept: (socket: Socket) => void;
   readonly #servers: Server[] = [];

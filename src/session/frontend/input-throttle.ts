@@ -6,13 +6,13 @@ export interface Reader {
   release(): void;
 }
 
-/** Up to this number of readers, an event-loop iteration cannot take too long, so input is not throttled. */
+/** With up to this many sessions, an event-loop iteration cannot take too long, so input is not throttled. */
 const MAX_UNTHROTTLED = 64;
-/** The period, in milliseconds, of the timer that shows that the event loop still reaches its timers. */
+/** The period of a timer, in milliseconds. If the timer is overdue, the current event-loop iteration is a long one. */
 const INTERVAL = 50;
-/** The time, in milliseconds, that one event-loop iteration may take before all readers are paused. */
+/** The time, in milliseconds, that one event-loop iteration may take before all sessions are paused. */
 const LIMIT = 100;
-/** The number of paused readers that resume in each event-loop iteration. */
+/** The number of paused sessions that resume in each event-loop iteration. */
 const BATCH_SIZE = 32;
 
 /**

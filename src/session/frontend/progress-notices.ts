@@ -1,12 +1,12 @@
 import type { ClientOutbox } from './client-outbox.ts';
 
-/** The time, in milliseconds, for which a statement's first notice stays buffered if conflicts are retried. */
+/** Milliseconds for which a statement's first notice stays buffered, in case the statement is retried. */
 const NOTICE_DELAY = 1000;
 
 /**
  * Sends a statement's notices early, while the rest of its reply is buffered for a possible retry. The notices of a
- * long statement report its progress, and would be useless at its end. A retry omits each notice that an earlier
- * attempt has sent at the same position.
+ * long statement report its progress, and would be useless at its end. A retry omits its nth notice if that equals the
+ * nth notice that the client already has.
  */
 export class ProgressNotices {
   readonly #client: ClientOutbox;
@@ -17,7 +17,7 @@ export class ProgressNotices {
   #delay: number;
   #timer: NodeJS.Timeout | undefined;
 
-  /** If `retries` is false, a second attempt is so rare that notices are sent without delay. */
+  /** `retries` says whether conflicts are retried. If not, a second attempt is so rare that notices are not delayed. */
   constructor(client: ClientOutbox, retries: boolean, wake: () => void) {
     this.#client = client;
     this.#wake = wake;

@@ -58,8 +58,8 @@ const DEFAULT_LIMITS: ListenerLimits = {
 export interface ReceptionOptions {
   readonly server: ServerAddress;
   /**
-   * Finds the cluster's key for a database name, or undefined if the database is not coordinated. Rejects with the
-   * error for the client.
+   * Finds the key that identifies a database in the decision log, or undefined if the cluster does not replicate that
+   * database. Rejects with the error for the client.
    */
   readonly databases: { find(name: string): Promise<string | undefined> };
   readonly accessCheck: Pick<AccessCheck, 'check'>;
@@ -70,7 +70,10 @@ export interface ReceptionOptions {
   readonly ddl: DdlAnnouncer;
   readonly locks: LockCarrier;
   readonly registry: VictimRegistry;
-  /** Returns the names by which a database's statements are classified. The object is replaced when they change. */
+  /**
+   * Returns the catalog data needed to classify a database's statements, such as the names of functions that may write.
+   * A change replaces the object.
+   */
   readonly safety: (database: string) => SafetyNames;
   /** The limits may change at any time. New values apply to clients that connect afterwards. */
   readonly limits?: Partial<ListenerLimits>;
@@ -146,15 +149,17 @@ export class Reception {
   /** Handles a client's cancel request, and forwards it to PostgreSQL unless the session handles it in the proxy. */
   async cancel(pid: number, key: Buffer): Promise<void> {
     const session = this.#keys.get(keyOf(pid, key));
-    // After PREPARE TRANSACTION only the coordinator decides the outcome. PostgreSQL also ignores a late cancel
-    // request.
+    // The session handles the request itself (`handleCancel` in session/wait.ts) in two cases:
+    // - The statement waits inside the proxy, for example for its scopes, so PostgreSQL has nothing to cancel.
+    // - The transaction is committing. From PREPARE TRANSACTION on, only the coordinator decides the outcome.
+    //   PostgreSQL also ignores a request that comes this late.
     if (session?.engine.cancel() === true) return;
     const arrived = session?.engine.cancelling();
     await cancelOnServer(this.#options.server, pid, key);
     arrived?.();
   }
 
-  /** Refuses the client if the proxy is closed to clients or full. Returns true if it has done so. */
+  /** Refuses the client if the proxy accepts no clients or is at its connection limit. Returns true if refused. */
   #refuse(socket: Socket, hasRoom: (limit: number) => boolean): boolean {
     const closed = this.#shutdown ?? this.#options.closed?.();
     const error = closed ?? (hasRoom(this.#limits.maxConnections) ? undefined : TOO_MANY_CLIENTS);
@@ -183,7 +188,7 @@ export class Reception {
       const { pid, key } = packet;
       const isRouted = !this.#keys.has(keyOf(pid, key)) && (await this.#options.worker?.routeCancel(pid, key));
       if (isRouted !== true) await this.cancel(pid, key);
-      // Without the closing alert of TLS, libpq reports that the request has failed.
+      // Close gracefully: without TLS's close_notify alert, libpq reports that the cancel request has failed.
       socket.destroySoon();
       return;
     }
@@ -318,7 +323,7 @@ export class Reception {
       maxInput: this.#limits.maxInput,
       statementRetries: this.#limits.statementRetries,
       onKey: ({ pid, key }) => {
-        // The session may be closed: BackendKeyData can arrive in the same read as the message that caused a refusal.
+        // The proxy may already have refused the client at AuthenticationOk, which can arrive together with this key.
         if (!this.#sessions.has(session)) return;
         this.#keys.set(keyOf(pid, key), session);
         registry.add(pid, session.engine);
@@ -363,7 +368,9 @@ export class Reception {
     return classifier;
   }
 
-  /** Releases the classifiers of dropped databases. In a worker, `safety` also discards the copy of their names. */
+  /**
+   * Releases the classifiers of dropped databases. In a worker, calling `safety` also frees their cached catalog data.
+   */
   #releaseClassifiers(): void {
     for (const [database, classifier] of this.#classifiers) {
       if (this.#options.safety(database) !== NOTHING_KNOWN) continue;

@@ -25,8 +25,9 @@ export interface RelayOptions {
 }
 
 /**
- * Relays a connection that the cluster does not coordinate, such as a replication connection. Only authentication
- * messages are forwarded until the client is admitted, so that a client that the proxy then refuses can run nothing.
+ * Relays a connection that the cluster does not coordinate, such as a replication connection. Until the client is
+ * admitted, only authentication messages are forwarded. Otherwise a client could pipeline a command, which would run
+ * even if the proxy then refused the client.
  */
 export class Relay {
   readonly #options: RelayOptions;
@@ -67,7 +68,8 @@ export class Relay {
         if (refusal !== undefined) return void this.#end(errorResponse(refusal));
         server.write(message);
       }
-      // Pause until the client is admitted, if it sends another kind of message or an oversized response.
+      // If the next message is not an authentication response, or is too large, stop reading until the client is
+      // admitted.
       if (stream.peek() !== undefined || stream.buffered > AUTHENTICATION_BYTES) client.pause();
     } catch {
       // The message length is invalid, so this is not a PostgreSQL client.

@@ -16,7 +16,7 @@ export type StartupPlan =
   | {
       readonly type: 'session';
       readonly who: Login;
-      /** The cluster's key for the database. */
+      /** The key that identifies the database in the decision log. */
       readonly database: string;
       /** The startup parameters to send to the server. */
       readonly parameters: ReadonlyMap<string, string>;
@@ -42,12 +42,12 @@ const PROXY = 'multimaster.proxy';
 /**
  * Decides how to handle a StartupMessage, and rewrites its parameters for the server.
  *
- * Backends of a coordinated database run with default_transaction_read_only on, so that a statement forwarded as a read
- * cannot write through a function or view. The client's own value is removed, and the session keeps it. That value can
- * be in `options` or be a separate parameter, which wins (process_startup_options in PostgreSQL).
+ * Backends run with default_transaction_read_only on, so that a statement forwarded as a read cannot write through a
+ * function or view. The client's own value is therefore removed from the message, and returned as `readOnly`. A
+ * separate parameter overrides a value in `options`, as in PostgreSQL's process_startup_options.
  *
- * `coordinated` is the cluster's key for the database, if it has one. `blocks` means that the sequences which the
- * session creates are allocated in blocks.
+ * - `coordinated` identifies the database in the decision log. Undefined if the cluster does not replicate it.
+ * - `blocks` means that the session's new sequences use sequence blocks.
  */
 export function planStartup(
   parameters: ReadonlyMap<string, string>,

@@ -44,7 +44,7 @@ export class RemoteCommits implements Commits {
   readonly #committing = new Map<Gid, Committing>();
   #sequence = 0;
   #gidsLeft = 0;
-  /** The last number assigned to a waiting read or to a place in the retry queue. */
+  /** The last ID assigned to a wait in the core, either before a read or before a retry. */
   #number = 0;
 
   constructor(core: ToCore, mirror: Mirror) {

@@ -23,7 +23,9 @@ function remoteClaims(core: ToCore): Claims {
   };
 }
 
-/** Implements `Lease` in a worker. Every ticket starts as `waiting`, because a grant takes a round trip to the core. */
+/**
+ * Implements `Lease` in a worker. Every request starts as `waiting`, because a grant takes a round trip to the core.
+ */
 export class RemoteLease implements Lease {
   readonly #core: ToCore;
   readonly #mirror: Mirror;

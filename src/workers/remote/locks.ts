@@ -44,7 +44,7 @@ class RemoteSession implements LockSession {
   #waits = 0;
   #endWait: ((result: LockResult) => void) | undefined;
   #grantsSeen = 0;
-  /** The callbacks of the most recent statement that could take unforeseen locks. */
+  /** The callbacks of the most recent statement whose advisory locks were not known in advance. */
   #unforeseen: UnforeseenOptions | undefined;
   #isTracked = false;
   #isClosed = false;
@@ -99,8 +99,8 @@ class RemoteSession implements LockSession {
   }
 
   /**
-   * Handles a lock granted to a waiting statement. Even if the statement has ended, the session holds the lock until it
-   * releases it.
+   * Handles the grant of a lock for which a statement waited in PostgreSQL. The session must learn of the grant even if
+   * that statement has ended, or it would never release the lock.
    */
   took(lock: HeldLock): void {
     this.#grantsSeen++;

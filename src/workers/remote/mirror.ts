@@ -9,14 +9,14 @@ import type { Stamp } from '../stamp.ts';
 interface CachedSafety {
   readonly number: number;
   readonly safety: SafetyNames;
-  /** The version stamp at which the core last confirmed this copy. */
+  /** The value of the core's change counter when this copy was last known to be current. */
   readonly stamp: number;
 }
 
 /**
- * A worker's cache of the state that sessions read before every statement. The cache is never older than the input that
- * a session is handling, because the version stamp is read after that input has arrived. The core is called only if the
- * stamp has changed.
+ * A worker's cache of the core's state, which sessions read before every statement. The core increments a shared
+ * counter, the stamp, at each change. The worker reads the stamp after input has arrived, and calls the core only if
+ * the stamp has changed. The cache is therefore never older than the input that a session is handling.
  */
 export class Mirror {
   readonly clock = new HybridClock(
@@ -39,7 +39,9 @@ export class Mirror {
     this.#stamp = stamp;
   }
 
-  /** Makes the next access read the stamp again. Must be called after input arrives, before it is handled. */
+  /**
+   * Makes the next access check whether the cache is current. Must be called after input arrives, before it is handled.
+   */
   invalidate(): void {
     this.#isChecked = false;
   }
@@ -56,14 +58,17 @@ export class Mirror {
   }
 
   /**
-   * Whether a report was still unanswered when the next was sent. The core may then be stalled, and unaware of changes
-   * in the cluster.
+   * Whether the core has yet to answer two or more of this worker's periodic reports. The core may then be stalled, and
+   * unaware of changes in the cluster.
    */
   get isCoreSilent(): boolean {
     return this.#unanswered > 1;
   }
 
-  /** Returns the same object until the names change, and undefined while the database is not connected. */
+  /**
+   * Returns the catalog data for classifying statements, as the same object until the data changes. Undefined while the
+   * core is not connected to the database.
+   */
   safety(database: string): SafetyNames | undefined {
     const stamp = this.#check();
     const copy = this.#databases.get(database);
@@ -75,7 +80,7 @@ export class Mirror {
     return safety;
   }
 
-  /** Returns a recent WAL position; see LockCarrier. A stale LSN is safe: the lock scan only starts earlier. */
+  /** Returns the LSN from which to search the WAL for a transaction's locks. A stale LSN only lengthens that search. */
   position(database: string): Lsn {
     this.#check();
     if (!this.#positions.has(database)) this.updateReadings([database], this.#core.callSync('readings', [database]));
@@ -97,7 +102,7 @@ export class Mirror {
     this.#unanswered--;
   }
 
-  /** Refreshes the cache if the stamp has changed, and returns the stamp. */
+  /** Reads and returns the core's change counter, and refreshes the cache if the counter has advanced. */
   #check(): number {
     if (this.#isChecked && this.#seen !== undefined) return this.#seen;
     const stamp = this.#stamp.read();

@@ -14,7 +14,8 @@ export class RemoteVictims implements VictimRegistry {
   readonly #core: ToCore;
   readonly #victims = new Map<number, ReportedState>();
   /**
-   * The backends that have conflict priority. They must be polled, because the priority can expire without any event.
+   * The backends whose `precedence` is set, which protects them from being aborted by younger transactions. They must
+   * be polled, because an idle transaction can lose that protection through time alone.
    */
   readonly #withPriority = new Set<number>();
 
@@ -51,7 +52,7 @@ export class RemoteVictims implements VictimRegistry {
     this.#core.notify('victim', pid, precedence, unpreparedGid, usesLease);
   }
 
-  /** Reports conflict priorities that have expired. Called periodically. */
+  /** Reports to the core the idle transactions that are no longer protected from aborts. Called periodically. */
   poll(): void {
     for (const pid of this.#withPriority) this.sync(pid);
   }

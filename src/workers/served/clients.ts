@@ -11,7 +11,7 @@ export interface ServedClientsOptions {
   readonly log: Logger;
 }
 
-/** The core's record of one worker's clients: their connection counts and their backends. */
+/** Tracks, in the core, the connection counts and backends of one worker's clients. */
 export class ServedClients {
   readonly calls: ClientCalls;
   readonly #ports: CorePorts;
@@ -61,8 +61,8 @@ export class ServedClients {
   }
 
   /**
-   * Unregisters the worker's clients. A backend that still runs a statement then counts as a direct connection to
-   * PostgreSQL.
+   * Unregisters the worker's clients. If one of their backends is still running a statement, conflict handling treats
+   * it like a session that bypasses the proxy.
    */
   onWorkerExit(): void {
     this.#hasExited = true;

@@ -56,8 +56,8 @@ class ServedSession {
   #wait: LockWait | undefined;
   #unforeseen: UnforeseenLocks | undefined;
   /**
-   * The locks reported through `tookLock` that the worker has not acknowledged yet. A request for such a lock is
-   * granted immediately, because the session already holds it.
+   * The locks whose grant (`tookLock`) may still be on its way to the worker. If the worker requests such a lock
+   * meanwhile, the request succeeds at once, because the session already holds it.
    */
   readonly #unacknowledged: HeldLock[] = [];
   #grantsSeen = 0;
@@ -73,8 +73,8 @@ class ServedSession {
   }
 
   /**
-   * Whether the session certainly still holds its locks. Checks `#isLost`, because this reply may overtake the
-   * `locksLost` message.
+   * Whether the session certainly still holds its locks. `#isLost` is needed because the worker asks synchronously, and
+   * may get the answer before an earlier `locksLost` message.
    */
   get areLocksValid(): boolean {
     return !this.#isLost && this.locks.areLocksValid;

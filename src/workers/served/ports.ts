@@ -4,7 +4,9 @@ import type { DdlAnnouncer } from '../../ports/schema.ts';
 import type { SafetyNames } from '../../sql/names.ts';
 import type { Epoch } from '../../runtime/ids.ts';
 
-/** The ports through which the core serves its workers: those that in-process sessions use, with a few additions. */
+/**
+ * The interfaces with which the core answers its workers' calls. They extend those that sessions use without workers.
+ */
 export interface CorePorts extends Pick<
   ListenerOptions,
   'databases' | 'accessCheck' | 'closed' | 'locks' | 'registry'
@@ -13,13 +15,15 @@ export interface CorePorts extends Pick<
     Required<Pick<Commits, 'twoPhase' | 'canCommitUnprepared' | 'holdNotifications' | 'releaseNotifications'>> &
     GidSource;
   readonly ddl: Required<Pick<DdlAnnouncer, 'sequenceMover' | 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>>;
-  /** Undefined while the database is not connected. */
+  /**
+   * Returns the catalog data for classifying statements, or undefined while the core is not connected to the database.
+   */
   readonly knownSafety: (database: string) => SafetyNames | undefined;
 }
 
 /** The state that a worker needs to accept writes and create gids by itself. */
 interface GidSource {
-  /** Whether `refusal` is undefined. */
+  /** Whether this node accepts writes, so that `Commits.refusal` would return undefined. */
   readonly isWritable: boolean;
   readonly epoch: Epoch;
   /** A reading of the node's hybrid clock. */

@@ -2,7 +2,7 @@ import type { JobWait, Mailbox } from '../../ports/schema.ts';
 import type { SchemaCalls, ToWorker } from '../calls.ts';
 import type { CorePorts } from './ports.ts';
 
-/** Serves one worker's calls to `DdlAnnouncer`: sequences, mailboxes and jobs. */
+/** Serves one worker's calls to `DdlAnnouncer`, for sequences, jobs and procedures that commit. */
 export class ServedSchema {
   readonly calls: SchemaCalls;
   readonly #mailboxes = new Map<number, Mailbox>();

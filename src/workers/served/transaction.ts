@@ -12,9 +12,7 @@ export class ServedTransaction {
   readonly #worker: ToWorker;
   readonly #gid: Gid;
   readonly #pending: PendingCommit;
-  /**
-   * The callbacks of the requests to confirm that the unprepared transaction is still open, indexed by request number.
-   */
+  /** The callbacks passed to `UnpreparedTransaction.confirm`. The worker's reply names the index of the one to call. */
   readonly #confirmations: (() => void)[] = [];
   readonly #onEnd: () => void;
   /** Whether the session has reported the result of PREPARE TRANSACTION. */

@@ -25,7 +25,10 @@ export const LOCKS_LOST = new PgError(
  * takes no advisory locks, all flags stay false and no such query runs.
  */
 export class SessionLocks {
-  /** Whether the backend's locks may differ from the granted ones, so that `reconcileLocks` must query them. */
+  /**
+   * Whether the backend's locks may differ from those that the cluster has granted. `reconcileLocks` then compares
+   * them.
+   */
   dirty = false;
   /** Whether some of the locks may be released when the current transaction ends. */
   #untilEnd = false;
@@ -37,12 +40,14 @@ export class SessionLocks {
   #session: LockSession | undefined;
   /** Tracks the current statement or transaction, if it may take locks that its text does not show (unforeseen.ts). */
   #unforeseen: UnforeseenLocks | undefined;
-  /** The locks of a rolled-back statement. PostgreSQL still holds those at session level, until they are unlocked. */
+  /**
+   * The locks that a rolled-back statement took. Session-level locks survive a rollback, and must still be unlocked.
+   */
   #disowned: readonly HeldLock[] = [];
   /** Whether a statement was rolled back because of an advisory lock, and may be retried. */
   #undone = false;
   #lastRetriedFailure: string | undefined;
-  /** Whether the cluster has granted all locks that the tracked statements have taken. */
+  /** Whether the cluster has granted all locks that the backend has taken since the call of `track`. */
   #isConfirmed = false;
 
   constructor(cluster: ClusterLocks | undefined, database: string, lost: (error: PgError) => void) {
@@ -112,7 +117,7 @@ export class SessionLocks {
     return this.#unforeseen?.ready !== false;
   }
 
-  /** Asks the cluster to confirm a lock that PostgreSQL has granted. Returns undefined if no statement is tracked. */
+  /** Asks the cluster for a lock that PostgreSQL has already granted. Returns undefined unless `isTracking`. */
   confirm(lock: HeldLock, wake: () => void): LockWait | undefined {
     return this.#unforeseen?.confirm(lock, wake);
   }
@@ -122,8 +127,8 @@ export class SessionLocks {
   }
 
   /**
-   * Whether a statement may have failed because another node held one of its locks at the same time. If so, it is
-   * marked for a retry. Returns false for the same failure twice in a row, so that a real error reaches the client.
+   * Whether a statement may have failed because another node held the same advisory lock concurrently. If so, marks the
+   * statement for a retry. If the retry fails in the same way, returns false, so that the error reaches the client.
    */
   mayHaveCaused(failure: string): boolean {
     if (this.#isConfirmed || failure === this.#lastRetriedFailure || this.#unforeseen?.isContested() !== true)
@@ -170,7 +175,7 @@ export class SessionLocks {
     );
   }
 
-  /** Records that the query for the backend's locks has failed. It is repeated after the client's next message. */
+  /** Called when reading the backend's locks from pg_locks has failed. The client's next message triggers a retry. */
   postpone(): void {
     this.#postponed = true;
   }

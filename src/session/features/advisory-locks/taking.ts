@@ -90,7 +90,7 @@ function* take(
   if (advisory.has(lock)) return undefined;
   const wait = advisory.acquire(lock, { wait: effect === 'lock', ...limits }, context.wake);
   const suspendsIdleTimeout = wait.result === undefined && idleTimeout !== '0' && context.link.status === 'T';
-  // PostgreSQL sees an idle transaction during this wait, so suspend idle_in_transaction_session_timeout.
+  // PostgreSQL sees an idle transaction while the proxy waits for the lock, and must not time it out.
   if (suspendsIdleTimeout) setIdleTimeout(context, '0');
   const conflict = yield* waitFor(context, 'advisory lock', {
     isOver: () => wait.result !== undefined,
@@ -105,7 +105,7 @@ function* take(
   }
   if (wait.result === 'granted') {
     advisory.granted(lock);
-    // PostgreSQL holds the lock only if the statement gets as far as the call, so check afterwards.
+    // The statement may fail before it takes the lock in PostgreSQL, so check pg_locks afterwards.
     advisory.dirty = true;
     return undefined;
   }

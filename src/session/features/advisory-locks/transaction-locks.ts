@@ -15,7 +15,7 @@ export class TransactionLocks {
     return this.#definesLocks;
   }
 
-  /** The routines that the transaction has defined, and that take a session-level lock and release it. */
+  /** The names of the routines, defined in this transaction, that both take and release a session-level lock. */
   get releasing(): ReadonlySet<string> | undefined {
     return this.#releasing;
   }
@@ -32,7 +32,9 @@ export class TransactionLocks {
     (this.#releasing ??= new Set()).add(name);
   }
 
-  /** Records a called function, for the server to check whether it releases locks (unchecked-calls.ts). */
+  /**
+   * Records a called function whose source the proxy has not checked. The server will check whether it releases locks.
+   */
   calledUnchecked(name: string): void {
     (this.#uncheckedCalls ??= new Set()).add(name);
   }

@@ -20,7 +20,10 @@ export function recordCalls(context: Context, kind: StatementKind, sql: Buffer |
     if (!isAnalyzed || releasingFunctions.has(name)) transaction.advisory.calledUnchecked(name);
 }
 
-/** Returns an SQL expression that checks the recorded calls, if any, and clears them. It evaluates to NULL or fails. */
+/**
+ * Returns an SQL expression that fails if a function from `recordCalls` releases advisory locks, and is NULL otherwise.
+ * Clears the list of those functions. Returns undefined if the list is empty.
+ */
 export function takeCallCheck({ transaction }: Context): string | undefined {
   const calls = transaction.advisory.takeUncheckedCalls();
   if (calls === undefined) return undefined;

@@ -10,12 +10,12 @@ import { takeCallCheck } from './unchecked-calls.ts';
 import { waitFor } from '../../wait.ts';
 
 /**
- * Prepares for a statement that may take unforeseen advisory locks, whose keys its text does not show: in a function, a
- * trigger or a WHERE clause, or once for each row.
+ * Prepares for a statement that may take "unforeseen" advisory locks. These are locks whose keys cannot be read from
+ * the statement's text, because they are taken in a function, a trigger or a WHERE clause, or once for each row.
  *
  * PostgreSQL grants such locks first, and the cluster confirms them before the client gets its reply. If another node
- * holds one of them, the transaction is rolled back as after any other conflict. That is rare, because the locks that
- * other nodes held when the statement began are also held on this server (cluster/advisory-locks/lock-stand-in.ts).
+ * holds one of them, the transaction is rolled back as after any other conflict. That is rare, because the proxy takes
+ * other nodes' locks on this server before the statement begins (cluster/advisory-locks/lock-stand-in.ts).
  */
 export function* beginUnforeseen(context: Context): Coroutine {
   const { advisory, backend, wake } = context;
@@ -31,8 +31,9 @@ export function* beginUnforeseen(context: Context): Coroutine {
 const DEFINES_ROUTINE = /\b(?:create|replace)\s+(?:function|procedure)\b/i;
 
 /**
- * Called before a statement that defines an object. Side-effect analysis sees neither uncommitted nor temporary
- * objects, so the session itself records, until the end of `scope`, that the object may take advisory locks.
+ * Checks whether the object that a statement is about to define may take advisory locks. If so, the session remembers
+ * that until the end of the transaction or session, as `scope` says. Side-effect analysis would miss the object,
+ * because it sees neither uncommitted nor temporary objects.
  */
 export function* recordDefinition(context: Context, sql: Buffer, scope: 'transaction' | 'session'): Coroutine {
   const { advisoryIfUsed, classifier, commits, transaction } = context;
@@ -43,9 +44,9 @@ export function* recordDefinition(context: Context, sql: Buffer, scope: 'transac
     new Set([...classifier.releasingFunctions, ...(transaction.advisory.releasing ?? [])]),
   );
   if (name !== undefined) transaction.advisory.definedReleasingRoutine(name);
-  // The definition may also name a function that has not been analyzed yet.
+  // Just after a schema change, the definition may call a function that is not yet known to release locks.
   const mayRelease = classifier.changingSince !== undefined && advisoryIfUsed?.any === true;
-  // No later analysis covers a temporary routine.
+  // Side-effect analysis never sees a temporary routine. If it may call unanalyzed functions, assume that it locks.
   const isAnalysisBehind = classifier.changingSince !== undefined || transaction.advisory.definesLocks;
   const mayTake = isAnalysisBehind && scope === 'session' && DEFINES_ROUTINE.test(source);
   if (!mayRelease && !mayTake && !mayCallLockFunction(source, classifier.lockingFunctions)) return;
@@ -71,8 +72,9 @@ export function* confirmUnforeseen(context: Context, style: Style, byOid: boolea
 }
 
 /**
- * Has the cluster confirm the new locks among `held`, the locks of the backend. Returns an error if the statement must
- * be rolled back. If `byOid` is set, keys that are OIDs are refused, because OIDs differ between nodes.
+ * Requests from the cluster each of the backend's locks (`held`) that only PostgreSQL has granted so far. Returns an
+ * error if the statement must be rolled back. If `byOid` is set, keys that are OIDs are refused, because OIDs differ
+ * between nodes.
  */
 export function* confirmLocks(
   context: Context,
@@ -129,8 +131,8 @@ function* confirmLock(context: Context, lock: HeldLock): Coroutine<PgError | und
   const { result } = wait;
   if (result === 'granted' || result === 'doubtful') advisory.granted(lock);
   if (result === 'granted') return undefined;
-  // 40P01 is reported as a conflict. It means that the log has granted the lock to another session of this node, which
-  // waits for this session in PostgreSQL.
+  // A deadlock (40P01) here means that the cluster has granted the lock to another session of this node, which waits
+  // for this session in PostgreSQL. The client gets a serialization failure for that.
   if (result instanceof PgError && result.sqlstate !== '40P01') return result;
   return conflict(lock);
 }

@@ -7,11 +7,11 @@ import type { PluginReader } from './plugins.ts';
 const PAYLOAD = 30;
 const XLOG_DATA = 0x77;
 
-/** Decides which messages of one stream its consumer gets. multimaster.filter_change() has the same rules. */
+/** Decides which messages a logical replication client gets. multimaster.filter_change() has the same rules. */
 export class ChangeFilter {
   readonly #read: PluginReader;
   readonly #wants: ReadonlySet<NonNullable<StreamPlan['wants']>[number]>;
-  /** The current transaction's begin message. It is buffered until a change passes, to omit empty transactions. */
+  /** The transaction's begin message, buffered until a change is forwarded, so that empty transactions are omitted. */
   #begin: Buffer | undefined;
   #isSubscribed = false;
 

@@ -15,7 +15,7 @@ type PendingRequest =
 
 const ASKS_FOR_TABLES = /\bpg_(get_)?publication_tables\b/;
 
-/** The number of bytes that the filters inspect of a command or plan (COMMAND_BYTES) and of other replies. */
+/** How many leading bytes of a message are inspected. The reply to plan_stream() may be twice COMMAND_BYTES long. */
 const COMMAND_BYTES = 1024 * 1024;
 const REPLY_BYTES = 110;
 
@@ -71,8 +71,8 @@ export class OwnChanges {
   }
 
   /**
-   * Handles the reply to plan_stream(). An error is forwarded with its ReadyForQuery, as the reply to the client's
-   * START_REPLICATION. On success, that command is sent with the planned options.
+   * Handles the reply to plan_stream(). On success, sends the client's START_REPLICATION with the options that the
+   * function has returned. On failure, forwards the error and ReadyForQuery, as if START_REPLICATION had failed.
    */
   #onPlan(request: Extract<PendingRequest, { type: 'plan' }>, message: Buffer): Verdict {
     const { command, plan } = request;

@@ -29,7 +29,7 @@ function pgoutput(): PluginReader {
       case Message.streamStop:
         isStreamed = head[0] === Message.streamStart;
         return { type: 'other' };
-      // The origin's name follows the LSN.
+      // The replication origin's name follows the LSN.
       case Message.origin:
         return { type: has(head, 9, 'pgmm_') ? 'own' : 'other' };
       case Message.relation:
@@ -61,7 +61,7 @@ function testDecoding(head: Buffer): Change {
   return { type: /^COMMIT(?! PREPARED)/.test(line) ? 'commit' : 'other' };
 }
 
-/** Returns the reader for an output plugin. Plugins without one omit the proxy's changes through their options. */
+/** Returns the reader for pgoutput or test_decoding. Other plugins get options that exclude the proxy's changes. */
 export function readerFor(plugin: string | null): PluginReader | undefined {
   if (plugin === 'pgoutput') return pgoutput();
   return plugin === 'test_decoding' ? testDecoding : undefined;
