@@ -52,8 +52,8 @@ export const isChecksumFailure = (error: ErrorReport): boolean =>
 export interface ExpectedChanges {
   readonly gid: string;
   /**
-   * The gids of the member transactions, if this is a group. Each member has its own checksum record, unless the
-   * changes come from a donor that replayed the group as one transaction.
+   * If `gid` names a group, the gids of the transactions in it. Each transaction normally has its own checksum record.
+   * A donor that replayed the group as one transaction sends a single checksum record for the whole group.
    */
   readonly members: readonly string[] | undefined;
   /**
@@ -73,7 +73,7 @@ export class ChecksumVerifier {
   #verifiedRecords = 0;
   /** The number of bytes of the current record that have not arrived yet. */
   #remaining = 0;
-  /** The tail of the previous piece, kept because it may be the beginning of a checksum record. */
+  /** The last bytes of the previous `push`, kept because they may be the beginning of a checksum record. */
   #carried: Buffer | undefined;
   #received = 0;
 
@@ -81,7 +81,7 @@ export class ChecksumVerifier {
     this.#expected = expected;
   }
 
-  /** The offset of the next piece. */
+  /** The number of bytes passed to `push` so far. */
   get received(): number {
     return this.#received;
   }
@@ -143,7 +143,7 @@ export class ChecksumVerifier {
 
   /**
    * Whether the verified checksum records belong to exactly these gids. The order is ignored, because a donor's history
-   * delivers the last member of a group first.
+   * delivers the last transaction of a group first.
    */
   #hasVerified(gids: readonly string[]): boolean {
     if (gids.length !== this.#verified.length) return false;

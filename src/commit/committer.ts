@@ -6,7 +6,7 @@ import type { DueCommit } from './core/commit-queue.ts';
 export interface CommitConnection {
   /**
    * Commits the entries in order, and calls `done` with the index of each. Rejects with the first error, without
-   * attempting the later entries. Within a group, `memberDone` is called as each member except the last is committed.
+   * attempting the later entries. For a group, `memberDone` is also called after each transaction except the last.
    */
   commit(entries: readonly DueCommit[], done: (index: LogIndex) => void, memberDone: (gid: Gid) => void): Promise<void>;
 }
@@ -18,7 +18,7 @@ export interface CommitterOptions {
    * were not.
    */
   readonly committed: (index: LogIndex) => void;
-  /** Reports that one member of a group is committed, while the rest of the group is still in progress. */
+  /** Reports that one transaction of a group is committed, while the rest of the group is still in progress. */
   readonly memberCommitted: (gid: Gid) => void;
   /** Reports the first failure. The committer then starts no commit until `reset` is called. */
   readonly failed: (error: Error) => void;
@@ -26,7 +26,7 @@ export interface CommitterOptions {
 
 /** A pause during which the committer starts no new commits. */
 export interface CommitPause {
-  /** Resolves when no commit is in progress any more, which includes the case that the committer failed or stopped. */
+  /** Resolves when the commits in progress have ended, even if the committer has failed or was stopped. */
   readonly idle: Promise<void>;
   /**
    * Resumes commits. Returns false if the committer was stopped or reset during the pause. The caller must then discard
@@ -55,7 +55,7 @@ export class Committer {
   readonly #options: CommitterOptions;
   #order = new CommitLanes(1);
   #lanes: Lane[] = [];
-  /** The committer is initially stopped, until `reset` sets the number of lanes. */
+  /** Whether new entries are ignored. True until the first `reset`, and after a failure or `stop`. */
   #stopped = true;
   #idle: (() => void)[] = [];
 
@@ -63,7 +63,10 @@ export class Committer {
     this.#options = options;
   }
 
-  /** Queues an entry for commit. An entry with empty `names` is already committed, and is only reported in order. */
+  /**
+   * Queues an entry for commit. If `entry.names` lists no gid, PostgreSQL has already committed the entry, and only the
+   * `committed` callback remains to be called, in log order.
+   */
   commit(entry: DueCommit): void {
     if (!this.#stopped) this.#begin(this.#order.add(entry));
   }
@@ -146,8 +149,8 @@ export class Committer {
   }
 
   /**
-   * Starts or restarts the committer with empty queues. With one lane, every commit waits for the previous commit
-   * (`commit.order: strict`). With several, entry i goes through lane i mod `lanes`.
+   * Starts or restarts the committer with `lanes` empty queues, which commit concurrently. Log entry i goes to queue i
+   * mod `lanes`. With one queue, every commit waits for the previous commit (`commit.order: strict`).
    */
   reset(lanes: number): void {
     if (this.#isRunning) throw new Error('the committer is still running');

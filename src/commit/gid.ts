@@ -2,8 +2,8 @@ import { STEPS } from '../runtime/hybrid-clock.ts';
 import type { Epoch, Gid, NodeId } from '../runtime/ids.ts';
 
 /**
- * The fields of a gid. The triple (node, epoch, sequence) is unique, because an epoch belongs to one run of one proxy
- * and the sequence counts within it. The pair (clock, node) is the conflict priority: the older transaction wins.
+ * The fields of a gid. The triple (node, epoch, sequence) is unique, because a proxy numbers its transactions, and gets
+ * a new epoch after a restart. The pair (clock, node) is the conflict priority: the older transaction wins.
  */
 export interface GidParts {
   /** The cluster's name, which distinguishes its gids from other prepared transactions on the same server. */
@@ -42,7 +42,7 @@ function base36(whole: number): string {
 /** The sequence numbers of groups start here, far above those of transactions, which start at 1. */
 const FIRST_GROUP = 2 ** 40;
 
-/** Returns the gid for the `number`-th group of this process. A group has the priority of its oldest member. */
+/** Returns the gid for the `number`-th group of this process. A group has the priority of its oldest transaction. */
 export function groupGid(members: readonly Gid[], number: number): Gid {
   let oldest: GidParts | undefined;
   for (const gid of members) {
@@ -53,7 +53,7 @@ export function groupGid(members: readonly Gid[], number: number): Gid {
   return formatGid({ ...oldest, sequence: FIRST_GROUP + number });
 }
 
-/** Returns the text that identifies a replayed transaction in the WAL: its gid, followed by any group members. */
+/** Returns the text that identifies a replay in the WAL: its gid and, for a group, the gids of its transactions. */
 export const formatGidList = (gid: Gid, members: readonly Gid[] | undefined): string =>
   [gid, ...(members ?? [])].join(' ');
 

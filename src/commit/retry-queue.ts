@@ -2,8 +2,8 @@ import type { Gid } from '../runtime/ids.ts';
 import { parseGid } from './gid.ts';
 
 /**
- * The result of a retry. `lost` means another lost conflict. `other` means that the transaction ended in some other
- * way, or that its slot expired.
+ * The result of a retry. `lost` means that it lost a conflict again. `other` means that the transaction ended in some
+ * other way, or ran for longer than SLOT_TIMEOUT.
  */
 export type RetryResult = 'committed' | 'lost' | 'other';
 
@@ -11,11 +11,11 @@ export type RetryResult = 'committed' | 'lost' | 'other';
 export interface RetrySlot {
   /** Whether the client may begin its retry. */
   readonly granted: boolean;
-  /** Releases the slot, or leaves the queue if the slot is not granted yet. Idempotent. */
+  /** Ends the retry so that the next client can start, or leaves the queue if the client still waits. Idempotent. */
   end(how: RetryResult): void;
 }
 
-/** Milliseconds after which a granted slot expires, so that a client that is idle in transaction blocks no others. */
+/** Milliseconds after which a retry no longer counts as running, so that an idle transaction cannot block the queue. */
 const SLOT_TIMEOUT = 1000;
 const FIRST_LIMIT = 4;
 const HIGHEST_LIMIT = 1000;
@@ -32,7 +32,7 @@ export class RetryQueue {
   /** The longest time that a client waits in the queue, in milliseconds. 0 disables the queue. */
   maxWait: number;
   readonly #active = new Set<Ticket>();
-  /** The waiting clients, ordered by the age of the first transaction that each lost, oldest first. */
+  /** The waiting clients, oldest first. A client has the age of its first transaction that lost a conflict. */
   readonly #waiting: Ticket[] = [];
   #limit = FIRST_LIMIT;
 
@@ -45,8 +45,8 @@ export class RetryQueue {
   }
 
   /**
-   * Requests a slot for a retry. `senior` is the first transaction that the client lost. `wake` is called when the slot
-   * is granted, which can be before this method returns.
+   * Requests permission to retry. `senior` is the client's first transaction that lost a conflict, and determines its
+   * place in the queue. `wake` is called when the client may retry, which can be before this method returns.
    */
   enter(senior: Gid, wake: () => void): RetrySlot {
     const ticket = new Ticket(parseGid(senior)?.clock ?? 0, wake, (how) => this.#ended(ticket, how));

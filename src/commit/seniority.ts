@@ -6,8 +6,8 @@ import { parseGid } from './gid.ts';
 const SENIORITY = 30_000 * STEPS;
 
 /**
- * Returns the clock value that a client's next transaction inherits from `senior`, its transaction that lost a
- * conflict. Returns undefined if there is no such transaction, or if it is too old.
+ * Returns the conflict priority, as a clock value, that a client's next transaction inherits. `senior` is the client's
+ * earlier transaction that lost a conflict. Returns undefined if there is none, or if it is too old.
  */
 export function seniority(senior: Gid | undefined, now: number): number | undefined {
   const clock = senior === undefined ? undefined : parseGid(senior)?.clock;

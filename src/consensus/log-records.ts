@@ -106,8 +106,9 @@ export function decodeRecord(bytes: Buffer, start: number): Decoded | null {
 }
 
 /**
- * Returns the offset of a valid record from a later batch than the invalid record at `broken`, or null. Such a record
- * proves that the invalid record was once durable, and is not a torn write.
+ * Searches for a valid record that was written in a later batch than the invalid record at offset `broken`. Returns its
+ * offset, or null. Each batch is flushed before the next is written, so such a record proves that the invalid record
+ * was once durable, and is not a torn write.
  */
 export function findProofOfDamage(bytes: Buffer, broken: number): number | null {
   for (let at = broken + 8; at + FRAME + BODY_HEAD <= bytes.length; at += 8) {

@@ -7,8 +7,8 @@ import type { Disk } from './disk.ts';
 import { decodeRecord, findProofOfDamage, type Decoded, type LogRecord } from './log-records.ts';
 
 /**
- * Data that were durable have been damaged. The node must not vote or acknowledge with the remaining log, because it
- * may have acknowledged more. The node must be cloned again, or its disk restored.
+ * Durable data of the log have been damaged. The node must not take part in Raft with the rest of the log, because it
+ * may have acknowledged entries that are now lost. The node must be cloned again, or its disk restored.
  */
 export class LogCorruption extends Error {
   readonly file: string;
@@ -39,12 +39,11 @@ export interface Recovered {
   readonly segments: RecoveredSegment[];
   /** Segments that were being removed when the process ended. */
   readonly leftovers: string[];
-  /**
-   * The offset at which the last segment's valid records end. `tornTail` is true if a partial write follows and must be
-   * removed. `sealed` is true if the segment ends with a seal record.
-   */
+  /** The offset at which the last segment's valid records end. */
   readonly end: number;
+  /** Whether a partial write follows `end`, and must be removed. */
   readonly tornTail: boolean;
+  /** Whether the last segment ends with the record that marks it as full. */
   readonly sealed: boolean;
 }
 
@@ -82,7 +81,7 @@ interface Tail {
   readonly sealed: boolean;
 }
 
-/** Passes every valid record of one segment to `replay`. Only the last segment may end without a seal record. */
+/** Passes every valid record of one segment to `replay`. Only the last segment may lack the end marker, `seal`. */
 function scan(path: string, bytes: Buffer, last: boolean, replay: Replay): Tail {
   let at = 0;
   let sealed = false;

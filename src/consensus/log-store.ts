@@ -236,7 +236,7 @@ export class LogStore implements Storage {
     await this.#beginSegment(this.#segments.at(-1)!.segment + 1);
   }
 
-  /** Starts a new segment from the spare file. The file is renamed only after its header is durable. */
+  /** Starts a new segment from the preallocated spare file. The file is renamed only after its header is durable. */
   async #beginSegment(segment: number): Promise<void> {
     // Retry once: filling the spare file in the background may have failed on a disk that was temporarily full.
     await (this.#spare ?? this.#fillSpare()).catch(() => this.#fillSpare());
@@ -260,7 +260,10 @@ export class LogStore implements Storage {
     this.#spare.catch(() => undefined);
   }
 
-  /** Fills the spare file with zeros. Each piece is synced, because one large flush would delay the log's own syncs. */
+  /**
+   * Preallocates the file for the next segment by filling it with zeros. Each piece is synced separately, because one
+   * large flush would delay the log's own syncs.
+   */
   async #fillSpare(): Promise<void> {
     const file = await this.#disk.open(join(this.#directory, SPARE), true);
     try {
@@ -282,7 +285,8 @@ export class LogStore implements Storage {
 const NOTHING: AppendRequest = { hardState: null, truncateFrom: null, snapshot: null, entries: [] };
 
 /**
- * Returns a request's records in an order of which every prefix is valid after a crash: the term before its entries.
+ * Converts a request to log records. A crash may leave only the first few on disk, so a new term must come before the
+ * entries of that term.
  */
 function recordsOf({ hardState, truncateFrom, entries }: AppendRequest): LogRecord[] {
   const records: LogRecord[] = [];

@@ -1,7 +1,7 @@
 /** A voter that receives its ticks from a RaftClock. */
 export interface Ticking {
   tick(): void;
-  /** The number of upcoming ticks that will only advance counters, and can therefore be delivered late. */
+  /** The number of upcoming ticks in which no timeout expires and no heartbeat is due. They can be delivered late. */
   readonly uneventfulTicks: number;
 }
 
@@ -14,11 +14,11 @@ export interface RaftClockOptions {
 }
 
 /**
- * Delivers ticks to a voter without waking up for each tick. Ticks that only advance counters are delivered in a batch,
- * before the next event or when a timeout is due.
+ * Delivers ticks to a voter without waking up for each tick. Ticks in which no timeout expires are delivered in a
+ * batch, before the next event or when a timeout is due.
  *
- * After a stall of the process, only those uneventful ticks are delivered, and the rest are dropped. The voter
- * therefore reads its pending messages before it concludes that a peer has timed out.
+ * After a stall of the process, the missed ticks are delivered only until just before the next timeout, and the rest
+ * are dropped. The voter therefore reads its pending messages before it concludes that a peer has timed out.
  */
 export class RaftClock {
   readonly #voter: Ticking;
@@ -26,8 +26,9 @@ export class RaftClock {
   readonly #late: (milliseconds: number) => void;
   readonly #now: () => number;
   #timer: NodeJS.Timeout | undefined;
-  /** The time at which the timer fires. `#counted` is the time up to which ticks have been delivered. */
+  /** The time at which the timer fires. */
   #due = Infinity;
+  /** The time up to which ticks have been delivered. */
   #counted = 0;
 
   constructor(voter: Ticking, { tick, late = () => undefined, now = () => performance.now() }: RaftClockOptions) {
@@ -49,8 +50,8 @@ export class RaftClock {
   }
 
   /**
-   * Delivers the elapsed ticks. Call this before each event, so that earlier time is not charged to a timeout that the
-   * event restarts.
+   * Delivers the elapsed ticks. Call this before each event: the event may restart a timeout, and ticks from before the
+   * event must not count toward the new timeout.
    */
   catchUp(): void {
     if (this.#timer === undefined) return;

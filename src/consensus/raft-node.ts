@@ -39,7 +39,7 @@ export interface RaftNodeOptions {
   readonly config: RaftConfig;
   readonly restored: Restored;
   readonly storage: Storage;
-  /** Sends a message without blocking; it may be lost. A message references log entries, so it must not be modified. */
+  /** Sends a message without blocking or guaranteeing delivery. Must not modify it: its entries belong to the log. */
   readonly send: (to: NodeId, message: Message) => void;
   readonly handlers: RaftHandlers;
   /** The options of the built-in clock. If they are omitted, the caller must call `tick`. */
@@ -106,7 +106,7 @@ export class RaftNode {
     this.#clock?.start();
   }
 
-  /** Stops the node after storage has completed its requests. To hand over first, call `transferLeadership`. */
+  /** Stops the node after storage has completed its requests. A leader can call `transferLeadership` first. */
   async stop(): Promise<void> {
     if (this.#state === 'ended') return;
     this.#end();
@@ -121,7 +121,7 @@ export class RaftNode {
     this.#step({ type: 'tick' });
   }
 
-  /** The number of upcoming ticks that will only advance counters; see RaftCore. */
+  /** The number of upcoming ticks in which no timeout expires and no heartbeat is due. */
   get uneventfulTicks(): number {
     return this.#core.uneventfulTicks;
   }
@@ -172,17 +172,17 @@ export class RaftNode {
     this.#step({ type: 'campaign' });
   }
 
-  /** Reports that another voter's process has ended. If it was the leader, an election starts without the timeout. */
+  /** Reports that another voter's process has ended. If that voter was the leader, an election starts early. */
   stopped(voter: NodeId): void {
     this.#step({ type: 'stopped', voter });
   }
 
-  /** Turns this learner into a full voter. Call this only after the voting right has been persisted. */
+  /** Lets this node vote and count toward majorities. Call this only after the voting right has been persisted. */
   grantVotingRight(): void {
     this.#step({ type: 'counts' });
   }
 
-  /** Changes the voters. The list may differ from any node's by at most one voter; see the `voters` event. */
+  /** Changes the voters. The list may differ from any other node's by at most one voter, so that majorities overlap. */
   changeVoters(voters: readonly NodeId[], observers: readonly NodeId[]): void {
     this.#step({ type: 'voters', voters, observers });
   }

@@ -57,8 +57,9 @@ interface Session {
   readonly held: Map<string, HeldModes>;
   waiter: Waiter | undefined;
   /**
-   * The sessions of the same node that block this session inside PostgreSQL. The value is the number of the advisory
-   * lock request on which the blocker itself was waiting. An item is ignored once that request has ended.
+   * The sessions of the same node that block this session inside PostgreSQL, for example with a row lock. Each blocker
+   * is itself waiting for an advisory lock, and maps to the number of that request. Once that request has ended, the
+   * blocker is ignored.
    */
   readonly blockers: Map<Session, number>;
 }
@@ -71,8 +72,8 @@ interface Waiter {
 }
 
 /**
- * An edge of the wait-for graph. `session` waits for an advisory lock if its `waiter` is set, and otherwise waits
- * inside PostgreSQL.
+ * An edge of the wait-for graph: `session` waits for `blocker`. The wait is for an advisory lock if `session.waiter` is
+ * set, and otherwise for a lock inside PostgreSQL.
  */
 interface WaitEdge {
   readonly session: Session;
@@ -111,7 +112,7 @@ export class AdvisoryLocks {
     return this.#locks.size === 0;
   }
 
-  /** Whether any session is tracked. A session without locks is still tracked, for the number of its last request. */
+  /** Whether any session is tracked. A session stays tracked without locks, so that duplicate requests are detected. */
   get hasSessions(): boolean {
     return this.#sessions.size > 0;
   }
@@ -209,7 +210,10 @@ export class AdvisoryLocks {
     return outcomes;
   }
 
-  /** Releases the locks of the node's sessions, in this and earlier epochs. No session may still rely on them. */
+  /**
+   * Releases the locks of the node's sessions in `epoch` and earlier epochs. Call this only when none of those sessions
+   * can still assume that it holds a lock.
+   */
   free(node: NodeId, epoch: Epoch): readonly LockOutcome[] {
     const outcomes: LockOutcome[] = [];
     for (const session of [...this.#sessions.values()]) {
@@ -232,8 +236,9 @@ export class AdvisoryLocks {
   }
 
   /**
-   * Releases all locks of a session and forgets it. Until this call, even a session without locks is tracked. Otherwise
-   * a late duplicate of a denied or released LOCK would acquire a lock that the session no longer wants.
+   * Releases all locks of a session and forgets it. A session must not be forgotten merely because it holds no lock:
+   * its last request number is needed to ignore a late duplicate of a LOCK request, which would otherwise acquire a
+   * lock that the session no longer wants.
    */
   #end(session: Session, outcomes: LockOutcome[]): void {
     for (const name of [...session.held.keys()]) {

@@ -37,7 +37,10 @@ export const hasHolderAmong = ({ holders }: ClientPrepared, members: Members): b
  */
 export class ClientPreparedTransactions {
   readonly #transactions: Map<Gid, ClientPrepared>;
-  /** The index of the last COMMIT of a client-prepared transaction that each member lacked in its current epoch. */
+  /**
+   * Tracks the members that had not prepared a client-prepared transaction when the log committed it. Each such member
+   * maps to the index of the latest COMMIT entry for which that happened in its current epoch.
+   */
   readonly #lacked: Map<NodeId, LogIndex>;
 
   constructor(snapshot?: ClientPreparedSnapshot) {
@@ -78,22 +81,24 @@ export class ClientPreparedTransactions {
 
   /**
    * Returns a rejection if a commit by `origin` could overwrite the rows of a client-prepared transaction, even with
-   * the votes of all members. `committed` is the index up to which the origin had committed. The class comment explains
-   * both rules.
+   * the votes of all members. `committed` is the log index up to which the origin had committed. There are two cases:
+   *
+   * - The log has committed the client-prepared transaction, but the origin does not have its changes yet.
+   * - No current member has the transaction prepared, so no member's locks protect its rows.
    */
   checkWriter(origin: NodeId, committed: number, members: Members): Rejection | undefined {
     const index = this.#lacked.get(origin);
     if (index !== undefined && committed < index) return { type: 'origin-lacks', index };
     for (const one of this.#transactions.values()) {
-      // A transaction without any holder can never commit, so its rows need no protection.
+      // A transaction that is no longer prepared on any node can never commit, so its rows need no protection.
       if (one.holders.length > 0 && !hasHolderAmong(one, members)) return holdersAway(one);
     }
     return undefined;
   }
 
   /**
-   * Whether the node's PostgreSQL knows the reads of all client-prepared SERIALIZABLE transactions. Only then can it
-   * detect their serialization conflicts with other transactions.
+   * Whether all client-prepared SERIALIZABLE transactions ran on this node, and are still prepared there. Only then
+   * does its PostgreSQL know what they have read, which it needs to detect serialization conflicts with them.
    */
   areReadsKnownTo(node: NodeId): boolean {
     return this.list().every(
@@ -120,8 +125,9 @@ export class ClientPreparedTransactions {
   }
 
   /**
-   * Applies an ADMIT entry. The node stops being a holder of the `lost` transactions. Its item in `#lacked` is removed,
-   * because a new member accepts no writes until it has all earlier commits.
+   * Applies the admission of a node. `lost` lists the client-prepared transactions that its PostgreSQL no longer has.
+   * The commits that the node lacked need no more tracking, because a new member accepts no writes until it has all
+   * earlier commits.
    */
   admit(node: NodeId, lost: readonly Gid[] = []): void {
     this.#lacked.delete(node);

@@ -2,21 +2,23 @@ import type { LogIndex } from '../../runtime/ids.ts';
 import { COMMIT_WINDOW } from './commit-progress.ts';
 import type { DueCommit } from './commit-queue.ts';
 
-/** An entry and the lane that must commit it. A lane commits its entries in the order of assignment. */
+/** An entry and its lane: the number of the queue that must commit it, after the entries assigned there earlier. */
 export interface Assigned {
   readonly lane: number;
   readonly entry: DueCommit;
 }
 
 /**
- * Distributes commits over *lanes*, each of which commits in log order. Entry i goes to lane i mod the number of lanes.
- * An entry waits if it is too far ahead of the oldest unfinished commit. Finished commits are reported in log order.
+ * Distributes commits over *lanes*: queues that run concurrently, each in log order. Entry i goes to lane i mod the
+ * number of lanes. An entry waits if it is too far ahead of the oldest unfinished commit. Finished commits are reported
+ * in log order.
  */
 export class CommitLanes {
   readonly #lanes: number;
   #waiting: DueCommit[] = [];
-  /** The indexes that are assigned but not yet reported, in log order. `#done` has the subset that is committed. */
+  /** The indexes that were released for commit, but that `done` has not reported yet, in log order. */
   #inProgress: LogIndex[] = [];
+  /** The indexes that are committed, but cannot be reported until an earlier entry is committed too. */
   readonly #done = new Set<LogIndex>();
   #paused = false;
 
@@ -31,8 +33,10 @@ export class CommitLanes {
   }
 
   /**
-   * Records that a lane has committed `index`. `reported` lists, oldest first, the newly finished entries that have no
-   * unfinished predecessor. `assigned` lists the entries that can start as a result.
+   * Records that the entry at `index` is committed. Returns:
+   *
+   * - `reported`: the committed indexes to report, in log order. If 6 commits before 5, the call for 5 returns both.
+   * - `assigned`: the waiting entries that can start as a result.
    */
   done(index: LogIndex): { readonly reported: readonly LogIndex[]; readonly assigned: readonly Assigned[] } {
     this.#done.add(index);
@@ -71,8 +75,8 @@ export class CommitLanes {
   }
 
   /**
-   * Whether an entry must wait because it is outside COMMIT_WINDOW. The limit lets a reader of the WAL know when no
-   * older commit can follow.
+   * Whether an entry must wait because it is COMMIT_WINDOW or more entries ahead of the oldest unfinished commit. This
+   * bounds how far commits can be out of order, so a reader of the WAL knows when it has seen all older commits.
    */
   #isFarAhead(index: LogIndex): boolean {
     return this.#lanes > 1 && this.#inProgress.length > 0 && index - this.#inProgress[0] >= COMMIT_WINDOW;

@@ -7,24 +7,27 @@ import type { LogIndex } from '../../runtime/ids.ts';
 export const COMMIT_WINDOW = 64;
 
 /**
- * The replication origin positions of one set of commit lanes. Element i is the last log index that lane i committed.
- * Lane i handles the indexes that equal i modulo the number of lanes.
+ * The progress of a set of *lanes*: queues that commit concurrently, each under its own replication origin. Element i
+ * is the last log index that lane i committed. With four lanes, for example, lane 1 commits entries 1, 5, 9 and so on.
  */
 export type LanePositions = readonly LogIndex[];
 
 /**
- * Derives which log entries PostgreSQL has committed from the positions of the commit lanes' replication origins. Each
- * lane commits in log order, so all of its entries up to its position are committed.
+ * Derives which log entries PostgreSQL has committed. Commits run in concurrent queues, called *lanes*. Each lane
+ * commits in log order, and stores its last index, its *position*, in a replication origin. An entry is therefore
+ * committed if the position of its lane has reached it.
  *
- * There can be several sets of lanes, because `commit.order` and `commit.committers` may change between runs. A lane
- * skips an entry only if another set has committed it, so the rule holds for every set. Strict order uses a single
- * lane, whose position covers all entries. In relaxed order, that single position is still advanced periodically.
+ * A change of `commit.order` or `commit.committers` changes the number of lanes, so PostgreSQL can have several sets of
+ * positions. The rule holds for every set, because a lane skips an entry only if another set has committed it.
+ *
+ * Strict order uses a set of just one lane, whose position covers all entries. Relaxed order also advances that
+ * position periodically.
  */
 export class CommitProgress {
   readonly #sets: readonly LanePositions[];
   /**
-   * The index up to which every COMMIT entry is proven to be committed. This is a lower bound, because the entries that
-   * follow it need not be COMMIT entries.
+   * The index up to which PostgreSQL has certainly committed every COMMIT entry. The true value may be higher: an entry
+   * of another kind leaves no trace in PostgreSQL, and so looks like a missing commit.
    */
   readonly contiguous: LogIndex;
   /** The highest index that is committed. */
@@ -44,11 +47,12 @@ export class CommitProgress {
   }
 
   /**
-   * Returns the index up to which commits can be proven after a restart, given that a single lane has committed up to
-   * `index` since these positions were read. Infinity means that all commits can be proven.
+   * Returns the index up to which the replication origins would prove, after a restart, that no commit is missing.
+   * Infinity means that there is no limit. The node must have been committing strictly in log order since this object
+   * was created, and have reached `index`.
    *
-   * The result is finite until the single lane passes the highest position of an earlier run with several lanes. The
-   * positions of such a run leave gaps, and do not show whether an entry in a gap was a COMMIT.
+   * There is a limit if the node committed out of order before. That leaves gaps below `highest`, and the replication
+   * origins do not show whether an entry in a gap was a COMMIT. The limit ends when `index` reaches `highest`.
    */
   provenBy(index: LogIndex): LogIndex {
     const { contiguous, highest } = this;
@@ -57,7 +61,7 @@ export class CommitProgress {
   }
 }
 
-/** Returns the highest index up to which this set of lanes has left no gap. */
+/** Returns the index just before the first log entry that these positions do not show as committed. */
 function contiguousIndex(positions: LanePositions): number {
   const { length } = positions;
   const next = (position: number, lane: number): number =>

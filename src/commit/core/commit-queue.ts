@@ -6,8 +6,8 @@ export interface DecidedCommit {
   readonly index: LogIndex;
   readonly gid: Gid;
   /**
-   * The gids of a group's members, which the origin has prepared individually. The last member is committed only after
-   * all the others.
+   * If `gid` names a group, the gids of the transactions in it, which the origin has prepared individually. The last of
+   * them is committed only after all the others.
    */
   readonly members?: readonly Gid[] | undefined;
   readonly database: string;
@@ -32,7 +32,7 @@ export function dueCommit(entry: DecidedCommit, names: readonly Gid[]): DueCommi
   return { index, gid, members, database, time, dependsOn, notify, names };
 }
 
-/** Returns all gids that a COMMIT entry decides: its own gid and, for a group, the gids of the members. */
+/** Returns all gids that a COMMIT entry decides: its own gid and, for a group, the gids of the transactions in it. */
 export const gidsIn = ({ gid, members }: { gid: Gid; members?: readonly Gid[] | undefined }): readonly Gid[] =>
   members === undefined ? [gid] : [gid, ...members];
 
@@ -51,21 +51,24 @@ export class CommitQueue {
   readonly #gids = new Set<Gid>();
   #committed = 0 as LogIndex;
   #dispatched = 0 as LogIndex;
-  /** The commits found in PostgreSQL at the last recovery. In relaxed order, some may be beyond `#committed`. */
+  /**
+   * The commits found in PostgreSQL at the last recovery. Some may be beyond `#committed`, because `commit.order:
+   * relaxed` commits out of order.
+   */
   #found = new CommitProgress([]);
   #applied: LogIndex;
   /** Every COMMIT entry after this index, up to `#applied`, has been passed to `add`. */
   #gapEnd: LogIndex;
 
-  /** Starts after a snapshot. `applied` is the snapshot's index, and `lastCommit` is its last COMMIT entry. */
+  /** Starts after a Raft snapshot. `applied` is the snapshot's index, and `lastCommit` is its last COMMIT entry. */
   constructor(lastCommit: LogIndex, applied: LogIndex) {
     this.#gapEnd = lastCommit;
     this.#applied = applied;
   }
 
   /**
-   * The index up to which PostgreSQL has committed every entry. Entries other than COMMIT count as soon as they are
-   * applied and all earlier entries are committed.
+   * The index up to which PostgreSQL has committed every entry. An entry other than COMMIT needs no work in PostgreSQL,
+   * so it counts once this node has read it from the log and committed all earlier entries.
    */
   get committed(): LogIndex {
     if (!this.isComplete) return this.#committed;
@@ -73,12 +76,15 @@ export class CommitQueue {
     return Math.max(this.#committed, this.#applied) as LogIndex;
   }
 
-  /** Whether the queue has no gap: it contains every applied COMMIT entry that PostgreSQL has not committed. */
+  /**
+   * Whether the queue has no gap. A gap arises when a Raft snapshot replaces COMMIT entries that this node's PostgreSQL
+   * has not committed yet.
+   */
   get isComplete(): boolean {
     return this.#committed >= this.#gapEnd;
   }
 
-  /** The index of the last COMMIT entry that the queue has not seen. If there is a gap, it ends here. */
+  /** The index of the last COMMIT entry that the queue may lack because a Raft snapshot has replaced it. */
   get gapEnd(): LogIndex {
     return this.#gapEnd;
   }
@@ -180,8 +186,9 @@ export class CommitQueue {
   }
 
   /**
-   * Closes the gap between PostgreSQL's last commit and `gapEnd` with entries from a donor's history, oldest first.
-   * Entries of databases that were dropped since are absent, because no node has their history.
+   * Adds the COMMIT entries that the queue lacks because a Raft snapshot replaced them. `entries` come from a donor's
+   * history, oldest first, and lie between PostgreSQL's last commit and `gapEnd`. Entries of databases that were
+   * dropped since are absent, because no node has their history.
    */
   fill(entries: readonly DecidedCommit[]): void {
     let last = this.#committed;

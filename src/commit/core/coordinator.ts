@@ -15,8 +15,8 @@ import * as reports from './reports.ts';
  * the transaction's epoch (I6).
  *
  * A *group* (docs/internals/groups.md) has its own gid, and represents several transactions from `collecting` on. Where
- * a single transaction would be aborted, a group is dissolved: the peers roll it back, and its members continue
- * individually. One member's failure therefore never aborts another member.
+ * a single transaction would be aborted, a group is split up: the peers roll it back, and its transactions continue
+ * individually. The failure of one transaction therefore never aborts the others.
  *
  * An *unprepared* transaction (docs/internals/unprepared.md) stays open in its session, because PostgreSQL cannot
  * prepare it. If the session is lost, its locks are released before the proxy notices. Two rules make that safe:
@@ -40,15 +40,15 @@ export type CoordinatorEvent =
       readonly dependsOn: LogIndex;
       /** Whether this is an unprepared transaction, which stays open in its session until the decision. */
       readonly isUnprepared?: boolean | undefined;
-      /** The client's identifier, if this is a client-prepared transaction. */
+      /** The identifier from the client's own PREPARE TRANSACTION, if this is a client-prepared transaction. */
       readonly clientName?: ClientName | undefined;
       /** Monotonic milliseconds, as in `tick`. */
       readonly now: number;
     }
   | { readonly type: 'prepared'; readonly gid: Gid; readonly now: number }
   /**
-   * Combines the member transactions into a group with a new gid. All members are prepared on this node, although for
-   * some only the decoder may have reported that so far.
+   * Combines the transactions in `members` into a group with the new `gid`. The decoder has found all of them prepared,
+   * but the `prepared` event of some may still be on its way.
    */
   | { readonly type: 'group'; readonly gid: Gid; readonly members: readonly Gid[]; readonly now: number }
   /** The decoder of this database is making progress, so transactions that wait for it must not time out yet. */
@@ -97,7 +97,7 @@ export type CoordinatorEvent =
   | { readonly type: 'parked'; readonly gid: Gid; readonly index: LogIndex }
   /** Everything up to `index` is committed in that node's PostgreSQL. */
   | { readonly type: 'committed'; readonly node: NodeId; readonly index: LogIndex }
-  /** One member of a group is committed on this node, while the rest of the group is still in progress. */
+  /** One transaction of a group is committed on this node, while the rest of the group is still in progress. */
   | { readonly type: 'member-committed'; readonly gid: Gid }
   /** The state of PostgreSQL was read again, for example after a reconnection. `prepared` has the gids found there. */
   | { readonly type: 'recovered'; readonly prepared: ReadonlySet<Gid> }
@@ -107,7 +107,7 @@ export type CoordinatorEffect =
   | {
       readonly type: 'propose';
       readonly gid: Gid;
-      /** The gids of the member transactions, if this is a group. */
+      /** If `gid` names a group, the gids of the transactions in it. */
       readonly members: readonly Gid[] | undefined;
       readonly database: string;
       readonly to: NodeId;
@@ -123,7 +123,7 @@ export type CoordinatorEffect =
   | { readonly type: 'tell-aborted'; readonly gid: Gid }
   | { readonly type: 'rollback-prepared'; readonly gid: Gid; readonly database: string }
   | { readonly type: 'answer'; readonly gid: Gid; readonly outcome: CoordinatorOutcome }
-  /** Announce the transaction to all peers under its own gid, because its group was dissolved. */
+  /** Announce the transaction to all peers under its own gid, because its group was split up. */
   | { readonly type: 'announce-alone'; readonly gid: Gid }
   /** Announce the transaction to one member, which was newly admitted or has not voted yet. */
   | { readonly type: 'announce'; readonly gid: Gid; readonly to: NodeId }
@@ -160,7 +160,7 @@ export interface CoordinatorSettings {
   readonly decisionTimeout: number;
 }
 
-/** Milliseconds that a group may wait for its votes before it is dissolved. */
+/** Milliseconds that a group may wait for its votes. After that, its transactions continue individually. */
 const GROUP_VOTE_TIMEOUT = 1000;
 
 export class Coordinator {
@@ -171,11 +171,14 @@ export class Coordinator {
   #leader: { readonly node: NodeId; readonly term: number } | undefined;
   /** Numbers the proposals of this process, so that the leader can drop a proposal that arrives out of order. */
   #attempts = 0;
-  /** The last value assigned to `OwnTransaction.order`. */
+  /** Numbers the transactions in the order in which this node prepared them (`OwnTransaction.order`). */
   #order = 0;
   /** The unprepared transactions that have not yet ended on this node. */
   readonly #unprepared = new Set<OwnTransaction>();
-  /** The log index that this node must commit before it makes new proposals. Set by the rejection `origin-lacks`. */
+  /**
+   * The log index that this node must commit before it makes new proposals. The leader demands this when the log has
+   * committed a client-prepared transaction whose changes this node lacks.
+   */
   #requiredIndex = 0;
   #now = 0;
   #effects: CoordinatorEffect[] = [];
@@ -220,8 +223,8 @@ export class Coordinator {
   }
 
   /**
-   * Whether this is an unprepared transaction whose session was lost. If the log commits it, this node must treat it
-   * like another node's transaction.
+   * Whether this is an unprepared transaction that PostgreSQL rolled back when its session was lost. If the log still
+   * commits it, this node must fetch and replay it like another node's transaction.
    */
   isLost(gid: Gid): boolean {
     return this.#transactions.get(gid)?.lost === true;
@@ -300,8 +303,8 @@ export class Coordinator {
         t.announced = true;
         return this.#proposeIfReady(t, false);
       case 'progress':
-        // Ignore reports before the announcement: a member that waits for this node's decoder reports progress even if
-        // the decoder is stuck.
+        // Ignore a peer's progress reports until the transaction is fully decoded and announced. A peer that waits for
+        // this node's decoder keeps reporting progress even if the decoder is stuck.
         if (t.announced) t.lastProgressAt = event.now;
         return;
       case 'prepare-failed':
@@ -383,9 +386,10 @@ export class Coordinator {
   }
 
   /**
-   * Proposes the transaction if it has all votes and nothing else blocks it. With `again`, also repeats a proposal
-   * whose result is unknown, even if a vote is missing by now. Either the earlier proposal is in the log, or the
-   * leader's rejection returns the transaction to `collecting`.
+   * Proposes the transaction if it has all votes and nothing else blocks it.
+   *
+   * With `again`, an unanswered proposal is also repeated, even if a newly admitted member has not voted. Either the
+   * first proposal is already in the log, or the leader rejects the repetition and votes are collected again.
    */
   #proposeIfReady(t: OwnTransaction, again: boolean): void {
     const leader = this.#leader;
@@ -396,8 +400,8 @@ export class Coordinator {
     if (!repeated && !this.#hasCommitted(this.#settings.self, this.#requiredIndex)) return;
     // An unprepared transaction would not survive a crash of this server, so another node must have prepared it.
     if (!repeated && t.isUnprepared && t.votes.size === 0) return this.#abort(t, reports.unpreparedWithoutPeer());
-    // An absent node can only catch up on changes that PostgreSQL can decode. Wait for proof of that: either the
-    // announcement or another node's vote.
+    // Do not commit changes that PostgreSQL cannot decode, because an absent node could never catch up on them. The
+    // announcement, or another node's vote, proves that they were decoded.
     if (t.votes.size === 0 && !t.announced) return;
     t.phase = 'proposing';
     t.attempt = ++this.#attempts;
@@ -425,7 +429,7 @@ export class Coordinator {
     return [...this.#unprepared].some((held) => held !== t && held.order < order);
   }
 
-  /** If `t` is an unprepared transaction, records its end on this node and unblocks the transactions behind it. */
+  /** If `t` is an unprepared transaction, records its end, and proposes the later transactions that waited for it. */
   #endUnprepared(t: OwnTransaction): void {
     if (this.#unprepared.delete(t))
       for (const one of [...this.#transactions.values()]) this.#proposeIfReady(one, false);
@@ -445,8 +449,9 @@ export class Coordinator {
   }
 
   /**
-   * Hands a lost unprepared transaction that the log has committed over to catch-up, which fetches it from a peer.
-   * Later local transactions are aborted, because they may have changed the same rows.
+   * Handles an unprepared transaction that the log has committed, but that PostgreSQL rolled back when its session was
+   * lost. Catch-up will fetch it from a peer. Later local transactions are aborted, because they may have changed the
+   * same rows.
    */
   #leaveToCatchUp(t: OwnTransaction): void {
     for (const one of [...this.#transactions.values()]) {
@@ -549,7 +554,8 @@ export class Coordinator {
       if (t.phase === 'decided') {
         this.#finishIfCommitted(t);
       } else if (t.phase !== 'aborting' && members.get(this.#settings.self) !== t.parts.epoch) {
-        // The epoch ended in the log without a COMMIT of this transaction, so even a proposed one is aborted.
+        // This node's epoch ended before the log had a COMMIT of the transaction. None can follow, so the abort is safe
+        // even if the transaction was proposed.
         if (t.phase === 'proposing') t.phase = 'collecting';
         this.#abortAll(t, reports.epochEnded);
       } else if (t.phase !== 'aborting') {
@@ -565,8 +571,10 @@ export class Coordinator {
   }
 
   /**
-   * Reconciles a transaction with the gids found prepared after a recovery. Members of a decided group that are no
-   * longer prepared have been committed. An interrupted ROLLBACK PREPARED is repeated if it had no effect.
+   * Updates a transaction after a recovery. `prepared` has the gids that are still prepared in PostgreSQL.
+   *
+   * - In a decided group, the transactions that are no longer prepared have been committed.
+   * - If an aborted transaction is still prepared, its ROLLBACK PREPARED was interrupted and is repeated.
    */
   #onRecovered(t: OwnTransaction, prepared: ReadonlySet<Gid>): void {
     if (t.phase === 'decided' && t.gidsToCommit !== undefined)
@@ -577,15 +585,16 @@ export class Coordinator {
   }
 
   /**
-   * Aborts `t` unless `by` is younger. A member of a group competes with the group's priority, because peers see only
-   * the group and every node must choose the same winner.
+   * Handles a report that `t` blocks the replay of `by`, and aborts `t` unless it is the older of the two. A
+   * transaction in a group uses the group's conflict priority, because peers see only the group and every node must
+   * choose the same winner.
    */
   #onContended(t: OwnTransaction, by: Gid, table: string | undefined): void {
     const winner = parseGid(by);
     const unit = t.group ?? t;
     if (winner === undefined || comparePriority(winner, unit.parts) > 0) return;
-    // The group is blocked by its own member, on a node that already has the members prepared individually. That node
-    // cannot prepare the group too, so dissolve it.
+    // If `by` is the group of `t`, some node already has the group's transactions prepared individually, and their
+    // locks block the group's replay there. Abort only the group, so that its transactions continue individually.
     if (by === unit.gid) this.#abort(unit, reports.aborted(by));
     else this.#abort(t, reports.lostConflict(by, winner, table));
   }
@@ -603,15 +612,15 @@ export class Coordinator {
     if (t.prepared) this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
   }
 
-  /** Aborts a transaction, or every member of a group. (`#abort` would only dissolve the group.) */
+  /** Aborts a transaction, or all transactions of a group. (After `#abort` of a group, they continue individually.) */
   #abortAll(t: OwnTransaction, report: (gid: Gid) => ErrorReport): void {
     for (const one of clientsOf(t)) one.error ??= report(one.gid);
     this.#abort(t, t.error ?? report(t.gid));
   }
 
   /**
-   * Dissolves a group. Members that have an error are aborted, and the others are announced individually. The peers get
-   * the group's abort first, so that its locks do not block the replay of its members.
+   * Splits up a group. Its transactions that have an error are aborted, and the others are announced individually. The
+   * peers get the group's abort first, so that its locks do not block the individual replays.
    */
   #dissolve(group: OwnTransaction): void {
     this.#transactions.delete(group.gid);
@@ -635,11 +644,11 @@ export class Coordinator {
       else if (t.phase === 'collecting') this.#announceToMissing(t);
     }
     const { voteTimeout, decisionTimeout } = this.#settings;
-    // Dissolve a group whose votes are late, so that one blocked transaction does not delay the others.
+    // Split up a group whose votes are late, so that one blocked transaction does not delay the others.
     if (t.members.length > 0 && t.phase === 'collecting' && waited >= Math.min(voteTimeout / 2, GROUP_VOTE_TIMEOUT))
       return this.#dissolve(t);
-    // Request exclusion no later than the decision timeout. If the transaction were aborted first, a member that never
-    // votes would stay in the cluster, and every transaction would time out.
+    // Request the exclusion of members that have not voted, at the latest when the transaction times out. If it were
+    // aborted first, a member that never votes would stay in the cluster, and every transaction would time out.
     if (t.phase === 'collecting' && t.announced && waited >= Math.min(voteTimeout, decisionTimeout) && !t.suspected) {
       t.suspected = true;
       for (const node of this.#missingVoters(t)) {
@@ -648,12 +657,13 @@ export class Coordinator {
           this.#emit({ type: 'suspect', node, epoch, gid: t.gid });
       }
     }
-    // The client normally gets its error after the rollback has released the locks. PostgreSQL may be down, though, and
-    // the outcome is already certain, so the wait is limited.
+    // The client normally gets its error only after the rollback has released the locks. If the rollback is late, as
+    // when PostgreSQL is down, answer without it, because the outcome is already certain.
     if (t.phase === 'aborting' && waited >= this.#settings.resendAfter)
       this.#answer(t, { type: 'aborted', error: t.error ?? reports.aborted(t.gid) });
     if (waited < decisionTimeout) return;
-    // A decided transaction is not reported as committed here, because the client would expect to see its changes.
+    // Report `unknown` although the log has committed the transaction. After a success, the client would expect to see
+    // its changes, which may not be visible yet.
     if (t.phase === 'decided') this.#answer(t, { type: 'unknown', error: reports.notCommittedLocally(t.gid) });
     if (t.phase === 'collecting') this.#abort(t, t.announced ? reports.noMajority(t.gid) : reports.notDecoded(t.gid));
     else if (t.phase === 'proposing')

@@ -10,9 +10,11 @@ export interface LeaseHolder {
   readonly node: NodeId;
   readonly epoch: Epoch;
   /**
-   * The lease term: the log index at which this node became the holder. Until an entry first moves the lease, the
-   * holder's epoch serves as the term, because no node can then have two terms in one epoch. A SERIALIZABLE transaction
-   * can commit only in the lease term in which it began.
+   * The lease term, normally the log index at which this node became the lease holder. A SERIALIZABLE transaction can
+   * commit only in the lease term in which it began.
+   *
+   * Until a log entry first moves the lease explicitly, the value is the node's epoch. That value is unique too,
+   * because until then a node keeps the lease for the rest of its epoch.
    */
   readonly term: LogIndex;
 }

@@ -1,15 +1,15 @@
 /** The settings `lease.slice` and `lease.patience`, in milliseconds. A reload may change them at any time. */
 export interface LeaseSettings {
-  /** How long a node may keep admitting transactions to a scope, or to the whole lease, while another node waits. */
+  /** How long a node's new transactions may still get a scope, or the lease itself, while another node waits for it. */
   readonly slice: number;
-  /** How long a transaction that makes no progress keeps its scopes, or the whole lease, while another node waits. */
+  /** How long a transaction that makes no progress keeps its scopes, or the lease itself, while another node waits. */
   readonly patience: number;
-  /** Overrides `LEASE_TIMES.pairCost`, so that the simulator can delay the arbiter's rounds with few transactions. */
+  /** Overrides `LEASE_TIMES.pairCost`, so that the simulator can throttle the arbiter with only a few transactions. */
   readonly pairCost?: number;
 }
 
 export interface PeerTimeouts {
-  /** A report, ruling or proposal is repeated after this time, because it may have been lost with its link. */
+  /** A message about the lease is sent again after this time, because a broken peer link may have lost it. */
   readonly resendAfter: number;
   /** The leader excludes a member that has been silent for this long. */
   readonly heartbeatTimeout: number;
@@ -18,82 +18,103 @@ export interface PeerTimeouts {
 type Settings = PeerTimeouts & { readonly lease: LeaseSettings };
 
 /**
- * The times of the write lease (docs/internals/lease.md), in milliseconds. Replay and votes decide every commit, so a
- * time that is too short costs a serialization failure, and one that is too long costs a wait.
+ * The timeouts and intervals of the write lease (docs/internals/lease.md), in milliseconds. None of them affects
+ * correctness, because replay and votes still decide every commit. Too low a value causes serialization failures, and
+ * too high a value causes needless waits.
  */
 export const LEASE_TIMES = {
   // ---- a request and the transactions that block it
 
   /**
-   * Replaces `lease.patience` if the waiting statement has a short timeout, or if the holder is unlikely to end soon or
-   * to hold a conflicting lock.
+   * A shorter wait for an idle transaction than the usual `lease.patience`. It applies in any of these cases:
+   *
+   * - The waiting statement has a short timeout.
+   * - The idle transaction is unlikely to end soon.
+   * - The idle transaction is unlikely to hold a conflicting lock.
    */
   shortPatience: ({ patience }: LeaseSettings): number => patience / 10,
   /**
-   * The limit of a wait that stand-ins cannot resolve. A limit is needed because scopes can overlap although the actual
-   * locks do not.
+   * How long a request waits for scopes that stand-ins cannot hold, such as those of a running statement. The wait is
+   * limited because scopes can overlap although the actual locks do not.
    */
   longPatience: ({ patience }: LeaseSettings): number => 5 * patience,
-  /** A client that pauses for this long probably works outside the database, so stand-ins are worth their cost. */
+  /**
+   * How long a transaction must be idle before stand-ins for it are worth their cost. After such a pause, its client is
+   * probably doing work outside the database.
+   */
   clientPause: ({ slice }: LeaseSettings): number => slice / 4,
   /**
-   * How long a request waits before even busy holders are recalled, if either side uses NOWAIT or SKIP LOCKED. More
-   * holders take longer to finish, and longer to get stand-ins.
+   * How long a request waits before the arbiter recalls the transactions that block it, even if they are busy. Applies
+   * if the request or a blocker uses NOWAIT or SKIP LOCKED. The time grows with the number of blockers (`holders`),
+   * because more of them take longer to finish, and longer to get stand-ins.
    */
   queuePatience: ({ patience }: LeaseSettings, holders: number): number => patience * Math.min(holders / 10, 1),
 
   // ---- a waiting session (session/wait.ts)
 
-  /** Most grants arrive within this time, so only a longer wait interrupts an extended-protocol batch. */
+  /**
+   * How long a session waits for the lease before it interrupts an extended-protocol batch to run statements of its
+   * own. Most requests are granted within this time.
+   */
   briefWait: 20,
-  /** The session reads its timeout settings only after this further time, so that most waits cost no round trip. */
+  /**
+   * How long after `briefWait` a waiting session reads lock_timeout and statement_timeout from PostgreSQL. Most waits
+   * end sooner, and so save that round trip.
+   */
   readTimeoutsAfter: 80,
   /**
-   * A lock_timeout or statement_timeout below this value makes a request urgent. A longer timeout outlasts the normal
-   * recall of an idle holder, which comes after `lease.patience`, by default one second.
+   * If lock_timeout or statement_timeout is below this value, the arbiter recalls an idle blocking transaction early. A
+   * longer timeout leaves time for the normal recall, which comes after `lease.patience`, by default one second.
    */
   shortTimeout: 2000,
   /**
-   * After this time the backend runs pg_sleep(), so that pg_cancel_backend() can end the wait. The session then notices
-   * a grant late, which only a long wait can afford.
+   * How long a statement waits in the proxy before its backend starts to run pg_sleep(), so that pg_cancel_backend()
+   * can end the wait. Short waits avoid this, because the statement cannot start until the current sleep ends.
    */
   backendActiveAfter: 2000,
-  /** The duration of each pg_sleep() that keeps the backend active. It limits how late the session notices a grant. */
+  /** The duration of each pg_sleep() while a statement waits in the proxy. It limits the delay after the wait ends. */
   backendSleep: 100,
 
   // ---- the arbiter
 
-  /** The period of the timer that wakes the arbiter while a short wait may expire. Ticks are too far apart for that. */
+  /**
+   * The period of the timer that wakes the arbiter while a request has a short deadline. The node's regular ticks are
+   * too far apart for such deadlines.
+   */
   arbiterTimer: 10,
   /**
-   * The interval between the arbiter's rounds while its timer runs. It is shorter than `arbiterTimer`, so that a timer
-   * that fires early still starts a round.
+   * The interval between the arbiter's passes over the waiting requests while a request has a short deadline. It is
+   * shorter than `arbiterTimer`, so that a timer that fires early still starts a pass.
    */
   fastRoundInterval: 5,
-  /** The interval between the arbiter's rounds while no claim changes and only long waits can expire. */
+  /** The interval between the arbiter's passes over the requests while no claim changes and no deadline is short. */
   roundInterval: 40,
   /**
-   * The delay of the arbiter's next round for each pair of transactions that it has compared. The delay is several
-   * times the cost of a comparison, so the thread has time for heartbeats and commits however many transactions wait.
+   * Throttles the arbiter: each pair of transactions that it compares delays its next pass over the requests by this
+   * time. The delay is several times the cost of a comparison, so the thread has time for heartbeats and commits
+   * however many transactions wait.
    */
   pairCost: 0.004,
-  /** The part of the accumulated `pairCost` that is waived, so that a few waiting transactions delay no round. */
+  /** How much `pairCost` may accumulate before the arbiter is throttled, so that a few waiters cause no delay. */
   roundCredit: 10,
   /**
-   * The interval between reports of a request's blockers, which serve the status and deadlock detection. Most requests
-   * are granted before the first report.
+   * How often the arbiter reports which transactions block a request. The reports are used for status output and
+   * deadlock detection. Most requests are granted before the first report.
    */
   blockersInterval: ({ resendAfter }: PeerTimeouts): number => resendAfter / 2,
 
   // ---- lost messages and silent nodes
 
-  /** The retry interval of requests for the whole lease or for a node's claims. It is short because clients wait. */
+  /**
+   * How often a node repeats its request to become the lease holder, and the arbiter its request for a node's claims.
+   * The interval is short because clients are waiting.
+   */
   requestInterval: ({ resendAfter }: PeerTimeouts): number => resendAfter / 5,
-  /** No message withdraws a request for the whole lease, so it expires after five missed repetitions. */
+  /** A request to become the lease holder expires after five missed repetitions, because no message withdraws it. */
   requestExpiry: ({ resendAfter }: PeerTimeouts): number => resendAfter,
   /**
-   * How long a proxy or server may be silent before its claims are dropped. By then, the leader has had time to exclude
-   * a node that is really down.
+   * How long a node's proxy or PostgreSQL may be unresponsive before the node's claims are dropped. If the node is
+   * down, the leader has had time to exclude it by then.
    */
   claimExpiry: ({ heartbeatTimeout }: PeerTimeouts): number => 2 * heartbeatTimeout,
   /**
@@ -104,8 +125,8 @@ export const LEASE_TIMES = {
   arbiterTimeout: ({ heartbeatTimeout }: PeerTimeouts, acceptsWrites: boolean): number =>
     (acceptsWrites ? 6 : 1) * heartbeatTimeout,
   /**
-   * How long a transaction waits for the whole lease before it runs without it. The time covers the terms of several
-   * other lease holders, and the failure of one holder.
+   * How long a transaction waits for its node to become the lease holder, before it runs without the lease. The time
+   * allows for several other nodes to hold the lease first, and for one of them to fail.
    */
   ticketTimeout: ({ lease, heartbeatTimeout }: Settings): number => 8 * lease.patience + 2 * heartbeatTimeout,
 
@@ -117,11 +138,15 @@ export const LEASE_TIMES = {
    */
   soleWriterAfter: ({ patience }: LeaseSettings): number => patience,
   /**
-   * How long a node that has lost the lease waits before it asks again for long transactions only. Such transactions
-   * cause slow lease terms, so the other nodes get as much time as this node's last term took, up to a limit.
+   * How long a node that has lost the lease waits before it asks again, if only long transactions need the lease. Such
+   * transactions are slow to give the lease up, so the other nodes first get as much time as this node last held it
+   * (`lastTerm`), up to a limit.
    */
   longTicketPause: ({ patience }: LeaseSettings, lastTerm: number): number => Math.min(lastTerm, patience / 4),
-  /** The minimum lease term that the leader enforces before protocol version 7, so that each node makes progress. */
+  /**
+   * Before protocol version 7, the minimum time for which the leader leaves the lease with one node, so that each node
+   * makes progress.
+   */
   shortestDirectTerm: 100,
   /** Replaces `shortestDirectTerm` while the lease holder keeps committing, because a move aborts its transactions. */
   busyDirectTerm: 500,
@@ -133,12 +158,16 @@ export const LEASE_TIMES = {
    * stand-ins are retried after the same time.
    */
   sharingPatience: ({ heartbeatTimeout }: PeerTimeouts): number => heartbeatTimeout,
-  /** How long members have to confirm a list of locks. The list is not resent, so the attempt fails after this time. */
+  /**
+   * How long members have to confirm that their stand-ins hold a transaction's locks. The request is not resent, so the
+   * creation of the stand-ins fails after this time.
+   */
   sharingTimeout: ({ heartbeatTimeout }: PeerTimeouts): number => 2 * heartbeatTimeout,
-  /** How long stand-ins last after their origin's latest report. They must survive one lost report. */
+  /** How long a stand-in lasts after the origin last reported its transaction as open. Allows for one lost report. */
   standInExpiry: ({ heartbeatTimeout, resendAfter }: PeerTimeouts): number => heartbeatTimeout + 2 * resendAfter,
   /**
-   * The lock_timeout of a stand-in. Only transactions that are ending, or that really conflict, can block a stand-in.
+   * The lock_timeout with which a stand-in takes its locks. A longer wait would not help: a transaction that blocks the
+   * stand-in is either about to end, or holds a lock that conflicts with the long transaction's locks.
    */
   standInLockTimeout: 1000,
   /** How long an idle connection for stand-ins is kept, because opening a connection takes much CPU time. */
@@ -146,11 +175,14 @@ export const LEASE_TIMES = {
 
   // ---- deadlock detection
 
-  /** The age of a request at which its node starts to poll for lock waits. Most requests are granted before that. */
+  /**
+   * How long a request for scopes waits before its node starts to poll PostgreSQL for lock waits, in order to detect
+   * deadlocks. Most requests are granted before that.
+   */
   requestStalledAfter: ({ patience }: LeaseSettings): number => patience / 2,
   /**
-   * How long a move of the lease may stall before the holder starts to poll for lock waits. The time is short enough to
-   * find a local deadlock before tickets are revoked.
+   * How long idle or blocked transactions may delay a move of the lease before the lease holder starts to poll
+   * PostgreSQL for lock waits. The time is short enough to find a local deadlock before they lose the lease.
    */
   handoverStalledAfter: ({ patience }: LeaseSettings): number => patience / 4,
   /** The interval between polls for lock waits. A cycle through several nodes is found in about deadlock_timeout. */
@@ -159,35 +191,40 @@ export const LEASE_TIMES = {
   // ---- migrations (docs/internals/migrations.md)
 
   /**
-   * How long a waiting migration keeps the lease. Most users of a table are single reads, which end within this time.
+   * How long a migration keeps the lease while it waits for the transactions that use its tables. Most of those are
+   * single reads, which end within this time.
    */
   migrationKeepsLease: 50,
-  /** The interval between polls for a table's users. It grows with the wait, because each poll queries every member. */
+  /**
+   * How often a waiting migration checks which transactions still use its tables. The interval grows with the time
+   * waited, because each check queries every member.
+   */
   migrationPollInterval: (waited: number): number => Math.min(Math.max(waited / 4, 5), 200),
-  /** How long a member has to list a table's users. A late member is skipped, and the replay waits for its users. */
+  /**
+   * How long a member has to list the transactions that use a migration's tables. A late member is skipped, and the
+   * migration's replay on that member then waits for those transactions.
+   */
   tableUsersTimeout: 2000,
   /**
-   * How long a table's user may be blocked before the waiting migration suspects a deadlock with it. The value is the
-   * default of deadlock_timeout.
+   * A migration assumes a deadlock if a transaction that it waits for has itself been blocked for this long. The value
+   * is the default of deadlock_timeout.
    */
   migrationDeadlockTimeout: 1000,
   /**
-   * If it is uncertain whether a statement will lock its tables, the statement does not wait for transactions older
-   * than this, because they may never end.
+   * The age above which a transaction that uses a table is not waited for, because it may never end. Applies only to a
+   * statement that may or may not lock that table.
    */
   oldestAwaitedUser: 5000,
   /**
-   * How long a migration stays pending after it has lost the lease. The time is limited because a pending migration
-   * slows the reads of all transaction blocks.
+   * How long a migration still counts as pending after it has lost the lease. The time is limited because reads in all
+   * transaction blocks are slower while a migration is pending.
    */
   migrationStaysPending: ({ patience }: LeaseSettings): number => 2 * patience,
-  /**
-   * How long a peer's migrations stay pending after its latest report. They expire because the peer may have crashed.
-   */
+  /** How long a peer's migrations count as pending after the peer last reported them, in case it has crashed. */
   migrationExpiry: ({ heartbeatTimeout, resendAfter }: PeerTimeouts): number => heartbeatTimeout + resendAfter,
   /**
-   * How long a migration may stay in its lock queue while another node waits for the lease. The migration leaves early,
-   * so that the transactions behind it can finish before the lease moves.
+   * How long a migration may wait for its table lock while another node waits for the lease. The migration leaves the
+   * lock queue well before the lease moves, so that the transactions queued behind it can still finish.
    */
   lockQueuePatience: (handoverPatience: number): number => handoverPatience / 10,
 } as const;

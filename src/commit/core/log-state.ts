@@ -27,7 +27,10 @@ export interface LogSnapshot {
   readonly lastEpochs: readonly (readonly [NodeId, Epoch])[];
   /** The last COMMIT entry up to `index`. */
   readonly lastCommit: LogIndex;
-  /** The log name in each voter's latest VOTER entry. Absent in snapshots of older versions. */
+  /**
+   * For each voter, the random name of the log with which it last got its voting right from a VOTER entry. Absent in
+   * snapshots of older versions.
+   */
   readonly voters?: readonly (readonly [NodeId, string])[];
   /** The advisory lock table. Absent if it tracks no session, and in snapshots of older versions. */
   readonly locks?: AdvisoryLocksSnapshot;
@@ -60,7 +63,7 @@ export class LogState {
   readonly #members = new Map<NodeId, Epoch>();
   /** The newest epoch of every node that was ever admitted, ended or not. */
   readonly #lastEpochs = new Map<NodeId, Epoch>();
-  /** The log name in each voter's latest VOTER entry. */
+  /** For each voter, the random name of the log with which it last got its voting right from a VOTER entry. */
   readonly #voters = new Map<NodeId, string>();
   #lastCommit = 0 as LogIndex;
   #locks = new AdvisoryLocks();
@@ -75,8 +78,8 @@ export class LogState {
   #recentCount = 0;
   #recentFrom = 0 as LogIndex;
   /**
-   * The eviction cursor of `#recent`. It is kept between calls, because a new Map iterator would have to skip thousands
-   * of deleted slots each time.
+   * An iterator over `#recent`, used to remove its oldest entries. It is kept between calls, because a new Map iterator
+   * would have to skip thousands of deleted slots each time.
    */
   #oldestFirst: Iterator<[Gid, LogIndex]> | undefined;
   #oldest: IteratorResult<[Gid, LogIndex]> | undefined;
@@ -129,12 +132,15 @@ export class LogState {
     return this.#lastCommit;
   }
 
-  /** Whether a recent COMMIT or ROLLBACK entry has this gid. False is inconclusive, since old entries are evicted. */
+  /**
+   * Whether a recent COMMIT or ROLLBACK entry has this gid. Only the last `#recentLimit` such entries are remembered,
+   * so the result is also false for a transaction that was decided long ago.
+   */
   hasDecided(gid: Gid): boolean {
     return this.#recent.has(gid);
   }
 
-  /** Returns the log name in the node's latest VOTER entry, if there is such an entry. */
+  /** Returns the random name of the log with which the node last got its voting right from a VOTER entry, if any. */
   logNameOf(node: NodeId): string | undefined {
     return this.#voters.get(node);
   }
@@ -167,8 +173,8 @@ export class LogState {
         if (this.#members.get(command.node) !== command.epoch) return { type: 'no-change' };
         return this.#members.size - 1 < minimumMembers ? { type: 'too-few-members' } : undefined;
       case 'admit':
-        // The node must first read the PARK entries of all client-prepared transactions that it holds. Otherwise it
-        // cannot have checked whether its PostgreSQL still has them.
+        // A node that asks for admission reports which of its client-prepared transactions its PostgreSQL has lost.
+        // That report is complete only if the node has read all their PARK entries.
         if (this.#clientPrepared.heldBy(command.node).some(({ index }) => index > asOf)) return { type: 'behind' };
         return this.lastEpoch(command.node) === command.previous ? undefined : { type: 'no-change' };
       case 'voter':
@@ -282,8 +288,8 @@ export class LogState {
     const leaseHolder = this.#leaseHolder;
     if (leaseHolder !== undefined && this.#members.get(leaseHolder.node) === leaseHolder.epoch) return;
     const next = longestServingMember(this.#members);
-    // Once the lease has moved by request, the successor may have held it before in the same epoch. Its epoch is then
-    // not a unique lease term, so this entry's index is used.
+    // The new lease term is normally the successor's epoch. But once a log entry has moved the lease, the successor may
+    // have held it before in the same epoch. This entry's index then keeps the lease term unique.
     const wasTaken = leaseHolder !== undefined && leaseHolder.term !== (leaseHolder.epoch as number);
     this.#leaseHolder = next !== undefined && wasTaken ? { ...next, term: this.#index } : next;
   }
@@ -297,8 +303,9 @@ export class LogState {
 
   #commitClientPrepared(index: LogIndex, gid: Gid): void {
     const leaseHolder = this.#leaseHolder;
-    // If the lease holder's PostgreSQL lacks the reads of a client-prepared SERIALIZABLE transaction, it has not
-    // checked its running SERIALIZABLE transactions against them. A new lease term makes their commits fail.
+    // Only the server that ran a client-prepared SERIALIZABLE transaction knows what it read. Any other lease holder
+    // cannot have checked its own running SERIALIZABLE transactions against those reads. Start a new lease term, so
+    // that those running transactions fail at commit.
     if (leaseHolder !== undefined && !this.#clientPrepared.areReadsKnownTo(leaseHolder.node))
       this.#leaseHolder = { ...leaseHolder, term: index };
     this.#clientPrepared.commit(index, gid, this.#members);
@@ -342,8 +349,9 @@ export class LogState {
   }
 
   /**
-   * Returns the state from which the log can be continued. Recent commits are omitted, so a restored instance rejects a
-   * commit as `behind` until its proposer has read the log up to the snapshot.
+   * Returns the state for a Raft snapshot. The gids of recent commits are omitted, so a restored instance cannot detect
+   * duplicates of them. It therefore rejects a commit as `behind` until the proposer has read the log up to the
+   * snapshot.
    */
   snapshot(): LogSnapshot {
     const leaseHolder = this.#leaseHolder;

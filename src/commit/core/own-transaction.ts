@@ -3,8 +3,8 @@ import type { GidParts } from '../gid.ts';
 import type { ClientName, ErrorReport } from './types.ts';
 
 /**
- * The phases of the diagram in coordinator.ts. A member of a group stays in `grouped` until the group is decided or
- * dissolved.
+ * The phase of a local transaction's commit; coordinator.ts has a diagram. A transaction in a group stays in `grouped`
+ * until the group is decided or split up.
  */
 export type Phase = 'preparing' | 'collecting' | 'grouped' | 'proposing' | 'decided' | 'aborting';
 
@@ -21,16 +21,16 @@ export interface OwnTransaction {
    * (docs/internals/unprepared.md).
    */
   readonly isUnprepared: boolean;
-  /** The client's identifier for a client-prepared transaction. If set, the proposal is PARK instead of COMMIT. */
+  /** The identifier from the client's own PREPARE TRANSACTION, if any. The proposal is then PARK instead of COMMIT. */
   readonly clientName: ClientName | undefined;
   readonly votes: Map<NodeId, Epoch>;
-  /** The member transactions if this is a group, and otherwise empty. */
+  /** If this is a group, the transactions in it. Otherwise empty. */
   readonly members: readonly OwnTransaction[];
   /** The group to which this transaction belongs. */
   group: OwnTransaction | undefined;
   /**
-   * If this is a group, the gids of the members that this node still has to commit. The last member must be committed
-   * after all the others (docs/internals/groups.md).
+   * If this is a group, the gids of its transactions that this node still has to commit. The last of them must be
+   * committed after all the others (docs/internals/groups.md).
    */
   gidsToCommit: readonly Gid[] | undefined;
   phase: Phase;
@@ -43,15 +43,15 @@ export interface OwnTransaction {
   /** Whether this is an unprepared transaction whose session was lost. */
   lost: boolean;
   /**
-   * The members that have voted for an unprepared transaction, but whose votes await confirmation that its session is
-   * alive. These members must not be excluded as slow.
+   * The nodes whose votes for an unprepared transaction have arrived, but do not count until this node has checked that
+   * the transaction is still open. These nodes must not be excluded for a late vote.
    */
   unconfirmed?: Set<NodeId>;
   /** Whether the transaction was announced to the members. Until then it waits only for this node's decoder. */
   announced: boolean;
   /** The time of the transaction's last progress, from which timeouts are measured. */
   lastProgressAt: number;
-  /** The time from which the next resend of the announcement or proposal is measured. A broken link can lose either. */
+  /** When the resend timer last started. The announcement or proposal is resent because a broken link can lose it. */
   lastSentAt: number;
   readonly begun: number;
   /** The attempt number of the latest proposal. Its rejection is final, because no later attempt is in flight. */
@@ -104,12 +104,12 @@ export function newTransaction(begun: TransactionOptions, parts: GidParts): OwnT
   };
 }
 
-/** Creates a group and moves its members to `grouped`. The group inherits the dependencies of all members. */
+/** Creates a group, and moves its transactions to the phase `grouped`. The group inherits all their dependencies. */
 export function newGroup(gid: Gid, parts: GidParts, members: readonly OwnTransaction[], now: number): OwnTransaction {
   const dependsOn = Math.max(...members.map((t) => t.dependsOn)) as LogIndex;
   const everywhere = members.some((t) => t.everywhere);
-  // Use the oldest lease term. If the terms differ, the leader rejects the group, and the members are then validated
-  // individually.
+  // Use the oldest lease term of the SERIALIZABLE transactions. If that term has ended, the leader rejects the group,
+  // and its transactions are then proposed individually.
   const terms = members.flatMap((t) => t.serializable ?? []);
   const serializable = terms.length === 0 ? undefined : (Math.min(...terms) as LogIndex);
   const { database } = members[0];
@@ -127,8 +127,8 @@ export function newGroup(gid: Gid, parts: GidParts, members: readonly OwnTransac
   return group;
 }
 
-/** Returns the transaction's position in this node's PREPARE order. A group has the position of its latest member. */
+/** Returns the transaction's position in this node's PREPARE order. For a group, returns the highest position in it. */
 export const orderOf = (t: OwnTransaction): number => Math.max(t.order, ...t.members.map(({ order }) => order));
 
-/** Returns the transactions for which clients are waiting: the members of a group, or else `t` itself. */
+/** Returns the transactions for which clients are waiting: those in `t` if it is a group, or else `t` itself. */
 export const clientsOf = (t: OwnTransaction): readonly OwnTransaction[] => (t.members.length > 0 ? t.members : [t]);

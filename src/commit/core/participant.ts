@@ -48,7 +48,7 @@ export type ParticipantEvent =
   | {
       readonly type: 'decided';
       readonly gid: Gid;
-      /** The gids of the member transactions, if this is a group. The origin has prepared them individually. */
+      /** If `gid` names a group, the gids of the transactions in it. The origin has prepared them individually. */
       readonly members?: readonly Gid[] | undefined;
       readonly index: LogIndex;
       readonly database: string;
@@ -58,7 +58,7 @@ export type ParticipantEvent =
     }
   /** A local client-prepared transaction has got its PARK entry, and passes from the coordinator to the participant. */
   | { readonly type: 'taken-over'; readonly gid: Gid; readonly database: string }
-  /** A `missing` transaction has been replayed from a donor's history, and is prepared. */
+  /** A transaction that the log committed without this node has been replayed from a donor, and is prepared. */
   | { readonly type: 'caught-up'; readonly gid: Gid; readonly index: LogIndex; readonly database: string }
   /** This node is no longer a member. Catch-up will supply the transactions that it has not prepared. */
   | { readonly type: 'left' }
@@ -72,16 +72,18 @@ export type ParticipantEvent =
 /** The holder of the lock that a replay waits for. */
 export type Holder =
   /**
-   * A backend with an open transaction, which may or may not be a client of the proxy. `precedence` is set if that
-   * transaction has the write lease or locks whole tables. It then loses conflicts only to older transactions.
+   * A backend with an open transaction, which may or may not be a client of the proxy. A replay normally aborts such a
+   * transaction. If the transaction runs under the write lease or locks whole tables, `precedence` is its gid, and the
+   * older of the two wins.
    */
   | {
       readonly type: 'backend';
       readonly pid: number;
       readonly precedence?: Gid | undefined;
       /**
-       * Whether an undecided replay waits for the backend instead of aborting it. This applies when a transaction under
-       * the write lease needs a table that a client is using, and to PostgreSQL's own processes.
+       * Whether the replay waits for the backend instead of aborting it, unless the log has already committed the
+       * replayed transaction. This is set for PostgreSQL's own processes, and when the replay of a schema statement
+       * should wait for a client that is using the table.
        */
       readonly isAwaited?: boolean;
     }
@@ -113,9 +115,11 @@ export type ParticipantEffect =
       readonly table?: string | undefined;
     }
   /**
-   * The log has a COMMIT for a gid that is not prepared on this node. If the node was a member, this violates I2 and is
-   * fatal. Otherwise the transaction's dependencies are committed, and it must be replayed from a donor's history. That
-   * replay wins every conflict, and is retried until it succeeds (`caught-up`) or gets `cancel-apply`.
+   * The log has a COMMIT for a gid that is not prepared on this node.
+   *
+   * - If the node was a `member` at that entry, it must have voted, so this is a fatal violation of invariant I2.
+   * - Otherwise, replay the transaction from a donor's history; its dependencies are already committed. The replay wins
+   *   every conflict, and is retried until it succeeds (`caught-up`) or gets `cancel-apply`.
    */
   | {
       readonly type: 'missing';
@@ -146,8 +150,8 @@ interface RemoteTransaction {
   dependsOn: LogIndex;
   state: State;
   /**
-   * Whether the origin has asked this process to vote on this gid. A transaction that was only found prepared during
-   * recovery may instead have come with a physical copy of another node.
+   * Whether the origin has asked this process to vote on this gid. False for a transaction that recovery merely found
+   * prepared in PostgreSQL, where it may have arrived with a physical copy of another node.
    */
   isAnnounced: boolean;
   /** In state `missing`, whether the replay from a donor has been requested. */
@@ -158,7 +162,7 @@ interface RemoteTransaction {
   /** The index of the transaction's COMMIT entry, or 0 while it is undecided. */
   index: LogIndex;
   members: readonly Gid[] | undefined;
-  /** The members that remain to be committed, if this is a group whose members are prepared here individually. */
+  /** If this is a group whose transactions are prepared here individually, the gids that remain to be committed. */
   gidsToCommit: readonly Gid[] | undefined;
   error: ErrorReport | undefined;
 }
@@ -185,14 +189,17 @@ export class Participant {
   readonly #transactions = new Map<Gid, RemoteTransaction>();
   readonly #view: ParticipantView;
   /**
-   * The transactions that wait for this node to commit a log index, keyed by that index. `#dependent` has the `waiting`
-   * and `missing` transactions by `dependsOn`, and `#decided` has the `decided` transactions by their own index. Heaps
-   * are used because a node in catch-up has too many transactions to scan at each commit. An item whose state has
-   * changed is skipped when it is popped.
+   * The transactions whose replay cannot start until this node has committed their `dependsOn`, keyed by that index.
+   * This is a heap because a node in catch-up has too many transactions to scan at each commit. A transaction that no
+   * longer waits stays in the heap, and is skipped when it is popped.
    */
   readonly #dependent = new Heap<RemoteTransaction>();
+  /** The decided transactions, keyed by their log index. Each is forgotten when this node has committed that index. */
   readonly #decided = new Heap<RemoteTransaction>();
-  /** The transactions that will be dropped when the log has been applied up to their `notActiveAsOf`. */
+  /**
+   * The transactions that their origin has reported as ended. Each is discarded once this node has read the log as far
+   * as the origin had (`notActiveAsOf`) without finding its COMMIT.
+   */
   readonly #pendingDrops = new Set<RemoteTransaction>();
   #committed = 0 as LogIndex;
   #logApplied = 0 as LogIndex;
@@ -225,7 +232,7 @@ export class Participant {
     return this.#transactions.get(gid)?.gidsToCommit ?? [gid];
   }
 
-  /** Returns the undecided transactions of `origin`, about which this node must ask when their link is restored. */
+  /** Returns the undecided transactions of `origin`. This node asks `origin` about them after a reconnection. */
   undecided(origin: NodeId): Gid[] {
     const gids: Gid[] = [];
     for (const t of this.#transactions.values()) {
@@ -309,8 +316,8 @@ export class Participant {
     }
     const parts = parseGid(gid);
     const isOver = parts === undefined || this.#view.hasEnded(parts.node, parts.epoch) || this.#view.isInLog(gid);
-    // Members are announced individually only after their group is dissolved. The group's announcement is then stale,
-    // and must not replace members for which this node may have voted.
+    // If a transaction of this group was announced on its own, the origin has split up the group. The group's
+    // announcement is then stale, and must not replace transactions for which this node may have voted.
     const isDissolved = members?.some((name) => this.#transactions.get(name)?.isAnnounced) === true;
     if (isOver || isDissolved || parts.node === this.#self || this.#view.isClientPrepared(gid)) {
       this.#emit({ type: 'release', gid });
@@ -329,9 +336,9 @@ export class Participant {
   }
 
   /**
-   * Rolls back a member of a newly announced group, if the member came prepared with a physical copy of the origin.
-   * This is safe, because this node has not voted on the member's gid, and the group was undecided when the copy was
-   * taken.
+   * Rolls back one transaction of a newly announced group, if it arrived already prepared in a physical copy of the
+   * origin. Its locks would block the group's replay. The rollback is safe, because this node has not voted on `gid`,
+   * and the group was undecided when the copy was taken.
    */
   #dropCopy(gid: Gid): void {
     const t = this.#transactions.get(gid);
@@ -341,14 +348,15 @@ export class Participant {
   #onRecovered(prepared: ReadonlyMap<Gid, string>): void {
     for (const t of this.#transactions.values()) {
       const isPrepared = prepared.has(t.gid);
-      // A group whose members are prepared individually may be partly committed, so forget it. The next loop adds the
-      // remaining members, and the group's COMMIT entry is then delivered again.
+      // A group whose transactions are prepared individually may be partly committed, so forget it. The next loop adds
+      // the transactions that are still prepared, and the group's COMMIT entry is then delivered again.
       if (t.gidsToCommit !== undefined) this.#transactions.delete(t.gid);
       else if (t.state === 'rolling-back') {
         if (isPrepared) this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
         else this.#transactions.delete(t.gid);
       } else if (t.state !== 'decided' && !isPrepared) {
-        // If a transaction with a yes vote has vanished, the check of I2 detects that when the log commits it.
+        // The transaction is not prepared in PostgreSQL. If this node voted yes and the log later commits it,
+        // `#onDecided` reports the violation of invariant I2.
         this.#forget(t);
       } else if (t.state !== 'decided') {
         t.state = 'prepared';
@@ -360,7 +368,8 @@ export class Participant {
       if (this.#transactions.has(gid) || parseGid(gid) === undefined || this.#view.isOwn(gid)) continue;
       this.#add(gid, database, 0 as LogIndex, 'prepared');
     }
-    // A snapshot may have hidden the end of an epoch, so check all transactions, not only those just added.
+    // Roll back the transactions of ended epochs. Check all of them, not only those just added, because this node may
+    // have received a Raft snapshot in place of the entry that ended an epoch.
     for (const t of this.#transactions.values()) {
       if (t.state === 'prepared' && this.#view.hasEnded(t.gidParts.node, t.gidParts.epoch)) this.#drop(t);
     }
@@ -435,13 +444,17 @@ export class Participant {
   }
 
   /**
-   * Resolves the conflict when the replay of `t` waits for a lock (docs/architecture.md, "Conflicts"):
+   * Resolves the conflict when the replay of `t` waits for a lock of `holder` (docs/architecture.md, "Conflicts"):
    *
-   * - A holder that is not yet prepared is aborted, unless it has `precedence` and is older. Without this exception, a
-   *   transaction that locks whole tables would never finish among steady writes.
-   * - Between two prepared transactions the older wins, so every node chooses the same winner.
+   * - An open transaction is aborted, unless it `isAwaited`, or has `precedence` and is older than `t`.
+   * - Against a prepared transaction, the older one wins, so every node chooses the same winner. A client-prepared
+   *   transaction wins at any age.
    * - If the holder is already decided or being rolled back, the replay just waits.
    * - If the log has already committed `t`, then `t` wins. The holder has not seen its changes, and cannot commit.
+   *
+   * Transactions under the write lease have `precedence`. Their gids are backdated (commit/seniority.ts), so they win
+   * against all transactions without the lease. Transactions that lock whole tables have `precedence` too, because they
+   * would otherwise never finish among steady writes.
    */
   #onBlocked(t: RemoteTransaction, holder: Holder, table: string | undefined): void {
     if (t.state !== 'applying' && t.state !== 'missing') return;
@@ -473,10 +486,12 @@ export class Participant {
   }
 
   /**
-   * Aborts the blockers of a replay that the log has already committed, because all later commits wait for it.
+   * Unblocks the replay of `t`, which the log has already committed, and for which all later commits wait. Aborts:
    *
-   * - A backend in the middle of the wait chain might wait indefinitely for a client-prepared transaction.
-   * - An undecided local transaction can hold locks on the same rows if `t` was client-prepared without this node.
+   * - The backends between the replay and `holder` in the wait chain. They might wait indefinitely if `holder` is
+   *   client-prepared.
+   * - `holder` itself, if it is local and undecided. It can have locked the same rows if `t` was client-prepared while
+   *   this node was not a member.
    */
   #abortBlockers(
     t: RemoteTransaction,
@@ -543,9 +558,11 @@ export class Participant {
   }
 
   /**
-   * Decides a group whose members are prepared here individually. Such a group comes from an earlier run of this proxy,
-   * or from the node whose data were copied here. The last member always commits last. While it is prepared, every
-   * other member is therefore either prepared or committed (docs/internals/groups.md).
+   * Handles the COMMIT of a group whose transactions are prepared here individually. They were prepared before this
+   * proxy restarted, or arrived with a copy of another node's data.
+   *
+   * The caller has found the group's last transaction still prepared. That transaction always commits last, so each of
+   * the others is either prepared or already committed (docs/internals/groups.md).
    */
   #decideMembers(gid: Gid, index: LogIndex, database: string, members: readonly Gid[]): void {
     const parts = members.filter((name) => this.#transactions.has(name));
@@ -583,7 +600,7 @@ export class Participant {
     this.#emit({ type: 'missing', gid, index, database, member: false, ...(members !== undefined && { members }) });
   }
 
-  /** Abandons a transaction that is not prepared yet, because this node has left and its vote is no longer needed. */
+  /** Abandons a transaction that is not prepared yet, because this node is no longer a member and need not vote. */
   #leave(t: RemoteTransaction): void {
     if (t.state === 'missing') {
       if (t.isRequested) this.#emit({ type: 'cancel-apply', gid: t.gid });

@@ -20,7 +20,8 @@ export const CHECKSUMS_SINCE = 12;
 export const SCOPES_SINCE = 11;
 
 /**
- * The first version in which a statement waits for the users of its tables on all nodes (docs/internals/migrations.md).
+ * The first version in which a migration waits for the transactions that use its tables on all nodes
+ * (docs/internals/migrations.md).
  */
 export const MIGRATIONS_SINCE = 10;
 
@@ -70,8 +71,8 @@ export const SUBSCRIPTIONS_SINCE = 5;
 export const GROUPS_SINCE = 2;
 
 /**
- * The version that introduced each kind of log entry added after FIRST_VERSION. `upgrade` needs no item, because it is
- * proposed only when all nodes support the version that it announces.
+ * The version that introduced each kind of log entry, if later than FIRST_VERSION. `upgrade` is not listed, because it
+ * is proposed only when all nodes support the version that it announces.
  */
 const SINCE: Readonly<Partial<Record<LogCommand['type'], number>>> = {
   'serializable-home': LEASE_MOVES_SINCE,

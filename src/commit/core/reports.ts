@@ -156,7 +156,7 @@ export function lostToClientPrepared(winner: Gid, table?: string): ErrorReport {
   };
 }
 
-/** The error for a commit while no member has the changes and locks of a client-prepared transaction. */
+/** The error for a commit while a client-prepared transaction exists, but no current member has it prepared. */
 export function holdersAway(name: string, holders: readonly NodeId[]): ErrorReport {
   const message = `could not commit: no member of the cluster has prepared transaction "${name}"`;
   if (holders.length === 0) {

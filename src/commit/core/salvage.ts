@@ -24,13 +24,14 @@ export interface Resolution {
   readonly isInDoubt: boolean;
   /** The index of the transaction's COMMIT entry. */
   readonly index?: LogIndex;
-  /** The client's identifier for a client-prepared transaction. */
+  /** The identifier from the client's own PREPARE TRANSACTION, if this is a client-prepared transaction. */
   readonly name?: string | undefined;
 }
 
 /**
- * Decides every unfinished transaction of a surviving node, in log order. A commit needs the vote of every member. Each
- * commit that was acknowledged while this node was a member is therefore either committed here or in the result.
+ * Decides every unfinished transaction of a surviving node, in log order. While this node was a member, no transaction
+ * could commit without being prepared here. Every commit that a client saw in that time is therefore either committed
+ * here already, or listed in the result.
  */
 export function planSalvage({ entries, clientPrepared, decided, hasCommitted, prepared }: Survivor): Resolution[] {
   const open = new Set(prepared);

@@ -26,13 +26,13 @@ export interface ClientName {
 
 /** The fields of a proposal that only the leader needs for validation. They are not written to the log. */
 interface Proposed {
-  /** The lease term in which the transaction ran, if it is SERIALIZABLE or is a group with SERIALIZABLE members. */
+  /** The lease term in which the transaction ran, if it is SERIALIZABLE or is a group with such a transaction. */
   readonly serializable?: LogIndex | undefined;
-  /** The proposal's sequence number within one run of a proxy, which distinguishes repeated proposals. */
+  /** The proposal's sequence number since the proxy started, which distinguishes repeated proposals. */
   readonly attempt?: number | undefined;
   /**
-   * The index up to which the origin has committed. Sent only by an origin that lacked a client-prepared transaction
-   * when the log committed it (client-prepared.ts).
+   * The log index up to which the origin has committed. It is sent only if the log has committed a client-prepared
+   * transaction that the origin had not prepared. The leader then checks that the origin has caught up on it.
    */
   readonly committed?: LogIndex | undefined;
 }
@@ -42,7 +42,7 @@ export type LogCommand =
   | (Proposed & {
       readonly type: 'commit';
       readonly gid: Gid;
-      /** The gids of the member transactions, if this is a group. Clients know only these gids, not the group's. */
+      /** If `gid` names a group, the gids of the transactions in it. Clients know only these gids, not the group's. */
       readonly members?: readonly Gid[] | undefined;
       readonly database: string;
       readonly time: number;
@@ -88,8 +88,8 @@ export type LogCommand =
       readonly slow?: boolean;
     }
   /**
-   * Grants `node` its voting right in Raft. `memory` is the log name: the random name of the voter state to which the
-   * right applies (consensus/core/voting-right.ts).
+   * Grants `node` its voting right in Raft. `memory` is the random name that the node's log got when it was created.
+   * The right applies only to that log, so a node that loses its log loses the right (consensus/core/voting-right.ts).
    */
   | { readonly type: 'voter'; readonly node: NodeId; readonly memory: string; readonly time: number }
   /** A session of `node` requests an advisory lock. Every node derives the result from the log (advisory-locks.ts). */
@@ -97,7 +97,7 @@ export type LogCommand =
       readonly type: 'lock';
       readonly node: NodeId;
       readonly epoch: Epoch;
-      /** The session's number, unique within this run of the node's proxy. */
+      /** The session's number, unique on its node until the proxy restarts. */
       readonly session: number;
       /** The request's number, which increases within a session. */
       readonly request: number;
@@ -154,11 +154,11 @@ export type LogCommand =
 export type Rejection =
   /** The origin's epoch has ended, so the transaction can never commit. */
   | { readonly type: 'epoch-ended' }
-  /** The proposal lacks a vote that these members gave in their current epochs. */
+  /** These members have not voted for the transaction in their current epochs. */
   | { readonly type: 'votes-missing'; readonly nodes: readonly NodeId[] }
   /** The transaction is SERIALIZABLE, and its origin is not the lease holder or has lost the lease since it began. */
   | { readonly type: 'not-home' }
-  /** The origin must first commit entry `index`, a client-prepared transaction that it had not prepared. */
+  /** The origin must first commit entry `index`, a client-prepared transaction whose changes the origin lacks. */
   | { readonly type: 'origin-lacks'; readonly index: LogIndex }
   /** The client-prepared transaction `name` exists only on `nodes`, and none of them is a member. */
   | { readonly type: 'holders-away'; readonly name: string; readonly nodes: readonly NodeId[] }

@@ -50,7 +50,7 @@ export class Durability {
     return this.#issued;
   }
 
-  /** Buffers the messages until all requests issued so far are durable. Returns them at once if none is pending. */
+  /** Buffers the messages until all storage requests so far are durable. If they already are, returns the messages. */
   sendAfterSync(outgoing: readonly Outgoing[]): readonly Outgoing[] {
     if (this.#confirmed === this.#issued) return outgoing;
     for (const one of outgoing) this.#buffered.push({ seq: this.#issued, outgoing: one });

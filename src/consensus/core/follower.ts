@@ -64,8 +64,10 @@ export class Follower {
 
   /**
    * Advances the commit index without waiting for the leader to announce it. If this node and the leader form a
-   * majority, an entry that both have on disk is committed. The entry must be of the leader's term: only then are the
-   * logs known to match up to it, and only then may replicas be counted (Raft thesis, section 3.6.2).
+   * majority, an entry that both have on disk is committed.
+   *
+   * This applies only to an entry of the leader's term. An older entry may differ from the leader's entry at that
+   * index, and Raft never commits an older entry by counting its copies (Raft thesis, section 3.6.2).
    */
   inferCommit(): void {
     const { term, replica, isMajority } = this.#options;

@@ -26,8 +26,9 @@ export class Leader {
   #reads: PendingRead[] = [];
   #round = 0;
   /**
-   * The highest durable index (`stored`) that was sent to any follower. A follower may infer that this index is
-   * committed, and act on it before the leader does, so a read index must not be lower.
+   * The highest index that the leader has reported to any follower as being on the leader's disk. With at most three
+   * voters, a follower that also has that entry knows that it is committed, and may apply it before the leader does. A
+   * read index must therefore be at least this high.
    */
   #sentStored = at(0);
   #transferTo: NodeId | null = null;
@@ -42,7 +43,7 @@ export class Leader {
     this.noop = log.append(term, new Uint8Array(0)).index;
   }
 
-  /** Updates the set of followers after a change of the voters or observers. */
+  /** Updates the set of followers: the other voters, and the nodes that are about to become voters (`observers`). */
   reconfigure(config: RaftConfig): void {
     this.#config = config;
     const others = [...config.voters, ...(config.observers ?? [])].filter((one) => one !== config.id);
@@ -52,7 +53,7 @@ export class Leader {
         this.#followers.set(other, new Progress(at(this.#log.lastIndex + 1), config.maxInflightBatches));
   }
 
-  /** Returns the progress of the followers that are voters, leaving out observers. */
+  /** Returns the progress of the followers that are voters. */
   #voting(): Progress[] {
     return [...this.#followers].filter(([id]) => this.#config.voters.includes(id)).map(([, progress]) => progress);
   }
@@ -82,7 +83,8 @@ export class Leader {
     const progress = this.#followers.get(from);
     if (progress === undefined) return;
     recordVoterReply(progress);
-    // The follower has hintTerm at hintIndex; positions where this log has a higher term cannot match it.
+    // Up to `hintIndex`, the follower has no term above `hintTerm`. Skip this log's entries with higher terms, because
+    // they cannot match.
     const hint = this.#log.lastNotAfter(reply.hintIndex, reply.hintTerm);
     progress.rejected(reply.prevIndex, hint.index);
   }
@@ -96,15 +98,17 @@ export class Leader {
 
   /**
    * Handles a reply from a learner, a voter without a voting right. The reply only determines which entries to send
-   * next. It leaves `counted` and `round` unchanged, so it helps neither to commit entries nor to confirm reads. A new
-   * log name (`memory`) means that the node may have lost entries that it acknowledged, so its progress is reset.
+   * next, and helps neither to commit entries nor to confirm reads.
+   *
+   * `memory` is the random name of the learner's log. If the name is new, the node may have lost entries that it
+   * acknowledged, so its progress is reset.
    */
   learnerReplied(from: NodeId, { memory, reply }: Learner): void {
     const progress = this.#followers.get(from);
     if (progress === undefined) return;
     if (progress.learner !== memory) progress.restart(at(this.#log.lastIndex + 1));
     progress.learner = memory;
-    // A learner is not part of any majority, so it cannot infer the commit index from its own disk.
+    // A follower without a voting right is part of no majority, so it cannot infer the commit index from its own disk.
     progress.infers = false;
     progress.silence = 0;
     switch (reply.type) {
@@ -116,7 +120,7 @@ export class Leader {
         return;
       case 'heartbeatReply':
         progress.heartbeatAnswered(progress.round);
-        // A learner ignores the commit index in heartbeats, so send it again in a `commit` message.
+        // A follower without a voting right ignores the commit index in heartbeats, so resend it in a `commit` message.
         progress.sentCommit = at(0);
         return;
     }
@@ -174,8 +178,8 @@ export class Leader {
       while (!progress.paused && progress.next <= this.#log.lastIndex && this.#append(to, progress, stored, true))
         sent = true;
       if (!sent && progress.state === 'replicate') {
-        // A former learner must acknowledge its entries again before they count. An empty append prompts that, since
-        // there may be no new entries to send.
+        // A follower that has just gained its voting right must acknowledge its entries again before they count toward
+        // a majority. An empty append prompts that, since there may be no new entries to send.
         const isBehind = progress.match < this.#log.lastIndex || progress.isUncounted;
         if (progress.needsEmptyAppend && isBehind) this.#append(to, progress, stored, false);
         else if (this.#needsCommitMessage(progress, stored)) this.#sendCommit(to, progress, stored);
@@ -217,7 +221,7 @@ export class Leader {
   }
 
   transfer(to: NodeId): void {
-    // A learner or an unknown node cannot be elected.
+    // An unknown node, or a node without a voting right, cannot be elected.
     if (this.#followers.get(to)?.learner !== null) return;
     this.#transferTo = to;
     this.#transferSent = false;
@@ -236,7 +240,10 @@ export class Leader {
     return progress.infers && Math.min(stored, last) > Math.max(commit, progress.sentStored);
   }
 
-  /** Returns the `stored` field for a message, and records it as sent. Only followers that infer commits get it. */
+  /**
+   * Returns the message field that reports the last index on the leader's disk, and records it as sent. The field is
+   * omitted unless the follower can infer the commit index from it.
+   */
   #stored(progress: Progress, stored: LogIndex): { readonly stored?: LogIndex } {
     if (!progress.infers) return {};
     progress.sentStored = stored;

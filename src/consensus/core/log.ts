@@ -13,7 +13,10 @@ type Unsaved = Pick<PersistBatch, 'truncateFrom' | 'snapshot' | 'entries'>;
 const at = (n: number): LogIndex => n as LogIndex;
 
 export class RaftLog {
-  /** The position just before the first entry in memory. It precedes the snapshot if compaction retained entries. */
+  /**
+   * The index and term just before the first entry in memory. This can be older than the snapshot, because compaction
+   * keeps some entries for followers that are slightly behind.
+   */
   #base: { index: LogIndex; term: number };
   #entries: Entry[];
   #snapshot: Snapshot | null;
@@ -63,7 +66,7 @@ export class RaftLog {
     return this.#entries[index - this.#base.index - 1]?.term ?? null;
   }
 
-  /** Returns the entries `from` to `to` inclusive, limited to `maxBytes` of payload. The first entry always fits. */
+  /** Returns the entries `from` to `to` inclusive, limited to `maxBytes` of payload. The first entry may exceed it. */
   slice(from: LogIndex, to: LogIndex, maxBytes = Infinity): Entry[] {
     invariant(from >= this.firstIndex && to <= this.lastIndex, () => `entries ${from} to ${to} are not in the log`);
     const start = from - this.firstIndex;
@@ -82,8 +85,9 @@ export class RaftLog {
   }
 
   /**
-   * Returns the last position at or before `index` whose term is at most `term`. The entries skipped cannot match a log
-   * that has `term` at `index`. The search stops at a compacted position, whose term is returned as null.
+   * Finds the last entry that could match another node's log, given that the other log has `term` at `index`. That is
+   * the last entry at or before `index` whose term is at most `term`. If the search reaches a compacted entry, it
+   * returns that index with a null term.
    */
   lastNotAfter(index: LogIndex, term: number): { index: LogIndex; term: number | null } {
     for (let i = Math.min(index, this.lastIndex); i >= 0; i--) {

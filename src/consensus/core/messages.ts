@@ -37,8 +37,8 @@ interface VoteReply {
 }
 
 /**
- * Raft's AppendEntries. `commit` is the leader's commit index, which the receiver caps at the last entry that this
- * message shows to match.
+ * Raft's AppendEntries. `commit` is the leader's commit index. The receiver commits no further than the end of
+ * `entries`, because the rest of its log may differ from the leader's.
  *
  * `stored` is the last index on the leader's own disk. With two or three voters, the leader and one follower form a
  * majority. A follower that has the same entries on disk can therefore infer that they are committed.
@@ -54,9 +54,9 @@ export interface Append {
 }
 
 /**
- * Announces a new `commit` or `stored` index at once, when no Append is due to carry it. The fields mean the same as in
- * an Append without entries. There is no reply: if the message is lost, the next append or heartbeat carries the commit
- * index.
+ * Announces that the leader's commit index, or the last index on its disk (`stored`), has advanced while there are no
+ * entries to send. The fields mean the same as in an Append. There is no reply: if the message is lost, the next append
+ * or heartbeat carries the commit index.
  */
 export interface Commit {
   readonly type: 'commit';
@@ -69,7 +69,7 @@ export interface Commit {
 
 /**
  * Acknowledges an append or a snapshot: the sender's log is durable and matches the leader's up to `match`. `infers` is
- * set if the sender can infer commits from `Append.stored`.
+ * set if the sender and the leader alone form a majority, so that the sender can work out the commit index itself.
  */
 export interface AppendAccepted {
   readonly type: 'appendAccepted';

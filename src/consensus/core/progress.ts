@@ -26,8 +26,9 @@ export class Progress {
   #probing = false;
   /** In state `replicate`, the last index of each append in flight, oldest first. Limited by `#maxInflight`. */
   #inflight: LogIndex[] = [];
-  /** In state `snapshot`, the index of the snapshot in flight. `#snapshotAge` counts the ticks since it was sent. */
+  /** In state `snapshot`, the index of the snapshot in flight. */
   #pendingSnapshot = at(0);
+  /** Ticks since the snapshot was sent. */
   #snapshotAge = 0;
   readonly #maxInflight: number;
 
@@ -35,7 +36,7 @@ export class Progress {
   silence = 0;
   /** The highest commit index that the follower knows, assuming that no message was lost. */
   sentCommit = at(0);
-  /** Whether the follower infers the commit index from the leader's durable index; see Append in messages.ts. */
+  /** Whether the follower and the leader form a majority, so that the follower can work out the commit index itself. */
   infers = false;
   sentStored = at(0);
   /** Whether to send an append even without entries, to detect that an earlier append was lost. */
@@ -47,7 +48,9 @@ export class Progress {
    * value, which never decreases.
    */
   counted = at(0);
-  /** The name of the follower's log while it has no voting right, and otherwise null; see Learner in messages.ts. */
+  /**
+   * Null if the follower has a voting right. Otherwise the random name of its log, which changes if it loses the log.
+   */
   learner: string | null = null;
 
   constructor(next: LogIndex, maxInflight: number) {
@@ -71,7 +74,7 @@ export class Progress {
     return this.#inflight.length;
   }
 
-  /** Whether the follower has a voting right, but acknowledged its latest entries only while it was a learner. */
+  /** Whether the follower has gained its voting right, and has not acknowledged its latest entries again since. */
   get isUncounted(): boolean {
     return this.learner === null && this.counted < this.#match;
   }

@@ -38,7 +38,7 @@ export class RaftCore {
   readonly #replica: LogReplica;
   readonly #log: RaftLog;
 
-  /** The current term, which never decreases. With `#votedFor`, the one vote of this term, it forms the hard state. */
+  /** The current term, which never decreases. It is persisted together with `#votedFor`. */
   #term: number;
   #votedFor: NodeId | null;
   #role: Role = 'follower';
@@ -51,7 +51,7 @@ export class RaftCore {
   /** The state of the follower role. Created at the first message from the current term's leader. */
   #following: Follower | null = null;
   #votes = new Map<NodeId, boolean>();
-  /** The name of this voter's log while it has no voting right, and otherwise null; see RaftConfig.learner. */
+  /** Null if this voter has its voting right. Otherwise the random name that identifies its log to the leader. */
   #learner: string | null;
   /**
    * Ticks since the last message from a leader or the last granted vote. A leader uses this counter to time out a
@@ -144,8 +144,8 @@ export class RaftCore {
   }
 
   /**
-   * The number of upcoming ticks that will only advance counters. The driver may sleep through them, provided that it
-   * delivers the elapsed ticks before the next event.
+   * The number of upcoming ticks in which no timeout expires and no heartbeat is due. The caller may sleep through
+   * them, provided that it delivers the elapsed ticks before the next event.
    */
   get uneventfulTicks(): number {
     const { electionTicks } = this.#config;
@@ -247,7 +247,8 @@ export class RaftCore {
 
   #receive(from: NodeId, message: Message): void {
     const { voters, observers = [] } = this.#config;
-    // Accept messages from observers too: other nodes may already treat an observer as a voter, and have elected it.
+    // An observer is about to become a voter. Accept its messages too, because other nodes may already treat it as a
+    // voter, and may have elected it.
     if (from === this.id || !(voters.includes(from) || observers.includes(from))) return;
     // A pre-vote names a term that may never begin, so it must not raise this node's term.
     if (message.type === 'preVote') {
@@ -343,7 +344,8 @@ export class RaftCore {
 
   #heartbeat(from: NodeId, message: Heartbeat): void {
     this.#follow(from);
-    // A learner ignores the heartbeat's commit index, which may rest on acknowledgements from before it lost its log.
+    // Without a voting right, ignore the heartbeat's commit index. This node may have lost its log, while the leader
+    // assumes that it still has the entries that it once acknowledged.
     if (this.#learner === null) {
       if (message.commit > this.lastIndex) return this.#forceNewTerm(from);
       if (message.commit > this.commitIndex) this.#log.commitTo(message.commit);
@@ -352,9 +354,9 @@ export class RaftCore {
   }
 
   /**
-   * Forces an election by raising the term. This is needed when the leader relies on entries that this voter
-   * acknowledged, but an operator has since let the voter continue without them. The leader of the new term probes
-   * every voter's log again.
+   * Forces an election by raising the term. This is needed when this voter has lost entries that it acknowledged, and
+   * an operator has let it continue without them. The current leader assumes that the voter still has the entries,
+   * whereas a newly elected leader checks every voter's log again.
    */
   #forceNewTerm(leader: NodeId): void {
     this.#becomeFollower(this.#term + 1, null);
@@ -368,10 +370,12 @@ export class RaftCore {
   }
 
   /**
-   * Handles a report that a voter's process has ended. If that voter was the leader, the others campaign early, in the
-   * order of their IDs. Each repeated report repeats the pre-vote, because voters ignore it until they too know that
-   * the leader has stopped. Once the term has increased, the normal timeouts apply, since an election can take longer
-   * than the interval between reports.
+   * Handles a report that a voter's process has ended. If that voter was the leader, the others campaign without
+   * waiting for the election timeout, in the order of their IDs.
+   *
+   * The report repeats while the process is down, and each report starts another pre-vote. This is needed because a
+   * voter ignores pre-votes until it too knows that the leader has stopped. Once the term has increased, the reports
+   * are ignored, so that they do not interrupt a slow election.
    */
   #stopped(voter: NodeId): void {
     if (voter === this.#leader && this.#lead === null) {
@@ -434,8 +438,8 @@ export class RaftCore {
     invariant(this.#leader === null || this.#leader === leader, () => `two leaders in term ${this.#term}`);
     if (this.#role !== 'follower' || this.#leader === null) this.#becomeFollower(this.#term, leader);
     this.#electionElapsed = 0;
-    // A learner may have voted in this term before it lost its state. Record the leader as its vote, so that it cannot
-    // vote for another node in this term after it gains its voting right.
+    // A node without a voting right may have voted in this term before it lost its state. Record a vote for the leader,
+    // so that the node cannot vote for another candidate in this term after it gains the right.
     if (this.#learner !== null) this.#votedFor ??= leader;
     this.#following ??= new Follower({
       term: this.#term,

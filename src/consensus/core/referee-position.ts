@@ -1,7 +1,7 @@
 /**
- * Chooses the log position that the leader of two nodes reports to the referee. This is the leader's last durable
- * entry, but no further than the other node's log as long as that node keeps up. If the referee were ahead of the other
- * node when the leader failed, it would refuse to vote for that node.
+ * Chooses the log position that the leader of two nodes reports to the referee. While the follower keeps up, this is
+ * the last entry that both nodes have on disk. Otherwise it is the leader's last durable entry. The referee is kept
+ * from getting ahead of the follower, because it would then refuse to vote for the follower if the leader failed.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 import type { DurableEntry } from './referee.ts';
@@ -18,8 +18,8 @@ export class RefereePosition {
   #keptUp = -Infinity;
 
   /**
-   * `timeout` is how many milliseconds the other node may be silent or behind before the referee may get ahead of it.
-   * All `now` arguments must come from one monotonic clock.
+   * `timeout` is how many milliseconds the follower may be silent or behind before the leader reports entries to the
+   * referee that the follower lacks. All `now` arguments must come from one monotonic clock.
    */
   constructor(timeout: number) {
     this.#timeout = timeout;

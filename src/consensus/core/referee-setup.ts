@@ -11,7 +11,7 @@
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 
-/** A node's durable record of the referee: the id of the state in use, and the highest term and position seen in it. */
+/** What a node persists about the referee's state in Redis: its random id, and the highest term and position seen. */
 export interface RefereeRecord {
   readonly id: string | null;
   readonly term: number;
@@ -27,16 +27,21 @@ export interface FoundReferee extends RefereeRecord {
 }
 
 export type SetupStep =
-  /** Persist a new id locally, and then replace the stored state with a new state of that id. */
+  /** Persist a new random id on this node, and then replace the referee's state with a new state that has this id. */
   | 'create'
   /**
-   * Switch to the stored state in three steps: forget the previous id, write this node's log position (which unseals
-   * the state), and persist the new id. In any other order, a crash could leave this node trusting a seal from its
-   * earlier use of the state, or the keeper trusting a seal while this node uses a different state.
+   * Switch to the state that the other node has created in Redis, in three steps:
+   *
+   * 1. Forget the id of the previous state.
+   * 2. Write this node's log position to the new state. That clears `sealed`, the flag that lets the referee vote.
+   * 3. Persist the new id.
+   *
+   * In any other order, a crash could leave a stale `sealed` flag. This node might trust the flag from its earlier use
+   * of the state, or the other node might trust it while this node uses a different state.
    */
   | 'join'
   | 'seal'
-  /** Delete the stored state, so that the keeper creates a new state. */
+  /** Delete the referee's state, so that the node with the lower ID creates a new state. */
   | 'discard'
   | 'wait'
   | 'ready';

@@ -35,7 +35,7 @@ export type RefereeRequest =
       readonly term: number;
       /** The last entry of `term` that is durable on the leader's own disk, or 0 if there is none yet. */
       readonly index: LogIndex;
-      /** The highest heartbeat round that this request covers; see Heartbeat in messages.ts. */
+      /** The leader's latest heartbeat number. The reply echoes it, to confirm the leadership for pending reads. */
       readonly round: number;
     };
 
@@ -87,9 +87,11 @@ export function requestOf(message: Message, durable: DurableEntry): RefereeReque
 }
 
 /**
- * Builds the request with which a leader advances the referee's position. The entry must be of the leader's own term,
- * so that it supersedes any older position, as it would overwrite a follower's conflicting entries. The entry must also
- * be on the leader's disk: if no node had it after a crash, the referee would refuse every candidate.
+ * Builds the request with which a leader advances the referee's log position to the entry `durable`.
+ *
+ * - The entry must be of the leader's own term. It then supersedes any older position, just as it would overwrite a
+ *   follower's conflicting entries.
+ * - The entry must be on the leader's disk. If no node had it after a crash, the referee would refuse every candidate.
  */
 export function leadRequest(term: number, durable: DurableEntry, round: number): RefereeRequest {
   return { op: 'lead', term, index: durable.term === term ? durable.index : (0 as LogIndex), round };

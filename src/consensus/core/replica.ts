@@ -84,7 +84,7 @@ export class LogReplica {
     return this.#durability.sendAfterSync(outgoing);
   }
 
-  /** Returns a snapshot to install, once it is durable. Only a snapshot from the leader can be ahead of `delivered`. */
+  /** Returns a snapshot from the leader that the state machine has yet to install, once it is durable on this node. */
   takeSnapshot(): Snapshot | null {
     const { snapshot } = this.log;
     if (snapshot === null || snapshot.index <= this.#delivered || snapshot.index > this.durable) return null;

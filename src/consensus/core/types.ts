@@ -53,7 +53,7 @@ export interface RaftConfig {
    */
   readonly retainEntries: number;
   /**
-   * The name of this voter's log, set only while the voter has no voting right (voting-right.ts). Such a learner
+   * Set only while this voter has no voting right, to the random name of its log (voting-right.ts). Such a *learner*
    * follows the leader, but neither campaigns nor votes, and its acknowledgements commit nothing. The `counts` event
    * makes it a full voter.
    */
@@ -82,7 +82,7 @@ export type RaftEvent =
    * caller must keep `context` unique.
    */
   | { readonly type: 'readIndex'; readonly context: number }
-  /** Replaces the log up to the delivered entry `index` with `state`, the state machine after that entry. */
+  /** Replaces the log up to `index` with `state`, a snapshot of the state machine after it has applied that entry. */
   | { readonly type: 'compact'; readonly index: LogIndex; readonly state: Uint8Array }
   /** Asks the leader to transfer its leadership (section 3.10). This can fail, so watch `effects.leadership`. */
   | { readonly type: 'transferLeadership'; readonly to: NodeId }
@@ -107,9 +107,7 @@ export interface PersistBatch {
   /** The request's consecutive number, which the `persisted` event confirms. */
   readonly seq: number;
   readonly hardState: HardState | null;
-  /**
-   * The first entry to remove. This entry and all later entries conflict with the leader's log, and never committed.
-   */
+  /** The first entry to remove. From this entry on, the log conflicts with the leader's, and was never committed. */
   readonly truncateFrom: LogIndex | null;
   /** A snapshot received from the leader. It replaces the whole log, including entries after its index. */
   readonly snapshot: Snapshot | null;
@@ -126,15 +124,15 @@ export interface Leadership {
   readonly term: number;
   readonly role: Role;
   /**
-   * Whether this node is the leader, and the no-op of its term is committed and delivered. The state machine then has
-   * every entry of earlier terms that can ever commit, so proposals are accepted.
+   * Whether this node is the leader and accepts proposals. That begins when the state machine has received the no-op
+   * entry that opens the leader's term, and with it every entry of earlier terms that can ever commit.
    */
   readonly ready: boolean;
 }
 
 export type RejectReason =
   | 'not-leader'
-  /** This node is the leader, but the no-op of its term is not delivered yet. */
+  /** This node is the leader, but its state machine has not yet received the no-op entry that opens its term. */
   | 'not-ready'
   /** `expectedTerm` is not the leader's term. */
   | 'wrong-term'
@@ -151,12 +149,12 @@ export type ProposalAnswer =
       readonly term: number;
       readonly leader: NodeId | null;
       /**
-       * Whether the refusal is final: no proposal with this `expectedTerm` can ever commit, unless it is already
-       * delivered here or in this leader's log.
+       * Whether the refusal is final: a proposal for `expectedTerm` that is not in this leader's log already can never
+       * commit.
        *
-       * This is true only on a ready leader of a later term. Terms never decrease within a log, so no entry of
-       * `expectedTerm` can follow that leader's committed no-op. It is false if the leader of `expectedTerm` is
-       * overloaded or transferring its leadership, because that leader may still accept a duplicate of the proposal.
+       * This is true only if this node leads a later term and has committed that term's first entry. Terms never
+       * decrease within a log, so no entry of `expectedTerm` can follow. A refusal by the leader of `expectedTerm`
+       * itself, as when it is overloaded, is not final, because it may still accept a duplicate of the proposal.
        */
       readonly definitive: boolean;
     };

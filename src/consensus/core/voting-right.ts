@@ -14,7 +14,7 @@
  */
 import type { NodeId } from '../../runtime/ids.ts';
 
-/** The log name of each voter. */
+/** The voters that start a new cluster together, each with the random name of its log. */
 export type Founders = readonly (readonly [NodeId, string])[];
 
 /** The voter state that is persisted beside the log. `counts` is true if the voter has its voting right. */
@@ -23,23 +23,24 @@ export interface VoterState {
   readonly name: string;
   readonly counts: boolean;
   /**
-   * The list of log names with which this voter founded the cluster. Null if it got its voting right from a VOTER
-   * entry, or first started under a version without such lists.
+   * The voters with which this voter first started the cluster, and the names of their logs. Null if it got its voting
+   * right from a VOTER entry, or first started under a version without such lists.
    */
   readonly founders: Founders | null;
 }
 
 export type VotingRightMessage =
-  /** A request from a voter without a voting right to each other voter. Lists all log names that the sender knows. */
+  /** Asks another voter for its state. Sent by a voter without a voting right, with the log names that it knows. */
   | { readonly t: 'memories'; readonly known: Founders }
   | {
       readonly t: 'memory';
-      /** The requester's log name, which lets it ignore a reply that was meant for an earlier log. */
+      /** The random name of the requester's log. If the requester has a new log by now, it ignores this reply. */
       readonly asker: string;
       /** The sender's voter state. */
       readonly memory: VoterState;
       /**
-       * The list from the request if the sender agrees to found the cluster with it, or has done so. Otherwise null.
+       * Echoes the request's list of voters and their logs, if the sender agrees to start a new cluster with them or
+       * has already done so. Otherwise null.
        */
       readonly confirmed: Founders | null;
     };
@@ -48,10 +49,10 @@ export class VotingRight {
   readonly #self: NodeId;
   readonly #others: readonly NodeId[];
   #state: VoterState;
-  /** The log name of each voter as far as known, including this voter's own. */
+  /** The random name of each voter's log as far as known, including this voter's own. */
   readonly #known = new Map<NodeId, string>();
   readonly #confirmed = new Set<NodeId>();
-  /** The voters that already have a voting right, but did not found the cluster together with this log. */
+  /** The voters that already have a voting right, in a cluster that started without this voter's current log. */
   readonly #ahead = new Set<NodeId>();
 
   constructor(self: NodeId, voters: readonly NodeId[], memory: VoterState) {
@@ -90,7 +91,7 @@ export class VotingRight {
     return this.counts ? undefined : { t: 'memories', known: this.#list() };
   }
 
-  /** Founds the cluster at once if this is the only voter. Returns whether this call granted the voting right. */
+  /** Grants the voting right at once if this is the cluster's only voter. Returns whether this call granted it. */
   begin(): boolean {
     if (this.counts || this.#others.length > 0) return false;
     this.#foundCluster(this.#list());
@@ -107,8 +108,10 @@ export class VotingRight {
   }
 
   /**
-   * Handles another voter's reply. Returns `counts` if this voter has gained its voting right, which the caller must
-   * persist before using it. Returns `ask` if the list of log names has changed and must be sent to the others again.
+   * Handles another voter's reply. Returns:
+   *
+   * - `counts` if this voter has gained its voting right. The caller must persist the right before using it.
+   * - `ask` if the list of the voters' logs has changed. The caller must send `question` to the others again.
    */
   onAnswer(from: NodeId, answer: Extract<VotingRightMessage, { t: 'memory' }>): 'counts' | 'ask' | 'nothing' {
     if (this.counts || answer.asker !== this.#state.name || !this.#others.includes(from)) return 'nothing';

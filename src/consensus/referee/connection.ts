@@ -91,8 +91,8 @@ export class RefereeConnection {
   }
 
   /**
-   * Throws RefereeRefused if the server is unsuitable as a referee. `accepted` means that the server has passed this
-   * check before, in which case a rewrite of its append-only file is allowed.
+   * Throws RefereeRefused if the server is unsuitable as a referee. A server that is rewriting its append-only file is
+   * refused too, unless it has passed this check before (`accepted`).
    */
   async validate(accepted: boolean): Promise<void> {
     const facts = await this.#facts();

@@ -64,13 +64,11 @@ interface Active {
 const POLL_INTERVAL = 1000;
 const VALIDATE_EVERY = 10;
 const RECONNECT_DELAY = 500;
-/** The limit on setup steps in one poll. An undisturbed setup needs at most three. */
+/** The limit on steps to initialize the referee's state in one poll. Without interference, three are enough. */
 const MAX_STEPS = 5;
-/**
- * Two fractions of the election timeout. LEADER_STICKINESS is how long the referee ignores candidates after a leader's
- * request. PEER_SILENCE is how long the other node may be silent or behind before the leader relies on the referee.
- */
+/** How long the referee ignores candidates after a leader's request, as a fraction of the election timeout. */
 const LEADER_STICKINESS = 0.9;
+/** How long the other node may be silent or behind before the leader relies on the referee, in election timeouts. */
 const PEER_SILENCE = 0.6;
 
 /**
@@ -90,8 +88,8 @@ export class Referee {
   /** The latest term in which this node was the leader, and the highest heartbeat round of that term. */
   #leading: { readonly term: number; readonly round: number } | undefined;
   /**
-   * Whether a `lead` request has to be sent. `#busy` is true while such a request is in flight. Updates that arrive
-   * meanwhile are merged into the next request.
+   * Whether this leader has to send the referee its term and log position. Updates that arrive while such a request is
+   * in flight (`#busy`) are merged into the next request.
    */
   #due = false;
   #busy = false;
@@ -146,7 +144,7 @@ export class Referee {
     }
     const { term, round } = request;
     this.#leading = { term, round: this.#leading?.term === term ? Math.max(this.#leading.round, round) : round };
-    // While the other node keeps up, the two nodes form a majority, so one update per heartbeat is enough.
+    // While the other node keeps up, the two nodes form a majority, so the referee is updated only at heartbeats.
     if (message.type === 'heartbeat' || !this.#position.peerKeepsUp(now)) this.#scheduleLeadRequest();
   }
 
@@ -195,7 +193,7 @@ export class Referee {
         lease: Math.round(LEADER_STICKINESS * electionTimeout),
       } as const;
       const { verdict, found } = await connection.run(this.#key, this.#owner, command);
-      // Ignore the answer if this node has meanwhile stopped using that referee state or connection.
+      // Ignore the answer if the connection or the referee's state was replaced while the request was in flight.
       if (this.#active !== active) return;
       if (verdict === 'foreign' || verdict === 'moved' || !this.#observe(found)) {
         this.#active = undefined;
@@ -209,7 +207,7 @@ export class Referee {
     }
   }
 
-  /** Records the referee's latest state. Returns false if it is older than a state seen earlier with the same id. */
+  /** Records the state found in Redis. Returns false if its term or position has gone back under the same id. */
   #observe(found: FoundReferee): boolean {
     if (found.id !== this.#seen.id) return true;
     if (hasRegressed(this.#seen, found)) return false;
@@ -253,8 +251,8 @@ export class Referee {
       const { verdict, found } = await connection.run(this.#key, this.#owner, { op: 'look' });
       if (verdict === 'foreign') throw new RefereeRefused(this.#foreign());
       const step = nextStep(this.#isKeeper, this.#seen, found);
-      // Stop accepting answers from the previous state before a setup step. The log position that the step reports then
-      // covers everything that the previous state helped to decide.
+      // Stop using the referee's answers before its state is initialized again. The new state starts from this node's
+      // log position, which must include every entry that the old state helped to commit.
       if (step !== 'ready') this.#active = undefined;
       if (step === 'ready') {
         this.#observe(found);
@@ -313,7 +311,8 @@ export class Referee {
   }
 
   /**
-   * Persists the latest state seen, so that a restored old copy of the store is detected even after a proxy restart.
+   * Persists the referee's latest term and position, so that a restore of Redis from an old copy is detected even after
+   * a proxy restart.
    */
   async #persistSeen(): Promise<void> {
     const { current } = this.#file;

@@ -116,8 +116,8 @@ export type RefereeCommand =
 /**
  * The script's result. There are two verdicts in addition to those of RefereeAnswer:
  *
- * - `foreign`: the hash belongs to another cluster, or to another pair of nodes.
- * - `moved`: the state with the requested id no longer exists, or is not sealed.
+ * - `foreign`: the Redis key belongs to another cluster, or to another pair of nodes.
+ * - `moved`: the state with the requested id no longer exists, or the two nodes have not finished initializing it.
  */
 export type Verdict = RefereeAnswer['verdict'] | 'foreign' | 'moved';
 
