@@ -10,7 +10,7 @@ export interface LockConnection {
   once(event: 'end', listener: () => void): unknown;
 }
 
-/** A backend that waits for one of the stand-in's locks. */
+/** A local backend that waits in PostgreSQL for an advisory lock that `LockStandIn` holds on behalf of another node. */
 interface LockWaiter extends HeldLock {
   readonly backend: number;
 }
@@ -23,7 +23,7 @@ export interface StandInOptions {
   readonly changed: () => LogIndex;
   /** Returns the log index up to which the local PostgreSQL has committed. */
   readonly committed: () => LogIndex;
-  /** Queues the waiter's session for the same lock in the decision log. Returns false if that is not possible. */
+  /** Requests the awaited lock in the decision log too, for the waiter's session. Returns false if it cannot. */
   readonly enqueue: (waiter: LockWaiter) => boolean;
   readonly log: Logger;
 }
@@ -49,12 +49,12 @@ WHERE l.locktype = 'advisory' AND NOT l.granted
 ORDER BY l.waitstart, l.pid`;
 
 /**
- * Holds, in one database of the local PostgreSQL, the advisory locks that belong to sessions of other nodes. The proxy
- * cannot foresee the locks that a statement takes in a function, in a trigger or for each row. With the stand-in, such
- * a statement finds those locks taken, and waits or gets false as it would on a single server.
+ * Mirrors other nodes' advisory locks in one database of the local PostgreSQL, by taking them on its own connection.
+ * The proxy cannot foresee the locks that a statement takes in a function, in a trigger or for each row. Because of the
+ * mirrored locks, such a statement waits or gets false as it would on a single server.
  *
- * The stand-in starts to take locks when the first such statement runs. It may safely lag behind the log, because every
- * lock that such a statement obtains is also requested in the decision log before the client gets a reply.
+ * Mirroring starts when the first such statement runs. It may safely lag behind the log, because every lock that such a
+ * statement obtains is also requested in the decision log before the client gets a reply.
  */
 export class LockStandIn {
   readonly #options: StandInOptions;
@@ -111,8 +111,8 @@ export class LockStandIn {
       const isWanted = wanted.get(key)?.exclusive === held.exclusive;
       if (isWanted) delete held.freeSince;
       else held.freeSince ??= index;
-      // Keep a released lock until its last holder's commits are visible on this node. If a backend waits for the lock,
-      // keep it until the log grants it, so that the backend cannot jump the queue.
+      // Another node's release does not unlock at once. Keep the lock until that node's commits are visible here. If a
+      // local backend waits for the lock, also wait for the log's grant, or the backend would jump the cluster's queue.
       if (held.freeSince === undefined || (key !== grantedKey && (awaited.has(key) || held.freeSince > committed())))
         continue;
       add(callOf('pg_advisory_unlock', key, held.exclusive), () => this.#held.delete(key));
@@ -139,9 +139,9 @@ export class LockStandIn {
   }
 
   /**
-   * Finds the backends that wait for the stand-in in PostgreSQL, and queues their sessions in the decision log as well.
-   * The first waiter of each lock is enough, because the others wait behind it. Returns the keys that have a queued
-   * waiter.
+   * Finds the backends that wait in PostgreSQL for a lock of this connection, and requests that lock for them in the
+   * decision log too. The first waiter of each lock is enough, because the others wait behind it. Returns the keys of
+   * the requested locks.
    */
   async enqueueWaiters(): Promise<ReadonlySet<string>> {
     if (this.isIdle || this.#connection === undefined) return NO_KEYS;

@@ -43,14 +43,16 @@ export interface NodeLocksOptions {
 const WAIT_CHECKS = [20, 50, 100, 250];
 
 /**
- * Connects this node's sessions to the core's agent for advisory locks (cluster/core/lock-agent.ts). It numbers the
- * sessions, enforces their timeouts, and fetches the read index that renews the lease on their locks. It also reports
- * waits inside PostgreSQL, which can be part of a deadlock with advisory locks.
+ * Connects this node's sessions to `LockAgent`, the state machine for advisory locks. This class:
+ *
+ * - numbers the sessions, and enforces their timeouts;
+ * - fetches Raft's read index, with which the agent confirms that this node is a member and may keep its locks;
+ * - reports lock waits inside PostgreSQL, which can form a deadlock together with advisory locks.
  */
 export class NodeLocks implements ClusterLocks {
   readonly #options: NodeLocksOptions;
   readonly #sessions = new Map<number, Session>();
-  /** The stand-in of each database. */
+  /** For each database, the connection that holds other nodes' advisory locks in the local PostgreSQL. */
   readonly #standIns = new Map<string, LockStandIn>();
   #number = 0;
   #releasedElsewhere = 0;
@@ -99,7 +101,8 @@ export class NodeLocks implements ClusterLocks {
   }
 
   #deliver(number: number, answer: LockAnswer): void {
-    // Check the grant's expiry against the current time: if the process was paused, the core's time is stale.
+    // A grant expires at `until`. Check that here, because the state machine's clock is stale if the process was
+    // paused. After `lock-late`, the grant is sent again once this node has confirmed its membership.
     if (answer.type === 'granted' && performance.now() >= answer.until)
       this.#options.step({ type: 'lock-late', session: number });
     else this.#sessions.get(number)?.answer(answer);
@@ -160,8 +163,8 @@ export class NodeLocks implements ClusterLocks {
   }
 
   /**
-   * Polls for backends that wait for a stand-in in PostgreSQL, and queues their sessions in the decision log as well.
-   * Polling continues while any statement runs that may take unforeseen locks.
+   * Polls for backends that wait in PostgreSQL for another node's advisory lock, and requests that lock for them in the
+   * decision log too. Polling continues while any running statement may take locks that its text does not show.
    */
   #checkWaits(count: number): void {
     if (this.#checkTimer !== undefined) return;
@@ -170,7 +173,7 @@ export class NodeLocks implements ClusterLocks {
         const checks = [...this.#standIns.values()].map((standIn) => this.#enqueueWaiters(standIn));
         void Promise.all(checks).then(() => {
           this.#checkTimer = undefined;
-          // This also covers a statement that began during the check, and so could not start a timer of its own.
+          // A statement that began during this poll could not start a timer of its own, so it is picked up here too.
           if ([...this.#sessions.values()].some(({ runsUnforeseen }) => runsUnforeseen)) this.#checkWaits(count + 1);
         });
       },
@@ -187,7 +190,7 @@ export class NodeLocks implements ClusterLocks {
   }
 
   async #confirm(sentAt: number): Promise<void> {
-    // A failure needs no handling: the core asks periodically, and the lease expires if no request succeeds.
+    // A failure needs no handling: the request is repeated periodically, and the locks expire if none succeeds.
     const index = await this.#options.readIndex().catch(() => undefined);
     if (index !== undefined) this.#options.step({ type: 'locks-confirmed', sentAt, index });
   }
@@ -222,20 +225,18 @@ export class NodeLocks implements ClusterLocks {
 interface SessionParts {
   readonly request: (request: LockRequest) => void;
   readonly isSure: () => boolean;
-  /** Called each time the session has waited for another deadlock_timeout. */
+  /** Called at intervals of deadlock_timeout while the session waits for a lock. */
   readonly overdue: () => void;
   readonly closed: () => void;
   readonly committed: () => LogIndex;
   readonly standIn: () => LockStandIn;
   /** Returns a function that reports whether another node has held any advisory lock since this call. */
   readonly watchOthers: () => () => boolean;
-  /** Called when the session starts a statement that may wait for a stand-in in PostgreSQL. */
+  /** Called when the session starts a statement that may wait in PostgreSQL for another node's advisory lock. */
   readonly checkWaits: () => void;
 }
 
-/**
- * The timeouts for a statement that takes its locks inside PostgreSQL, which enforces the session's timeouts itself.
- */
+/** Disables the proxy's timeouts for locks that a statement takes inside PostgreSQL, which enforces them itself. */
 const NO_LIMITS = { lockTimeout: 0, statementTimeout: 0 };
 /** PostgreSQL's default deadlock_timeout, in milliseconds. */
 const DEADLOCK_TIMEOUT = 1000;
@@ -250,7 +251,7 @@ class Session implements LockSession {
   readonly number: number;
   /** The process ID of the session's backend, or 0 before its first lock request. */
   backend = 0;
-  /** For each lock that the session holds, the names of the requests that conflict with that lock. */
+  /** Maps each held lock to the requests that it blocks: for example, `shared db:1` to `exclusive db:1`. */
   readonly held = new Map<string, readonly string[]>();
   readonly #database: string;
   readonly #lost: (error: PgError) => void;
@@ -337,8 +338,9 @@ class Session implements LockSession {
   }
 
   /**
-   * Requests in the decision log a lock for which the running statement waits in PostgreSQL, so that the session gets a
-   * place in the cluster's queue. Returns false if no statement with unforeseen locks is running.
+   * Called when the running statement waits in PostgreSQL for another node's lock. Requests that lock in the decision
+   * log too, so that the session gets a place in the cluster's queue. Returns false if the session is not running a
+   * statement that was registered with `unforeseen`.
    */
   enqueue(lock: HeldLock): boolean {
     const { granted, failed, backend } = this.#unforeseen ?? {};
@@ -352,7 +354,7 @@ class Session implements LockSession {
     return true;
   }
 
-  /** Stops tracking the statement with unforeseen locks, and withdraws its pending request, if any. */
+  /** Stops tracking the statement that `unforeseen` registered, and withdraws its pending lock request, if any. */
   #stopWaiting(): void {
     if (this.#unforeseen === undefined) return;
     this.#unforeseen = undefined;
@@ -391,8 +393,8 @@ class Session implements LockSession {
   }
 
   /**
-   * Whether the database's stand-in holds no locks. Otherwise it may still hold the lock that the log has just granted
-   * to this session.
+   * Whether the local PostgreSQL holds no advisory locks for other nodes in this database. If it holds some, a lock
+   * that the log grants to this session may have to be released there first.
    */
   get isStandInIdle(): boolean {
     return this.#parts.standIn().isIdle;

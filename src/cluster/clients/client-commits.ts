@@ -23,7 +23,7 @@ import { ReadBarrier } from './read-barrier.ts';
 import { LeaseTickets, type LeaseObserver } from '../lease/lease-tickets.ts';
 import { NodeLocks } from '../advisory-locks/node-locks.ts';
 
-/** The options for reads can change at any time, so their values must not be cached. */
+/** `refuseReads`, `readLevel` and `readTimeout` can change at any time, so their values must not be cached. */
 export interface ClientCommitsOptions {
   /** Returns the cluster node. This is a function because the node and ClientCommits refer to each other. */
   readonly node: () => LocalNode;
@@ -31,7 +31,7 @@ export interface ClientCommitsOptions {
   /** All nodes that store data, which excludes witnesses. */
   readonly nodes: readonly NodeId[];
   readonly cluster: string;
-  /** Whether the node also refuses reads while it is not a member. */
+  /** Whether the node refuses reads as well as writes while it is not a member. */
   readonly refuseReads: boolean;
   readonly readLevel: ReadLevel;
   readonly usualLevel: CommitLevel;
@@ -65,7 +65,7 @@ export interface ClientCommitsOptions {
   readonly links: Pick<PeerSender, 'send'>;
   readonly catchUp: Pick<CatchUp, 'problem'>;
   readonly outcomes: Outcomes;
-  /** Implements `Commits.overview`. */
+  /** Returns the cluster's status for `Commits.overview`. */
   readonly overview: () => object;
   readonly log: Logger;
   readonly observer: CommitObserver;
@@ -79,7 +79,7 @@ export interface CommitObserver {
   finished(outcome: 'committed' | 'aborted' | 'unknown', sqlstate: string | undefined, phases: CommitPhases): void;
   /** Receives the timeline of each finished commit, for logging and tracing. */
   readonly ended: CommitEnded;
-  /** `place` is where a client's transaction has lost the conflict. */
+  /** Counts a conflict. If a client's transaction has lost it, `place` names the database and table. */
   conflict(kind: Conflict, place?: { readonly database: string; readonly table: string | undefined }): void;
   /** Reports how many of this node's transactions one log entry has committed. */
   decided(transactions: number): void;
@@ -98,7 +98,7 @@ interface CommitPhases {
 
 interface OwnCommit extends CommitTimeline {
   readonly resolve: (outcome: CommitOutcome) => void;
-  /** How long a replay of the transaction may wait for a table lock, and the error to abort with afterwards. */
+  /** How long the transaction's replay on a peer may wait for a table lock, and the error if it waits longer. */
   timeout: Timeout | undefined;
   readonly onBlocked: CommitRequest['onBlocked'];
   blockedSince?: number;
@@ -201,8 +201,8 @@ export class ClientCommits implements Commits {
 
   readRefusal(): PgError | undefined {
     if (!this.#options.refuseReads) return undefined;
-    // Unlike writes, reads also need a leader. A write waits for the next leader and can still fail, whereas a read
-    // would already have returned stale data.
+    // During an election, writes are accepted but reads are not. A write waits for the next leader and can still fail,
+    // whereas a read would already have returned stale data.
     const reason = this.unwritable ?? (this.#node.core.hasLeader ? undefined : reports.NO_LEADER);
     return reason === undefined ? undefined : toPgError(reports.notReadable(reason, this.#options.self));
   }
@@ -423,7 +423,10 @@ export class ClientCommits implements Commits {
     }
   }
 
-  /** Records a vote. A yes for a group counts for each of its transactions, but a no for a group counts for none. */
+  /**
+   * Records a vote in the commit's timeline. A yes for a group is recorded for each of its transactions. A no for a
+   * group is not recorded, because the transactions then get separate votes.
+   */
   voted(gid: Gid, node: NodeId, isYes: boolean): void {
     for (const name of isYes ? this.#node.core.coordinator.gidsToCommit(gid) : [gid]) {
       const own = this.#own.get(name);

@@ -68,8 +68,8 @@ export class ClientTwoPhase implements TwoPhase {
   }
 
   async finish({ name, commit, database, role, isSuperuser, level }: Finish): Promise<LogIndex | PgError> {
-    // Read the whole log first. A transaction manager treats "does not exist" as final, so a lagging node must not
-    // report it.
+    // Catch up with the log first. A lagging node might wrongly answer "does not exist", which a transaction manager
+    // treats as final.
     const unavailable = await this.refresh();
     if (unavailable !== undefined) return unavailable;
     const node = this.#options.node();

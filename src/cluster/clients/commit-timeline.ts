@@ -10,7 +10,7 @@ export interface CommitTimeline {
   readonly everywhere: boolean;
   /** The members when the commit began, this node included. */
   readonly members: readonly NodeId[];
-  /** The yes votes in the order of their arrival. A node votes again when a group is dissolved. */
+  /** The yes votes in order of arrival. A node can appear twice: for a group that failed, then for this transaction. */
   readonly votes: { readonly node: NodeId; readonly at: number }[];
   /** The first node that could not prepare the transaction. */
   refusedBy?: NodeId;

@@ -28,13 +28,13 @@ export interface OutcomesOptions {
   readonly hasEnded: (node: NodeId, epoch: Epoch) => boolean;
   /** Whether the transaction is client-prepared. Omitted on a witness, which is never asked for outcomes. */
   readonly isClientPrepared?: (gid: Gid) => boolean;
-  /** True only if no entry before `log.firstIndex` has committed the transaction. Omitted on a witness. */
+  /** True if the transaction's COMMIT cannot be among the entries that compaction removed. Omitted on a witness. */
   readonly followsCompaction?: (parts: GidParts) => boolean;
   readonly members?: () => Iterable<NodeId>;
   /** Whether a transaction of this node is being committed, or may still be prepared. */
   readonly isInProgress: (gid: Gid) => boolean;
   readonly send: (to: NodeId, message: OutcomeMessage) => boolean;
-  /** The timeout in milliseconds for a peer's reply, and separately for reading the log up to the read index. */
+  /** The timeout in milliseconds for a peer's reply. The same limit applies to the wait for missing log entries. */
   readonly timeout: number;
 }
 
@@ -92,7 +92,8 @@ export class Outcomes {
     if (isClientPrepared?.(gid) === true) return 'in progress';
     const from = Math.max(log.firstIndex, epoch + 1) as LogIndex;
     if (hasCommit(log.entries(from, applied()), gid)) return 'committed';
-    // A COMMIT always follows the ADMIT that began its epoch. Check that compaction cannot have removed the COMMIT.
+    // Finding no COMMIT proves nothing if compaction may have removed it. An epoch's number is the log index at which
+    // it began, so the COMMIT can only be at `epoch + 1` or later.
     const isComplete = log.firstIndex <= epoch + 1 || followsCompaction?.(parts) === true;
     if (!isComplete) return 'unknown';
     return hasEnded(node, epoch) ? 'aborted' : undefined;
@@ -107,9 +108,9 @@ export class Outcomes {
   }
 
   /**
-   * Asks peers about a transaction that is older than this node's log. After a restart the log begins at its snapshot,
-   * so a peer's log may reach further back. While the epoch is open, only the origin may be asked: any other node would
-   * mistake a transaction in progress for an aborted one.
+   * Asks peers about a transaction that is older than this node's first log entry. After a restart the log begins at
+   * its snapshot, so a peer's log may reach further back. Until the transaction's epoch has ended, only its origin may
+   * be asked: any other node would mistake a transaction in progress for an aborted one.
    */
   async #askMembers(gid: Gid, { node, epoch }: GidParts): Promise<TransactionOutcome> {
     const { self, hasEnded, members, isInProgress } = this.#options;

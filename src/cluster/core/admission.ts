@@ -13,7 +13,7 @@ export interface AdmissionSettings {
 const MAX_BACKOFF = 600_000;
 /** A membership that lasts this many vote timeouts shows that the node can keep up, and resets the backoff. */
 const STABLE_AFTER_TIMEOUTS = 20;
-/** A node that is still behind stops asking after this many request intervals without a local commit. */
+/** A lagging node stops asking for admission if it has committed nothing for this many times `resendAfter`. */
 const MAX_STALLED_INTERVALS = 4;
 
 /**
@@ -52,15 +52,15 @@ export class Admission {
     this.#notBefore = now + Math.min(backoff, MAX_BACKOFF);
   }
 
-  /** Allows an immediate request, because the new leader has not received the previous request. */
+  /** Allows an immediate request for admission, because the previous request went to the old leader. */
   leaderChanged(): void {
     this.#askedAt = -Infinity;
   }
 
   /**
    * Returns true if a request for admission is due, and records it as sent. `remaining` is the number of entries that
-   * this node has yet to commit. That number must be small and still shrinking, because no donor may have the missing
-   * transactions.
+   * this node has yet to commit. That number must be small and still shrinking: a catch-up that has stalled may need
+   * transactions that no donor has.
    */
   tryRequest(now: number, remaining: number): boolean {
     const { resendAfter } = this.#settings;

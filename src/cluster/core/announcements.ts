@@ -15,7 +15,7 @@ export interface GroupLimits {
   /** The maximum number of transactions, and of bytes of changes, in one group. */
   readonly members: number;
   readonly bytes: number;
-  /** The longest time, in milliseconds, for which an announcement in progress delays the next announcement. */
+  /** The longest time, in milliseconds, for which a new group waits for earlier groups to be decided or committed. */
   readonly maxDelay: number;
   /**
    * If more than this fraction of transactions lose a conflict, no groups are formed. A transaction holds its locks
@@ -24,16 +24,16 @@ export interface GroupLimits {
   readonly conflicts: number;
 }
 
-/** The next group waits while more than this many of this node's entries are decided but not committed locally. */
+/** How many of this node's decided entries may await their local commit without delaying the next group. */
 const MAX_UNCOMMITTED = 1;
-/** With fewer transactions in progress than this, `GroupLimits.conflicts` is reduced in proportion. */
+/** With fewer transactions in progress than this, grouping stops at a proportionally lower conflict rate. */
 const MANY_CLIENTS = 8;
 
 export const GROUP_LIMITS: GroupLimits = { members: 128, bytes: 1024 * 1024, maxDelay: 100, conflicts: 0.15 };
 
 interface TrackedTransaction {
   readonly dependsOn: LogIndex;
-  /** Undefined until the transaction is fully decoded, or is announced early. */
+  /** Set when the transaction is fully decoded, or earlier if it is announced to the peers while partly decoded. */
   changes: Announcement | undefined;
   /** Whether the transaction must stay out of groups. */
   alone: boolean;
@@ -42,13 +42,13 @@ interface TrackedTransaction {
 }
 
 /**
- * Decides when this node's transactions are announced to the members, and in which groups. A transaction is tracked
- * from `begin` until the coordinator releases it.
+ * Decides when this node announces its transactions to the peers for replay, and in which groups. A transaction is
+ * tracked from `begin` until `release`.
  *
- * A decoded transaction is announced at once if no earlier announcement is undecided and few entries await their local
- * commit. Otherwise it waits, and the waiting transactions are later announced as one group. That group may also wait
- * for the clients of the previous group (returning-clients.ts). Groups therefore grow with the load, and a single
- * client never waits.
+ * A decoded transaction is announced at once if all earlier announcements are decided, and few of them await their
+ * local commit. Otherwise it waits, and the waiting transactions are later announced as one group. That group may also
+ * wait until the previous group's clients send their next commits (returning-clients.ts). Groups therefore grow with
+ * the load, and a single client never waits.
  */
 export class Announcements {
   readonly #limits: GroupLimits;
@@ -94,8 +94,8 @@ export class Announcements {
   }
 
   /**
-   * Records that a transaction is fully decoded, which can happen more than once. Returns false if the transaction has
-   * already been released.
+   * Records that a transaction is fully decoded, which can happen more than once. Returns false if the transaction is
+   * no longer tracked.
    */
   complete(gid: Gid, database: string, data: Uint8Array | undefined, alone: boolean): boolean {
     const own = this.#own.get(gid);
@@ -108,9 +108,10 @@ export class Announcements {
   }
 
   /**
-   * Returns the transactions to announce next as one unit, or undefined if none is ready or they must wait. `canJoin`
-   * returns whether a transaction may be part of a group; without it, no groups are formed. `NodeCore.step` describes
-   * the clocks `now` and `idle`.
+   * Returns the next transaction or group to announce, or undefined if nothing is due yet.
+   *
+   * - `canJoin` returns whether a transaction may be part of a group. Without it, no groups are formed.
+   * - `now` is the monotonic clock, and `idle` a clock that runs only while the process has no work.
    */
   next(canJoin: ((gid: Gid) => boolean) | undefined, now: number, idle = now): readonly Gid[] | undefined {
     this.#waitsUntil = undefined;
@@ -123,7 +124,7 @@ export class Announcements {
     return this.#waitsUntil === undefined ? this.#takeGroup() : undefined;
   }
 
-  /** Whether conflicts are too frequent for groups. Few clients gain little from groups, so their limit is lower. */
+  /** Whether conflicts are too frequent for groups. With few clients, groups gain little, so the threshold is lower. */
   get #hasManyConflicts(): boolean {
     return this.#conflicts.value > this.#limits.conflicts * Math.min(1, this.#own.size / MANY_CLIENTS);
   }
@@ -161,7 +162,7 @@ export class Announcements {
     return changes;
   }
 
-  /** Records that a transaction is announced under its own gid. */
+  /** Records that a transaction is announced alone, outside any group. */
   send(gid: Gid, now: number): void {
     const own = this.#own.get(gid);
     if (own?.changes === undefined) return;
@@ -180,7 +181,7 @@ export class Announcements {
     this.#undecided.set(name, now);
   }
 
-  /** Records the separate announcement of a transaction whose group was dissolved. Later groups do not wait for it. */
+  /** Records that a transaction is announced again, alone, after its group failed. Later groups do not wait for it. */
   sendAlone(gid: Gid): void {
     const own = this.#own.get(gid);
     if (own?.changes === undefined) return;

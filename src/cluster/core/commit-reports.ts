@@ -3,9 +3,10 @@ import { parseGid } from '../../commit/gid.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 
 /**
- * Tracks which peers need a report when this node commits. Under `remote_apply`, a client waits until every member has
- * committed its transaction. Heartbeats carry the committed index, but only every `heartbeat.interval`, so the client's
- * node gets a report at once. If that report is lost, the next heartbeat replaces it.
+ * Tracks which peers must be notified when this node commits a log entry. Under `remote_apply`, a client waits until
+ * every member has committed its transaction. Heartbeats carry the committed index, but only every
+ * `heartbeat.interval`. This node therefore sends the client's node an extra report at once. If that report is lost,
+ * the next heartbeat replaces it.
  */
 export class CommitReports {
   readonly #self: NodeId;

@@ -36,7 +36,7 @@ export interface CoreParts {
   readonly finisher: Finisher;
   /** Sends proposals to the leader, or validates them as the leader. */
   readonly proposals: Proposals;
-  /** Obtains the voting right in elections. */
+  /** Obtains this node's right to vote in Raft's elections. */
   readonly voting: VotingAgent;
   /** Acquires and releases cluster-wide advisory locks. */
   readonly locks: LockAgent;
@@ -45,8 +45,8 @@ export interface CoreParts {
 }
 
 /**
- * Creates and connects the parts. Each receives the parts that were created before it, and callbacks for those created
- * later. `isInProgress` returns whether a transaction is in progress on this node.
+ * Creates and connects the parts of a node's state machine. A part refers directly to the parts created before it, and
+ * through callbacks to those created after it.
  */
 export function createCoreParts(node: NodeContext, isInProgress: (gid: Gid) => boolean): CoreParts {
   const { settings, log } = node;

@@ -41,12 +41,12 @@ export class Decisions {
     if (!this.#node.log.queue.add(entry)) return;
     if (member) this.#reports.decided(index, command);
     if (origin.coordinator.isLost(gid)) origin.step({ type: 'decided', gid, index });
-    // A recovering node does not know which of its peers' transactions it has prepared. `repeatPending` passes on their
-    // decisions after the recovery.
+    // A recovering node does not yet know which peer transactions it has prepared, so it skips their decisions here.
+    // `repeatPending` handles those after the recovery.
     if (!membership.isRecovering || origin.coordinator.has(gid)) this.#decide(entry, member);
   }
 
-  /** Repeats, after a recovery, the decisions that PostgreSQL has not committed. */
+  /** After a recovery, handles again each COMMIT entry that the local PostgreSQL has yet to commit. */
   repeatPending(): void {
     for (const entry of [...this.#node.log.queue.pending()]) this.#decide(entry, false);
   }
@@ -74,7 +74,10 @@ export class Decisions {
     this.#onProgress();
   }
 
-  /** Distributes the committed index. It advances with each commit, and also past entries that commit nothing. */
+  /**
+   * Passes the local committed index to the parts and peers that wait for it. The index advances with each commit, and
+   * also past log entries that commit nothing.
+   */
   #onProgress(): void {
     const { membership, origin, peers, locks } = this.#parts;
     if (membership.isRecovering) return;

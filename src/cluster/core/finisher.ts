@@ -42,9 +42,9 @@ interface Finishing extends FinishRequest {
 }
 
 /**
- * Commits or rolls back client-prepared transactions for this node's clients. Such an entry needs neither votes nor an
- * epoch, and the leader appends only the first COMMIT or ROLLBACK of a transaction. A proposal is therefore simply
- * repeated until the log has either entry, and rejections are ignored.
+ * Runs COMMIT PREPARED and ROLLBACK PREPARED for this node's clients, by proposing a COMMIT or ROLLBACK entry. The
+ * entry needs neither votes nor an epoch, and the leader appends at most one for each transaction. The proposal is
+ * therefore simply repeated until the log has either entry, and rejections are ignored.
  */
 export class Finisher {
   readonly #settings: CoordinatorSettings;
@@ -91,7 +91,7 @@ export class Finisher {
       if (committed >= index) committedOn.add(node);
   }
 
-  /** Answers the clients that have nothing left to wait for. */
+  /** Answers each client whose log entry has taken effect on this node, and under `remote_apply` on all members. */
   answerFinished(): void {
     if (this.#requests.size === 0) return;
     const others = [...this.#view.logState().members.keys()].filter((node) => node !== this.#settings.self);

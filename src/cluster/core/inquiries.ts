@@ -8,14 +8,14 @@ import type { NodeSettings } from './types.ts';
 interface InquiryParts {
   readonly coordinator: Pick<Coordinator, 'has' | 'isAborting'>;
   readonly participant: Pick<Participant, 'undecided'>;
-  /** The epoch under which this run of the proxy was admitted, or 0 while the node is not a member. */
+  /** The epoch under which this proxy process was admitted, or 0 while the node is not a member. */
   readonly epoch: () => Epoch;
   /** The index up to which this node has read the log without a gap. */
   readonly readUpTo: () => LogIndex;
   readonly send: (to: NodeId, message: PeerMessage) => void;
 }
 
-/** Asks the origins of transactions that stay undecided whether they are still active, and answers such questions. */
+/** When a peer's transaction stays undecided, asks that peer whether it is still active. Also answers such requests. */
 export class Inquiries {
   readonly #settings: Pick<NodeSettings, 'self' | 'nodes'>;
   readonly #parts: InquiryParts;
@@ -49,8 +49,8 @@ export class Inquiries {
   }
 
   /**
-   * Reports to a participant which of these transactions are no longer active. Only transactions of the current epoch
-   * get an answer, because the log decides those of earlier epochs.
+   * Answers a peer's inquiry by naming the transactions that are no longer active here. Transactions of this node's
+   * earlier epochs get no answer, because the peer can read their outcome from the log.
    */
   onAsk(from: NodeId, gids: readonly Gid[]): void {
     const { coordinator, epoch, readUpTo, send } = this.#parts;

@@ -33,15 +33,15 @@ export interface LeaderSettings {
 }
 
 /**
- * The work that only the leader does. It validates proposals against its whole log, committed or not, and excludes
- * silent members. An instance exists from the commit of the leader's no-op entry until the end of its term. The log has
- * no uncommitted entries at that first moment, so validation can start from the state of the applied entries.
+ * The work that only the leader does: validating proposals against its whole log, committed or not, and excluding
+ * silent members. An instance is created when the leader's initial no-op entry is committed, and lasts until its term
+ * ends. At its creation the log has no uncommitted entries, so the applied entries are the whole log.
  */
 export class LeaderDuties {
   readonly term: number;
   readonly #settings: LeaderSettings;
   readonly #overlay: LogState;
-  /** The epoch and attempt number of each node's latest proposal. Commits and advisory locks have separate keys. */
+  /** The epoch and attempt number of each node's latest proposal, tracked separately for commits and advisory locks. */
   readonly #proposed: Map<string, { readonly epoch: Epoch; readonly attempt: number }>;
   /** The monotonic time at which each member last reported a working server and its current epoch. */
   readonly #lastHealthyAt: Map<NodeId, number>;
@@ -56,7 +56,7 @@ export class LeaderDuties {
   readonly #orphanedAt = new Map<string, number>();
   readonly #directRequests = new DirectRequests();
 
-  /** `former` is the instance of the same term that is being replaced because Raft refused one of its entries. */
+  /** When Raft refuses an entry, this object is rebuilt within the same term. `former` is then the old instance. */
   constructor(settings: LeaderSettings, term: number, applied: LogState, now: number, former?: LeaderDuties) {
     this.#settings = settings;
     this.term = term;
@@ -78,9 +78,10 @@ export class LeaderDuties {
   }
 
   /**
-   * Validates the COMMIT of a client-prepared transaction, which has no votes. Some member that prepared the
-   * transaction must have confirmed its epoch. An ADMIT entry alone proves nothing: the request for it can arrive after
-   * the node's data was replaced, and the node then ignores that epoch.
+   * Validates the COMMIT of a client-prepared transaction, which carries no votes. At least one member must still have
+   * the transaction prepared. A member counts only after it has reported its current epoch to this leader. Its ADMIT
+   * entry is not proof enough: a delayed request can admit a node whose data has since been replaced, and such a node
+   * never reports that epoch.
    */
   #checkHolders(gid: Gid): Rejection | undefined {
     const clientPrepared = this.#overlay.clientPrepared.get(gid);
@@ -110,8 +111,8 @@ export class LeaderDuties {
   }
 
   /**
-   * Whether the proposer may move the lease to the node `to`. The lease holder may hand it over at any time. A node
-   * that requests the lease for itself is rate-limited, and repeats its request.
+   * Whether the proposer may move the lease to the node `to`. The lease holder may hand it over at any time. Requests
+   * by a node for itself (older protocol versions) are rate-limited; a refused node asks again.
    */
   mayMoveLease(proposer: NodeId, to: NodeId, now: number): boolean {
     if (proposer !== to) return proposer === this.#overlay.leaseHolder?.node;
@@ -186,9 +187,9 @@ export class LeaderDuties {
   }
 
   /**
-   * Returns the ended epochs whose advisory locks may be freed. Their end was read so long ago that none of their
-   * sessions can still use a lock (`ADVISORY_LOCK_VALIDITY`). `now` must have been read after the last change to
-   * `applied`.
+   * Returns the ended epochs whose advisory locks may be freed. An epoch qualifies once the leader has known of its end
+   * for so long that the locks have expired on its node (`ADVISORY_LOCK_VALIDITY`). The caller must read the clock
+   * `now` after the last change to `applied`, or that time would be overestimated.
    */
   freeable(applied: LogState, now: number): { node: NodeId; epoch: Epoch }[] {
     const orphans = applied.endedEpochsWithLocks();

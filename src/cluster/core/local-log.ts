@@ -5,7 +5,7 @@ import type { LogIndex } from '../../runtime/ids.ts';
 /** How far this node has read the decision log, and how far its server has committed it. */
 export class LocalLog {
   readonly queue: CommitQueue;
-  /** The last index on this node's disk when the proxy started. An ADMIT up to this index belongs to an earlier run. */
+  /** The last log index on disk when the proxy started. An ADMIT up to this index admitted an earlier proxy process. */
   readonly startedAt: LogIndex;
   readonly #recentCommits: number | undefined;
   #state: LogState;
@@ -25,21 +25,22 @@ export class LocalLog {
   }
 
   /**
-   * Whether a snapshot has replaced COMMIT entries that this node has yet to learn. During such a gap, a transaction
-   * may be committed although no known entry names it.
+   * Whether a Raft snapshot has replaced COMMIT entries that this node never read and has yet to fetch. During such a
+   * gap, a transaction may be committed although this node knows no entry for it.
    */
   get hasGap(): boolean {
     return !this.queue.isComplete;
   }
 
-  /** The index up to which every entry is known. Lags behind `state.index` while there is a gap. */
+  /** The index up to which every entry is known. Lags behind `state.index` while a Raft snapshot hides entries. */
   get readUpTo(): LogIndex {
     return this.#readUpTo;
   }
 
   /**
-   * The index of the last entry whose effect a local transaction can have seen. A ROLLBACK entry counts too. A node
-   * that has not read it still holds the rolled-back locks, and would vote against later writers of those rows.
+   * The index of the last entry whose effect a local transaction can have seen. Peers reach this index before they
+   * replay the transaction. The ROLLBACK of a client-prepared transaction counts too: a peer that has not read it still
+   * holds that transaction's locks, and would vote against the next writer of those rows.
    */
   get dependsOn(): LogIndex {
     return Math.max(this.queue.dispatched, this.#lastRollback) as LogIndex;
@@ -49,7 +50,7 @@ export class LocalLog {
     this.#lastRollback = index;
   }
 
-  /** Advances `readUpTo`. Returns false if a gap prevents that. */
+  /** Advances `readUpTo` to the last applied entry. Does nothing and returns false while entries are missing. */
   markRead(): boolean {
     if (this.hasGap) return false;
     this.#readUpTo = this.#state.index;

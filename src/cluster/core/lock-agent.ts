@@ -30,9 +30,9 @@ export type LockRequest =
   | { readonly type: 'blocks'; readonly session: number; readonly blocks: readonly number[] };
 
 /**
- * Marks a request for a lock that the local server has already granted, to a statement whose text did not show the
- * lock. Such a request is denied instead of waiting if another node holds the lock or is ahead in its queue. `since` is
- * this node's committed index when the statement began.
+ * Marks a request that is made after the fact: a statement has already taken the lock in the local PostgreSQL, for
+ * example inside a function. If another node holds the lock or is ahead in its queue, the request is denied and does
+ * not wait. `since` is this node's committed index when the statement began.
  */
 export interface LocalGrant {
   readonly since: LogIndex;
@@ -40,9 +40,12 @@ export interface LocalGrant {
 
 export type LockAnswer =
   /**
-   * The grant is valid only before the time `until`. After that, the receiver must report `lock-late` instead.
-   * `doubtful` is set for a `LocalGrant` if another node may have held the lock since the statement began, so that the
-   * statement may have read stale data.
+   * The session has the lock.
+   *
+   * - `until` is the deadline for passing the grant to the session. If it is missed, the caller returns the grant with
+   *   the event `lock-late`.
+   * - `doubtful` means that the statement may have read stale data: it took the lock in PostgreSQL before asking the
+   *   cluster, and another node may have held the lock since the statement began.
    */
   | { readonly type: 'granted'; readonly until: number; readonly doubtful?: true }
   | { readonly type: 'denied' | 'released' }
@@ -54,7 +57,10 @@ export type LockEffect =
    * The session must be terminated before anything else happens, because its locks may be granted to other sessions.
    */
   | { readonly type: 'locks-lost'; readonly session: number; readonly reason: string }
-  /** Requests the leader's read index. The answer is `locks-confirmed` with the same `sentAt`. */
+  /**
+   * Requests Raft's read index, to confirm that this node is still a member and may keep its locks. The answer is
+   * `locks-confirmed` with the same `sentAt`.
+   */
   | { readonly type: 'confirm-locks'; readonly sentAt: number };
 
 export interface LockAgentSettings {
@@ -91,7 +97,7 @@ interface Session {
   readonly number: number;
   /** The commands that have not appeared in the log yet. Only the first has been proposed. */
   readonly outgoing: Outgoing[];
-  /** The session's LOCK that is in the log, but has not been answered yet. */
+  /** The session's lock request, from its appearance in the log until the session gets the answer. */
   waitsFor: Lock | undefined;
   /** Set if the local server has already granted the lock of the session's latest request. */
   localGrant: LocalGrant | undefined;
@@ -106,21 +112,24 @@ interface Session {
 
 type Lock = Extract<LogCommand, { type: 'lock' }>;
 
-/** The maximum number of locks whose last release by another node is tracked individually. */
+/** The maximum number of locks for which this node remembers when another node last released them. */
 const MAX_TRACKED_RELEASES = 10_000;
 
-/** How many times the membership is confirmed within one validity period. */
+/** How many times this node confirms its membership within `validity`, the time after which its locks expire. */
 const RENEWALS = 8;
 
 /**
  * Manages the advisory locks of this node's sessions. It proposes their requests to the leader, and answers them with
  * the outcomes in the log (commit/core/advisory-locks.ts). A grant is delivered only after this node has committed all
- * earlier entries, so that the session sees the previous holder's changes.
+ * earlier entries, so that the session sees the changes of the lock's previous owner.
  *
- * A lock must not be granted elsewhere while a local session still relies on it. Locks are therefore valid only for a
- * limited time after the last moment at which this node was certainly a member. That is the moment at which it sent a
- * request that the log accepted, or asked for a read index up to which its epoch had not ended. The leader frees the
- * locks of an ended epoch only after that validity period (`LeaderDuties.freeable`).
+ * A node can be excluded without knowing it, and its locks must not be granted elsewhere while its sessions still rely
+ * on them. Locks therefore expire `validity` milliseconds after the node last proved that it was a member, and the
+ * leader waits longer than that before it frees them (`LeaderDuties.freeable`). There are two proofs, each of which
+ * counts from the time at which the node sent its request:
+ *
+ * - The log accepts a lock request of the node.
+ * - The node obtains Raft's read index, and its epoch has not ended up to that index.
  */
 export class LockAgent {
   readonly #settings: LockAgentSettings;
@@ -132,11 +141,11 @@ export class LockAgent {
   /** The latest time at which this node was certainly a member. */
   #confirmedAt = -Infinity;
   #askedAt = -Infinity;
-  /** The read indexes that have been received. Each confirms the membership once the log is read up to it. */
+  /** Raft read indexes that this node has yet to reach. Reaching one proves that it was still a member at `sentAt`. */
   #unread: { readonly sentAt: number; readonly index: LogIndex }[] = [];
   /**
-   * For each lock, the index of the last entry in which another node released it. `#anyReleasedElsewhere` is an upper
-   * bound for the releases that are not listed.
+   * For each lock, the index of the last log entry in which another node released it. Releases that are missing from
+   * this map happened at or before `#anyReleasedElsewhere`.
    */
   readonly #releasedElsewhere = new Map<string, LogIndex>();
   #anyReleasedElsewhere = 0 as LogIndex;
@@ -307,8 +316,9 @@ export class LockAgent {
   }
 
   /**
-   * Denies the requests with a `LocalGrant` that would have to wait for another node. A request that waits only for a
-   * local session stays queued, because that session has already released the lock in PostgreSQL.
+   * Denies each request that would wait for another node although its statement has already taken the lock in the local
+   * PostgreSQL. If such a request waits only for a local session, it stays queued: that session must already have
+   * released the lock in PostgreSQL.
    */
   #denyBlockedLocalGrants(): void {
     for (const session of this.#sessions.values()) {
@@ -370,7 +380,10 @@ export class LockAgent {
     session.lastGrant = { command: waitsFor, granted };
   }
 
-  /** Takes back a grant that had expired on arrival. The grant is repeated when the membership is confirmed again. */
+  /**
+   * Takes back a grant that expired before it reached the session. The grant is sent again after this node has next
+   * confirmed its membership.
+   */
   onLate(number: number): void {
     const session = this.#sessions.get(number);
     if (session?.lastGrant === undefined) return;

@@ -65,8 +65,8 @@ export class LogReader {
   }
 
   /**
-   * Moves client-prepared transactions from the coordinator to the participant. After the PARK entry, the origin has
-   * the same role as every other node that has prepared the transaction.
+   * Moves this node's client-prepared transactions from its coordinator to its participant. Once the log records such a
+   * transaction as prepared (PARK), its origin treats it as every other node does.
    */
   #handOverClientPrepared(): void {
     const { origin, peers, recovery } = this.#parts;

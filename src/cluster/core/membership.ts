@@ -64,8 +64,8 @@ export class Membership {
   }
 
   /**
-   * The epoch under which this run of the proxy was admitted, or 0. After PostgreSQL is lost, the epoch remains set
-   * until the node is excluded.
+   * The epoch under which this proxy process was admitted, or 0. If the connection to PostgreSQL is lost, the epoch
+   * remains set until the node is excluded.
    */
   get epoch(): Epoch {
     return this.#epoch;
@@ -148,12 +148,12 @@ export class Membership {
   }
 
   /**
-   * Handles an ADMIT or EXCLUDE entry for this node. Returns true if the entry ends the current epoch, which an
-   * unexpected ADMIT also does.
+   * Handles an ADMIT or EXCLUDE entry for this node. Returns true if the entry ends the current epoch. An EXCLUDE does
+   * that, and so does an ADMIT that arrives while the node already has an epoch.
    */
   onOwnEntry(index: LogIndex, command: LogCommand): boolean {
-    // Ignore an ADMIT that an earlier run requested. The same applies if the log still expects client-prepared
-    // transactions that this node has lost, because that ADMIT was requested before the node's data was replaced.
+    // Ignore an ADMIT that was requested before this proxy started, or before a reclone. The second case shows when the
+    // log still expects this node to have client-prepared transactions that the reclone removed.
     const isOld = index <= this.#node.log.startedAt || this.#parts.lostClientPrepared().length > 0;
     if (command.type === 'admit' && this.#state === 'joining' && !isOld) {
       this.#state = 'member';
@@ -197,7 +197,7 @@ export class Membership {
    */
   #askForExclusion(): void {
     const { self } = this.#node.settings;
-    // A leaving node uses the epoch in the log, because it may have ignored its last ADMIT entry.
+    // A leaving node takes its epoch from the log: if it ignored its last ADMIT as stale, `#epoch` is not set.
     const epoch = this.#isLeaving ? this.#node.log.state.members.get(self) : this.#epoch;
     if (epoch === undefined || epoch === 0) return;
     const needsCopy = this.#isHistoryLost ? 'the other nodes no longer have the history that it lacks' : undefined;
@@ -210,8 +210,8 @@ export class Membership {
     const { proposals, voting, lostClientPrepared } = this.#parts;
     if (!this.hasLeader || this.#fenced !== undefined || this.#isHistoryLost || this.#isLeaving) return;
     if (this.#state !== 'catching-up' && this.#state !== 'joining') return;
-    // A node that has lost its log reads its old ADMIT entries again, and could mistake them for the answer to a new
-    // request. It therefore waits for the entry that restores its voting right, which follows them all.
+    // A node that has lost its log receives its old ADMIT entries again, and could mistake one for the answer to a new
+    // request. It therefore asks only after regaining its voting right, because that entry comes after all of them.
     if (voting.problem !== undefined) return;
     if (!this.#admission.tryRequest(this.#node.now, this.#node.log.queue.length)) return;
     this.#state = 'joining';

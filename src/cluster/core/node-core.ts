@@ -21,8 +21,8 @@ export class NodeCore {
   #lastAsk = -Infinity;
 
   /**
-   * `snapshot` and `lastIndex` describe the Raft log that was restored from disk. This run never uses the epoch of an
-   * ADMIT up to `lastIndex`, because an earlier run may have assigned gids under it.
+   * `snapshot` and `lastIndex` describe the Raft log that was restored from disk. Epochs that began up to `lastIndex`
+   * are never resumed, because an earlier proxy process may have assigned gids in them.
    */
   constructor(settings: NodeSettings, snapshot?: LogSnapshot, lastIndex = 0 as LogIndex) {
     this.#node = new NodeContext(settings, new LocalLog(snapshot, lastIndex, settings.recentCommits));
@@ -71,7 +71,7 @@ export class NodeCore {
     return this.#node.log.queue.committed;
   }
 
-  /** The index of the last COMMIT entry that PostgreSQL is known to have stored, or 0 until it has been queried. */
+  /** The index of the last COMMIT entry known to be committed in PostgreSQL, or 0 before the server is first read. */
   get stored(): LogIndex {
     return this.#node.log.queue.lastPostgresCommit;
   }
@@ -98,7 +98,8 @@ export class NodeCore {
   }
 
   /**
-   * The reason, for operators, why this node has no voting right. Undefined if it has the right or does not vote yet.
+   * The reason, for operators, why this node has no voting right. Undefined if it has the right, and until the log on
+   * disk is confirmed to belong to this node.
    */
   get votingRightProblem(): string | undefined {
     return this.#parts.voting.problem;
@@ -112,8 +113,10 @@ export class NodeCore {
 
   /**
    * Whether a locally prepared transaction originated on this node and can never commit. Such a transaction appears if
-   * PostgreSQL executes PREPARE TRANSACTION long after the connection broke. Its gid must be from the current epoch or
-   * an ended epoch, and the log must have neither a decision for it nor a gap that could hide the decision.
+   * PostgreSQL executes PREPARE TRANSACTION long after the connection broke. The result is true only if:
+   *
+   * - the gid is from the current epoch or an ended epoch;
+   * - the log has no decision for the transaction, and no missing entries that could contain one.
    */
   isAbandoned(gid: Gid): boolean {
     const parts = parseGid(gid);
@@ -124,8 +127,8 @@ export class NodeCore {
   }
 
   /**
-   * Handles one event and returns its effects. `now` is a fresh reading of the monotonic clock, because groups are
-   * formed in less than a tick. `idle` is a clock that runs only while the process has no work.
+   * Handles one event and returns its effects. `now` is a fresh reading of the monotonic clock, because ticks are too
+   * coarse for timing groups of commits. `idle` is a clock that runs only while the process has no work.
    */
   step(event: NodeEvent, now = event.type === 'tick' ? event.now : this.#node.now, idle = now): readonly NodeEffect[] {
     const { origin, decisions, finisher, leases } = this.#parts;

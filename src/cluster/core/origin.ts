@@ -24,7 +24,7 @@ export class Origin {
   readonly #parts: Parts;
   readonly #coordinator: Coordinator;
   readonly #announcements: Announcements;
-  /** The number of groups that this run has formed. */
+  /** The number of groups formed since the proxy started. */
   #groups = 0;
   /** The time for which the `wake` timer is set. */
   #wakeAt: number | undefined;
@@ -78,12 +78,12 @@ export class Origin {
    */
   onDecoded({ gid, database, data, alone }: Extract<NodeEvent, { type: 'decoded' }>): void {
     const { membership, leases } = this.#parts;
-    // Two more kinds of transaction stay out of groups. A transaction of an ended epoch is about to be aborted, and
-    // would abort its group. A long transaction must be replayed on the connections of its stand-ins.
+    // Besides those marked `alone`, two kinds of transaction stay out of groups. One of an ended epoch is about to be
+    // aborted, and would make its group fail. A long transaction must be replayed on the connections of its stand-ins.
     const isAlone = alone || parseGid(gid)?.epoch !== membership.epoch || leases.long.own.has(gid);
     if (!this.#coordinator.isUndecided(gid) || !this.#announcements.complete(gid, database, data, isAlone))
       this.#node.emit({ type: 'release', gid });
-    // An announcement already exists if it was sent early, or if the transaction was decoded again.
+    // The transaction may have been announced already: while partly decoded, or before it was decoded a second time.
     else if (this.#announcements.get(gid) !== undefined) this.#announceToAll(gid);
   }
 
@@ -155,7 +155,8 @@ export class Origin {
       case 'propose':
         return this.#propose(effect);
       case 'tell-aborted':
-        // The transaction was never proposed, so the abort is final. With `asOf: 0`, peers wait for no log entry.
+        // The log can no longer commit the transaction. `asOf: 0` lets peers roll it back without reading the log
+        // first.
         for (const node of this.#node.settings.nodes) {
           if (node !== this.#node.settings.self)
             this.#node.send(node, { t: 'not-active', gid: effect.gid, asOf: 0 as LogIndex });
@@ -193,8 +194,8 @@ export class Origin {
   #propose(effect: Extract<CoordinatorEffect, { type: 'propose' }>): void {
     const { membership, proposals, leases } = this.#parts;
     const { gid, members, database, dependsOn, notify, serializable, attempt, clientName } = effect;
-    // Never propose a PARK after its epoch has ended. A snapshot may hide both an earlier PARK of the transaction and
-    // its ROLLBACK, and a second PARK would revive the transaction.
+    // Never propose a client's PREPARE TRANSACTION (a PARK entry) after its epoch has ended. The log may already have
+    // that entry and its ROLLBACK, both hidden by a Raft snapshot. A second PARK would revive the transaction.
     if (clientName !== undefined && parseGid(gid)?.epoch !== membership.epoch) return;
     const time = this.#node.wall;
     const command: LogCommand = {

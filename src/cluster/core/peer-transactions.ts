@@ -52,8 +52,8 @@ export class PeerTransactions {
   }
 
   onNotActive(gid: Gid, asOf: LogIndex): void {
-    // A snapshot may hide the transaction's COMMIT at or before `asOf`. The answer can be ignored, because the inquiry
-    // is repeated until the gap is filled.
+    // The origin says that the transaction had ended by the log index `asOf`. That does not prove an abort while a Raft
+    // snapshot may hide its COMMIT. Ignore the message: this node asks again until it has the missing entries.
     if (asOf > 0 && this.#node.log.hasGap) return;
     this.step({ type: 'not-active', gid, asOf });
   }
@@ -62,8 +62,8 @@ export class PeerTransactions {
     const { membership, origin } = this.#parts;
     switch (effect.type) {
       case 'vote':
-        // A vote needs an epoch, so a non-member sends none, and the participant repeats it at admission. Transactions
-        // from an earlier run of this node need no vote.
+        // A vote carries the voter's epoch, so a non-member sends none; the participant votes again at admission. This
+        // node's own transactions from before a restart need no vote.
         if (membership.epoch !== 0 && effect.to !== this.#node.settings.self)
           this.#node.send(effect.to, { t: 'vote', gid: effect.gid, epoch: membership.epoch, error: effect.error });
         return;

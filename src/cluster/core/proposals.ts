@@ -34,15 +34,15 @@ export class Proposals {
   #leader: { readonly node: NodeId; readonly term: number } | undefined;
   #duties: LeaderDuties | undefined;
   /**
-   * Set after Raft has refused an entry although this node may still be the leader. Has the index before the refused
-   * entry, and the suspended duties.
+   * Set while this leader accepts no proposals because Raft has refused to append an entry. `index` is the last index
+   * before that entry, and `duties` is the leader's state at the refusal.
    */
   #refusedAfter: { readonly index: LogIndex; readonly duties: LeaderDuties } | undefined;
 
   /**
-   * The proposals that arrive after this node is elected, but before it has applied all earlier entries. Peers learn of
-   * a new leader from the entry whose commit makes it ready, so most of them propose too early. Without this buffer,
-   * they would have to wait for their retry interval.
+   * Buffers the proposals that arrive after this node is elected, but before it can validate them. Peers learn of a new
+   * leader when they receive its first entry, but the leader is ready only when that entry is committed and applied.
+   * Most peers therefore propose too early, and without this buffer would have to wait for their retry interval.
    */
   #early: { readonly term: number; readonly proposals: (readonly [NodeId, Proposal])[] } | undefined;
 
@@ -78,9 +78,9 @@ export class Proposals {
   }
 
   /**
-   * Suspends the leader's duties after Raft has refused an entry. Either this node has lost the leadership, which Raft
-   * reports next, or too many entries are in progress. The duties' log state includes the refused entry, and is
-   * therefore wrong. `resumeDuties` rebuilds it when all earlier entries are applied.
+   * Stops accepting proposals after Raft has refused to append an entry. Either this node has lost the leadership,
+   * which Raft reports next, or too many entries are in progress. `LeaderDuties` has already applied the refused entry
+   * to its copy of the log state, so `resumeDuties` must rebuild that copy.
    */
   onAppendRefused(index: LogIndex | undefined): void {
     const duties = this.#duties;
@@ -91,7 +91,7 @@ export class Proposals {
     this.resumeDuties();
   }
 
-  /** Rebuilds the suspended duties once all entries before the refused entry have been applied. */
+  /** After Raft has refused an entry, accepts proposals again as soon as all earlier entries have been applied. */
   resumeDuties(): void {
     const refused = this.#refusedAfter;
     const logState = this.#view.logState();
@@ -126,8 +126,8 @@ export class Proposals {
     // Only the leader of the addressed term may answer. Other nodes ignore the proposal, and the sender retries.
     if (duties === undefined || duties.term !== term || duties.isSuperseded(command)) return;
     if (isLeaseMove(command) && !duties.mayMoveLease(from, command.node, this.#view.now())) return;
-    // Upgrade the log before the ADMIT, so that all features are available as soon as all nodes of a new cluster accept
-    // writes.
+    // A request for admission carries the node's protocol version. Raise the log's version before appending the ADMIT,
+    // so that a new cluster has all features by the time its last node accepts writes.
     if (proposal.version !== undefined) {
       duties.onVersion(from, proposal.version);
       this.#upgrade();
@@ -163,8 +163,8 @@ export class Proposals {
   }
 
   /**
-   * Excludes a member whose proxy has stopped, if this node is the leader. Other nodes do not forward such an
-   * observation, because only the leader's own cannot be older than the member's epoch.
+   * Excludes a member whose proxy this node has found stopped, but only if this node is the leader. A follower does not
+   * forward its finding, which could date from before the member restarted and was admitted again.
    */
   excludeStopped(node: NodeId): void {
     const epoch = this.#duties?.epochOf(node);

@@ -22,7 +22,7 @@ interface Parts {
 export class Recovery {
   readonly #node: NodeContext;
   readonly #parts: Parts;
-  /** The prepared transactions that the scan of PostgreSQL found, kept while a gap in the log delays the comparison. */
+  /** The prepared transactions found in PostgreSQL, kept while the recovery waits for missing log entries. */
   #found: ReadonlyMap<Gid, string> | undefined;
   /** The unprepared transactions whose sessions ended during the scan of PostgreSQL. The scan may still list them. */
   readonly #lostMeanwhile = new Set<Gid>();
@@ -39,8 +39,8 @@ export class Recovery {
   }
 
   /**
-   * True from the installation of a snapshot until the coordinator receives the new list of members. With the old list,
-   * the coordinator could answer a client before every member has committed.
+   * True from the installation of a Raft snapshot until the coordinator receives the new list of members. With the old
+   * list, the coordinator could answer a client before every member has committed.
    */
   get areMembersOutdated(): boolean {
     return this.#areMembersOutdated;
@@ -59,8 +59,8 @@ export class Recovery {
   }
 
   /**
-   * Starts a recovery after a snapshot. The coordinator and the participant receive the snapshot's state only when the
-   * COMMIT entries that it replaced are known.
+   * Starts a recovery after a Raft snapshot was installed. The coordinator and the participant are updated later, when
+   * this node has fetched the COMMIT entries that the snapshot replaced.
    */
   onSnapshot(): void {
     this.#areMembersOutdated = true;
@@ -93,7 +93,7 @@ export class Recovery {
     if (this.#parts.membership.isRecovering) this.#clientPreparedMeanwhile.set(gid, database);
   }
 
-  /** A further snapshot has widened the gap for which the recovery may be waiting. */
+  /** Called after a Raft snapshot. A recovery that already waits for missing log entries requests the wider range. */
   onGapChanged(): void {
     if (this.#found !== undefined) this.#reconcile(this.#found);
   }
@@ -114,7 +114,7 @@ export class Recovery {
     this.#reconcile(this.#found);
   }
 
-  /** Compares the prepared transactions with the log, or first asks for the entries that a snapshot hides. */
+  /** Compares the prepared transactions with the log. If a Raft snapshot hides entries, requests those first. */
   #reconcile(found: ReadonlyMap<Gid, string>): void {
     const { membership, origin, peers, decisions } = this.#parts;
     const prepared = new Map(

@@ -1,27 +1,28 @@
 /**
- * The limit of the wait for a group's clients, as a multiple of the time from that group's announcement to its commit.
- * Only the proxy's idle time counts against the limit, because clients with many statements need longer to return and
- * keep the proxy busy meanwhile.
+ * Limits how long a new group waits for the previous group's clients to commit again. The limit is this multiple of the
+ * time that the previous group took from announcement to commit. Only the proxy's idle time counts, because clients
+ * with many statements need longer, and keep the proxy busy meanwhile.
  */
 const WAIT_FACTOR = 2;
-/** The maximum number of groups that skip the wait after an unsuccessful wait. */
+/** After a group has waited in vain for clients to commit again, up to this many groups are sent without waiting. */
 const MAX_BACKOFF_GROUPS = 128;
 /**
- * The number of consecutive successful waits that resets the backoff. Clients that arrive at random can cause two or
- * three successes in a row.
+ * The backoff is reset when the expected clients have arrived in time for this many groups in a row. Clients that
+ * commit at random times can do so for two or three groups by chance.
  */
 const RESET_STREAK = 8;
-/**
- * One in this many awaited clients may be missing when the group is sent. That client has to wait for the next group.
- */
+/** A group is sent even if one in this many expected clients is missing. That client joins the following group. */
 const CLIENTS_PER_STRAGGLER = 16;
 
 interface Awaited {
   readonly count: number;
   readonly sentAt: number;
-  /** The earliest time at which the wait can be over. */
+  /** The time at which to check again whether the wait for these clients has timed out. */
   until: number;
-  /** Set when the group is committed. The wait ends at the time `at`, or when the idle clock reaches `idle`. */
+  /**
+   * The deadlines for the clients' next commits: `at` on the monotonic clock, and `idle` on the clock of the proxy's
+   * idle time. Whichever comes first applies. Set when the previous group is committed.
+   */
   end?: { readonly at: number; readonly idle: number };
 }
 
@@ -34,7 +35,7 @@ interface Awaited {
  * therefore doubles the number of groups that skip the wait.
  */
 export class ReturningClients {
-  /** The limit of a wait, in milliseconds. */
+  /** The longest time, in milliseconds, for which a group waits for the previous group's clients. */
   readonly #maxWait: number;
   #awaited: Awaited | undefined;
   #hasWaited = false;
@@ -68,7 +69,8 @@ export class ReturningClients {
   }
 
   /**
-   * Returns the time until which the `ready` transactions should wait for more, or undefined to announce them at once.
+   * Returns the time until which the next group should wait for more transactions, or undefined to announce it at once.
+   * `ready` is the number of transactions that it has so far.
    */
   waitUntil(ready: number, now: number, idle = now): number | undefined {
     const awaited = this.#awaited;

@@ -26,7 +26,8 @@ export interface NodeSettings extends CoordinatorSettings, LeaderSettings, Lease
 /**
  * The state of a node in the cluster:
  *
- * - `recovering`: PostgreSQL is down or must be scanned again, or a snapshot hides which commits it lacks.
+ * - `recovering`: the node does not know which commits its PostgreSQL lacks. The server is down or must be scanned
+ *   again, or a Raft snapshot hides log entries.
  * - `catching-up`: PostgreSQL's state is known, and log entries remain to be committed.
  * - `joining`: the node has caught up, and has asked the leader for an ADMIT entry.
  * - `member`: the node votes and accepts writes.
@@ -56,14 +57,16 @@ export type NodeEvent =
    */
   | { readonly type: 'peer-stopped'; readonly peer: NodeId }
   /**
-   * The log on disk is confirmed to belong to this node. The node may take part in elections if its voter state
-   * (`memory`) has the voting right, and otherwise starts to obtain that right.
+   * The log on disk is confirmed to belong to this node. `memory` is the voter state stored with that log. If it
+   * includes the voting right, the node may take part in elections. Otherwise the node starts to request that right.
    */
   | { readonly type: 'voting'; readonly memory: VoterState }
   /**
-   * The result of a scan of PostgreSQL, taken while this proxy ran nothing else there. All entries up to `committed`
-   * are committed, and `progress` describes the later entries. `prepared` maps the cluster's prepared transactions to
-   * their databases.
+   * The state of the local PostgreSQL, read while this proxy ran nothing else there.
+   *
+   * - `committed`: the log index up to which every entry is committed.
+   * - `progress`: how far the commits of the entries after that index have come.
+   * - `prepared`: the cluster's prepared transactions, each with its database.
    */
   | {
       readonly type: 'postgres-up';
@@ -73,9 +76,11 @@ export type NodeEvent =
     }
   | { readonly type: 'postgres-down' }
   /**
-   * `problem` is the reason why local writes could not be replicated and must be refused, or undefined if there is
-   * none. The event may arrive before `postgres-up`. A node with such a problem can still become a member, and may need
-   * to: its admission ends its previous epoch, which resolves that epoch's in-doubt transactions.
+   * Reports why this node must refuse its clients' writes, such as a missing replication slot. `problem` is undefined
+   * if they can be replicated. The event may arrive before `postgres-up`.
+   *
+   * A problem must not prevent admission. Creating a slot waits for all prepared transactions, and those of the node's
+   * previous epoch may stay prepared until a new admission ends that epoch.
    */
   | { readonly type: 'readiness'; readonly problem: string | undefined }
   /**
@@ -88,8 +93,8 @@ export type NodeEvent =
   | { readonly type: 'committed'; readonly index: LogIndex }
   | From<CoordinatorEvent, 'member-committed'>
   /**
-   * The answer to `gap`: all COMMIT entries after `from` and up to `to`, from a donor's history. An entry's `dependsOn`
-   * may be higher than the original value, up to the index of the preceding COMMIT.
+   * The answer to `gap`: all COMMIT entries after `from` and up to `to`, rebuilt from a donor's history. An entry's
+   * `dependsOn` may be higher than it was in the log, but never exceeds the index of the preceding COMMIT.
    */
   | {
       readonly type: 'gap-filled';
@@ -118,9 +123,9 @@ export type NodeEvent =
   | From<CoordinatorEvent, 'prepare-failed' | 'prepare-unknown' | 'still-held' | 'lost' | 'abort'>
   /** A local session's request about advisory locks. */
   | { readonly type: 'lock-request'; readonly request: LockRequest }
-  /** The grant of an advisory lock could not be delivered to the session, because its time `until` had passed. */
+  /** The grant of an advisory lock expired before it could be delivered to the session. */
   | { readonly type: 'lock-late'; readonly session: number }
-  /** The answer to `confirm-locks`. */
+  /** Raft's read index, which `confirm-locks` requested at the time `sentAt` to keep the advisory locks valid. */
   | { readonly type: 'locks-confirmed'; readonly sentAt: number; readonly index: LogIndex }
   /** The timer that the effect `wake` requested has fired. */
   | { readonly type: 'wake' }
@@ -147,10 +152,11 @@ export type NodeEffect =
    */
   | { readonly type: 'recover' }
   /**
-   * Requests the COMMIT entries between `from` and `to` from a donor. The log was compacted up to `to` before this node
-   * read it, and PostgreSQL has committed only up to `from`. The node stays in recovery until `gap-filled` arrives. The
-   * effect is repeated if the gap changes. If no donor's history goes back to `from`, the node needs a reclone, after
-   * which it reports a new committed index.
+   * Requests from a donor the COMMIT entries that were compacted before this node read them. PostgreSQL has committed
+   * up to `from`, and the log resumes after `to`. The node stays in recovery until `gap-filled` arrives, and repeats
+   * the request if the range changes.
+   *
+   * If no donor's history goes back to `from`, the node needs a reclone, which gives it a new committed index.
    */
   | { readonly type: 'gap'; readonly from: LogIndex; readonly to: LogIndex }
   | LockEffect

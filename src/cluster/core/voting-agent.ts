@@ -28,7 +28,10 @@ export class VotingAgent {
     if (this.#right.begin()) this.#onGranted();
   }
 
-  /** Takes the log name from this node's latest VOTER entry, if any. A matching name grants the voting right. */
+  /**
+   * Handles the latest VOTER entry for this node, if any. The entry grants the voting right only if `logName` is the
+   * random name that the node's current log got when it was created.
+   */
   onVoterEntry(logName: string | undefined): void {
     if (this.#right?.onVoterEntry(logName) === true) this.#onGranted();
   }
@@ -47,8 +50,8 @@ export class VotingAgent {
   }
 
   /**
-   * Requests the voting right in both ways: asks the other voters whether they are founding a new cluster, and asks the
-   * leader of an existing cluster for a VOTER entry.
+   * Requests the voting right. The cluster may be new, so this node asks the other voters to found it together. It may
+   * also exist already, so this node asks the leader, if any, for a VOTER entry.
    */
   ask(leader: NodeId | undefined): void {
     for (const voter of this.#voters) this.askOne(voter);

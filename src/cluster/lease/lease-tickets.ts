@@ -42,7 +42,7 @@ export interface LeaseStatus {
   readonly tableWaits: readonly TableWaitStatus[];
 }
 
-/** A transaction that has asked for the whole lease, for scopes, or for both. */
+/** A local transaction that has asked for scopes, for this node to become the lease holder, or for both. */
 interface LeaseTransaction {
   readonly request: LeaseRequest;
   readonly locks: OpenLocks;
@@ -132,7 +132,7 @@ export class LeaseTickets implements Lease, Claims {
       renew: (): void => {
         ticket.state = 'waiting';
         tracked.askedAt = performance.now();
-        // Do not call `wake` if the ticket is granted synchronously.
+        // Do not call `wake` if the lease is granted synchronously.
         tracked.wake = undefined;
         this.#node.step({ type: 'lease-enter', gid, hasScopes: this.claims !== undefined });
         tracked.wake = wake;
@@ -246,7 +246,7 @@ export class LeaseTickets implements Lease, Claims {
     const { leases } = this.#node.core;
     if (leases.tenure.isHeld && !this.#wasHeld) this.#options.observer.event('acquired');
     this.#wasHeld = leases.tenure.isHeld;
-    // A callback may cause a nested step. Taking callbacks from the shared queue one at a time keeps them in order.
+    // A callback may re-enter this method. Taking callbacks from the shared queue one at a time keeps them in order.
     while (this.#callbacks.length > 0) this.#callbacks.shift()!();
     if (leases.claims.arbiter?.needsTimer !== true) return;
     this.#arbiterTimer ??= setTimeout(() => {

@@ -28,7 +28,10 @@ interface Waiting {
 
 const nameOf = ({ node, transaction }: NodeUser): string => `${node} ${transaction}`;
 
-/** Makes this node's migrations wait for the users of their tables on all members (docs/internals/migrations.md). */
+/**
+ * Makes each local migration wait for the transactions that use its tables, on all members
+ * (docs/internals/migrations.md).
+ */
 export class MigrationWaits implements Migrations {
   readonly users: TableUsers;
   readonly #options: MigrationWaitsOptions;
@@ -81,7 +84,7 @@ export class MigrationWaits implements Migrations {
     });
   }
 
-  /** Asks a migration's session to leave its lock queue. The session calls `stop` when it has done so. */
+  /** Asks a migration's session to cancel its wait for a table lock. The session calls `stop` when it has done so. */
   contest(gid: Gid): void {
     this.#queued.get(gid)?.();
   }
@@ -114,8 +117,8 @@ export class MigrationWaits implements Migrations {
   }
 
   /**
-   * Waits for the end of the table users that the first poll found. Later users are not awaited, because they take the
-   * lease if they can write.
+   * Waits for the end of the transactions that used the migration's tables at the first poll. Transactions that begin
+   * to use them afterwards are ignored: any that can write must take the lease first.
    */
   async #waitForUsers(waiting: Waiting, poll: () => Promise<NodeUser[]>, holdsLocks: boolean): Promise<MigrationStep> {
     const { gid, limit = Infinity } = waiting.migration;

@@ -2,8 +2,9 @@ import type { LeaseRequest } from '../../ports/lease.ts';
 import type { LocalNode } from '../ports.ts';
 
 /**
- * Proxies before protocol 11 report no advisory locks, so a cycle through one would go undetected. A transaction that
- * waits for such a lock therefore loses its stand-ins if they block another transaction.
+ * Drops the stand-ins of each transaction that waits for an advisory lock while its stand-ins block another
+ * transaction. That may be a deadlock, which would go undetected because proxies before protocol version 11 do not
+ * report waits for advisory locks.
  */
 export function releaseAdvisoryWaiters(
   node: LocalNode,

@@ -74,7 +74,7 @@ export class WaitSearch {
   }
 
   /**
-   * Adds the waits for advisory locks to the graph. Omits holders that do not wait, because they cannot be in a cycle.
+   * Adds the waits for advisory locks. Omits a lock's owner unless it waits too, as it cannot otherwise be in a cycle.
    */
   #addAdvisoryWaits(graph: Map<Vertex, readonly Vertex[]>, open: readonly LeaseRequest[]): void {
     const { claims } = this.#options.node().core.leases;
@@ -86,8 +86,8 @@ export class WaitSearch {
   }
 
   /**
-   * Reduces the graph to waits between gids and advisory locks, which other nodes can identify. A path through other
-   * backends becomes a direct edge.
+   * Reduces the graph to the vertices that other nodes can identify: gids and advisory locks. If A waits for a backend
+   * without a gid, and that backend waits for B, the result has an edge from A to B.
    */
   #reduceGraph(graph: ReadonlyMap<Vertex, readonly Vertex[]>, own: ReadonlyMap<number, Gid>): Wait[] {
     const { standIns } = this.#options.replica;

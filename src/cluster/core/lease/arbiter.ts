@@ -14,21 +14,27 @@ export interface ArbiterView {
   readonly expired: (gid: Gid) => void;
 }
 
-/** How completely the arbiter knows a member's claims. A full report leads to `complete` from every state. */
+/** How completely the arbiter knows a member's claims. A report of all its claims always leads to `complete`. */
 type Knowledge =
-  /** The state at the start of a lease term or epoch. The member may hold any scope, so no request is granted. */
+  /**
+   * The member has yet to report all its claims in this lease term and epoch. It may hold any scope, so the arbiter
+   * grants nothing to any node.
+   */
   | { readonly name: 'none' }
   | { readonly name: 'complete'; readonly at: number }
-  /** A later report was lost, or the member's claims have expired. Requests are granted nevertheless. */
+  /**
+   * One of the member's reports of changes was lost, or the arbiter has dropped its claims because it was silent. The
+   * arbiter still grants requests.
+   */
   | { readonly name: 'partial' };
 
-/** The arbiter's record of one member's reports. */
+/** The arbiter's state for the claim reports of one member. */
 interface Reporter {
   readonly epoch: Epoch | undefined;
   serial: number;
   knowledge: Knowledge;
   askedAt: number;
-  /** The time of the first request for a full report that the member has not answered. */
+  /** When the arbiter began to ask the member for all its claims without getting an answer. */
   silentSince: number | undefined;
 }
 
@@ -74,7 +80,7 @@ export class Arbiter {
     if (isComplete) {
       const open = new Set(claims.map(([{ gid }]) => gid));
       for (const gid of this.#table.gidsOf(from)) if (!open.has(gid)) this.#table.end(gid, now);
-      // Reply even without a ruling, because a node that gets no message times out and proceeds without the lease.
+      // Reply even if there is nothing to say: a node that gets no reply times out and proceeds without its scopes.
       this.#messageFor(from);
     }
     const wasComplete = reporter.knowledge.name === 'complete';
@@ -91,7 +97,7 @@ export class Arbiter {
     this.#decidedAt = -Infinity;
   }
 
-  /** Decides requests and sends the rulings. Must be called after every event while this node is the lease holder. */
+  /** Decides requests for scopes, and sends the results. The lease holder must call this after every event. */
   advance(now: number): void {
     const { hasRequests, needsTimer } = this.#table;
     const interval = needsTimer ? LEASE_TIMES.fastRoundInterval : LEASE_TIMES.roundInterval;

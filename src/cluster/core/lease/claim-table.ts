@@ -22,15 +22,15 @@ interface Entry extends ScopeHolder {
   readonly node: NodeId;
   claim: Claim;
   changedAt: number;
-  /** The number of the claim's last request that this arbiter has granted. */
+  /** The sequence number (`claim.request`) of the last request that this arbiter has granted to the transaction. */
   granted: number | undefined;
-  /** The time at which `recall` or `share` was sent for the claim. Reset when its node reports the claim again. */
+  /** When the arbiter last recalled the claim or ordered stand-ins for it. Reset by each report or grant. */
   orderedAt: number;
 }
 
 /**
- * A request for scopes. It is open from the report of `claim.wanted` until it is granted, refused, withdrawn or
- * replaced, or until its claim ends.
+ * A transaction's pending request for scopes, created when its node reports `claim.wanted`. The request ends when it is
+ * granted, refused, withdrawn or replaced, or when the claim ends.
  */
 interface Request {
   readonly entry: Entry;
@@ -40,25 +40,25 @@ interface Request {
   /** An earlier request of another node, which must be granted first. */
   queuedBehind: Request | undefined;
   /**
-   * The wanted scopes for which the request may have to wait indefinitely. If there are any, a later request queues
-   * behind this request only if it certainly overlaps these scopes.
+   * The wanted scopes for which this request may have to wait indefinitely. So that a stuck request does not stall
+   * unrelated work, newer requests queue behind it only if they certainly overlap these scopes.
    */
   stuckAt: readonly Scope[];
   blockersReportedAt: number;
 }
 
-/** One pass over the requests. */
+/** One pass of the arbiter over all pending requests, oldest first. */
 interface Round {
   readonly now: number;
   readonly requests: readonly Request[];
   /**
-   * The requests that were granted as the first in their queue. Overlapping requests of the same node follow them
-   * without queueing.
+   * The requests that this pass has granted because they were first in line. Overlapping requests of the same node may
+   * then skip the queue.
    */
   readonly queueHeads: Request[];
   readonly blocked: ReadonlySet<string>;
   readonly waits: WaitGraph;
-  /** The same graph as `waits`, extended by the waits behind earlier requests. */
+  /** The wait-for graph `waits`, plus an edge from each queued request to the earlier request ahead of it. */
   readonly queues: WaitGraph;
 }
 
@@ -82,7 +82,7 @@ export class ClaimTable {
     return this.#requests.size > 0;
   }
 
-  /** Whether the passing of a few milliseconds, without any message, may allow a request to be granted. */
+  /** Whether some request waits only for a few milliseconds to pass, so that `decide` must be called by a timer. */
   get needsTimer(): boolean {
     return this.#needsTimer && this.hasRequests;
   }
@@ -134,15 +134,16 @@ export class ClaimTable {
     this.#requests.delete(entry);
     for (const { conflicts } of this.#requests.values()) {
       if (!conflicts.delete(entry)) continue;
-      // Other holders on the same node may have been blocked by the ended transaction, so restart their idle time.
+      // The ended transaction may have blocked other transactions on its node, which then only seemed idle. Restart
+      // their idle time.
       for (const { node, claim, times } of conflicts.keys())
         if (node === entry.node && claim.standIns === 'none') times.active = now;
     }
   }
 
   /**
-   * Runs a round if the rate limit allows it, and otherwise grants only the new requests that overlap nothing.
-   * `onServers` returns the lock waits that the nodes have reported.
+   * Considers all pending requests, if the rate limit allows such a full pass. Otherwise grants only the new requests
+   * that overlap nothing. `onServers` returns the lock waits that the nodes have reported.
    */
   decide(onServers: () => readonly Wait[], now: number): void {
     invariant(this.#requests.size <= this.#entries.size, 'a claim has at most one open request');
@@ -152,7 +153,7 @@ export class ClaimTable {
     for (const request of arrivals) if (this.#isUnrelated(request)) this.#grant(request.entry, now);
   }
 
-  /** Whether the request is open and no other node holds or wants its scopes, so that it needs no round. */
+  /** Whether the request is still pending and can be granted at once, as no other node holds or wants its scopes. */
   #isUnrelated(request: Request): boolean {
     if (this.#requests.get(request.entry) !== request || request.conflicts.size > 0) return false;
     return [...this.#requests.values()].every(
@@ -217,8 +218,8 @@ export class ClaimTable {
   }
 
   /**
-   * Sends `recall` or `share` to the holders that block a request. Stand-ins are expensive, so `share` is not sent
-   * while the request has to wait for another holder anyway.
+   * Recalls the transactions that block a request, or orders stand-ins for them (`share`). Stand-ins are expensive, so
+   * they are not ordered while the request has to wait for another of these transactions anyway.
    */
   #recallOrShare(open: ReadonlyMap<Entry, Verdict>, now: number): void {
     const verdicts = new Set(open.values());
@@ -317,7 +318,7 @@ export class ClaimTable {
   }
 }
 
-/** Updates the request's conflict with one holder, according to the holder's current scopes. */
+/** Recomputes the request's conflict with the transaction `holder`, from that transaction's current scopes. */
 function updateConflict({ entry, wanted, conflicts }: Request, holder: Entry, now: number): void {
   if (holder.node === entry.node || holder.claim.database !== entry.claim.database) return;
   const conflict = conflictOf(wanted, holder.claim, conflicts.get(holder)?.since ?? now);

@@ -3,25 +3,25 @@ import { withScopes, type Scope } from '../../../sql/core/scopes.ts';
 import { invariant } from './invariant.ts';
 
 /**
- * The states of a transaction's stand-ins. `current` means that every member has the locks that the transaction held
- * when it reported its running statements.
+ * The states of a transaction's stand-ins. `current` means that they exist on every peer, and hold all the locks that
+ * the transaction had when it last reported its running statements.
  */
 export const STAND_IN_STATES = ['none', 'current', 'failed'] as const;
 
 /**
- * The scopes of one transaction, as its node reports them to the arbiter. These fields are sent to peers. `running` and
- * `standIns` encode the `ClaimStage`. In every stage, the transaction may also be waiting for more scopes.
+ * The scopes of one transaction, as its node reports them to the arbiter. The fields are part of a peer message. A
+ * transaction can hold some scopes and wait for more, whether or not it has been recalled or has stand-ins.
  */
 export interface Claim {
   readonly gid: Gid;
   readonly database: string;
   readonly backend: number;
   held: readonly Scope[];
-  /** The number of the transaction's latest request. */
+  /** The sequence number of the transaction's latest request for scopes. */
   request: number;
   /** The scopes of the latest request. Undefined once the request is answered or withdrawn. */
   wanted: readonly Scope[] | undefined;
-  /** The scopes of the statements in progress. Defined only from the answer to a recall until the next grant. */
+  /** The scopes of the statements in progress. The session reports them after a recall; the next grant clears them. */
   running: readonly Scope[] | undefined;
   standIns: (typeof STAND_IN_STATES)[number];
   /** Whether the transaction is unlikely to end soon. */
@@ -40,9 +40,9 @@ export interface Claim {
 type ClaimStage =
   /** The transaction may lock anything in its scopes at any time. */
   | 'exclusive'
-  /** The transaction takes new locks only in the scopes of `running`. */
+  /** The transaction has answered a recall, and takes new locks only in the scopes of its running statements. */
   | 'reported'
-  /** Every member holds the transaction's earlier locks, in a stand-in or a replay. */
+  /** Every peer holds, in a stand-in or a replay, the locks that the transaction had when it answered the recall. */
   | 'shared'
   /** Some member has failed to take the transaction's locks. */
   | 'unshared';
@@ -52,11 +52,14 @@ export function stageOf({ running, standIns }: Claim): ClaimStage {
   return standIns === 'current' ? 'shared' : 'unshared';
 }
 
-/** The times of a claim on the local clock. In a message, each field is an age in milliseconds instead. */
+/** The timestamps of a claim, on the local clock. Peer messages carry them as ages in milliseconds. */
 export interface ClaimTimes {
   began: number;
   asked: number;
-  /** The last time at which the transaction showed progress. */
+  /**
+   * The time from which the transaction counts as idle: usually its latest grant. The start of a commit or migration
+   * also resets it. Statements within scopes that are already held report nothing, so a busy transaction can seem idle.
+   */
   active: number;
 }
 
@@ -75,7 +78,7 @@ export function grant(claim: Claim): void {
   claim.standIns = 'none';
 }
 
-/** A transaction of another node for which a request waits. */
+/** Another node's transaction that blocks a request for scopes. */
 export interface Blocker {
   readonly gid: Gid;
   readonly backend: number;

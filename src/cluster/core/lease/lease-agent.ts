@@ -13,18 +13,18 @@
  *   When do reads need the lease?                migrations.ts
  *   What serves only protocols before 11?        old-proxies/
  *
- * A request for scopes takes one round trip to the arbiter. It waits longer because:
+ * A request for scopes takes one round trip to the arbiter. It takes longer if:
  *
  *   1. A transaction of another node holds an overlapping scope. `Verdict` in verdict.ts names the steps of that wait.
  *   2. Another node's earlier request has waited for `lease.slice` (`queuedBehind` in claim-table.ts).
- *   3. The arbiter has delayed its next round because many transactions wait (`ClaimTable.decide`).
+ *   3. The arbiter has delayed its next decisions because many transactions wait (`ClaimTable.decide`).
  *   4. The arbiter lacks the first report of some member (`Knowledge` in arbiter.ts).
  *   5. A message was lost, or the arbiter is silent (`NodeClaims.tick`).
  *
- * A request for the whole lease waits because:
+ * A SERIALIZABLE transaction needs the _whole lease_: its own node must be the lease holder. It waits because:
  *
  *   6. Another node holds the lease, or is about to get it (`Phase` in whole-lease.ts).
- *   7. This node has yet to commit the entries of earlier holders (`TenureState` in tenure.ts).
+ *   7. This node has yet to commit the entries of earlier lease holders (`TenureState` in tenure.ts).
  *
  * After the grant, a statement may wait in PostgreSQL for a stand-in or a prepared transaction. A migration also waits
  * for the users of its tables (cluster/lease/migrations.ts).
@@ -54,7 +54,10 @@ type View = Omit<LeaseView, 'shareLocks' | 'isSharing'> &
   Omit<LongView, 'peers' | 'shared'> &
   Pick<NodeClaimsView, 'emit'>;
 
-/** Routes the lease's events to its four parts: the whole lease, claims, long transactions and pending migrations. */
+/**
+ * Routes the write lease's events to its four parts: moves of the lease between nodes (`WholeLease`), claims, long
+ * transactions and pending migrations.
+ */
 export class LeaseAgent {
   readonly #settings: LeaseNodeSettings;
   readonly #whole: WholeLease;
@@ -86,7 +89,7 @@ export class LeaseAgent {
     });
   }
 
-  /** Whether the transaction has a claim, a ticket for the whole lease, or stand-ins. */
+  /** Whether the transaction has a claim or stand-ins, or has asked for this node to hold the lease. */
   has(gid: Gid): boolean {
     return this.#claims.get(gid) !== undefined || this.#whole.has(gid) || this.#long.has(gid);
   }
@@ -124,7 +127,7 @@ export class LeaseAgent {
     this.#claims.advance(this.#now);
   }
 
-  /** Checks the invariants that need a scan. The simulator calls it after every event. */
+  /** Checks the invariants that are too expensive for production. The simulator calls this after every event. */
   verify(): void {
     this.#claims.verify();
     this.#long.verify();
@@ -215,9 +218,9 @@ export class LeaseAgent {
   }
 
   /**
-   * Ends a transaction's claim when its commit is proposed. Every member has its locks by then, so PostgreSQL makes the
-   * next holder of its scopes wait. A claim on the whole database lasts until the commit is visible, because no lock
-   * protects a newly created object.
+   * Ends a transaction's claim when its commit is proposed. By then every member has prepared the transaction, so
+   * PostgreSQL's own locks make conflicting statements wait. A claim on the whole database is kept until the commit is
+   * visible, because no lock protects a newly created object.
    */
   proposed(gid: Gid): void {
     const isWhole = this.#claims.get(gid)?.claim.held.some(({ mode }) => mode === 'any') === true;
@@ -236,7 +239,10 @@ export class LeaseAgent {
     this.#migrations.end(gid, this.#now);
   }
 
-  /** Called when a lock of the transaction blocks a replay. If the transaction has stand-ins, they lack that lock. */
+  /**
+   * Called when a lock of this local transaction blocks the replay of a peer's transaction. The peer's transaction did
+   * not wait for that lock on its own node, so any stand-ins there are outdated.
+   */
   blocksReplay(gid: Gid): void {
     this.#whole.unscoped.blocksReplay(gid);
     this.#claims.get(gid)?.blocksReplay();

@@ -1,13 +1,13 @@
 /**
- * The sender and the receiver of the message `want-lease`. The message is sent to all members, so that every future
- * lease holder knows of the request.
+ * Both ends of the message `want-lease`, with which a node asks to become the lease holder. The message goes to all
+ * members, so that every future lease holder knows of the request.
  */
 import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { LogIndex, NodeId } from '../../../runtime/ids.ts';
 import type { LeaseNodeSettings } from './settings.ts';
 import type { Tickets } from './tickets.ts';
 
-/** Decides when this node sends a request for the whole lease. */
+/** Decides when this node asks to become the lease holder. */
 export class OwnRequest {
   readonly #settings: LeaseNodeSettings;
   #sentAt = -Infinity;
@@ -57,11 +57,11 @@ interface PeerRequest {
   readonly at: number;
 }
 
-/** Tracks the other nodes that wait for the whole lease, and chooses the next lease holder. */
+/** Tracks the peers that have asked to become the lease holder, and chooses which is next. */
 export class PeerRequests {
   readonly #settings: LeaseNodeSettings;
   readonly #requests = new Map<NodeId, PeerRequest>();
-  /** The latest lease term of each node. A request that the node sent before that term is obsolete. */
+  /** For each node, the last lease term in which it held the lease. Its requests from before that term are obsolete. */
   readonly #lastTerms = new Map<NodeId, LogIndex>();
 
   constructor(settings: LeaseNodeSettings) {
@@ -84,7 +84,7 @@ export class PeerRequests {
     this.#lastTerms.set(leaseHolder, leaseTerm);
   }
 
-  /** Drops obsolete requests, and chooses among the others round-robin by node ID. */
+  /** Drops obsolete requests, and returns the next lease holder: the requesting nodes take turns in order of ID. */
   next(mayHold: (node: NodeId) => boolean, now: number): NodeId | undefined {
     for (const [node, { leaseTerm, at }] of this.#requests) {
       const isExpired = now - at > LEASE_TIMES.requestExpiry(this.#settings);

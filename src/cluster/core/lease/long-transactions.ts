@@ -23,7 +23,7 @@ export interface UnlistedLocks {
 }
 
 export interface LockList extends UnlistedLocks {
-  /** The encoded locks. Undefined if the transaction has no locks, or none since the previous list. */
+  /** The encoded locks. Undefined if the transaction has no locks, or has taken none since they were last listed. */
   readonly records: Uint8Array | undefined;
 }
 
@@ -36,7 +36,7 @@ export type LongEvent =
   | { readonly type: 'lease-waits'; readonly waits: readonly Wait[] };
 
 export type LongEffect =
-  /** Lists a transaction's locks. Unless `isComplete` is set, only the locks since the previous list are needed. */
+  /** Lists a transaction's locks: all of them if `isComplete`, and otherwise those taken since the previous list. */
   | { readonly type: 'list-locks'; readonly gid: Gid; readonly isComplete: boolean }
   /** Takes the locks in a stand-in. The replay of `gid` later continues in the stand-in's transaction. */
   | {
@@ -57,20 +57,23 @@ export interface LongView {
   readonly isCommitting: (gid: Gid) => boolean;
   readonly committed: () => LogIndex;
   readonly dispatched: () => LogIndex;
-  /** The answer to `share`. `unlisted` is undefined unless all peers have taken the locks. */
+  /**
+   * Called when an attempt to create stand-ins has ended. `unlisted` names the tables that they cannot fully protect,
+   * and is undefined if the attempt failed.
+   */
   readonly shared: (gid: Gid, unlisted: UnlistedLocks | undefined) => void;
   readonly emit: (effect: LongEffect | { type: 'send'; to: NodeId; message: PeerMessage }) => void;
 }
 
 type Of<Kind> = Extract<PeerMessage, { t: Kind }>;
 
-/** This node's record of another node's long transactions. */
+/** The state that this node keeps about one peer's long transactions. */
 interface Origin {
   receivedAt: number;
   waits: readonly Wait[];
   /**
-   * The transactions that have a stand-in on this node. Each maps to its pending lock requests, which wait until this
-   * node has committed up to their `dependsOn`.
+   * The peer's transactions that have a stand-in on this node. Each maps to the lists of locks that its stand-in has
+   * yet to take. A list waits until this node has committed the log up to its `dependsOn`.
    */
   readonly standIns: Map<Gid, Of<'stand-in'>[]>;
 }
@@ -103,7 +106,7 @@ export class LongTransactions {
   readonly #view: LongView;
   /** This node's transactions that have stand-ins. */
   readonly #shared = new Set<Gid>();
-  /** The local transactions whose latest list of locks every peer has confirmed. */
+  /** The local transactions for which every peer has confirmed that it holds the latest list of locks. */
   readonly #confirmed = new Set<Gid>();
   /** The local transactions whose locks are being listed or sent. */
   readonly #sharing = new Map<Gid, Sharing>();
@@ -128,7 +131,7 @@ export class LongTransactions {
     return [...this.#waits, ...[...this.#origins.values()].flatMap((origin) => origin.waits)];
   }
 
-  /** Returns the backend process ID, on its origin, of a transaction that has a stand-in on this node. */
+  /** For a peer's transaction that has a stand-in here, returns the process ID of its backend on that peer. */
   backendOf(gid: Gid): number | undefined {
     return this.#backends.get(gid);
   }
@@ -203,8 +206,9 @@ export class LongTransactions {
   }
 
   /**
-   * Reports this node's lock waits to the peers, and searches for deadlocks. Only cycles with a wait for another node's
-   * transaction are handled here. PostgreSQL detects the other cycles, or the log state does for advisory locks.
+   * Reports this node's lock waits to the peers, and searches for deadlocks. Only cycles that include a wait for
+   * another node's transaction are handled here. PostgreSQL detects local cycles, and `LogState` detects cycles of
+   * advisory locks.
    */
   onWaits(waits: readonly Wait[], now: number): void {
     const { self } = this.#settings;
@@ -244,8 +248,8 @@ export class LongTransactions {
   }
 
   /**
-   * Starts the pending lock requests whose `dependsOn` this node has committed. Before that, the rows to lock may not
-   * exist on the local server.
+   * Passes each received list of locks to its stand-in, once this node has committed the log up to the list's
+   * `dependsOn`. Before that, the rows to lock may not exist on the local server.
    */
   onCommitted(): void {
     for (const { standIns } of this.#origins.values()) {
@@ -284,8 +288,8 @@ export class LongTransactions {
   }
 
   /**
-   * Repeats this node's report and applies the timeouts. A stand-in lasts only while its origin keeps reporting it,
-   * because the final report may be lost or the origin may crash.
+   * Resends the list of this node's long transactions, and applies the timeouts. A stand-in expires unless its origin
+   * keeps listing the transaction, because the origin may crash or its report of the end may be lost.
    */
   tick(now: number): void {
     const { resendAfter } = this.#settings;

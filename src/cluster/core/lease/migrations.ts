@@ -10,7 +10,7 @@ interface MigrationsView extends Pick<LongView, 'peers' | 'emit'> {
 
 /**
  * Tracks the databases in which a migration is about to take ACCESS EXCLUSIVE locks (docs/internals/migrations.md). In
- * these databases, a transaction block takes the lease before it reads. No block can therefore begin to read a table on
+ * these databases, an explicit transaction needs the lease even to read. It therefore cannot begin to read a table on
  * another node while the migration has the lease.
  */
 export class PendingMigrations {
@@ -51,8 +51,8 @@ export class PendingMigrations {
   }
 
   /**
-   * Repeats this node's report and applies the timeouts. A peer's migrations count only while the peer keeps reporting
-   * them, because the final report may be lost or the peer may crash.
+   * Resends the list of this node's pending migrations, and applies the timeouts. A peer's migration expires unless the
+   * peer keeps listing it, because the peer may crash or its report of the end may be lost.
    */
   tick(now: number): void {
     const { lease, resendAfter } = this.#settings;

@@ -35,7 +35,7 @@ export class NodeClaims {
   #leaseHolder: LeaseHolder | undefined;
   #epoch = 0 as Epoch;
   #serial = 0;
-  /** The time of the last full report to the current arbiter. Undefined before the first. */
+  /** When this node last reported all its claims to the current arbiter. Undefined if it has not done so yet. */
   #completeAt: number | undefined;
   #mustReportAll = false;
   #answeredAt = 0;
@@ -113,7 +113,7 @@ export class NodeClaims {
 
   /**
    * Returns the arbiter for the message's lease term, or undefined if that term is over. Creates the arbiter on demand,
-   * because the sender may learn from the log that this node is the lease holder before this node does.
+   * because claims can arrive before this node has read the log entry that makes it the lease holder.
    */
   #arbiterFor({ term }: ClaimsMessage): Arbiter | undefined {
     if (this.#arbiter?.term === term) return this.#arbiter;

@@ -19,43 +19,47 @@ export interface OwnClaimView {
 }
 
 /**
- * The phase determines what the transaction's session may do. The arbiter sees only the resulting `ClaimStage`.
+ * The phase determines what the transaction's session may do. It is local state, and is not sent to the arbiter.
  *
  *     active ──recall──▶ recalled ──grant──▶ active;  both ──▶ committing
  */
 type Phase =
-  /** Statements within the granted scopes run without a request. */
+  /** Statements within the granted scopes run without asking the arbiter. */
   | { readonly name: 'active' }
-  /** The session reports its running statements, and asks again for later ones. */
+  /** The session reports its running statements, and must request scopes again for each new statement. */
   | { readonly name: 'recalled' }
-  /** The final phase. The replays take the locks on the peers, so a ruling needs neither the session nor stand-ins. */
+  /**
+   * The final phase. The transaction's replays take its locks on the peers, so a recall is answered at once, without
+   * asking the session or creating stand-ins.
+   */
   | { readonly name: 'committing'; readonly isRecalled: boolean };
 
 /**
- * The progress of creating stand-ins. The ruling `share` leaves the state `idle`, and `onShared` returns to it. `since`
- * is the time at which either last happened.
+ * The progress of an attempt to create stand-ins. An attempt begins with the arbiter's order `share`, and ends with
+ * `onShared`. `since` is when the attempt began or, in the state `idle`, when the last attempt ended.
  */
 type Sharing =
   | { readonly name: 'idle'; readonly since: number }
   /**
-   * The locks are being copied to the peers. `current` becomes `outdated` if a statement begins or ends meanwhile, so
-   * the state is never `current` in the stage `exclusive`. `kept` has the scopes in which the transaction may take
-   * locks that the copy lacks.
+   * The transaction's locks are being copied to the peers.
+   *
+   * - The copy becomes `outdated` if a statement begins or ends meanwhile, which includes every new grant.
+   * - `kept` has the scopes that must stay in the claim, because running statements may take further locks in them.
    */
   | { readonly name: 'current' | 'outdated'; readonly since: number; readonly kept: readonly Scope[] };
 
 /**
- * The state of the transaction's migration. `suspend` and the ruling `share` reset the state to `none`.
+ * The state of the transaction's migration. It returns to `none` on `suspend`, or when stand-ins are ordered.
  *
  *     none ──▶ polling ◀──▶ queued ──recall──▶ leaving ──▶ polling
  */
 type Migration =
   | 'none'
-  /** The transaction is about to lock tables, and polls for their users. */
+  /** The transaction is about to lock tables, and polls for other transactions that use them. */
   | 'polling'
-  /** The migration waits in a lock queue of its server. */
+  /** The migration waits for a table lock in the local PostgreSQL. */
   | 'queued'
-  /** The migration's session has been asked to leave the lock queue. */
+  /** The session has been asked to cancel its wait for the table lock. */
   | 'leaving';
 
 /** The claim of one local transaction. Combines the requests of its session with the rulings of the arbiter. */
@@ -92,7 +96,7 @@ export class OwnClaim {
     return this.#isRecalled || this.#migration === 'leaving';
   }
 
-  /** Whether the transaction neither waits for scopes nor is a migration that holds its scope. */
+  /** False while the transaction waits for scopes, or is a migration that holds its scope. */
   get isInactive(): boolean {
     return this.#migration === 'none' && this.claim.wanted === undefined;
   }
@@ -108,8 +112,8 @@ export class OwnClaim {
   }
 
   /**
-   * Asserts that stand-ins count only while the running statements are known. Stand-ins can replace only the scopes in
-   * which the transaction takes no further locks.
+   * Asserts that the claim reports stand-ins only while its running statements are known. Otherwise the transaction
+   * could take new locks anywhere in its scopes, and the stand-ins would lack those locks.
    */
   #assertStage(): void {
     if (this.claim.running !== undefined) return;
@@ -132,7 +136,7 @@ export class OwnClaim {
       case 'withdraw':
         return this.#change({ wanted: undefined });
       case 'running':
-        // Ignore a report that the session sent before it received the latest grant: it lacks the granted statement.
+        // Ignore a report that was sent before the latest grant arrived, because it omits the statement just granted.
         if (step.granted !== this.#granted || this.#phase.name === 'committing') return;
         if (this.#sharing.name === 'current') this.#sharing = { ...this.#sharing, name: 'outdated' };
         return this.#change({ running: step.scopes, standIns: 'none' });
@@ -168,7 +172,7 @@ export class OwnClaim {
     const { gid, held, running, standIns } = this.claim;
     // A committing transaction needs no stand-ins, because its replays take the locks on the peers.
     if (this.#phase.name === 'committing') return this.#change({ running: held, standIns: 'current' });
-    // The ruling can be ignored, because the arbiter repeats it after the migration has left the lock queue.
+    // The migration is still cancelling its wait for a table lock. The arbiter will repeat the order afterwards.
     if (this.#migration === 'leaving') return;
     if (this.#migration === 'queued') {
       this.#migration = 'leaving';
@@ -184,8 +188,9 @@ export class OwnClaim {
   }
 
   /**
-   * Called when the attempt to create stand-ins has ended. Shrinks the claim to the scopes that they cannot replace.
-   * `unlisted` is undefined if some member has not taken the locks.
+   * Called when the attempt to create stand-ins has ended. `unlisted` is undefined if it failed. On success, the claim
+   * shrinks to what stand-ins cannot protect: running statements, new keys, and tables with too many locked rows. That
+   * normally removes the conflict, so the arbiter grants the other node's request.
    */
   onShared(unlisted: UnlistedLocks | undefined, now: number): void {
     const sharing = this.#sharing;
@@ -200,8 +205,11 @@ export class OwnClaim {
   }
 
   /**
-   * Reports the stand-ins as failed while their creation takes longer than `timeout` milliseconds. Clears a failure
-   * `timeout` after the attempt has ended, so that the arbiter can request them again.
+   * Applies two timeouts of `timeout` milliseconds each:
+   *
+   * - An attempt to create stand-ins that takes this long is reported as failed.
+   * - This long after a failed attempt has ended, the failure is cleared, so that the arbiter can order another
+   *   attempt.
    */
   tick(now: number, timeout: number): void {
     if (now - this.#sharing.since < timeout) return;
@@ -212,8 +220,8 @@ export class OwnClaim {
   }
 
   /**
-   * Called when a lock of the transaction blocks a replay. The lock must have been taken after the last list of locks,
-   * so the stand-ins are outdated.
+   * Called when a lock of this transaction blocks the replay of a peer's transaction. The stand-ins should have
+   * prevented that, so they must predate the lock, and no longer count as current.
    */
   blocksReplay(): void {
     if (stageOf(this.claim) === 'shared' && this.#phase.name !== 'committing') this.#change({ standIns: 'none' });
@@ -227,7 +235,7 @@ export class OwnClaim {
 
   /**
    * Called when the transaction's replay waits for a client's session on a peer. Deadlock detection does not see that
-   * wait, so the scopes become inexact, which puts a time limit on other transactions' waits for them.
+   * wait. The scopes are therefore marked as inexact, because other requests wait only a limited time for such scopes.
    */
   replayWaits(): void {
     const held = this.claim.held.map((scope) => ({ ...scope, isExact: false }));

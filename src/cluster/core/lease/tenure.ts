@@ -9,9 +9,9 @@ import { immovableLease } from './old-proxies/direct-requests.ts';
  */
 export type TenureState =
   | { readonly name: 'elsewhere' }
-  /** This node is the lease holder, but its server may still lack earlier holders' commits up to `upTo`. */
+  /** This node is the lease holder, but must first commit the log up to `upTo` to see earlier lease holders' writes. */
   | { readonly name: 'catching-up'; readonly upTo: LogIndex }
-  /** A snapshot taken from `since` on sees every commit of the earlier holders. */
+  /** The lease is usable. A snapshot taken at or after the time `since` sees every commit of earlier lease holders. */
   | { readonly name: 'held'; readonly since: number };
 
 /**

@@ -2,25 +2,28 @@ import type { Gid } from '../../../runtime/ids.ts';
 import { invariant } from './invariant.ts';
 
 /**
- * One transaction's request for the whole lease. `isLong` is true if the ticket has been revoked before.
+ * The state of a transaction that needs this node to be the lease holder. `isLong` is true if the transaction has lost
+ * the lease before.
  *
  *     enter ──▶ waiting ──admit──▶ running ──revoke──▶ revoked ──enter──▶ waiting
  *
- * A ticket may end in any state. If its wait times out, a long ticket returns to `revoked`, and any other is removed.
+ * The transaction may end in any state. If its wait times out, it returns to `revoked` if `isLong`, and is otherwise
+ * forgotten.
  */
 type Ticket =
   | { readonly state: 'waiting'; readonly isLong: boolean; readonly since: number }
-  /** `isMigrating`: the transaction is about to lock tables. */
+  /** The transaction has the lease. `isMigrating` is true if it is about to lock tables. */
   | { readonly state: 'running'; readonly isLong: boolean; isMigrating: boolean }
   | { readonly state: 'revoked'; readonly isLong: true };
 
 const REVOKED: Ticket = { state: 'revoked', isLong: true };
 
 /**
- * The _tickets_ of this node's transactions: their requests for the whole lease. whole-lease.ts drives the transitions.
+ * Tracks the local transactions that need this node to be the lease holder, such as SERIALIZABLE writers. Each has a
+ * _ticket_, which says whether it waits for the lease, has it, or has lost it. `WholeLease` drives the transitions.
  */
 export class Tickets {
-  /** The tickets in the order of their last transitions, so that the longest-waiting ticket is found first. */
+  /** Each transaction's state, ordered by its last change, so that the longest-waiting transaction is found first. */
   readonly #tickets = new Map<Gid, Ticket>();
   readonly #counts: Record<Ticket['state'], number> = { waiting: 0, running: 0, revoked: 0 };
   readonly #onGranted: (gid: Gid, isHeld: boolean) => void;
@@ -56,8 +59,8 @@ export class Tickets {
   }
 
   /**
-   * Whether no transaction in this state is likely to end soon. A running migration is expected to end soon, even if
-   * its ticket was revoked before.
+   * Whether all transactions in this state have lost the lease before, and so are unlikely to end soon. A running
+   * migration makes the result false, because it is expected to end soon in any case.
    */
   areAllLong(state: Ticket['state']): boolean {
     for (const ticket of this.#tickets.values()) {
@@ -67,7 +70,7 @@ export class Tickets {
     return true;
   }
 
-  /** Returns the time since any running transaction last showed progress. */
+  /** Returns the time since the last progress under the lease, such as a grant, a commit or a transaction's end. */
   idleFor(now: number): number {
     return now - this.#progressAt;
   }
@@ -81,8 +84,8 @@ export class Tickets {
   }
 
   /**
-   * Grants the waiting tickets. After `lease.slice`, only long transactions are admitted, because running transactions
-   * may be waiting for their locks.
+   * Grants the lease to the waiting transactions. Once this node's time (`lease.slice`) is up, only long transactions
+   * still get it, because running transactions may be waiting for their locks.
    */
   admit(isWithinSlice: boolean, now: number): void {
     if (!this.any('waiting')) return;

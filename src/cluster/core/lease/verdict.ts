@@ -2,11 +2,11 @@ import { LEASE_TIMES, type LeaseSettings } from '../../../commit/core/lease-time
 import { Overlap, overlap, overlapOfAll, type Scope } from '../../../sql/core/scopes.ts';
 import { stageOf, type Claim, type ClaimTimes } from './claim.ts';
 
-/** How a request overlaps the scopes of another node's transaction. */
+/** How a request for scopes overlaps the scopes of a _holder_: a transaction of another node. */
 export interface Conflict {
   /** The overlap with the holder's row and table locks, which a stand-in can take. */
   readonly locks: Overlap;
-  /** The overlap with the holder's new keys, which a stand-in cannot lock. */
+  /** The overlap with unique keys that the holder may have inserted, which a stand-in cannot lock. */
   readonly keys: Overlap;
   /** The overlapping scopes of the request (`wanted`) and of the holder (`held`). */
   readonly wanted: readonly Scope[];
@@ -28,7 +28,7 @@ export function conflictOf(all: readonly Scope[], holder: Claim, since: number):
 export interface ScopeHolder {
   readonly claim: Claim;
   readonly times: ClaimTimes;
-  /** The time at which the holder's node last reported the claim. */
+  /** The time at which the transaction's node last reported the claim. */
   readonly changedAt: number;
 }
 
@@ -37,33 +37,43 @@ export interface Circumstances extends LeaseSettings {
   /** How many transactions the request conflicts with. */
   readonly holders: number;
   readonly isUrgent: boolean;
-  /** Whether the holder waits for the requester, directly or through other transactions. */
+  /** Whether the transaction that holds the scopes waits for the requester, directly or through other transactions. */
   readonly isCycle: boolean;
   /** Whether the holder waits for a lock on its own server. */
   readonly isBlocked: boolean;
 }
 
-/** The next step for a request that overlaps a holder's scopes. The steps usually occur in this order. */
+/**
+ * The next step for a request that overlaps the scopes of a _holder_: a transaction of another node.
+ *
+ * With an idle holder, the usual sequence is `early`, `recall`, briefly `wait`, and `share`, and it ends there. Once
+ * the stand-ins exist, `OwnClaim.onShared` removes the scopes that they protect from the holder's claim. The conflict
+ * disappears, the request is granted, and the statement waits in PostgreSQL if it needs a lock of the stand-in.
+ */
 export type Verdict =
-  /** The request waits, because the holder may still end soon. */
+  /** It is too early for a recall. The request waits, because the holder may still end soon. */
   | 'early'
   /** The holder must report its running statements. */
   | 'recall'
   /** The request waits for a running statement of the holder, or for the holder's client to pause. */
   | 'wait'
-  /** The holder must get stand-ins. */
+  /** The transaction that holds the scopes must get stand-ins, which normally removes the conflict. */
   | 'share'
-  /** The request waits until the holder ends, as it probably would on a single server. */
+  /**
+   * Stand-ins have not removed the conflict: they failed, or it concerns new keys or a table with too many locked rows.
+   * The request keeps waiting in the proxy, as the statement would probably wait on a single server too.
+   */
   | 'locked'
-  /** The request may be granted despite the holder, and PostgreSQL decides whether the statement waits. */
+  /** The request may be granted despite the overlap, and PostgreSQL decides whether the statement waits. */
   | 'pass';
 
 /** Whether the scope's statement uses NOWAIT or SKIP LOCKED. */
 export const neverWaits = ({ policy }: Scope): boolean => policy !== undefined;
 
 /**
- * Decides whether a request may be granted although another transaction holds an overlapping scope. If not, returns the
- * step that must come first.
+ * Decides whether a request may be granted although the transaction `holder` has an overlapping scope. If not, returns
+ * the step that must come first. After `share`, this function is called again only while an overlap remains;
+ * `OwnClaim.onShared` normally removes it.
  */
 export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances: Circumstances): Verdict {
   const { locks, keys, wanted, held } = conflict;
@@ -80,46 +90,51 @@ export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances
   if ((stage === 'exclusive' || stage === 'reported') && !isCycle && !isRecallDue(conflict, holder, circumstances))
     return 'early';
   if (running === undefined) return 'recall';
-  // Overlapping statements must not run on two nodes at once. If both waited for the stand-ins of a third transaction,
-  // each would get the same row on its own server when that transaction ends.
+  // Overlapping statements must not run on two nodes at once. Both might wait for a row that a third transaction has
+  // locked on every node. When that transaction ends, each statement would lock the row on its own server.
   const race = overlapOfAll(wanted, running);
   if (!isCycle && idle < patienceWithStatement(race, conflict, circumstances)) return 'wait';
   if (stage === 'reported')
     return isCycle || now - holder.changedAt >= LEASE_TIMES.clientPause(circumstances) ? 'share' : 'wait';
 
+  // Stand-ins exist or have failed, yet the scopes still overlap. Most conflicts end before this point.
   if (awaitsKey) return 'locked';
   const areLocksCopied = stage === 'shared' && race !== Overlap.none;
   return isCycle || locks === Overlap.weak || areLocksCopied ? 'pass' : 'locked';
 }
 
 /**
- * Whether either side uses NOWAIT or SKIP LOCKED, as the workers of a job queue do. In such a conflict, the holder gets
- * stand-ins much sooner.
+ * Whether either transaction uses NOWAIT or SKIP LOCKED, as the consumers of a job queue do. The transaction that holds
+ * the scopes then gets stand-ins much sooner than in other conflicts.
  */
 export const isNonBlocking = ({ locks, wanted, held }: Conflict): boolean =>
   locks !== Overlap.weak && (wanted.some(neverWaits) || held.some(neverWaits));
 
-/** Whether the request has waited long enough for the holder to end, so that a recall and stand-ins are justified. */
+/** Whether the request has waited so long for the blocking transaction that a recall and stand-ins are justified. */
 function isRecallDue(conflict: Conflict, { claim, times }: ScopeHolder, circumstances: Circumstances): boolean {
   const { now, patience, isUrgent } = circumstances;
   const { locks, keys, since } = conflict;
   const idle = now - times.active;
   if (isNonBlocking(conflict)) {
-    // The wait grows with the number of holders: more of them take longer to finish, and longer to get stand-ins.
+    // Wait longer if more transactions block the request: they take longer to finish, and longer to get stand-ins.
     const workers = isUrgent ? 1 : circumstances.holders;
     return (
       idle >= workers * LEASE_TIMES.clientPause(circumstances) ||
       now - since >= LEASE_TIMES.queuePatience(circumstances, workers)
     );
   }
-  // Both transactions want the same rows, so stand-ins would rarely end the wait, and would slow a busy cluster.
+  // Both transactions want the same rows, so recall late. Stand-ins would usually just move the wait into PostgreSQL,
+  // and would slow a busy cluster.
   if (locks === Overlap.certain && !isUrgent)
     return (claim.wanted === undefined && idle >= patience) || now - since >= LEASE_TIMES.longPatience(circumstances);
   const usesShortPatience = (locks === Overlap.possible && keys === Overlap.none) || claim.isLong || isUrgent;
   return idle >= (usesShortPatience ? LEASE_TIMES.shortPatience(circumstances) : patience) || now - since >= patience;
 }
 
-/** Returns how long a request waits for the holder's running statement, which may take locks that stand-ins lack. */
+/**
+ * Returns how long a request waits for a running statement of the blocking transaction. That statement may take locks
+ * that the stand-ins lack. `race` is the overlap between the statement's scopes and the request.
+ */
 function patienceWithStatement(race: Overlap, { wanted }: Conflict, circumstances: Circumstances): number {
   const { patience, isUrgent, isBlocked } = circumstances;
   const queues = !wanted.every(neverWaits);

@@ -7,9 +7,9 @@ const add = (bits: Bits, index: number): void => void (bits[index >> 5] |= 1 << 
 const has = (bits: Bits, index: number): boolean => (bits[index >> 5] & (1 << index)) !== 0;
 
 /**
- * Answers whether one transaction waits for another, directly or indirectly. The graph is built at the first query. It
- * can be dense, because every worker of a job queue may wait for every worker on the other nodes. The search therefore
- * uses bit sets, and follows 32 edges at a time.
+ * Answers whether one transaction waits for another, directly or indirectly. The graph is built at the first call of
+ * `hasPath`. It can be dense, because every consumer of a job queue may wait for every consumer on the other nodes. The
+ * search therefore uses bit sets, and follows 32 edges at a time.
  */
 export class WaitGraph {
   readonly #waits: Iterable<Wait>;

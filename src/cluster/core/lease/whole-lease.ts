@@ -15,8 +15,9 @@ import { Tickets } from './tickets.ts';
 
 export type LeaseEvent =
   /**
-   * The transaction needs the whole lease. A long transaction sends this event again for each statement that it begins.
-   * `hasScopes` means that the transaction also uses a claim, which protects its locks.
+   * The transaction needs this node to be the lease holder. A long transaction sends this event again for each
+   * statement that it begins. `hasScopes` means that the transaction also has a claim, which takes care of its
+   * stand-ins.
    */
   | { readonly type: 'lease-enter'; readonly gid: Gid; readonly hasScopes?: boolean }
   /** A waiting transaction has a short timeout. */
@@ -24,9 +25,9 @@ export type LeaseEvent =
   | { readonly type: 'lease-leave'; readonly gid: Gid }
   /** The transaction is about to lock tables (docs/internals/migrations.md). */
   | { readonly type: 'lease-migrate'; readonly gid: Gid; readonly database: string; readonly blocksReads: boolean }
-  /** The migration enters or leaves a lock queue of its server. */
+  /** The migration starts or stops waiting for a table lock in the local PostgreSQL. */
   | { readonly type: 'lease-queue'; readonly gid: Gid; readonly isQueued: boolean }
-  /** The migration waits for transactions that may need the lease, so it becomes a long transaction at once. */
+  /** The migration gives up the lease and becomes a long transaction, because its blockers may need the lease. */
   | { readonly type: 'lease-suspend'; readonly gid: Gid }
   /** This node is in maintenance, so the lease should move to another node. */
   | { readonly type: 'lease-yield' };
@@ -34,7 +35,10 @@ export type LeaseEvent =
 export type LeaseEffect =
   /** The transaction may write. `isHeld` is false if this node could not obtain the lease. */
   | { readonly type: 'lease-granted'; readonly gid: Gid; readonly isHeld: boolean }
-  /** The migration must leave the lock queue, so that the transactions behind it finish before the lease moves. */
+  /**
+   * The migration must stop waiting for its table lock, so that the transactions queued behind it can finish before the
+   * lease moves.
+   */
   | { readonly type: 'lease-contested'; readonly gid: Gid }
   /** The transaction has lost the lease while open, and must send `lease-enter` again before its next write. */
   | { readonly type: 'lease-revoked'; readonly gid: Gid };
@@ -54,27 +58,29 @@ export interface LeaseView {
 }
 
 /**
- * The phase determines whether this node grants tickets. Every lease term begins with `asking`.
+ * Whether this node grants the lease to its own transactions. Every lease term begins with `asking`.
  *
  *     asking ──▶ admitting ──▶ closed ──▶ proposed
  *
- * `proposed` returns to `closed` if the successor can no longer hold the lease, and `closed` to `admitting` if no node
- * wants it. In all phases but `asking`, the `TenureState` is `held`. In `closed` and `proposed`, no ticket is running.
+ * - `proposed` returns to `closed` if the proposed node can no longer hold the lease.
+ * - `closed` returns to `admitting` if no other node wants the lease.
+ * - From `admitting` on, this node is the lease holder and has the commits of earlier lease holders.
+ * - From `closed` on, no local transaction has the lease.
  */
 type Phase =
-  /** This node cannot use the lease. Tickets of the previous lease term may still run if this node holds both terms. */
+  /** This node cannot grant the lease. If it also held the previous lease term, that term's transactions may go on. */
   | { readonly name: 'asking' }
-  /** Waiting tickets are granted. If another node waits, new tickets are granted only until `lease.slice` is over. */
+  /** Local transactions get the lease. If another node waits, new transactions get it only during `lease.slice`. */
   | { readonly name: 'admitting' }
-  /** No tickets are granted. The successor is proposed as soon as the stand-ins in progress are confirmed. */
+  /** No transaction gets the lease. The next lease holder is proposed once the pending stand-ins are confirmed. */
   | { readonly name: 'closed' }
-  /** The move has been proposed. The successor may already hold the lease, so its request no longer expires. */
+  /** The move to `successor` is proposed. That node may already hold the lease, so its request no longer expires. */
   | { readonly name: 'proposed'; readonly successor: NodeId; readonly epoch: Epoch };
 
 /**
- * Moves the lease to the nodes whose transactions need the whole lease. These are SERIALIZABLE transactions, and before
- * protocol version 11 all transactions that use the lease. The lease holder proposes its successor when its own
- * transactions have finished, or have stopped making progress.
+ * Moves the lease between nodes for the transactions that need the _whole lease_, which means that their own node must
+ * be the lease holder. These are SERIALIZABLE transactions, and before protocol version 11 all transactions that use
+ * the lease. The lease holder proposes its successor when its own such transactions have finished or stalled.
  */
 export class WholeLease {
   readonly #settings: LeaseNodeSettings;
@@ -85,7 +91,7 @@ export class WholeLease {
   readonly #peerRequests: PeerRequests;
   readonly #unscoped: UnscopedTransactions;
   #phase: Phase = { name: 'asking' };
-  /** The time at which this node last proposed any successor in the current lease term. */
+  /** When this node last proposed to hand over the lease. Reset with each lease term. */
   #proposedAt = -Infinity;
 
   constructor(settings: LeaseNodeSettings, view: LeaseView) {
@@ -139,7 +145,7 @@ export class WholeLease {
     if (this.#tickets.isRunning(gid)) this.#tickets.recordProgress(now);
   }
 
-  /** Removes the ticket of a transaction that has ended, or whose locks every member has taken. */
+  /** Forgets a transaction that no longer needs the lease: it has ended, or every member has taken its locks. */
   leave(gid: Gid, now: number): void {
     if (this.#tickets.isRunning(gid)) this.#tickets.recordProgress(now);
     this.#tickets.end(gid);
@@ -153,8 +159,8 @@ export class WholeLease {
   }
 
   /**
-   * Counts a local deadlock among running transactions as progress. PostgreSQL resolves it after deadlock_timeout, so
-   * their tickets need not be revoked.
+   * Counts a deadlock among local transactions that have the lease as progress. PostgreSQL resolves it after
+   * deadlock_timeout, so the lease need not be taken from them.
    */
   onWaits(waits: readonly Wait[], now: number): void {
     const own = waits.filter((gids) => gids.every((gid) => this.#tickets.isRunning(gid as Gid)));
@@ -167,7 +173,7 @@ export class WholeLease {
     this.#peerRequests.add(from, { leaseTerm: term, isUrgent, at: now });
   }
 
-  /** Starts to move the lease to `node` as if it had asked, unless some transaction needs the whole lease. */
+  /** Starts to move the lease to `node` as if it had asked, unless a transaction needs the lease on its own node. */
   offer(node: NodeId, now: number): void {
     if (!this.#isWanted && !this.#tickets.any('running')) this.#requestFor(node, now);
   }
@@ -207,7 +213,7 @@ export class WholeLease {
     const { leaseHolder, index } = this.#view.logState();
     const previous = this.#tenure.state;
     if (this.#tenure.follow(leaseHolder, index, this.#view.committed(), now)) this.#onNewTerm(previous, now);
-    // After a restart the log may still name this node under its previous epoch.
+    // Check the epoch too: after a restart, the log may still name this node's previous epoch as the lease holder.
     if (this.#phase.name !== 'asking' || !this.#tenure.isHeld || leaseHolder?.epoch !== this.#view.epoch()) return;
     this.#phase = { name: 'admitting' };
     this.#ownRequest.onAcquired();
@@ -250,7 +256,7 @@ export class WholeLease {
     return this.#peerRequests.next(mayHold, now);
   }
 
-  /** Revokes the running tickets once they make no progress. Returns true if none is left. */
+  /** Takes the lease from the local transactions once they have stalled. Returns true if none still has the lease. */
   #drain(now: number): boolean {
     if (!this.#tickets.any('running')) return true;
     const { lease } = this.#settings;
@@ -288,7 +294,7 @@ export class WholeLease {
     for (const to of members.keys()) if (to !== self) this.#view.emit({ type: 'send', to, message });
   }
 
-  /** Ends the waits that are overdue or cannot succeed. Their transactions run without the lease, and risk 40001. */
+  /** Ends the waits for the lease that are overdue or hopeless. Those transactions run without it, and risk 40001. */
   #timeOutTickets(now: number): void {
     if (!this.#tickets.any('waiting')) return;
     const { version, clientPrepared } = this.#view.logState();

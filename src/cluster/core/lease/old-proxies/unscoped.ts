@@ -9,18 +9,19 @@ interface UnscopedView {
 }
 
 /**
- * Before protocol version 11, a transaction has no claim, only a ticket for the whole lease. For such transactions,
- * this class replaces own-claim.ts: it requests stand-ins, and takes a migration out of its lock queue.
+ * Supports protocol versions before 11, which have no scopes: a transaction waits until its node holds the lease. For
+ * such transactions, this class does the work of `OwnClaim`. It requests their stand-ins, and makes a migration stop
+ * waiting for a table lock when another node needs the lease.
  */
 export class UnscopedTransactions {
   readonly #tickets: Tickets;
   readonly #view: UnscopedView;
   /**
-   * The transactions that have a claim as well as a ticket, so that own-claim.ts requests their stand-ins. Just after
-   * an upgrade, transactions with and without claims are open together.
+   * The transactions that use scopes. `OwnClaim` requests their stand-ins, so this class must not. Just after an
+   * upgrade, transactions with and without scopes are open together.
    */
   readonly #exempt = new Set<Gid>();
-  /** The migrations that wait in a lock queue of their server. Their tickets are `running`. */
+  /** The migrations that wait for a table lock in the local PostgreSQL. All of them have the lease. */
   readonly #queued = new Set<Gid>();
 
   constructor(tickets: Tickets, view: UnscopedView) {
@@ -59,8 +60,8 @@ export class UnscopedTransactions {
   }
 
   /**
-   * Takes stalled migrations out of their lock queues while another node waits for the lease. Restarts the idle time,
-   * so that the transactions that were queued behind them can finish.
+   * Called while another node waits for the lease. Makes stalled migrations stop waiting for their table locks.
+   * Restarts the idle time, so that the transactions queued behind them can finish before the lease moves.
    */
   clearLockQueues(patience: number, now: number): void {
     if (this.#queued.size === 0 || this.#tickets.idleFor(now) < LEASE_TIMES.lockQueuePatience(patience)) return;
