@@ -25,8 +25,8 @@ const MIN_LOG_INTERVAL = 1000;
 const TITLES = { committed: 'slow commit', aborted: 'commit aborted', unknown: 'outcome of commit unknown' } as const;
 
 /**
- * Logs slow and failed commits with the responsible phase and node. Also sends traces of commits to OpenTelemetry, if
- * that is configured.
+ * Logs slow and failed commits, naming the phase and node that caused the delay or failure. Also sends traces of
+ * commits to OpenTelemetry, if that is configured.
  */
 export class CommitReporter {
   readonly #options: CommitReporterOptions;

@@ -35,12 +35,13 @@ export function stepsOf(course: CommitTimeline, { at, self, leader, winner }: Co
   const silent = members.filter((id) => id !== self && !votes.some(({ node }) => node === id));
   const lastVote = votes.findLast((vote) => vote.at <= (proposed ?? at));
   const opponent = winner ?? refusedBy;
-  // The vote phase ends with the last vote, not with the proposal. Any time between the two is spent waiting for a
-  // leader, and must not be attributed to a voting member.
+  // If every member voted yes, the vote phase ends with the last vote. The proposal can come later if the cluster has
+  // no leader, and that delay must not be blamed on the member that voted last.
   const voted = silent.length === 0 && opponent === undefined ? (lastVote?.at ?? course.decoded ?? proposed) : proposed;
   const phases: [CommitStep['phase'], number | undefined, readonly NodeId[]][] = [
     ['prepare', refusedBy === self ? undefined : course.prepared, [self]],
-    // A node without peers may propose before its decoder has seen the transaction.
+    // A node without peers may propose the commit before it has decoded the transaction. The decode phase then ends at
+    // the proposal.
     ['decode', proposed === undefined ? course.decoded : Math.min(course.decoded ?? proposed, proposed), [self]],
     ['vote', voted, silent.length > 0 || lastVote === undefined ? silent : [lastVote.node]],
     ['precommit', decided, leader === null ? [] : [leader]],

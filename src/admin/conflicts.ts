@@ -9,7 +9,10 @@ export interface TableConflicts {
   readonly last: string;
 }
 
-/** The maximum number of tracked tables. Beyond it, the table with the least recent conflict is evicted. */
+/**
+ * The maximum number of tables whose conflicts are counted. At the limit, the table that has gone longest without a
+ * conflict is forgotten.
+ */
 const MAX_TABLES = 200;
 
 /** Counts, for each table, the conflicts that this node's clients have lost to other nodes since the proxy started. */
@@ -18,7 +21,7 @@ export class ConflictLog {
   readonly #now: () => number;
   readonly #tables = lruCache<TableConflicts>(MAX_TABLES);
 
-  /** The methods identify a database by its key. `nameOf` maps that key to the current name, which `list` shows. */
+  /** `nameOf` maps a database's permanent key, which the methods take, to its current name, which `list` shows. */
   constructor(nameOf: (database: string) => string, now: () => number = Date.now) {
     this.#nameOf = nameOf;
     this.#now = now;

@@ -24,8 +24,8 @@ const tokenUntil = (secret: string, expiry: string): string =>
   `${expiry}.${mac(secret, 'pgmm join token', expiry).toString('hex').slice(0, 32)}`;
 
 /**
- * Creates a join token, whose holder can obtain the cluster's secret until the token expires. The token is derived from
- * the secret, so any node can verify it and no node has to store it.
+ * Creates a join token, with which a new node can obtain the cluster's secret until the token expires. The token is
+ * derived from the secret, so any node can verify it and no node has to store it.
  */
 export const joinToken = (secret: string, now: number = Date.now()): string =>
   tokenUntil(secret, String(Math.floor(now / 1000) + TOKEN_LIFETIME));
@@ -35,8 +35,8 @@ export const handoverQuery = (token: string): string =>
   new URLSearchParams({ expiry: token.split('.')[0], proof: mac(token, 'proof').toString('hex') }).toString();
 
 /**
- * Verifies a query string from `handoverQuery` and returns the join token behind it. Returns undefined if the proof is
- * wrong or the token has expired.
+ * Verifies a query string from `handoverQuery`, and returns the join token that was used to create it. Returns
+ * undefined if the proof is wrong or the token has expired.
  */
 export function verifyHandoverQuery(secret: string, query: string, now: number = Date.now()): string | undefined {
   const parameters = new URLSearchParams(query);
@@ -54,7 +54,10 @@ export function seal(token: string, handover: Handover): SealedHandover {
   return { iv: iv.toString('hex'), content: content.toString('hex'), tag: cipher.getAuthTag().toString('hex') };
 }
 
-/** Decrypts a handover. Throws unless it was encrypted by a node that knows the cluster's secret. */
+/**
+ * Decrypts the secret and settings that were sent to a new node. Throws unless they were encrypted with `token`, which
+ * proves that the sender knows the cluster's secret or the token.
+ */
 export function unseal(token: string, { iv, content, tag }: SealedHandover): Handover {
   const cipher = createDecipheriv(CIPHER, mac(token, 'key'), Buffer.from(iv, 'hex'), { authTagLength: 16 });
   cipher.setAuthTag(Buffer.from(tag, 'hex'));

@@ -5,10 +5,9 @@ export interface Sample {
   readonly nodes: readonly Pick<NodeStatus, 'id' | 'lag'>[];
 }
 
-/**
- * The sampling interval and, below, how long samples are kept, in milliseconds. The status page plots the same span.
- */
+/** The interval between two samples, in milliseconds. */
 export const SAMPLE_EVERY = 3000;
+/** How long samples are kept, in milliseconds. The status page plots the same span. */
 export const HISTORY_SPAN = 300_000;
 
 /** Keeps recent samples, so that the status page can draw its plots as soon as it is opened. */

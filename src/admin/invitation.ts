@@ -52,7 +52,7 @@ export function addNodeQuery(secret: string, challenge: string, entry: object): 
   return new URLSearchParams({ entry: text, proof: proofOf(secret, 'introduction', challenge, text) }).toString();
 }
 
-/** A member cannot add the new node without an operator's help, so retrying the request is pointless. */
+/** Thrown when a member cannot add the new node without an operator's help, so that a retry would be pointless. */
 export class NeedsOperator extends Error {
   override readonly name = 'NeedsOperator';
 }
@@ -109,8 +109,8 @@ export class Invitations {
   }
 
   /**
-   * Returns the encrypted handover, or undefined without a valid join token. A witness has no PostgreSQL, so its
-   * handover contains only the secret.
+   * Returns the cluster's secret and PostgreSQL's configuration, encrypted for a new node. A witness has no PostgreSQL,
+   * and sends only the secret. Returns undefined unless the query proves a valid join token.
    */
   async handOver(query: string): Promise<SealedHandover | undefined> {
     const { secret } = this.#config.cluster;

@@ -15,7 +15,7 @@ import { registerTallies, Tally } from './tally.ts';
 export const PHASES = ['prepare', 'decode', 'vote', 'precommit', 'commit', 'total', 'replay'] as const;
 export type Phase = (typeof PHASES)[number];
 
-/** How a transaction can end. `read_only` means that the probe at COMMIT found that it had written nothing. */
+/** How a transaction can end. `read_only` means that it reached COMMIT without having written anything. */
 const OUTCOMES = ['committed', 'aborted', 'unknown', 'read_only'] as const;
 export type Outcome = (typeof OUTCOMES)[number];
 
@@ -129,8 +129,8 @@ export class Metrics {
   readonly #sqlstates = new Map<string, CounterChild>();
   readonly #kinds = new Map<string, CounterChild>();
   /**
-   * The counts of `countIntercepted` since the last scrape, by kind. They are buffered here because every read
-   * statement is counted, and a prom-client counter hashes its labels on each increment.
+   * The statement counts by kind that have yet to be added to the prom-client counter, which happens at each scrape.
+   * Incrementing that counter for every statement would be slow, because it hashes its labels each time.
    */
   readonly #uncollected = new Map<string, number>();
   readonly #nodes = new Map<number, { committed: GaugeChild; lag: GaugeChild; lagBytes: GaugeChild }>();

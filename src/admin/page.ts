@@ -3,7 +3,10 @@ import { readFileSync } from 'node:fs';
 import { MARKUP } from './page/markup.ts';
 import { STYLE } from './page/style.ts';
 
-/** The files share one scope. The build appends a link to a source map, which the proxy does not serve. */
+/**
+ * The status page's scripts, concatenated so that they share one JavaScript scope. The source map links that the build
+ * appends are removed, because the proxy does not serve source maps.
+ */
 const SCRIPT = ['dom.js', 'samples.js', 'plots.js', 'show.js', 'poll.js']
   .map((name) => readFileSync(new URL(`page/browser/${name}`, import.meta.url), 'utf8'))
   .join('\n')

@@ -63,8 +63,8 @@ export interface ClusterStatus {
   readonly advisoryLocks: readonly LockStatus[];
   readonly postgres: PostgresStatus;
   /**
-   * The transactions that wrote directly to this node's PostgreSQL, bypassing the proxy. They make its data differ from
-   * the other nodes' data. A reclone resets this record.
+   * The transactions that wrote directly to this node's PostgreSQL, bypassing the proxy. The other nodes lack those
+   * writes. A reclone resets this field.
    */
   readonly bypasses: Bypasses;
   /** The results of comparing this node's data with the other nodes. Witnesses and older proxies omit this field. */
@@ -116,7 +116,7 @@ interface NodeDetails {
   readonly clients: readonly { readonly address: string; readonly sessions: number }[];
   /** The bytes of WAL that the node's replication slots retain. */
   readonly retainedWal: number;
-  /** The settings and versions in which the described node's PostgreSQL differs from the local server. */
+  /** The settings and versions that differ between that node's PostgreSQL and the local one. */
   readonly drift: readonly Drift[];
 }
 
@@ -133,8 +133,8 @@ export interface StatusAnswer extends ClusterStatus {
   /** The number of reachable members as text, such as `2 of 3 nodes`. */
   readonly headcount: string;
   /**
-   * The number of in-doubt transactions that have no decision, and the number that are decided but not yet committed on
-   * this node. The counts are complete even in `/status?brief`, which lists only the oldest undecided transactions.
+   * The numbers of in-doubt transactions. The `decided` ones only have to be committed on this node. Both counts are
+   * complete even in `/status?brief`, which shortens the `inDoubt` list.
    */
   readonly inDoubtCounts: { readonly undecided: number; readonly decided: number };
   /** The last fifty cluster events, newest first. */

@@ -29,9 +29,9 @@ export class Tally {
 }
 
 /**
- * Registers tallies as one histogram, with one value of `label` for each tally. The Histogram class of prom-client
- * validates and hashes the labels on every observation. At six observations per commit, that costs 3% of the proxy's
- * time.
+ * Registers a histogram that has one series for each Tally, distinguished by `label`. This avoids prom-client's
+ * Histogram class, which validates and hashes the labels on every observation. At six observations per commit, that
+ * would cost 3% of the proxy's time.
  */
 export function registerTallies(
   registry: Registry,

@@ -4,7 +4,7 @@ import type { ClusterStatus } from './status.ts';
 export function otherVotes(status: ClusterStatus): { votes: number; missing: string[] } {
   const { node, nodes, witnesses = [], referee, voicelessPeers } = status;
   const voters = [
-    // A node in maintenance may be stopped at any time.
+    // Do not count on the vote of a node in maintenance, because it may be stopped at any time.
     ...nodes.map((one) => ({ ...one, isFit: one.state === 'member' && (one.report?.maintenance ?? null) === null })),
     ...witnesses.map((one) => ({ ...one, isFit: true })),
   ].filter(({ id }) => id !== node);

@@ -12,7 +12,7 @@ export interface Bypass {
   readonly at: string;
 }
 
-/** WAL of a database that was removed before the proxy could scan it for bypassing writes. */
+/** A range of WAL that was removed before the proxy could scan it for bypassing writes to `database`. */
 export interface UnscannedWal {
   readonly database: string;
   /** The LSN at which the unscanned WAL begins, or null if unknown. */
@@ -34,12 +34,11 @@ const FILE = 'bypasses.json';
 const SAVE_AFTER = 1000;
 
 /**
- * Records the writes that bypassed the proxy, or may have, since this node's data was last replaced by a copy. The
- * record is stored in `data_dir`, because a restart does not undo such writes.
+ * Tracks the writes that have bypassed the proxy since this node's last reclone, and the lost WAL that could have
+ * contained more. The state is stored in `data_dir`, because a restart does not undo such writes.
  *
- * The first bypass is made durable before the slot advances past it. If the file cannot be written, the write is
- * retried every second. The stored count may lag by a second, and a bypass that is decoded again after a crash counts
- * twice.
+ * The first bypass is saved before the replication slot advances past it. A failed save is retried every second. The
+ * count is approximate: the file may lag by a second, and a bypass that is decoded again after a crash counts twice.
  */
 export class BypassRecord {
   readonly #path: string;
@@ -101,7 +100,7 @@ export class BypassRecord {
 
 export const readBypasses = (directory: string): Bypasses => readStateFile(join(directory, FILE), FILE_SCHEMA) ?? NONE;
 
-/** Deletes the record, after this node's data has been replaced by a copy of another node's. */
+/** Deletes the file of recorded bypasses, after this node's data has been replaced by a copy of another node's. */
 export function forgetBypasses(directory: string): void {
   rmSync(join(directory, FILE), { force: true });
 }

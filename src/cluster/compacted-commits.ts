@@ -8,8 +8,9 @@ type Bounds = NonNullable<LogSnapshot['commitClocks']>;
 
 const CHECKPOINTS_PER_STEP = 16;
 /**
- * About a year, in units of the hybrid clock. Each period has its own bound, because the gids of transactions with the
- * write lease are dated ten years back.
+ * About a year, in the units of a gid's clock reading. The highest committed reading is tracked separately for each
+ * such period. Transactions under the write lease are backdated by ten years, so a single maximum would prove nothing
+ * about them.
  */
 const PERIOD = 2 ** 45;
 
@@ -17,13 +18,18 @@ const covers = (bound: number, clock: number): boolean =>
   clock <= bound && Math.floor(clock / PERIOD) === Math.floor(bound / PERIOD);
 
 /**
- * Proves that the compacted part of the log did not commit a transaction. For each node's last epoch it keeps a bound:
- * the highest clock value in any committed gid. A gid with a higher value was not committed, however wrong the clock
- * was. If a snapshot has no bound for a node, nothing can be proven for that node until its next admission.
+ * Proves that a transaction was not committed by any log entry that compaction has removed.
+ *
+ * For each node's latest epoch, this class keeps a _bound_: the highest clock reading in any committed gid. A gid with
+ * a higher reading was not committed, however wrong the clock was. If the log's snapshot has no bound for a node,
+ * nothing can be proven for that node until its next admission.
  */
 export class CompactedCommits {
   readonly #bounds: Map<NodeId, Bounds[number]>;
-  /** The bounds as of earlier log indexes. They are needed because the log retains some entries before its snapshot. */
+  /**
+   * Copies of `#bounds` as of earlier log indexes. The log retains some entries before its snapshot, and `excludes`
+   * needs the values from where those retained entries begin.
+   */
   readonly #checkpoints: { readonly index: number; readonly bounds: Bounds }[];
   readonly #interval: number;
 
@@ -45,7 +51,7 @@ export class CompactedCommits {
     if (this.#checkpoints.push({ index, bounds: this.bounds }) > 2 * CHECKPOINTS_PER_STEP) this.#checkpoints.shift();
   }
 
-  /** True only if no entry before `firstIndex` has committed the transaction. */
+  /** Whether it is certain that the transaction was not committed before log index `firstIndex`. */
   excludes({ node, epoch, clock }: GidParts, firstIndex: LogIndex): boolean {
     const bounds = this.#checkpoints.find(({ index }) => index >= firstIndex - 1)?.bounds ?? [];
     return bounds.some(

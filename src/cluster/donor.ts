@@ -52,8 +52,8 @@ export class Donor {
     const { id } = request;
     try {
       const isSent = await sendBulk(to, { id, ...(await replica.readHistory(to, request)) });
-      // The peer will repeat its request. An older proxy does not set `fresh` when it does, so reset the read position
-      // here.
+      // The reply was not sent, so the peer will repeat its request. Reset the peer's read position now, because an
+      // older proxy does not ask for that, and would miss the transactions of this reply.
       if (!isSent) replica.forgetHistory(to, request.database);
     } catch (error) {
       const { name, message, committed: dropped } = error as Error & { committed?: LogIndex };

@@ -9,14 +9,18 @@ export function toReport({ sqlstate, message, detail, hint, fields }: PgError): 
   return { sqlstate, message, detail, hint, fields: { ...fields } };
 }
 
-/** PostgreSQL's fields for schema, table, column, type and constraint, and for the place in its source code. */
+/**
+ * The codes of the ErrorResponse fields that cannot contain row data: schema, table, column, data type, constraint, and
+ * source file, line and routine.
+ */
 const FIELDS_WITHOUT_DATA = new Set('stcdnFLR');
 
 /**
- * Returns what a client may see of another node's error. That node replays as a superuser, so PostgreSQL writes rows
- * into DETAIL and CONTEXT that it would hide from the client. The DETAIL of a constraint violation stays if it shows
- * only the table that the error names: the session then checks the client's privileges on that table
- * (session/commit/violation.ts).
+ * Removes row data that a client must not see from another node's error. That node replays as a superuser, so its
+ * DETAIL and CONTEXT can quote rows that PostgreSQL would hide from the client.
+ *
+ * A constraint violation keeps its DETAIL if the quoted values come from the table that the error names. The session
+ * then checks the client's privileges on that table (session/commit/violation.ts).
  */
 export function withoutHiddenData(report: ErrorReport): ErrorReport {
   const fields = Object.entries(report.fields ?? {}).filter(([code]) => FIELDS_WITHOUT_DATA.has(code));

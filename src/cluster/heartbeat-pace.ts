@@ -6,16 +6,16 @@ export type HeartbeatState = Omit<Heartbeat, 'clock'>;
 /** The number of heartbeats that an idle node sends within `heartbeat.timeout`. */
 const BEATS_PER_TIMEOUT = 8;
 
-/** A heartbeat is nearly due after this fraction of the longest interval between heartbeats. */
+/** The fraction of the heartbeat interval after which an idle node that is awake anyway sends its heartbeat early. */
 const NEARLY_DUE_FRACTION = 0.7;
 
 /** The number of ticks without activity after which a node counts as idle, and ticks less often. */
 const IDLE_AFTER_TICKS = 20;
 
 /**
- * Decides when this node sends a heartbeat: at every `heartbeat.interval` in which its state has changed, and otherwise
- * just often enough to be considered alive. Waking three processes ten times a second would otherwise be the main cost
- * of an idle node.
+ * Decides when this node sends a heartbeat. While the node's state changes, it sends one every `heartbeat.interval`.
+ * Otherwise it sends just enough to be considered alive, because waking three processes ten times a second would be the
+ * main cost of an idle node.
  */
 export class HeartbeatPace {
   readonly #maxInterval: number;
@@ -41,7 +41,10 @@ export class HeartbeatPace {
     return this.#idleTicks > IDLE_AFTER_TICKS;
   }
 
-  /** Whether an idle node that another event has woken should send its heartbeat early, to save a wakeup. */
+  /**
+   * Whether this node is idle and its next heartbeat is due soon. If the node is awake anyway, sending the heartbeat
+   * now saves a wakeup.
+   */
   isNearlyDue(now: number): boolean {
     return this.isIdle && now - this.#lastSentAt >= this.#maxInterval * NEARLY_DUE_FRACTION;
   }
@@ -51,7 +54,9 @@ export class HeartbeatPace {
     return now - this.#lastSentAt >= this.#maxInterval + this.#interval;
   }
 
-  /** Records activity. The node returns to the short interval, because the activity may need a prompt follow-up. */
+  /**
+   * Ends the idle state, so that the node ticks every `heartbeat.interval` again and follows up on activity promptly.
+   */
   wake(): void {
     this.#idleTicks = 0;
   }

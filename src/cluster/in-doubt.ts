@@ -33,9 +33,9 @@ const REMOTE_STATES = {
 } as const;
 
 /**
- * Lists the transactions of any origin that are in doubt on this node. The age of a peer's transaction is measured on
- * the local monotonic clock from when this node first saw it, because the clock reading in a gid may come from any
- * node.
+ * Lists the transactions that are in doubt on this node, both its own and its peers'. The age of a peer's transaction
+ * counts from when this node first saw it. The time in its gid is unsuitable, because it may come from any node's
+ * clock.
  */
 export class InDoubtList {
   readonly #core: () => Pick<NodeCore, 'coordinator' | 'participant'>;

@@ -28,7 +28,7 @@ export interface DataObserver extends Pick<CommitObserver, 'conflict'> {
   checksumFailed(): void;
 }
 
-/** The parts that are given as functions are created later, because they need the LocalData. */
+/** `node`, `replica` and `commits` are functions because those objects need the LocalData, and are created after it. */
 export interface LocalDataOptions {
   readonly self: NodeId;
   readonly node: () => LocalNode;
@@ -42,18 +42,19 @@ export interface LocalDataOptions {
   readonly history: HistoryClient;
   readonly cloneClient: CloneReceiver;
   readonly links: Pick<PeerSender, 'send'>;
-  /** How long one piece of a large transaction may take, in milliseconds. */
+  /** The timeout for fetching one piece of a large transaction from its origin, in milliseconds. */
   readonly fetchTimeout: number;
   readonly bypasses: Pick<BypassRecord, 'isEmpty' | 'add' | 'addUnseen'>;
   /**
-   * Returns the log index after which peers must retain history for this node, if that is below its committed index.
+   * During a reclone, returns the log index after which peers must retain their history, so that this node can catch up
+   * from the copy. That index can be below this node's committed index.
    */
   readonly needed: () => LogIndex | undefined;
   readonly log: Logger;
   readonly observer: DataObserver;
 }
 
-/** The effects of the core that act on the local PostgreSQL. */
+/** The actions that NodeCore requests on the local PostgreSQL. */
 export type DataEffect = Extract<
   NodeEffect,
   {
@@ -74,8 +75,9 @@ export type DataEffect = Extract<
 const PROGRESS_INTERVAL = 1000;
 
 /**
- * Connects the node core and the local PostgreSQL: it performs the core's effects there, and turns PostgreSQL's reports
- * into events. The changes to replay come from peers: in an announcement, piece by piece, or from their histories.
+ * Connects the NodeCore state machine to the local PostgreSQL. It performs the actions that NodeCore requests, and
+ * reports the results as events. It also supplies the changes to replay, which arrive with a transaction's
+ * announcement, are fetched from its origin, or come from a donor's history.
  */
 export class LocalData implements ReplicaEvents {
   readonly #options: LocalDataOptions;
@@ -90,7 +92,7 @@ export class LocalData implements ReplicaEvents {
     this.#remote = new RemoteChanges((to, message) => options.links.send(to, message), options.fetchTimeout);
   }
 
-  /** True if this node's data have writes that no other node has. */
+  /** Whether writes have bypassed this node's proxy, or may have. No other node has such writes. */
   get bypassed(): boolean {
     return !this.#options.bypasses.isEmpty;
   }
@@ -160,8 +162,8 @@ export class LocalData implements ReplicaEvents {
   // ---- messages from peers
 
   /**
-   * Stores the source of an announced transaction's changes. Call it before the core gets the announcement, because the
-   * core may request the replay immediately.
+   * Stores the changes of a transaction that a peer has announced, or where to fetch them. Call this before NodeCore
+   * gets the announcement, because NodeCore may request the replay immediately.
    */
   keepSource(from: NodeId, { gid, members, data }: Extract<PeerMessage, { t: 'announce' }>): void {
     if (this.#sources.has(gid)) return;
@@ -169,8 +171,9 @@ export class LocalData implements ReplicaEvents {
   }
 
   /**
-   * Drops the changes of a transaction that will not be replayed here, since the core will emit no `release` for it. A
-   * node that is not a member ignores announcements, and receives them again at its admission.
+   * Drops the changes that `keepSource` stored if the transaction will not be replayed, because nothing else would free
+   * them. For example, a node that is not a member ignores announced transactions; they are announced again at its
+   * admission.
    */
   dropUnused(gid: Gid): void {
     const state = this.#options.node().core.participant.state(gid);
@@ -248,7 +251,7 @@ export class LocalData implements ReplicaEvents {
     if (!catchUp.onApplied(gid, error)) node().step({ type: 'applied', gid, error });
   }
 
-  /** Makes the origin of the transaction wait longer for this node's vote. */
+  /** Reports a replay's progress to the transaction's origin, which then extends its timeout for this node's vote. */
   progress(gid: Gid): void {
     const origin = parseGid(gid)?.node;
     const now = performance.now();
@@ -257,7 +260,7 @@ export class LocalData implements ReplicaEvents {
     this.#options.links.send(origin, { t: 'progress', gid });
   }
 
-  /** Keeps the transactions that wait for this decoder from timing out. */
+  /** Reports that a database's decoder is making progress, so that the commits that wait for it do not time out. */
   decoding(database: string): void {
     const now = performance.now();
     if (now - (this.#decodingReported.get(database) ?? -Infinity) < PROGRESS_INTERVAL) return;
@@ -293,7 +296,7 @@ export class LocalData implements ReplicaEvents {
   }
 }
 
-/** Returns this node's role in a transaction, as used in the names of fault points. */
+/** Returns this node's role in a transaction. The role names the fault points, at which tests can kill the proxy. */
 export function roleIn(gid: Gid, self: NodeId): 'coordinator' | 'participant' {
   return parseGid(gid)?.node === self ? 'coordinator' : 'participant';
 }

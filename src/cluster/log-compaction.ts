@@ -10,9 +10,9 @@ interface CompactibleLog {
 }
 
 /**
- * Returns the index up to which a witness may compact its log. Entries that every node has committed are not needed. At
- * most `retainEntries` are kept for an absent node, so that the log stays bounded. That node fetches the changes from a
- * donor in any case, and the donor can also list the missed transactions.
+ * Returns the index up to which a witness may compact its log: normally the lowest committed index of any node. To keep
+ * the log bounded while a node is absent, at most `retainEntries` entries remain. The absent node can do without the
+ * removed entries, because its donor can list the missed transactions.
  */
 export function compactableIndex(committed: readonly LogIndex[], delivered: LogIndex, retainEntries: number): LogIndex {
   const everywhere = Math.min(...committed);
@@ -23,8 +23,10 @@ export function compactableIndex(committed: readonly LogIndex[], delivered: LogI
 
 /**
  * Compacts this node's copy of the decision log. An entry is removed only after the local PostgreSQL has committed it,
- * so that after a restart the log still reaches back to the server's position. A snapshot must describe the log at
- * exactly the compacted index, so this class keeps its own LogState, which trails the core's.
+ * so that after a restart the log still reaches back to the server's position.
+ *
+ * A snapshot must contain the state at exactly the compacted index. NodeCore's LogState is already past that index, so
+ * this class keeps a second LogState.
  */
 export class LogCompaction {
   #logState: LogState;

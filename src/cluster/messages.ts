@@ -6,8 +6,8 @@ import type { VotingRightMessage } from '../consensus/core/voting-right.ts';
 import type { ClaimsMessage, RulingsMessage } from './core/lease/claim.ts';
 
 /**
- * The messages between proxies. A link preserves their order, and loses a message only when its connection breaks.
- * Every exchange below is repeated or requested again when the link is restored.
+ * The messages between proxies. A link preserves their order, and loses messages only when its connection breaks. After
+ * a reconnection, lost messages are sent or requested again.
  */
 export type PeerMessage =
   | { readonly t: 'raft'; readonly m: unknown }
@@ -100,9 +100,12 @@ export type PeerMessage =
       readonly limit: number;
     } & Partial<CopyRequest>);
 
-/** The messages of the write lease; see core/lease/lease-agent.ts. Sent from protocol version 7 on. */
+/**
+ * The messages of the write lease (core/lease/lease-agent.ts). Sent from protocol version 7 on; the optional fields
+ * were added in version 11.
+ */
 export type LeaseMessage =
-  /** Claims and rulings are sent from protocol version 11 on, as are the optional fields below. */
+  /** A node's claims, and the arbiter's answers to them. Both are sent from protocol version 11 on. */
   | ClaimsMessage
   | RulingsMessage
   /**
@@ -130,7 +133,10 @@ export type LeaseMessage =
       readonly waits: readonly (readonly [waiter: string, holder: string])[];
     };
 
-/** See lease/table-users.ts. Sent from protocol version 10 on. */
+/**
+ * Asks a peer which of its transactions hold table locks that conflict with a migration, and carries the reply
+ * (lease/table-users.ts). Sent from protocol version 10 on.
+ */
 export type TableUsersMessage =
   | {
       readonly t: 'want-table-users';
@@ -140,13 +146,13 @@ export type TableUsersMessage =
     }
   | { readonly t: 'table-users'; readonly id: number; readonly users: readonly TableUser[] };
 
-/** See sequences/handovers.ts. Sent from protocol version 8 on. */
+/** The messages that hand over a sequence block (sequences/handovers.ts). Sent from protocol version 8 on. */
 export type HandoverMessage =
   /** Asks the receiver to hand over the rest of its block of this sequence. */
   | { readonly t: 'want-block'; readonly id: number; readonly database: string; readonly sequence: string }
   | { readonly t: 'block-answer'; readonly id: number; readonly isDone: boolean };
 
-/** See node-reports.ts. Sent from protocol version 9 on. */
+/** A node's details, for its peers to show in their status (node-reports.ts). Sent from protocol version 9 on. */
 export interface NodeReport {
   readonly t: 'report';
   readonly version: string;
@@ -158,7 +164,10 @@ export interface NodeReport {
   readonly profile: readonly (readonly [name: string, value: string])[];
 }
 
-/** See comparison/peer-digests.ts. Sent from protocol version 9 on. */
+/**
+ * The request for digests of a range of rows, and its reply, with which nodes compare their data
+ * (comparison/peer-digests.ts). Sent from protocol version 9 on.
+ */
 export type ComparisonMessage =
   | {
       readonly t: 'want-digests';
@@ -199,11 +208,11 @@ export type OutcomeMessage =
   | { readonly t: 'read-index'; readonly id: number }
   /** The index is absent if the sender is not the leader, or could not confirm its leadership. */
   | { readonly t: 'read-index-is'; readonly id: number; readonly index?: LogIndex | undefined }
-  /** Asks for a transaction's outcome. While the transaction's epoch is open, only its origin may be asked. */
+  /** Asks for a transaction's outcome. Until the epoch in its gid has ended, only its origin may be asked. */
   | { readonly t: 'outcome'; readonly id: number; readonly gid: Gid }
   | { readonly t: 'outcome-is'; readonly id: number; readonly outcome?: TransactionOutcome | undefined };
 
-/** The messages that are sent on bulk connections. */
+/** The replies that carry large data. They use a separate connection to each peer, the bulk link. */
 export type BulkMessage = Chunk | HistoryMessage | CloneMessage;
 
 /** The reply to `clone`: the next bytes of the copy, or an error. */
@@ -246,7 +255,7 @@ export interface Chunk {
 }
 
 export interface Heartbeat {
-  /** Hybrid clock reading. */
+  /** The sender's hybrid logical clock, which supplies the time in its gids. */
   readonly clock: number;
   readonly committed: LogIndex;
   /** The sender's epoch, or 0 if the sender is not a member. */
@@ -258,8 +267,8 @@ export interface Heartbeat {
   /** Whether the sender has its voting right. Not sent by older versions, which can always vote. */
   readonly votes?: boolean;
   /**
-   * The log index after which the sender may still request history, if that is below `committed`. Not sent by older
-   * versions.
+   * Set during a reclone: the log index after which the sender will need history to catch up from its copy. It can be
+   * below `committed`. Not sent by older versions.
    */
   readonly needed?: LogIndex | undefined;
   /** The last log index that the sender has on disk and knows to be decided. Not sent by older versions. */
@@ -275,13 +284,13 @@ export interface Heartbeat {
   readonly nodes?: string;
   /** The subset of `nodes` that the sender counts as voters. Not sent by versions that cannot remove a node. */
   readonly voters?: string;
-  /** The sender's SECURITY_LEVEL. Not sent by versions before the first level. */
+  /** The sender's SECURITY_LEVEL. Not sent by older versions, which count as level 0. */
   readonly security?: number;
 }
 
 /**
- * Increases with each release that closes ways for a role to gain privileges through its node (docs/security.md). It
- * serves only to report older proxies, so unlike the protocol version it does not prevent a downgrade.
+ * A number that increases with each release that fixes a privilege escalation (docs/security.md). It is used only to
+ * warn about older proxies. Unlike the protocol version, it does not prevent a downgrade.
  */
 export const SECURITY_LEVEL = 2;
 

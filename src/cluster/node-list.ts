@@ -10,40 +10,44 @@ export interface NodeListOptions {
   readonly voters: readonly NodeId[];
   readonly lastHeartbeatOf: (node: NodeId) => Heartbeat | undefined;
   readonly isUp: (node: NodeId) => boolean;
-  /** Whether a new node has received its data, or is a witness. Until then, the node is stopped at times. */
+  /**
+   * Whether a new node has received its data, or is a witness. Until then its vote is unreliable, because it has to
+   * restart to install the data.
+   */
   readonly hasJoined: (node: NodeId) => boolean;
   /** Whether a node stores data but is not a member, and may therefore lack commits. */
   readonly isExcluded: (node: NodeId) => boolean;
   /** The last entry of the log that this node has on disk and knows to be decided. */
   readonly decided: () => number;
   readonly raft: { changeVoters(voters: readonly NodeId[], observers: readonly NodeId[]): void };
-  /** Dials a node that is new in the configuration, and lets it connect. */
+  /** Connects to a node that is new in the configuration, and starts accepting its connections. */
   readonly connect: (node: NodeId) => void;
   readonly log: Logger;
 }
 
 /**
- * Adds nodes to a running cluster and removes them. The nodes' configurations are changed one after another, and any
- * two majorities of their voter lists must intersect throughout. Only one node is therefore added at a time:
+ * Adds nodes to a running cluster and removes them. The nodes' configurations change one after another, so their voter
+ * lists differ for a while. A majority of any list must still overlap a majority of any other, so only one node is
+ * added at a time:
  *
  * 1. A node whose configuration lists the new node accepts its connections and sends it the decision log. The new node
  *    is not a voter yet, so its absence does no harm.
  * 2. When all voters list the new node, the leader grants it the voting right.
- * 3. Each node makes the new node a voter when it reports that right and has become a member with its data, provided
+ * 3. When the new node reports that right and has become a member, each node starts counting it as a voter, provided
  *    that all voters still list the same nodes.
  *
- * A restarted node counts all configured nodes as voters at once, which puts it at most one step ahead of the others.
+ * A restarted node counts all configured nodes as voters at once, so it has at most one voter more than the others.
  *
- * Nodes are also removed one at a time, with their proxy stopped. All remaining nodes must be reachable and have every
- * entry decided under earlier lists. After two changes, a majority might otherwise contain no node that has such an
- * entry.
+ * Nodes are also removed one at a time, with their proxy stopped. All remaining nodes must be reachable, and have every
+ * log entry that was decided under earlier voter lists. Otherwise, after two removals, a whole majority could lack such
+ * an entry.
  */
 export class NodeList {
   readonly #options: NodeListOptions;
   #voters: readonly NodeId[];
   /**
-   * The latest voter lists of all nodes, and the highest decided log index at the time when those lists were first
-   * seen.
+   * `lists` joins the voter lists of all nodes, to detect a change in any of them. `decided` is the highest decided log
+   * index at the last such change. All remaining nodes must reach it before a node is removed.
    */
   #seen = { lists: '', decided: 0 };
   /** The list of configured nodes that was last passed to Raft. */

@@ -14,7 +14,9 @@ export interface NodeReportsOptions {
   readonly log: Logger;
 }
 
-/** Milliseconds after which the profile is read again, and a report is repeated. */
+/**
+ * The interval at which PostgreSQL's settings are read again and even an unchanged report is resent, in milliseconds.
+ */
 const REFRESH = 10_000;
 
 /**

@@ -32,7 +32,7 @@ import { roleIn, type LocalData } from './local-data.ts';
 import type { Outcomes } from './clients/outcomes.ts';
 import type { LocalNode, PeerSender } from './ports.ts';
 
-/** The Raft driver, as the cluster node uses it. */
+/** The interface through which ClusterNode uses Raft. */
 export interface DecisionLog {
   /** Appends an entry and returns its index. Returns undefined unless this node is the leader of `term`. */
   propose(payload: Uint8Array, term: number): LogIndex | undefined;
@@ -60,7 +60,7 @@ export interface ClusterNodeOptions {
   readonly links: PeerSender;
   readonly outcomes: Outcomes;
   readonly donor: Donor;
-  /** A witness omits `data` and `commits`. It is never a member, so its core emits no effects for them. */
+  /** A witness omits `data` and `commits`. It is never a member, so it has no transactions to replay or commit. */
   readonly data?: LocalData;
   readonly commits?: ClientCommits;
   readonly onHandover?: ((from: NodeId, message: HandoverMessage) => void) | undefined;
@@ -76,13 +76,13 @@ interface ClusterObserver {
 }
 
 /**
- * Drives the node core in production. It turns input from sockets, PostgreSQL and the Raft driver into events of the
- * core, and performs the core's effects. The core makes all decisions.
+ * Connects the NodeCore state machine, which makes all decisions, to real I/O. Input from sockets, PostgreSQL and Raft
+ * becomes events for NodeCore. This class then performs the _effects_, the actions that NodeCore returns.
  */
 export class ClusterNode implements LocalNode {
   readonly core: NodeCore;
   readonly clock: HybridClock;
-  /** Conditions that are checked after every step of the core. */
+  /** Lets callers wait for a state of NodeCore. The conditions are checked after it has handled events. */
   readonly conditions = new Conditions();
   readonly #options: ClusterNodeOptions;
   readonly #lastHeartbeats = new Map<NodeId, Heartbeat>();
@@ -91,7 +91,7 @@ export class ClusterNode implements LocalNode {
   #stepping = false;
   #postgresUp = false;
   #ticker: NodeJS.Timeout | undefined;
-  /** The timer for the core's `wake` effect. */
+  /** The timer that NodeCore has requested, which sends it a `wake` event. */
   #wakeTimer: NodeJS.Timeout | undefined;
 
   constructor(options: ClusterNodeOptions) {
@@ -116,8 +116,8 @@ export class ClusterNode implements LocalNode {
   }
 
   /**
-   * Returns an idle node to the short tick interval. Any event other than a tick or heartbeat may need a prompt
-   * follow-up.
+   * Makes an idle node, which ticks less often, tick every `heartbeat.interval` again. Any event other than a tick or
+   * heartbeat may need a prompt follow-up.
    */
   #wake(): void {
     const wasIdle = this.#heartbeatPace.isIdle;
@@ -128,7 +128,8 @@ export class ClusterNode implements LocalNode {
   }
 
   /**
-   * Sends a nearly due heartbeat together with Raft's, so that an idle node needs one wakeup and one frame for both.
+   * Called after a Raft message. Sends an idle node's heartbeat now if it is due soon, so that it shares a wakeup and a
+   * write with Raft's own traffic.
    */
   #piggybackHeartbeat(): void {
     if (this.#ticker === undefined || !this.#heartbeatPace.isNearlyDue(performance.now())) return;
@@ -172,8 +173,8 @@ export class ClusterNode implements LocalNode {
   }
 
   /**
-   * Passes an event to the core and performs its effects. Events that those effects raise synchronously are queued, and
-   * run after the current event.
+   * Passes an event to NodeCore, and performs the actions that it returns. If an action raises another event
+   * synchronously, that event is queued until the current one is finished.
    */
   step(event: NodeEvent): void {
     if (event.type !== 'tick' && !(event.type === 'message' && event.message.t === 'beat')) this.#wake();
@@ -199,8 +200,8 @@ export class ClusterNode implements LocalNode {
   }
 
   /**
-   * Appends an entry to the log. Returns false if Raft refuses it; the later appends of the same step must then be
-   * skipped.
+   * Appends an entry to the decision log. Returns false if Raft refuses it. The caller must then skip any further
+   * entries that NodeCore returned for the same event.
    */
   #append({ command, term, index }: Extract<NodeEffect, { type: 'append' }>): boolean {
     this.#onProposed(command);
@@ -288,7 +289,7 @@ export class ClusterNode implements LocalNode {
     return [...this.#lastHeartbeats].filter(([, { votes }]) => votes === false).map(([node]) => node);
   }
 
-  /** Explains the lack of a leader if it may be caused by a missing voting right. */
+  /** While there is no leader, describes any missing voting right that may be the cause. */
   get votingRightProblem(): string | undefined {
     if (this.core.hasLeader) return undefined;
     const own = this.core.votingRightProblem;
@@ -375,7 +376,6 @@ export class ClusterNode implements LocalNode {
     return beat !== undefined && (beat.security ?? 0) < SECURITY_LEVEL;
   }
 
-  /** The last heartbeat of a peer. */
   lastHeartbeatOf(node: NodeId): Heartbeat | undefined {
     return this.#lastHeartbeats.get(node);
   }
@@ -430,8 +430,8 @@ export class ClusterNode implements LocalNode {
   }
 
   /**
-   * Triggers the fault points for sent messages. The link writes at the end of the event-loop iteration, so the fault
-   * point is deferred until the message has left.
+   * Lets a test kill the proxy just after a message was sent. The fault point is deferred, because the link writes the
+   * message only at the end of the event-loop iteration.
    */
   #onSent(message: PeerMessage): void {
     if (message.t === 'announce') setImmediate(faultPoint, 'coordinator.announce.sent');

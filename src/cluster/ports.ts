@@ -20,7 +20,7 @@ export interface OpenLocks {
   list(isComplete: boolean): Promise<LockList>;
 }
 
-/** This node's PostgreSQL, as the cluster node uses it. Results come back as events of the node core. */
+/** The operations on this node's PostgreSQL. Commits, replays and rollbacks report their results as NodeCore events. */
 export interface Replica {
   /** The reason why PostgreSQL is unusable, for operators. Undefined while it is usable. */
   readonly problem: string | undefined;
@@ -32,13 +32,16 @@ export interface Replica {
   cancelApply(gid: Gid): void;
   rollbackPrepared(gid: Gid, database: string): void;
   /**
-   * Waits until none of this proxy's statements runs on the server, then reports its committed index and prepared
-   * transactions.
+   * Waits until all of this proxy's statements on the server have ended. Then reports the server's committed index and
+   * prepared transactions.
    */
   recover(): void;
   /** Aborts the transaction in progress of this backend. Resolves to true if there was one. */
   abortBackend(pid: number, error: ErrorReport): Promise<boolean>;
-  /** Backends that wait for a lock, with their blockers (0: a prepared transaction). Empty while PostgreSQL is down. */
+  /**
+   * Maps the PID of each backend that waits for a lock to the PIDs of its blockers, where 0 means a prepared
+   * transaction. The map is empty while PostgreSQL is down.
+   */
   lockWaits(): Promise<ReadonlyMap<number, readonly number[]>>;
   readonly standIns: Pick<StandIns, 'hold' | 'drop' | 'gidOf'>;
   /** Starts tracking the locks of a backend's transaction. Must be called before the transaction writes. */
@@ -53,8 +56,8 @@ export interface Replica {
   /** Registers an unprepared transaction, which its session keeps open until the outcome is known. */
   registerUnprepared(gid: Gid, database: string, unprepared: UnpreparedTransaction): void;
   /**
-   * Flushes the WAL after an unprepared transaction's last write, so that the decoder can read it while it is still
-   * open.
+   * Flushes the WAL after an unprepared transaction's last write, so that the decoder can read the changes while the
+   * transaction is still open.
    */
   flushUnprepared(gid: Gid): void;
   /** Calls `isOpen` when PostgreSQL has confirmed that the unprepared transaction is still open. */
@@ -77,11 +80,11 @@ export interface Replica {
   forgetHistory(reader: NodeId, database: string): void;
 }
 
-/** The cluster node, as its own parts use it. */
+/** The subset of ClusterNode that its components, such as LocalData, call. */
 export interface LocalNode {
   readonly core: NodeCore;
   readonly clock: HybridClock;
-  /** Explains the lack of a leader if it may be caused by a missing voting right. */
+  /** While there is no leader, describes any missing voting right that may be the cause. */
   readonly votingRightProblem: string | undefined;
   step(event: NodeEvent): void;
   onPostgres(event: Extract<NodeEvent, { type: 'postgres-up' | 'postgres-down' }>): void;
@@ -89,7 +92,7 @@ export interface LocalNode {
 
 export interface PeerSender {
   send(to: NodeId, message: PeerMessage): boolean;
-  /** Writes to all peers at once, whereas `send` waits for the end of the event-loop iteration. */
+  /** Sends to all peers immediately, whereas `send` waits for the end of the event-loop iteration. */
   broadcast(message: PeerMessage): void;
   sendBulk(to: NodeId, message: BulkMessage): Promise<boolean>;
 }

@@ -76,8 +76,8 @@ async function connectForAccessCheck({ postgres, keepalive }: Config): Promise<S
       statement_timeout: '10s',
     },
   });
-  // search_path is set only after login. With this path in the startup packet, a login event trigger would not find its
-  // tables, and the operator would see that error instead of the advice to drop the trigger.
+  // Set search_path only after login. In the startup packet, it would make a user's login event trigger fail to find
+  // its tables. The operator would then see that failure, and never the proxy's advice to drop the trigger.
   await connection.query(`SET search_path = ${OWN_SEARCH_PATH}`);
   return connection;
 }

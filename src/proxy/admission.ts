@@ -21,8 +21,8 @@ export interface AdmissionParts {
   /** Returns the index of the last log entry on disk. */
   readonly lastIndex: () => LogIndex;
   /**
-   * Called after each identity check. The check may have confirmed that the decision log belongs to this node, which
-   * then can start voting.
+   * Called after each check of the server's identity. If the check has confirmed that the decision log is this node's,
+   * the node can start voting.
    */
   readonly onChecked: () => void;
 }
@@ -84,9 +84,11 @@ export class ServerAdmission implements ServerCheck {
   }
 
   /**
-   * Calls `read`, which lists the server's databases, unless the server still waits for its first copy of the data. If
-   * a database is missing because the server is new, the node is still allowed to vote. It may need a copy of another
-   * node's data, and cannot get a copy while the cluster has no leader.
+   * Calls `read`, which lists the server's databases. Throws AwaitsCopy if the server still waits for its first copy of
+   * the data.
+   *
+   * If `read` fails because a new server lacks a database, the node is allowed to vote anyway. It may need a copy,
+   * which requires a leader, and electing that leader may require this node's vote.
    */
   async readDatabases<T>(read: () => Promise<T>): Promise<T> {
     if (await this.#awaitsCopy()) throw new AwaitsCopy();

@@ -30,8 +30,8 @@ export function createComparison(
   const comparison = new Comparison({
     reader,
     digests: {
-      // Skip a range that contains the codec's byte escapes while the cluster may have an older proxy. That proxy would
-      // not decode the escapes, and would read a different range.
+      // The keys that bound a range can contain escapes for bytes that have no UTF-8 equivalent. Skip such a range
+      // while the cluster may have an older proxy, which would not decode the escapes and would read other rows.
       ask: (peer, range) =>
         node.core.logState.version < ESCAPES_SINCE && hasEscapes(Buffer.from(JSON.stringify(range)))
           ? Promise.resolve(null)

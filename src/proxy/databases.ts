@@ -37,7 +37,7 @@ export interface DatabasesOptions {
   readonly replica: () => LocalReplica;
   /** The transactions that clients have prepared, with the keys of their databases. */
   readonly clientPrepared: () => readonly { readonly database: string }[];
-  /** Returns the parts of the proxy, other than the replica, that keep connections to databases. */
+  /** Returns the parts of the proxy, other than `replica`, that keep connections to databases. */
   readonly connectedParts: () => readonly ConnectedPart[];
   /** Releases what the other parts keep in memory for a database that has been dropped. */
   readonly dropped: (key: string) => void;
@@ -66,14 +66,17 @@ export class Databases implements ServerObjects {
   #known: readonly KnownDatabase[] | undefined;
   /** The names of databases that no longer belong to the cluster, although the configuration may still list them. */
   #former: ReadonlySet<string> = new Set();
-  /** The keys of databases that lack changes, which catch-up skipped because they are about to be dropped. */
+  /**
+   * The keys of databases whose transactions catch-up has skipped, because the other nodes have already dropped those
+   * databases.
+   */
   #incomplete: ReadonlySet<string> = new Set();
   /** The keys of the databases to which no part of the proxy may connect at present. */
   readonly #detached = new Set<string>();
   /** The names of the databases that a job is working on. Connecting clients wait until the job has finished. */
   #blocked = new Set<string>();
   #waiting: (() => void)[] = [];
-  /** The database key of each transaction that is running in `ownWrite`. A key can appear several times. */
+  /** For each of the proxy's own transactions in progress, the key of its database. A key can appear several times. */
   readonly #ownWrites: string[] = [];
   #isPolling = false;
   #client: Promise<ControlClient> | undefined;
@@ -179,8 +182,8 @@ export class Databases implements ServerObjects {
   }
 
   /**
-   * Returns whether catch-up should skip a database's log entries, because the configuration no longer lists it. The
-   * skip is recorded, since the database then lacks changes and cannot simply be listed again.
+   * Returns whether catch-up should skip a database's log entries, because the configuration no longer lists it. If so,
+   * marks the database as out of date, so that it cannot simply be added to the configuration again.
    */
   async skipIfUnlisted(key: string): Promise<boolean> {
     if (this.#known === undefined || isCreated(key) || this.#former.has(key)) return false;
@@ -190,7 +193,7 @@ export class Databases implements ServerObjects {
     return true;
   }
 
-  /** Records that a database lacks changes, because the other nodes have already dropped it. */
+  /** Records that catch-up skips a database's transactions, because the other nodes have already dropped it. */
   async markIncomplete(key: string): Promise<void> {
     if (this.#incomplete.has(key)) return;
     await this.#withClient((client) => markPendingDrop(client, key));
@@ -214,7 +217,7 @@ export class Databases implements ServerObjects {
   }
 
   async ownWrite<T>(key: string, write: () => Promise<T>): Promise<T> {
-    // Writes to the first database never wait. The jobs that block databases are themselves recorded there.
+    // Writes to the first database never wait, because a job that blocks a database must store its own state there.
     const isBlocked = (): boolean => key !== firstDatabase(this.#options.config) && this.#blocked.has(this.nameOf(key));
     await this.#waitWhile(() => isBlocked() && !this.#detached.has(key));
     if (isBlocked() || this.#detached.has(key) || this.isDropped(key))
@@ -238,9 +241,9 @@ export class Databases implements ServerObjects {
 
   async addDatabase(name: string, key: string, isUnwanted: () => boolean): Promise<void> {
     const database = { name, key };
-    // Keep the new database out of the list that `read` returns until it is set up. If the proxy has to reconnect to
-    // PostgreSQL meanwhile, the other databases then do not wait for it. Creating its slots can take as long as any
-    // open transaction, and no client writes to it yet.
+    // Hide the new database from `read` until it is set up. Creating its slots waits for all open transactions, which
+    // would delay the other databases if the proxy had to reconnect to PostgreSQL meanwhile. Hiding it is safe, because
+    // no client writes to it yet.
     this.#detached.add(key);
     await this.#withClient((client) => recordKey(client, database));
     this.#known = [...(this.#known ?? []), database];
@@ -271,8 +274,8 @@ export class Databases implements ServerObjects {
   }
 
   /**
-   * Connects the replica to a database. A failure is only logged: if PostgreSQL is down, the replica opens all
-   * databases when it reconnects.
+   * Opens the connections that replicate a database. A failure is only logged: if PostgreSQL is down, all databases are
+   * opened when the proxy reconnects.
    */
   async #open(database: KnownDatabase): Promise<void> {
     await this.#options

@@ -2,8 +2,8 @@ import type { ControlClient } from '../postgres/control-client.ts';
 import type { Mailbox } from '../ports/schema.ts';
 
 /**
- * Allocates mailboxes. A mailbox is a file on the server through which a session sends instructions to a running
- * procedure that commits; see catalog/sql/transactions/gate.sql.
+ * Allocates mailboxes. A mailbox is a file on the server through which the proxy sends statements to a backend that is
+ * inside a procedure's COMMIT, and so does not read its connection (catalog/sql/transactions/gate.sql).
  */
 export class Mailboxes {
   readonly #connect: (database: string) => Promise<ControlClient>;
@@ -15,8 +15,8 @@ export class Mailboxes {
   }
 
   /**
-   * Opens a mailbox with a dedicated connection. This node's commits wait for the posted instructions, so a post must
-   * never queue behind another query.
+   * Opens a mailbox, with a dedicated connection for writing statements to its file. This node's commits wait for those
+   * statements, so a write must never queue behind another query.
    */
   open(database: string): Mailbox {
     let number = 0;

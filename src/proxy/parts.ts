@@ -22,7 +22,7 @@ import type { LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { TlsFiles } from '../runtime/tls-files.ts';
 
-/** Ticks of the Raft core per minimum election timeout. */
+/** The minimum election timeout, in ticks of Raft's timer. */
 const ELECTION_TICKS = 10;
 
 /** The nodes that hold data: all but witnesses. */
@@ -51,8 +51,8 @@ export function ownClientAddress({ node, nodes, listen }: Pick<Config, 'node' | 
 }
 
 /**
- * Returns the settings of the node's core. The node lists are getters, so that they follow configuration reloads.
- * `wasMember` returns whether a node has ever been a member.
+ * Returns the settings for NodeCore. The node lists are getters, so that they follow configuration reloads. `wasMember`
+ * returns whether a node has ever been a member.
  */
 export function nodeSettings(config: Config, wasMember: (node: NodeId) => boolean): NodeSettings {
   const { node, heartbeat, member, commit } = config;
@@ -77,8 +77,10 @@ export function nodeSettings(config: Config, wasMember: (node: NodeId) => boolea
 
 /**
  * Returns how many members a commit requires: a majority of the data nodes, so that an acknowledged commit is on a
- * majority of disks. With two nodes, one member suffices, or the third vote of a witness or referee would be useless. A
- * fourth or later node that has never been a member is still copying its data, and is not counted yet.
+ * majority of disks. There are two exceptions:
+ *
+ * - With two nodes, one member suffices. Otherwise the third vote of a witness or referee would be useless.
+ * - A node that joins three or more others is not counted until its first admission, because it is still copying data.
  */
 export function minimumMembers(nodes: readonly NodeId[], wasMember: (node: NodeId) => boolean): number {
   const isCopying = nodes.length > 3 && nodes.filter((node) => !wasMember(node)).length === 1;
@@ -94,8 +96,8 @@ export interface LinkParts {
   /** The name of this node's decision log. */
   readonly ownLog: string;
   /**
-   * Called when a peer reports that this node's log once had the entry `had`, which it now lacks. The log must then
-   * have been restored from an older copy.
+   * Called when a peer reports that this node's log has lost entries up to index `had`, which means that the log was
+   * restored from an older copy.
    */
   readonly onLogRegressed: (had: LogIndex, reason: string) => void;
 }
@@ -131,8 +133,9 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
     ownLog: () => ({ name: ownLog, last: raft().status.durableIndex }),
     onWentBack: onLogRegressed,
     onMessage: (from, message) => {
-      // Ignore Raft messages from a peer that this node cannot answer. A leader stops sending entries to a silent node,
-      // so this node would never read its own exclusion, while the leader's heartbeats would keep it accepting writes.
+      // Ignore Raft messages from a peer that this node cannot answer. A leader that gets no answers stops sending
+      // entries, but still sends heartbeats. This node would then never read its own exclusion, and would keep
+      // accepting writes.
       if (message.t === 'raft' && !links.isUp(from)) return;
       if (message.t === 'beat' && message.decided !== undefined)
         peerLogs.onHeartbeat(from, message.decided, message.votes === true);
@@ -185,7 +188,7 @@ export function createRaft(config: Config, parts: RaftParts): RaftNode {
       observers: config.nodes.map(({ id }) => id).filter((id) => !voters.includes(id)),
       electionTicks: ELECTION_TICKS,
       heartbeatTicks: 2,
-      // Two idle intervals fit into ELECTION_TICKS, so a delayed heartbeat does not make a follower start an election.
+      // This is less than half of ELECTION_TICKS, so one delayed heartbeat does not make a follower start an election.
       idleHeartbeatTicks: 4,
       seed: (Date.now() ^ process.pid) >>> 0,
       retainEntries: config.raft.retainEntries,
@@ -237,8 +240,8 @@ export function decisionLog(raft: RaftNode, referee?: Referee): DecisionLog {
     },
     grantVotingRight: () => {
       raft.grantVotingRight();
-      // Start the referee only now that this node has its voting right. The node reports the end of its log to the
-      // referee, and that log must contain every entry that this voter has ever acknowledged.
+      // The node reports the end of its log to the referee, so the log must contain every entry that the node has ever
+      // acknowledged. That is certain only now that the node has its voting right.
       referee?.start();
     },
   };

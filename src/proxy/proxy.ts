@@ -480,7 +480,10 @@ export class Proxy {
     });
   }
 
-  /** The lowest index from which a node, or a copy in progress, may catch up; 0 until all nodes have reported. */
+  /**
+   * Returns the log index after which history must be retained, because some node may need it to catch up, possibly
+   * after a reclone. Returns 0 until all data nodes have sent a heartbeat.
+   */
   #neededHistory(): LogIndex {
     const { node } = this.#config;
     const needed = dataNodes(this.#config).map(({ id }) => {
@@ -545,7 +548,10 @@ export class Proxy {
       : 'the cluster has a referee, which supports only two nodes';
   }
 
-  /** A peer found that this log was restored from an older copy. The proxy restarts, and then does not use the log. */
+  /**
+   * Handles a peer's report that this node's decision log was restored from an older copy. The proxy saves the report
+   * and restarts, after which it refuses to use the log.
+   */
   async #onLogRegressed(had: LogIndex, reason: string, restart: (reason: string) => void): Promise<void> {
     try {
       const isFirstReport = await this.#identity.persistRegression(had);

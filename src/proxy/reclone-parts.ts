@@ -116,7 +116,7 @@ async function presentTablespaces(config: Config): Promise<OwnPlaces['present']>
   }
 }
 
-/** Creates the target that loads a logical copy into this node's PostgreSQL. */
+/** Creates the object that loads a logical copy into this node's PostgreSQL. */
 export function createLogicalTarget(config: Config): LogicalTarget {
   const { postgres, node, cluster, sequences, dataDir } = config;
   const maintenance = maintenanceDatabase(config.databases, postgres.database);
@@ -126,8 +126,8 @@ export function createLogicalTarget(config: Config): LogicalTarget {
 }
 
 /**
- * Returns the targets that can receive a copy on this node, in order of preference. `unusable` is the reason to report
- * if the list is empty.
+ * Returns a receiver for each kind of copy, physical or logical, that the configuration allows, in order of preference.
+ * `unusable` is the reason to report if there is none.
  */
 function createTargets(config: Config): { targets: CopyTarget[]; unusable: string } {
   const { method, dataDirectory, stop, start } = config.reclone;

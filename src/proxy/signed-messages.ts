@@ -4,8 +4,8 @@ import type { DdlAnnouncer } from '../ports/schema.ts';
 import { withoutRows } from '../sql/without-rows.ts';
 
 /**
- * Returns the members of `DdlAnnouncer` that depend only on the cluster's secret, so that a worker can run them
- * locally.
+ * Returns the functions that encode the signed WAL messages for schema statements and unprepared transactions. They
+ * need only the cluster's secret, so a worker can run them without calling the main process.
  */
 export function signedMessages(
   secret: string,

@@ -1,8 +1,8 @@
 import type { Invitations } from '../admin/invitation.ts';
 
 /**
- * The interface through which a Proxy or Witness calls its host process. The process can outlive it and start a new
- * instance.
+ * The interface through which a Proxy or Witness calls the code that started it. That code can replace the instance
+ * with a new one in the same process.
  */
 export interface Supervisor {
   /** Reports a fatal error, after which the proxy or witness must not continue. */

@@ -38,9 +38,7 @@ import type { Supervisor } from './supervisor.ts';
 import { VERSION } from '../runtime/version.ts';
 
 const IS_WITNESS = 'this node is a witness: it votes, and holds no data';
-/**
- * The number of log entries that accumulate before compaction. It is small, because a witness never reads them again.
- */
+/** The number of log entries between two compactions. It is small, because a witness has no use for old entries. */
 const COMPACT_EVERY = 1000;
 /** The interval at which a witness compacts its log and checks whether to hand over leadership, in milliseconds. */
 const HOUSEKEEPING_INTERVAL = 1000;
@@ -354,7 +352,7 @@ const noCopy = () => Promise.reject(new Error('this is a witness, which has no d
 const noData = () => Promise.reject(new Error('a witness holds no data'));
 
 /**
- * A replica that rejects every request for data. A peer whose configuration does not yet mark this node as a witness
- * gets an immediate error, and can try another donor.
+ * Rejects every request for data. A peer may ask for data if its configuration does not yet mark this node as a
+ * witness. It then gets an immediate error, and can try another donor.
  */
 const NO_DATA: DonorOptions['replica'] = { readChanges: noData, readHistory: noData, forgetHistory: () => undefined };

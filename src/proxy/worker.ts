@@ -115,7 +115,8 @@ class Worker {
   }
 
   /**
-   * After a reload, applies the log level and the TLS certificate. Other settings are read from the mirror on each use.
+   * After a reload, applies the log level and the TLS certificate. Other settings need no action, because they are read
+   * again on each use.
    */
   #followSettings(): void {
     this.#mirror.invalidate();

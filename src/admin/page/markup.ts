@@ -1,6 +1,6 @@
 /**
- * The body of the status page. The scripts in browser/ fill in its elements. Plots are hidden from screen readers,
- * which read the legend with the newest values instead. Screen readers announce a change of `#state` only.
+ * The body of the status page, whose elements the scripts in browser/ fill in. Screen readers skip each plot and read
+ * its legend, which has the newest values. `#state` is the only element whose changes they announce.
  */
 export const MARKUP = `<header>
 <h1 id="title">pgmm</h1>

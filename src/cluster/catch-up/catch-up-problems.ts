@@ -1,6 +1,9 @@
 import type { NodeId } from '../../runtime/ids.ts';
 
-/** The state in which no donor has supplied the history that this node needs, and some report having discarded it. */
+/**
+ * Describes a catch-up that is stalled because at least one donor has discarded the needed history, and no other donor
+ * has supplied it.
+ */
 export interface LostHistory {
   /** The donors that reported that their history begins after the needed index. */
   readonly gone: ReadonlySet<NodeId>;
@@ -14,8 +17,8 @@ interface Problem {
 }
 
 /**
- * Tracks why a catch-up is stalled. Each database has its own record, so that successful reads of one database do not
- * reset the time for which another database's history has been unavailable.
+ * Tracks why a catch-up is stalled, and since when. Each database is tracked separately, so that a successful read of
+ * one database does not clear the problem of another.
  */
 export class CatchUpProblems {
   readonly #problems = new Map<string, Problem>();
@@ -32,7 +35,7 @@ export class CatchUpProblems {
     return this.#problems.values().next().value?.problem;
   }
 
-  /** The history that has been unavailable for the longest time. */
+  /** If donors have discarded needed history of any database, the longest-standing such problem. */
   get lostHistory(): LostHistory | undefined {
     const all = [...this.#problems.values()].flatMap(({ lostHistory }) =>
       lostHistory === undefined ? [] : [lostHistory],

@@ -1,7 +1,8 @@
 /** The progress of a catch-up, as shown in the status, the log and the metrics. */
 export interface Progress {
-  /** The log entries that this node has yet to commit. `done` counts the entries committed since the catch-up began. */
+  /** The number of log entries that this node has yet to commit. */
   readonly remaining: number;
+  /** The number of log entries committed since the catch-up began. */
   readonly done: number;
   /** Bytes of changes read from donors since the catch-up began. */
   readonly bytes: number;
@@ -20,8 +21,9 @@ export interface Position {
   /** Monotonic milliseconds. */
   readonly now: number;
   readonly isMember: boolean;
-  /** The index of the last decided log entry. `committed` is that of the last entry committed on this node. */
+  /** The index of the last decided log entry. */
   readonly decided: number;
+  /** The index of the last log entry that is committed on this node. */
   readonly committed: number;
   /** Bytes read from donors since the program started. */
   readonly bytes: number;

@@ -23,8 +23,8 @@ export interface CatchUpOptions {
   /** Returns the keys of this node's databases. */
   readonly databases: () => readonly string[];
   /**
-   * Resolves to true if the configuration no longer lists the database. No node keeps its history then, so its log
-   * entries are skipped. The skip is recorded before the promise resolves, because it leaves the database out of date.
+   * Resolves to true if catch-up must skip the database's log entries, because the configuration no longer lists it and
+   * so no node keeps its history. In that case, the database is first marked as out of date.
    */
   readonly skipIfUnlisted: (database: string) => Promise<boolean>;
   /**
@@ -39,9 +39,9 @@ export interface CatchUpOptions {
   readonly committed: () => LogIndex;
   readonly apply: (gid: Gid, database: string, source: RecordSource) => void;
   /**
-   * Whether the database's transactions must be replayed strictly in log order, because it has a pending job whose end
-   * is later in the log. The job waits for all prepared transactions, so it would deadlock with a prepared transaction
-   * that can commit only after the job's end.
+   * Whether the database's transactions must be replayed one at a time, in log order. That is necessary while a job is
+   * unfinished: the job waits for all prepared transactions, but a transaction that was replayed early may be unable to
+   * commit until the job has ended. The two would deadlock.
    */
   readonly inOrder: (database: string) => boolean;
   readonly caughtUp: (gid: Gid, index: LogIndex, database: string) => void;
@@ -65,8 +65,8 @@ interface Wanted {
   readonly members: readonly Gid[] | undefined;
   readonly database: string;
   /**
-   * Set after the replay has violated a CHECK constraint. The retry waits until the transaction is the next to commit,
-   * because only then may a replay waive the constraint.
+   * Set after the replay has violated a CHECK constraint. The retry waits until all earlier log entries are committed,
+   * because only then may a replay suspend the constraints of domains.
    */
   mustBeNext?: true;
 }
@@ -86,12 +86,14 @@ interface Cursor {
 const ANSWER_SIZE = 1024 * 1024;
 /** Reading pauses when more than this many fetched transactions wait to be replayed. */
 const READ_AHEAD = 1000;
-/** The following three durations are in milliseconds. */
+/** Milliseconds between checks whether a postponed replay can start. */
 const IN_ORDER_DELAY = 3;
+/** Milliseconds before a failed read or replay is retried. */
 const RETRY_DELAY = 500;
+/** Milliseconds without a read of history, after which reading restarts at the committed index of this node. */
 const STALE_AFTER = 10_000;
 
-/** A replay reports this if it cannot read the spool. */
+/** The SQLSTATE with which a replay fails if it cannot read the spool. */
 const IO_ERROR = '58030';
 
 /**
@@ -123,7 +125,7 @@ export class CatchUp {
     return this.#problems.problem;
   }
 
-  /** Defined while no donor supplies the history that this node needs, and some report having discarded it. */
+  /** Set while catch-up is stalled because donors have discarded history that this node needs. */
   get lostHistory(): LostHistory | undefined {
     return this.#problems.lostHistory;
   }
@@ -144,8 +146,8 @@ export class CatchUp {
   }
 
   /**
-   * Replays the database's requested transactions as empty transactions, so that this node can commit past their log
-   * entries.
+   * Skips the database's missed transactions up to log index `upTo`. An empty transaction is replayed in place of each,
+   * so that this node's committed index still advances.
    */
   #skip(database: string, upTo: LogIndex): void {
     for (const [index, wanted] of this.#wanted) {
@@ -155,7 +157,7 @@ export class CatchUp {
     }
   }
 
-  /** Cancels the request for a transaction. */
+  /** Cancels a request that was made with `need`. */
   drop(gid: Gid): void {
     for (const [index, wanted] of this.#wanted) if (wanted.gid === gid) this.#wanted.delete(index);
   }
@@ -179,7 +181,7 @@ export class CatchUp {
       wanted.mustBeNext = true;
       this.#postpone();
     } else {
-      // A deadlock or a lock conflict passes, so retry. Any other error is logged again at every attempt.
+      // Retry, because deadlocks and lock conflicts are transient. A permanent error is logged at every attempt.
       this.#options.log.warn({ gid, index, error }, 'could not replay a committed transaction; retrying');
       setTimeout(() => this.#tryApply(index), error.sqlstate === '40P01' ? 0 : RETRY_DELAY);
     }
@@ -265,9 +267,9 @@ export class CatchUp {
         await pause(RETRY_DELAY);
         continue;
       }
-      // The read-ahead limit is shared by all databases, so a database that lacks a requested transaction must ignore
-      // it. All commits run in one order, and the transactions that fill the limit may be waiting for the missing
-      // transaction.
+      // Pause if too many fetched transactions wait for replay, unless this database has yet to fetch one that is
+      // needed now. All databases share the limit and commit in one order, so the fetched transactions may be waiting
+      // for exactly that one.
       if (this.#available.size > READ_AHEAD && !this.#isMissing(database)) {
         await pause(RETRY_DELAY / 10);
         continue;
@@ -370,7 +372,10 @@ export class CatchUp {
     for (const index of this.#available.keys()) if (index <= committed) this.#release(index);
   }
 
-  /** Finds out from a donor which transactions the log had between the two indexes. */
+  /**
+   * Asks donors which transactions were committed between two log indexes, and passes the list to `gapFilled`. This is
+   * needed when that part of the decision log has been compacted away.
+   */
   async fillGap(from: LogIndex, to: LogIndex): Promise<void> {
     const { history, gapFilled } = this.#options;
     while (!this.#stopped) {
@@ -456,20 +461,19 @@ export class CatchUp {
   }
 
   /**
-   * Forgets all requests, before the state of the local PostgreSQL is read again. The core then repeats its requests.
+   * Forgets all requests for replays, before the state of the local PostgreSQL is read again. NodeCore then requests
+   * the replays that it still needs.
    */
   reset(): void {
     this.#wanted.clear();
-    // A replay that lost its connection never reports a result. Any other replay reports before the recovery ends,
-    // while the core does not know the transaction.
+    // The replays in progress can be forgotten. Those that lost their connection never report a result. The others
+    // report before PostgreSQL's state has been read again, and until then NodeCore ignores their results.
     this.#applying.clear();
     this.#problems.clear();
   }
 }
 
-/**
- * The key under which a failure of `fillGap` is recorded. The other keys are those of databases, which are never empty.
- */
+/** The key for failures of `fillGap` in CatchUpProblems. All other keys identify databases, and are never empty. */
 const GAP = '';
 
 /** Returns the spool key of a fetched transaction. The key must also be valid as a file name. */

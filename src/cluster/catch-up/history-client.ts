@@ -86,7 +86,8 @@ export class HistoryClient {
         this.#current.set(request.database, donor);
         return answer;
       } catch (error) {
-        // The donor may have sent a reply that was late or lost, so the next request must be `fresh`.
+        // A reply may have been late or lost. Forget the donor, so that the next request makes it restart at `after`
+        // and not continue past that reply.
         this.#current.delete(request.database);
         if (error instanceof DroppedDatabase) throw error;
         if (error instanceof Gone) gone.add(donor);
@@ -96,7 +97,10 @@ export class HistoryClient {
     throw new NoDonor(reasons.length === 0 ? 'no member of the cluster is reachable' : reasons.join('; '), gone);
   }
 
-  /** Makes the next donor the first to be asked for a database. The next request must be `fresh`. */
+  /**
+   * Switches a database to the next donor, in the order of node IDs. The caller must set `fresh` in its next request,
+   * so that the new donor starts at the requested index.
+   */
   changeDonor(database: string): void {
     const donors = this.#donors().toSorted((a, b) => a - b);
     const current = this.#current.get(database) ?? 0;

@@ -12,25 +12,32 @@ import { count, readStateFile } from '../../runtime/state-file.ts';
 import { SUPERSEDED, type PeerLogRecords } from './peer-logs.ts';
 
 /**
- * The record that ties a node's decision log in `data_dir` to its PostgreSQL server. Neither may revert to an older
- * state: a voter that lost log entries could help elect a leader that lacks decided entries, and a restored server
- * lacks transactions that the node has voted for. Both therefore carry the same mark, and their positions are recorded
- * every second (docs/internals/recovery.md).
+ * The contents of identity.json, which ties a node's decision log in `data_dir` to its PostgreSQL server. Neither may
+ * be replaced or revert to an older state:
+ *
+ * - A voter that has lost log entries could help elect a leader that lacks decided entries.
+ * - A restored server lacks transactions that the node has voted for.
+ *
+ * To detect both, the server stores the log's random name, and the positions of log and server are saved every second
+ * (docs/internals/recovery.md).
  */
 export interface Identity {
   readonly cluster: string;
   readonly node: NodeId;
   /** The random name that the decision log got at its creation. PostgreSQL stores it too, in multimaster.membership. */
   readonly log: string;
-  /** The server that belongs to this log. Null until a server has been marked. */
+  /** The PostgreSQL server that belongs to this decision log. Null until the node has accepted a server as its own. */
   readonly postgres: PostgresIdentity | null;
   /** The last log index known to be decided. A log that ends before it has lost entries. */
   readonly decided: LogIndex;
-  /** The log's voting right; see VoterState. Undefined if the file was created by a version without voting rights. */
+  /**
+   * `counts` is whether this node has its voting right. If the node helped to found the cluster, `founders` names the
+   * logs of all founding voters. Undefined if the file predates voting rights.
+   */
   readonly voice?: { readonly counts: boolean; readonly founders: Founders | null };
   /**
-   * Undefined if the file was created by a version that did not check clients against pg_hba.conf. This determines the
-   * default of `session.unlisted_clients`.
+   * Set if the version that created this file checks clients against pg_hba.conf. If so, `session.unlisted_clients`
+   * defaults to `refuse`, and otherwise to `password`.
    */
   readonly judgesClients?: true;
   /** The last known names and positions of the peers' logs. */
@@ -56,8 +63,8 @@ export interface Refusal {
 const refusal = (code: Refusal['code'], reason: string): Refusal => ({ code, reason });
 
 /**
- * Checks the log read from disk against the identity; `isNew` means that no log was found. Returns undefined if the
- * node may vote with this log.
+ * Checks the decision log on disk against identity.json (`own`). `isNew` means that no log was found. Returns why the
+ * node must not vote with this log, or undefined if it may.
  */
 export function validateLog(own: Identity | undefined, lastIndex: LogIndex, isNew: boolean): Refusal | undefined {
   if (own === undefined) return undefined;
@@ -178,8 +185,8 @@ export function newIdentity(cluster: string, node: NodeId): Identity {
 }
 
 /**
- * Returns the voter state of this node's log. A log that was used by a version without voting rights has the right,
- * because every log could vote in those versions.
+ * Returns the name of this node's decision log, and whether the node has its voting right. Older versions did not store
+ * that right and let every node vote, so a log that such a version has used keeps the right.
  */
 export function voterStateOf(own: Identity, { hardState, snapshot, entries }: Restored): VoterState {
   const wasUsed = hardState.term > 0 || snapshot !== null || entries.length > 0;

@@ -31,14 +31,17 @@ export function refuseForeignLog(own: Identity, cluster: string, node: NodeId): 
   throw new IdentityError({ code: own.cluster === cluster ? 'other-node' : 'other-cluster', reason });
 }
 
-/** The identity of a running node. Validates the log and the server against it, and persists their positions. */
+/**
+ * Checks that a running node's decision log and PostgreSQL server are the ones that identity.json describes, and saves
+ * their current positions in that file.
+ */
 export class NodeIdentity {
   readonly #file: IdentityFile;
   readonly #isNew: boolean;
   #own: Identity;
   /**
-   * Whether the server carries this log's mark, or has never been part of a cluster. Either proves that the log is not
-   * a replacement for a lost log.
+   * Whether PostgreSQL has shown that this node has not lost an earlier decision log: the server either stores the
+   * current log's name, or has never been part of a cluster.
    */
   #confirmed = false;
 
@@ -56,14 +59,14 @@ export class NodeIdentity {
   }
 
   /**
-   * Whether the log may be used, especially for voting. An empty data_dir can mean a new node or a lost log, and only
-   * the server can show which. The log is therefore not used until a server has been adopted or has confirmed the log.
+   * Whether the decision log may be used, especially for voting. An empty `data_dir` can mean a new node or a lost log,
+   * and only PostgreSQL can show which. A new log is therefore not used until the server has been checked.
    */
   get mayVote(): boolean {
     return this.#own.postgres !== null || this.#confirmed;
   }
 
-  /** Whether this node has ever adopted a PostgreSQL server. */
+  /** Whether identity.json names a PostgreSQL server as this node's. */
   get hasPostgres(): boolean {
     return this.#own.postgres !== null;
   }
@@ -72,7 +75,7 @@ export class NodeIdentity {
     return validateLog(this.#own, lastIndex, isNew);
   }
 
-  /** Returns the voter state for the log that was read from disk. */
+  /** Returns the name of the decision log that was read from disk, and whether this node may vote with it. */
   voterState(restored: Restored): VoterState {
     return voterStateOf(this.#own, restored);
   }
@@ -83,9 +86,9 @@ export class NodeIdentity {
   }
 
   /**
-   * Persists a peer's report that this node's log once had entry `had`, which it now lacks. `logRefusal` then refuses
-   * the log at the next start. Returns false if the report is already on disk, so a failed write is retried with the
-   * next report.
+   * Saves a peer's report that this node's decision log has lost entries up to index `had`, so that the next start
+   * refuses to use the log. Returns false if that is already on disk. If the write fails, the peer's next report
+   * retries it.
    */
   async persistRegression(had: LogIndex): Promise<boolean> {
     if (had <= (this.#file.current?.decided ?? 0)) return false;
@@ -99,21 +102,21 @@ export class NodeIdentity {
   }
 
   /**
-   * Throws IdentityError if this server must not be used. Otherwise the caller marks the server, and then calls
-   * `adopt`.
+   * Throws IdentityError if this server must not be used. On success, the caller must store `mark` in
+   * multimaster.membership, and then call `adopt`.
    */
   async validate(found: FoundPostgres, lastIndex: LogIndex): Promise<void> {
     this.#confirmed ||= found.mark?.log === this.#own.log;
     const refused = validatePostgres(this.#own, this.#isNew && this.#own.postgres === null, found, lastIndex);
     if (refused !== undefined) throw new IdentityError(refused);
-    // Save the identity before the server is marked. A marked server without an identity file would look like a lost
-    // log.
+    // Create identity.json before the caller stores the log's name in PostgreSQL. In the other order, a crash in
+    // between would make the decision log appear to be lost.
     if (this.#file.current === undefined) await this.#save(this.#own);
   }
 
   /**
-   * Like `validate`, for a server that no proxy has ever used, and that cannot be marked yet because it lacks
-   * databases.
+   * Like `validate`, but also allows voting at once. Meant for a server that no proxy has ever used, and that cannot
+   * store this node's identity yet because its databases are missing.
    */
   async validateNew(found: FoundPostgres, lastIndex: LogIndex): Promise<void> {
     await this.validate(found, lastIndex);
@@ -122,8 +125,9 @@ export class NodeIdentity {
 
   async adopt(found: FoundPostgres): Promise<void> {
     const { systemIdentifier, timeline, flushed } = found;
-    // Do not raise the recorded index here. A lent replication origin may report too high an index until it is settled
-    // (replication/commit/lent-origins.ts). `persistPositions` raises the index later.
+    // Do not raise the saved index, because `found.committed` may be too high. An unprepared transaction can advance
+    // the replication origin even if it aborts, and `settleLentOrigins` has yet to undo that. `persistPositions` raises
+    // the index later.
     const committed = Math.min(found.committed, this.#own.postgres?.committed ?? Infinity) as LogIndex;
     await this.#save({ ...this.#own, postgres: { systemIdentifier, timeline, committed, flushed } });
   }

@@ -1,6 +1,6 @@
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 
-/** The description of its decision log that a node presents when it connects to a peer. */
+/** A node's description of its own decision log, sent when it connects to a peer. */
 export interface PresentedLog {
   /** The random name that the log got at its creation; see Identity. */
   readonly name: string;
@@ -19,10 +19,13 @@ export interface PeerLog {
 
 export type PeerLogRecords = Readonly<Record<number, PeerLog>>;
 
-/** The value of `had` for a peer whose cluster was superseded by `pgmm force-quorum`. No log can reach this index. */
+/**
+ * The log index that is required of a fenced peer, after `pgmm force-quorum` has continued the cluster without it. No
+ * log can reach this index, so the peer is refused permanently.
+ */
 export const SUPERSEDED = Number.MAX_SAFE_INTEGER as LogIndex;
 
-/** The finding that a peer presents an older log than it is known to have had. */
+/** A finding that a peer's decision log has reverted to an older state. */
 export interface LogRegression {
   readonly reason: string;
   /** The index that the peer's log must reach to be accepted, unless the log is newly created. */
@@ -30,8 +33,8 @@ export interface LogRegression {
 }
 
 /**
- * Tracks the peers' decision logs, to detect a log that was restored from an old copy. A node stores its identity
- * beside its log, so it cannot notice when both are restored, as from a snapshot of the machine. Only its peers can
+ * Tracks the peers' decision logs, to detect a log that was restored from an old copy. A node checks its own log
+ * against identity.json, but a snapshot of the machine restores both together. Only its peers can detect that
  * (docs/internals/recovery.md).
  */
 export class PeerLogs {
@@ -51,9 +54,9 @@ export class PeerLogs {
   }
 
   /**
-   * Returns a function that checks the log that a peer presents, and yields undefined if the log is intact or new. The
-   * function uses the peer's record as of this call: a heartbeat that arrives during the handshake may be newer than
-   * the presented position, and must not cause a refusal.
+   * Returns a function that checks a connecting peer's description of its log, and returns undefined if the log is
+   * intact or new. The function ignores heartbeats that arrive after this call. They may be newer than the description,
+   * which would make the log appear to have lost entries.
    */
   checkerFor(node: NodeId): (presented: PresentedLog | undefined) => LogRegression | undefined {
     const known = this.#known.get(node);
@@ -67,9 +70,9 @@ export class PeerLogs {
   }
 
   /**
-   * Updates a peer's record from its heartbeat. A new log replaces the recorded log only when it has the voting right,
-   * because from then on the old log must not be used. A second process that is configured as the same node by mistake
-   * therefore does not lock out the first.
+   * Updates the known state of a peer's log from a heartbeat. If the peer has a new log, its old log is refused from
+   * the moment the new one has the voting right (`votes`). If that happened any earlier, a second process that was
+   * given the same node ID by mistake would lock out the real node.
    */
   onHeartbeat(node: NodeId, decided: LogIndex, votes: boolean): void {
     const log = this.#presented.get(node);

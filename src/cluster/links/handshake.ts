@@ -21,17 +21,17 @@ export interface Hello {
   readonly protocol: number;
   readonly cluster: string;
   readonly node: number;
-  /** The node that the dialler intends to reach, so that a wrong address is detected immediately. */
+  /** The node that the sender intends to reach, so that a wrong address is detected immediately. */
   readonly to: number;
   readonly kind: LinkKind;
   readonly nonce: string;
-  /** The random ID of the dialler's process. Older proxies send none. */
+  /** The random ID of the sender's process. Older proxies send none. */
   readonly run?: string;
-  /** Whether the dialler offers to switch to TLS. */
+  /** Whether the sender offers to switch to TLS. */
   readonly tls?: boolean;
 }
 
-/** The line with which the acceptor agrees to the dialler's offer of TLS. */
+/** The line with which the listening node accepts the connecting node's offer of TLS. */
 const START_TLS = `${JSON.stringify({ tls: true })}\n`;
 
 /** `control` carries messages in order; `bulk` carries the chunks of large transactions. */
@@ -42,7 +42,7 @@ export const HANDSHAKE_TIMEOUT = 2000;
 
 const PROTOCOL = 1;
 const MAX_LINE = 4096;
-/** The `role` that is passed to `proof` to sign an objection, the optional fourth line of the handshake. */
+/** The `role` with which the listening node signs its report that the connecting node's log has lost entries. */
 const OBJECTOR = 'objector';
 
 function proof(secret: string, role: string, hello: Hello, challenge: string): string {
@@ -131,20 +131,23 @@ function readLine(socket: Socket): Promise<string> {
 export interface Greeting {
   /** The socket to use after the handshake. If TLS was started, this is the TLS socket, not the original one. */
   readonly socket: Socket;
-  /** The hello and the challenge are kept to verify the proof of a later objection from the acceptor. */
+  /**
+   * The hello and the challenge are kept to authenticate the peer's report, if it sends one, that this node's log has
+   * lost entries.
+   */
   readonly hello: Hello;
   readonly challenge: string;
 }
 
-/** The dialler's TLS support. The hello offers TLS, and `begin` is called if the acceptor agrees. */
+/** The TLS support of the connecting node. `begin` is called if the peer accepts its offer of TLS. */
 export interface DiallerTls {
   readonly isRequired: boolean;
   begin(socket: Socket): Promise<TLSSocket>;
 }
 
 /**
- * Runs the dialler's side of the handshake. Calls `ownLog` only after the acceptor's challenge has arrived. If the
- * acceptor refuses the connection, rejects with its reason.
+ * Runs the connecting node's side of the handshake. Calls `ownLog` only after the peer's challenge has arrived. If the
+ * peer refuses the connection, rejects with the peer's reason.
  */
 export async function greet(
   socket: Socket,
@@ -171,8 +174,8 @@ export async function greet(
 }
 
 /**
- * Waits, after `greet`, for an objection: the acceptor's report that this node's decision log has lost entries. Rejects
- * if the connection closes without an objection, or if any other message arrives.
+ * Waits, after `greet`, for an objection: the peer's report that this node's decision log has lost entries. Rejects if
+ * the connection closes without an objection, or if any other message arrives.
  */
 export async function readObjection(
   socket: Socket,
@@ -187,11 +190,11 @@ export async function readObjection(
 }
 
 /**
- * Runs the acceptor's side of the handshake.
+ * Runs the listening node's side of the handshake.
  *
- * - `check` returns the reason to refuse the dialler, if there is one.
- * - `logCheckFor` returns a function that validates the dialler's decision log. Older proxies describe no log.
- * - If `hasTls` is set and the dialler offers TLS, the offer is accepted and the result is undefined.
+ * - `check` returns the reason to refuse the peer, if there is one.
+ * - `logCheckFor` returns a function that validates the peer's decision log. Older proxies describe no log.
+ * - If `hasTls` is set and the peer offers TLS, the result is undefined. The caller must start TLS and call again.
  */
 export async function receive(
   socket: Socket,
@@ -225,7 +228,7 @@ export async function receive(
   const wentBack = checkLog(log);
   if (wentBack !== undefined) {
     const { reason: refused, had } = wentBack;
-    // The dialler acts on an objection, so the objection must be authenticated too.
+    // Sign this refusal, because it makes the peer stop using its decision log.
     const own = proof(secret, OBJECTOR, hello, `${challenge} ${had}`);
     socket.end(`${JSON.stringify({ refused, had, proof: own })}\n`);
     throw new Error(refused);

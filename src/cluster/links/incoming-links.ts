@@ -39,7 +39,7 @@ export class IncomingLinks {
     const peer = node as NodeId;
     if (kind === 'control') {
       socket.setTimeout(this.#options.silence, () => socket.destroy());
-      // Messages on the previous connection must not arrive after those on the new one.
+      // Close the peer's previous connection, so that its messages cannot arrive after those on the new one.
       this.closeControl(peer);
       this.#control.set(peer, { socket, run, remote: socket.remoteAddress ?? 'unknown' });
     }

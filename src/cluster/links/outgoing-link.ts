@@ -66,7 +66,10 @@ export class OutgoingLink {
   #socket: net.Socket | undefined;
   /** Defined while the link is up. */
   #writer: FrameWriter | undefined;
-  /** The MessagePack encoder. Each connection needs a new one, because it sends a record's field names only once. */
+  /**
+   * The MessagePack encoder. It sends the field names of each kind of object only once, so each connection needs a new
+   * encoder.
+   */
   #packr = new Packr({ sequential: true });
   #protection: LinkProtection = UNENCRYPTED;
   #retry: NodeJS.Timeout | undefined;
@@ -166,7 +169,7 @@ export class OutgoingLink {
     if (this.#isStopped || socket.destroyed) return;
     if (socket instanceof TLSSocket) this.#useTls(socket);
     else this.#protection = UNENCRYPTED;
-    // This read also detects that the peer has closed the connection.
+    // Listen for a report that this node's log has lost entries. This read also notices when the peer disconnects.
     readObjection(socket, this.#options.secret, greeting).then(
       ({ had, reason }) => {
         socket.destroy(new Error(reason));
@@ -204,7 +207,7 @@ export class OutgoingLink {
     const { message, code } = error;
     if (message === this.#lastFailure) return;
     this.#lastFailure = message;
-    // The loss of a member has its own log line, "peer link down".
+    // An absent peer needs no warning here, because the loss of a member is logged separately as "peer link down".
     const isExpected = isRefusal(error) || (this.isUp && (code === 'ECONNRESET' || code === 'EPIPE'));
     this.#options.log[isExpected ? 'info' : 'warn']({ peer: this.#peer, kind: this.#kind }, `peer link: ${message}`);
   }

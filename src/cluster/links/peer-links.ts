@@ -18,7 +18,7 @@ export interface PeerLinksOptions extends PeerListenerOptions, IncomingLinksOpti
   readonly tls?: LinkTlsOptions | undefined;
   /** Returns the current state of this node's decision log. */
   readonly ownLog: () => PresentedLog;
-  /** This node's control link to the peer is up: messages can be sent. */
+  /** Called when this node has connected to the peer, and can send messages to it. */
   onUp(peer: NodeId): void;
   onDown(peer: NodeId): void;
   /**
@@ -26,7 +26,7 @@ export interface PeerLinksOptions extends PeerListenerOptions, IncomingLinksOpti
    * each refused connection attempt, unless this process has never reached the peer. A timeout does not count.
    */
   onStopped(peer: NodeId): void;
-  /** A peer reports that this node's decision log once had the entry `had`, which it now lacks. */
+  /** Called when a peer reports that this node's decision log has lost entries up to index `had`. */
   readonly onWentBack: (had: LogIndex, reason: string) => void;
 }
 
@@ -78,7 +78,7 @@ export class PeerLinks {
     for (const link of this.#linksTo([peer])) link.connect();
   }
 
-  /** Updates the addresses of the listed nodes. Removes the other peers, and returns them. */
+  /** Updates the addresses of the listed nodes. Disconnects and forgets all unlisted peers, and returns their IDs. */
   updatePeers(nodes: readonly { readonly id: NodeId; readonly peer: Address }[]): NodeId[] {
     const removed = this.peers.filter((peer) => !nodes.some(({ id }) => id === peer));
     for (const link of this.#linksTo(removed)) link.stop();
@@ -111,7 +111,7 @@ export class PeerLinks {
     return this.#outgoing.get(peer)?.control.isUp ?? false;
   }
 
-  /** The protection of each control link that is up. */
+  /** For each connected peer, whether the link to it is encrypted, and any problem with its certificate. */
   get protections(): readonly (LinkProtection & { readonly id: NodeId })[] {
     return [...this.#outgoing].flatMap(([id, { control }]) =>
       control.protection === undefined ? [] : [{ id, ...control.protection }],
@@ -123,7 +123,8 @@ export class PeerLinks {
       up: () => this.#options.onUp(peer),
       down: () => this.#options.onDown(peer),
       refused: () => {
-        // A firewall can refuse one direction while the peer still sends in the other.
+        // The peer counts as stopped only if its connection to this node is closed too, because a firewall can refuse
+        // just one direction.
         if (this.#incoming.controlOf(peer) === undefined) this.#options.onStopped(peer);
       },
     });
@@ -138,7 +139,8 @@ export class PeerLinks {
     if (this.#tls?.changed() !== true) return;
     this.#options.log.info('peer_tls: reloaded the changed certificates');
     if (this.#tls.isRequired) return;
-    // A link may be up with an invalid certificate, and would report that problem until it reconnects.
+    // With optional TLS, a link may be up despite an invalid certificate. Reconnect all links, or the status would keep
+    // showing a problem that the new certificates have fixed.
     for (const link of this.#linksTo(this.peers)) link.reconnect('certificates have changed');
     this.#listener.closeConnections();
   }

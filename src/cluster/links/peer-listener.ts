@@ -91,7 +91,7 @@ export class PeerListener {
 
   #onAuthenticated(socket: net.Socket, hello: Hello, peerLog: PresentedLog | undefined): void {
     const { keepalive, peerLogs } = this.#options;
-    // Another process may have connected as this node during the handshake.
+    // Check again, because another process may have connected with the same node ID during the handshake.
     const refusal = this.#duplicateRefusal(hello);
     if (refusal !== undefined) {
       this.#logRefusal(socket.remoteAddress, refusal);
@@ -108,7 +108,7 @@ export class PeerListener {
 
   #refusal(hello: Hello, socket: net.Socket): string | undefined {
     const { cluster, self, peers } = this.#options;
-    // A fenced node is refused at the end of the handshake, with a proof that lets it act on the refusal.
+    // Let a fenced node finish the handshake. It then gets a signed refusal, which it can trust and act on.
     if (this.#isFenced(hello)) return undefined;
     if (hello.cluster !== cluster) return `this is cluster "${cluster}", not "${hello.cluster}"`;
     if (hello.to !== self) return `this is node ${self}, not node ${hello.to}`;
@@ -124,8 +124,8 @@ export class PeerListener {
   }
 
   /**
-   * After a configuration or a machine was copied, two processes can run as one node. The second is refused while the
-   * first is connected. Otherwise both would vote, or they would keep replacing each other.
+   * Refuses a second process that uses the ID of a connected node, as can happen after a configuration or a machine was
+   * copied. Otherwise both processes would vote, or would keep displacing each other's connections.
    */
   #duplicateRefusal({ node, run }: Hello): string | undefined {
     const current = this.#incoming.controlOf(node as NodeId);

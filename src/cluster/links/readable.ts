@@ -15,7 +15,7 @@ import type { Chunk, CloneMessage, HistoryMessage, PeerMessage } from '../messag
 
 /** A schema for every field of `T`, so that a new field does not compile without one. */
 type Shape<T> = { readonly [Field in keyof Omit<T, 't' | 'type'>]-?: z.ZodType };
-/** A shape for every member of a discriminated union. */
+/** The field schemas of each variant of a discriminated union, by tag. */
 type Variants<Union extends Record<Tag, string>, Tag extends string> = {
   readonly [Member in Union as Member[Tag]]: Shape<Member>;
 };
@@ -30,7 +30,7 @@ const bytes = z.instanceof(Uint8Array);
 
 const object = <T>(shape: Shape<T>): z.ZodType => z.object(shape);
 
-/** An object with the shape that its `type` selects. */
+/** Returns a schema for an object whose `type` field selects one of `shapes`. Any other `type` is invalid. */
 function closedUnion(shapes: Shapes): z.ZodType {
   const [first, ...rest] = Object.entries(shapes).map(([type, shape]) => z.object({ type: z.literal(type), ...shape }));
   return z.discriminatedUnion('type', [first, ...rest]);
@@ -334,7 +334,10 @@ function controlSchema(message: unknown): z.ZodType {
   return schema;
 }
 
-/** Bulk messages have no tag. This function must distinguish them as `LocalData.onBulk` does. */
+/**
+ * Selects the schema of a bulk message by its fields, because it has no type tag. `LocalData.onBulk` must use the same
+ * tests.
+ */
 function bulkSchema(message: unknown): z.ZodType {
   if (typeof message !== 'object' || message === null) return chunk;
   return 'pieces' in message ? history : 'clone' in message ? clone : chunk;

@@ -15,8 +15,9 @@ import { SavedSequencePositions } from '../../sequences/saved-positions.ts';
 const APPLICATION_NAME = 'pgmm adopt';
 
 /**
- * Selects the prepared transactions that change a sequence's position. They never belong to a group. If they stayed
- * prepared, their locks would block this node's startup, and only the running node could end them.
+ * Selects the prepared transactions that change a sequence's position, so that they can be rolled back. Otherwise their
+ * locks would block this node's startup forever, because only the running node could end them. They never belong to a
+ * group, so they cannot be part of a half-finished commit.
  */
 const MOVING_SEQUENCES = `
 SELECT p.gid FROM pg_catalog.pg_prepared_xacts p
@@ -81,16 +82,17 @@ export async function adoptLocked(config: Config, lostLog: boolean, dryRun = fal
 }
 
 /**
- * Rolls back prepared transactions that came with a copy of the data of the node `copied`, the donor.
+ * Rolls back prepared transactions that came with a copy of a donor's data. `copied` is the donor's node ID.
  *
- * Transactions from other origins than the donor are rolled back. This node has voted for none of them, and catch-up
- * fetches in full those that the log commits. Until then they would only block other work, above all the creation of
- * replication slots.
+ * Transactions that did not originate on the donor are rolled back. This node has voted for none of them, and catch-up
+ * fetches them again if they commit. Meanwhile they would only block other work, above all the creation of replication
+ * slots.
  *
- * The donor's own transactions stay prepared, because the copy may have been taken when a group was only partly
- * committed, and the rest of the group must follow (docs/internals/groups.md). Two kinds are never in a group, and are
- * rolled back too: client-prepared transactions, which can stay open for days, and transactions that change the donor's
- * position in a sequence.
+ * The donor's own transactions stay prepared. The copy may contain a group that is only partly committed, and the rest
+ * of that group must be committed too (docs/internals/groups.md). Two kinds are never in a group, and are rolled back:
+ *
+ * - client-prepared transactions, which can stay open for days;
+ * - transactions that change the donor's position in a sequence.
  */
 async function rollBackCopiedTransactions(config: Config, copied: number): Promise<void> {
   for (const { name: database } of await readDatabases(config)) {

@@ -16,16 +16,14 @@ import { ownSequences, adoptLocked } from './adopt.ts';
 import { createLogicalTarget } from '../reclone-parts.ts';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 
-/**
- * How long PostgreSQL may take to recover and accept connections, and, below, the retry interval. Both are in
- * milliseconds.
- */
+/** How long PostgreSQL may take to recover and accept connections, in milliseconds. */
 const START_TIMEOUT = 600_000;
+/** Milliseconds between two attempts to connect. */
 const RETRY_INTERVAL = 500;
 
 /**
- * Replaces this node's data with a completed copy from another node, if there is such a copy, and adopts the new data.
- * An incomplete copy is discarded. The proxy must not be running. After a failure or interruption at any point, another
+ * If a reclone has completed its copy, replaces this node's data with that copy and marks it as this node's own. An
+ * incomplete copy is discarded. The proxy must not be running. After a failure or interruption at any point, another
  * call resumes the installation.
  */
 export async function installCopy(config: Config, log: Logger): Promise<void> {
@@ -91,8 +89,8 @@ async function saveSequencePositions(config: Config, log: Logger): Promise<void>
 }
 
 /**
- * Adopts the installed copy and removes the reclone request. The request file can still exist if its removal failed or
- * was interrupted when the copy completed.
+ * Marks the installed copy as this node's data, and removes the file that requested the reclone. That file is normally
+ * removed when the copy completes, but an error or a crash can leave it behind.
  */
 async function adopt(config: Config, log: Logger): Promise<void> {
   for (const line of await adoptLocked(config, false)) log.info(line);

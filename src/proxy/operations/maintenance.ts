@@ -12,7 +12,7 @@ import { commandText } from '../../runtime/command-text.ts';
  */
 export const MAINTENANCE_FILE = 'maintenance';
 
-/** The beginning of the entry in the `reasons` of `/status` that reports maintenance. */
+/** During maintenance, one of the `reasons` in `/status` begins with this text. */
 export const IN_MAINTENANCE = 'it is in maintenance';
 
 /**

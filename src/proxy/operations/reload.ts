@@ -39,7 +39,8 @@ export interface ReloadAnswer {
   /** The errors that prevented the reload; empty on success. */
   readonly problems: readonly string[];
   /**
-   * The answer to `about`: why the node cannot be added or removed, or null if it can. Older proxies omit this field.
+   * If the request asked whether a node can be added or removed: the reason why not, or null if it can. Older proxies
+   * omit this field.
    */
   readonly objection?: string | null;
 }
