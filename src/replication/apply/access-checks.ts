@@ -22,7 +22,10 @@ export function accessChecks(access: TableAccess): AccessChecks {
   return known;
 }
 
-/** Roles are checked at each execution, because ALTER ROLE can run in any database and invalidates no cached plan. */
+/**
+ * The checks test the roles at every execution. Testing them at planning time would not suffice, because ALTER ROLE can
+ * run in any database and invalidates no cached plan.
+ */
 function buildChecks(access: TableAccess): AccessChecks {
   const { columns, types, ownerId } = access;
   const [name, owner] = [literal(access.name), literal(access.owner)];

@@ -41,8 +41,10 @@ interface Running {
   isTakingOver: boolean;
   isCancelled: boolean;
   /**
-   * Whether the replay may be cancelled and restarted later. False if it continues a stand-in, whose locks must be
-   * kept, or if later commits wait for it.
+   * Whether the replay may be cancelled to free its session, and restarted later. False in two cases:
+   *
+   * - The replay runs in a stand-in's transaction, whose locks must be kept.
+   * - The transaction is already decided, so later commits wait for it.
    */
   readonly mayBePostponed: boolean;
   /** When the replay was last seen waiting for a lock that may be held for a long time. */
@@ -50,7 +52,8 @@ interface Running {
   /** True if the replay is being cancelled only to free its session, and will be restarted later. */
   isPostponed: boolean;
   /**
-   * Resolves when no cancel request is in flight. Until then the session gets no new work, which a request could hit.
+   * Resolves when no cancel request is in flight. The session gets no new work before that, because a late request
+   * could cancel the new work.
    */
   cancelling: Promise<void> | undefined;
 }
@@ -73,7 +76,7 @@ export class ApplyPool {
   readonly #running = new Map<ApplySession, Running>();
   /** The sessions that the committer is using to run COMMIT PREPARED. */
   readonly #lent = new Set<ApplySession>();
-  /** All open sessions, including stand-ins and spare sessions, which can swap places with those in `#sessions`. */
+  /** All open sessions: those in `#sessions`, and those that serve stand-ins or are kept as spares for them. */
   readonly #connected = new Set<ApplySession>();
   #queue: Queued[] = [];
   /** Replays that were cancelled during a lock wait to free their sessions. They are restarted later. */
@@ -293,7 +296,8 @@ export class ApplyPool {
   }
 
   /**
-   * Swaps the transaction's stand-in into the pool in place of `idle`, if possible. Returns the session to replay on.
+   * Puts the session of the transaction's stand-in into the pool, in place of `idle`, and returns it. Returns `idle` if
+   * the stand-in has no usable session.
    */
   async #takeOver(idle: ApplySession, taken: Promise<ApplySession | undefined>): Promise<ApplySession> {
     const standIn = await taken;
@@ -306,7 +310,7 @@ export class ApplyPool {
     try {
       await standIn.takeOrigin(idle);
     } catch (error) {
-      // Possibly neither session holds the replication origin now, and a session must not replay without an origin.
+      // The replication origin may now belong to neither session. Close both, because a replay requires that origin.
       standIn.end();
       idle.end();
       this.#options.closed(error as PgError);

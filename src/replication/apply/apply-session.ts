@@ -84,7 +84,7 @@ const ERROR_REPLACED = 'a replay failed, and the rest of its changes could not b
 
 const SESSION_UNKNOWN = new PgError('40001', 'a transaction was replayed without the settings of its session');
 
-/** A failed function of a table's owner may have left session-level advisory locks, which ROLLBACK does not release. */
+/** Releases session-level advisory locks, which survive ROLLBACK. A user's function may have left some by failing. */
 const UNLOCK = 'SELECT pg_catalog.pg_advisory_unlock_all()';
 const ROLLBACK = `ROLLBACK; ${UNLOCK}`;
 
@@ -93,7 +93,7 @@ const LOCK_NOT_AVAILABLE = '55P03';
 const QUERY_CANCELED = '57014';
 /** Constraint violations, serialization failures, deadlocks and cancellations do not indicate a changed table. */
 const INDEPENDENT_OF_SCHEMA = /^(23|40|57014)/;
-/** A transaction of at least this many bytes may have enough similar changes to combine them. */
+/** The minimum size of a transaction, in bytes, for combining its row changes into multi-row statements. */
 const BULK_SIZE = 4096;
 
 const slotOf = (origin: string | undefined): string =>
@@ -113,8 +113,9 @@ export class ApplySession {
    */
   #origin: string | undefined;
   /**
-   * How many more attempts must first set `multimaster.slot`. A former stand-in sets it twice, because the first SET
-   * runs in the stand-in's transaction, which may be rolled back.
+   * How many more attempts must begin by setting `multimaster.slot`, which selects the session's helper tables for
+   * switching roles. A former stand-in starts at 2, because its first SET runs in the stand-in's transaction, which may
+   * be rolled back.
    */
   #slotChanges = 0;
   /** True while a stand-in's transaction is open, and no replay has continued it. */
@@ -125,7 +126,8 @@ export class ApplySession {
   #changePending = false;
   #cancelled: PgError | undefined;
   /**
-   * True if a large transaction had session messages. Later large transactions are then scanned for them before replay.
+   * True once a large transaction has contained session messages, which carry the client's settings and role. From then
+   * on, each large transaction is scanned for such messages before its replay.
    */
   #expectsSessions = false;
 
@@ -147,8 +149,8 @@ export class ApplySession {
       if (origin === undefined) await connection.query(PLAN_LOOKUP);
       else {
         await options.holdOrigin(connection, origin);
-        // The slot moves between sessions with the origin. As a startup parameter, an outdated slot could be restored
-        // by RESET ALL in an extension's script.
+        // This setting changes when the replication origin moves to another session. It must not be a startup
+        // parameter, or RESET ALL in an extension's script could restore an outdated value.
         await connection.query(`SET ${SLOT} = ${slotOf(origin)}`);
       }
     } catch (error) {
@@ -210,7 +212,10 @@ export class ApplySession {
     if ((await this.#tryQuery(rollback)) !== undefined) this.end();
   }
 
-  /** Takes over the replication origin and slot of the idle session `from`, which can then serve as a stand-in. */
+  /**
+   * Takes over the replication origin and the `multimaster.slot` setting of the idle session `from`. That session can
+   * then serve as a stand-in.
+   */
   async takeOrigin(from: ApplySession): Promise<void> {
     const origin = (this.#origin = from.#origin ?? '');
     from.#origin = undefined;
@@ -236,8 +241,9 @@ export class ApplySession {
   }
 
   /**
-   * Invalidates the cached table definitions. Call this with `pending` before a schema change commits, and without it
-   * afterwards. A running replay may have waited for that change, so it then checks its tables again.
+   * Invalidates the cached table definitions. Call this twice for a schema change: with `pending` before it commits,
+   * and without afterwards. A replay in progress then checks its tables again, because it may have read their
+   * definitions and then waited for the schema change's locks.
    */
   schemaChanged(pending = false): void {
     this.#stale = true;
@@ -313,7 +319,7 @@ export class ApplySession {
       await changes.feed(replay, () => this.#onPiece(gid));
       await replay.finish(formatGidList(gid, source.members));
       if (this.#cancelled !== undefined) throw this.#cancelled;
-      // A small transaction sends its changes and PREPARE in one round trip. In these cases, check all results first.
+      // Check the results of all changes before PREPARE. Other replays save this round trip, and check afterwards.
       if (careful || large || replay.changesSchema) error = await this.#pipeline.settle();
       if (error === undefined && role.missedSession) {
         this.#expectsSessions = true;
@@ -369,8 +375,8 @@ export class ApplySession {
   }
 
   /**
-   * Returns the transaction's session messages. Most large transactions have none, so a large transaction is scanned
-   * only if an earlier one had such messages.
+   * Returns the transaction's session messages, which carry the client's settings and role. Most large transactions
+   * have none, so they are not scanned until one of them has turned out to have such messages.
    */
   async #scanForSessions(source: RecordSource): Promise<Buffer[] | PgError> {
     try {
@@ -382,7 +388,8 @@ export class ApplySession {
   }
 
   /**
-   * Scans a large transaction after a failed attempt. Returns true if it has session messages that the attempt lacked.
+   * After a failed attempt, scans a large transaction for messages with the client's settings and role, unless that was
+   * done before the attempt. Returns true if this scan finds any.
    */
   async #findSessions(source: RecordSource): Promise<boolean> {
     if (source.type === 'inline' || this.#expectsSessions) return false;
@@ -394,9 +401,11 @@ export class ApplySession {
   }
 
   /**
-   * Checks a transaction after PREPARE, and rolls it back if a row was missing or a table has changed. When PREPARE is
-   * sent with the changes, the row counts are not known earlier. A crash before the rollback would leave the
-   * transaction prepared without the missing row, but only on a node whose data had already diverged.
+   * Checks a transaction after PREPARE, and rolls it back if a row was missing or a table's definition has changed. The
+   * row counts cannot be checked earlier if PREPARE was sent together with the changes.
+   *
+   * A crash before the rollback would leave the transaction prepared despite a missing row. That can happen only on a
+   * node whose data had already diverged.
    */
   async #prepared(gid: Gid, replay: TransactionReplay): Promise<ApplyResult | RetryableFailure> {
     const undo = `ROLLBACK PREPARED ${literal(gid)}`;

@@ -13,8 +13,10 @@ export interface Attempt {
 }
 
 /**
- * The attempts to replay a transaction, in order. The error of the last attempt is final. Even a similar attempt can
- * succeed: a row that was not found may be one of several equal rows, which another transaction changed concurrently.
+ * The attempts to replay a transaction, in order. The error of the last attempt is final.
+ *
+ * Merely trying again can help. In a table with duplicate rows, a concurrent transaction may have changed the copy that
+ * the replay picked, and the next attempt picks another copy.
  */
 export const ATTEMPTS: readonly Attempt[] = [
   { careful: false, batching: 'all', writer: 'client' },
@@ -24,7 +26,10 @@ export const ATTEMPTS: readonly Attempt[] = [
 ];
 
 /**
- * The attempt to make after a rollback: the next in ATTEMPTS, or the same again with new waivers or session messages.
+ * The attempt to make after a rollback:
+ *
+ * - 'next': the next entry of ATTEMPTS.
+ * - 'same': the same entry again, with a constraint disabled or with the client's settings applied.
  */
 export type Retry = 'next' | 'same';
 
@@ -37,14 +42,14 @@ export interface FailedAttempt {
   /** True if an UPDATE assumed that an identity column outside the key was unchanged. */
   readonly assumedIdentity: boolean;
   readonly usedClientRole: boolean;
-  /** Scans the transaction for session messages that the failed attempt lacked. Returns true if it found any. */
+  /** Scans the transaction for client settings that the failed attempt did not apply. Returns true if there are any. */
   findSessions(): Promise<boolean>;
   /**
-   * Waives the violated constraint for the next attempt. False if the error names no constraint, or it is already
-   * waived.
+   * Disables the violated constraint for the next attempt. Returns false if the error names no constraint, or if that
+   * constraint was already disabled.
    */
   waiveCheck(): boolean;
-  /** Waives the checks of deferrable keys. False if the error has another cause, or if they are already waived. */
+  /** Disables deferrable keys for the next attempt. False if they did not cause the error, or were already disabled. */
   waiveKeys(): boolean;
 }
 
@@ -57,24 +62,29 @@ interface RetryRule {
 const DUPLICATE = /^(23505|23P01)$/;
 /** check_violation, insufficient_privilege */
 const DEPENDS_ON_ROLE = /^(23514|42501)$/;
-/** Duplicate and missing keys, lost connections, conflicts, and failures of the server. */
+/**
+ * Errors that the client's settings cannot explain: duplicate and missing keys, lost connections, conflicts, and
+ * failures of the server.
+ */
 const INDEPENDENT_OF_SETTINGS = /^(2350[35]|08|40|5[3-8])/;
 
-/** The first matching rule decides. The order matters, because `findSessions` and the waivers have side effects. */
+/** The first matching rule decides. The order matters, because the methods of FailedAttempt have side effects. */
 const RETRY_RULES: readonly RetryRule[] = [
   // A deferrable key was temporarily duplicated, and a security-restricted operation cannot defer the check.
   { applies: (failed) => failed.waiveKeys(), retry: 'same' },
   // Combined changes can hit a duplicate key that the same changes do not hit when applied one by one.
   { applies: ({ error, usedBulk }) => usedBulk && DUPLICATE.test(error.sqlstate), retry: 'next' },
-  // An UPDATE that changes an identity column did not find its row, so the row still has its old key.
+  // An UPDATE may have missed its row by assuming an identity column unchanged. That row then keeps its old key, with
+  // which a later change collides.
   { applies: ({ error, assumedIdentity }) => assumedIdentity && DUPLICATE.test(error.sqlstate), retry: 'next' },
   // The client may have written the row under another role, in a SECURITY DEFINER function.
   { applies: ({ error, usedClientRole }) => usedClientRole && DEPENDS_ON_ROLE.test(error.sqlstate), retry: 'next' },
-  // A session message follows its rows, so the replay of a large transaction can fail before it reads the message.
+  // The client's settings are sent after its rows, so a large replay may have failed before it read those settings.
   { applies: (failed) => !INDEPENDENT_OF_SETTINGS.test(failed.error.sqlstate) && failed.findSessions(), retry: 'same' },
-  // The origin's UPDATE may not have recomputed the generated column. A careful attempt avoids recomputing it too.
+  // The replay recomputed a generated column that the origin's UPDATE may have left alone. An attempt with `careful`
+  // avoids recomputing it.
   { applies: ({ error, attempt }) => error.sqlstate === GENERATED_DIFFERS && !attempt.careful, retry: 'next' },
-  // The row passed its CHECK and NOT NULL constraints on the origin.
+  // A CHECK or NOT NULL constraint that fails here can be skipped, because the row has passed it on the origin.
   { applies: (failed) => failed.waiveCheck(), retry: 'same' },
 ];
 

@@ -47,7 +47,8 @@ SELECT w.pid, pg_catalog.pg_blocking_pids(w.pid) AS blockers
 FROM (SELECT DISTINCT pid FROM pg_catalog.pg_locks WHERE NOT granted) w`;
 
 /**
- * Returns the gids of the prepared transactions that backends wait for. Their locks have no PID, so the join uses XIDs.
+ * Returns the gids of the prepared transactions that block the backends in $1. The locks of a prepared transaction have
+ * no PID, so they are traced to its gid through its XID.
  */
 const PREPARED_HOLDERS = `
 WITH locks AS MATERIALIZED (SELECT * FROM pg_catalog.pg_locks WHERE pid IS NULL OR NOT granted)
@@ -64,9 +65,11 @@ JOIN pg_catalog.pg_prepared_xacts p ON p.transaction = x.transactionid
 WHERE w.pid = ANY ($1::pg_catalog.int4[]) AND NOT w.granted`;
 
 /**
- * Finds the table on which a backend waits, for statements that REPLAYS_ROWS does not match. The backend either has a
- * tuple lock, or waits for a lock on the table itself. A backend that waits for a unique key does neither, but has the
- * table's indexes open for writing.
+ * Infers from pg_locks the table on which a backend waits. Used if the statement's text does not show the table.
+ *
+ * - A backend that waits for a row has a tuple lock on the table.
+ * - A backend that waits for the table has a lock that is not granted.
+ * - A backend that waits for a unique key has the table's indexes open for writing.
  */
 const TABLES = `
 SELECT DISTINCT ON (pid) pid, coalesce(i.indrelid, relation)::pg_catalog.regclass::pg_catalog.text AS "table"

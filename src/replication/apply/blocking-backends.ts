@@ -22,8 +22,8 @@ export class BlockingBackends {
   }
 
   /**
-   * Aborts the backend's transaction. Returns whether this call aborted it, because the same backend is reported as a
-   * blocker repeatedly until its locks are released.
+   * Aborts the backend's transaction. Returns false if this call had no effect. Repeated calls are normal, because a
+   * backend is reported as a blocker until its locks are released.
    */
   async abort(pid: number, error: ErrorReport): Promise<boolean> {
     const { sqlstate, message, detail, hint } = error;

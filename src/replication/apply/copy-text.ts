@@ -71,8 +71,8 @@ export class CopyText {
   }
 
   /**
-   * Copies a value four bytes at a time, as most values need no escaping. Returns false if `#value` must be used
-   * instead.
+   * Copies a value four bytes at a time, without escaping, which most values do not need. Returns false if the value
+   * must be copied byte by byte with `#value`.
    */
   #plainValue(source: DataView, start: number, end: number): boolean {
     // The last word can extend up to three bytes past the value, in both the source and the destination.

@@ -8,8 +8,8 @@ export interface TableRecord {
 }
 
 /**
- * Receives the OIDs of partitions whose deleted rows may have moved to `target`, although the INSERT did not directly
- * follow the DELETE.
+ * Called if a row that is inserted into partition `target` may have moved there, but its INSERT cannot be paired with a
+ * DELETE for certain. `sources` are the OIDs of the partitions that it may have come from.
  */
 type OnPossibleMove = (sources: readonly string[], target: TableStatements) => void;
 
@@ -23,9 +23,11 @@ interface Unpaired {
 }
 
 /**
- * Finds the rows that may have moved to another partition. Logical decoding shows a move as a DELETE and an INSERT, so
- * a DELETE from a partition is delayed until the next change of the same partitioned table. Only the writes of a BEFORE
- * INSERT trigger or a CHECK can lie between the two. A client's own DELETE and INSERT in that order look the same.
+ * Finds the rows that may have moved to another partition. Logical decoding shows a move as a DELETE and an INSERT. To
+ * pair them, this class delays a DELETE from a partition until the next change of the same partitioned table.
+ *
+ * The INSERT directly follows the DELETE, unless a BEFORE INSERT trigger or a CHECK constraint writes in between. A
+ * client's separate DELETE and INSERT cannot be distinguished from a move.
  */
 export class DelayedDeletes {
   readonly #write: (change: TableRecord) => void;
@@ -45,8 +47,8 @@ export class DelayedDeletes {
   }
 
   /**
-   * Writes or delays the change. For the INSERT of a move, returns the matching DELETE instead; the caller applies
-   * both.
+   * Writes or delays the change. The exception is an INSERT that completes a move between partitions: this then writes
+   * nothing and returns the delayed DELETE, and the caller applies the pair.
    */
   add(change: TableRecord): TableRecord | undefined {
     const { root, oid, beforeInsert, hasTriggers } = change.table.info;
@@ -63,7 +65,8 @@ export class DelayedDeletes {
     const follows = deleted !== undefined && (deleted.record === previous || beforeInsert === true);
     const isMove = type === Message.insert && follows && deleted.table.info.oid !== oid;
     if (deleted !== undefined && !isMove) this.#writeUnpaired(root, deleted);
-    // Report earlier DELETEs even if this looks like a move: the matched DELETE may come from a BEFORE INSERT trigger.
+    // Even if `isMove` is true, the row may come from an earlier DELETE, because a BEFORE INSERT trigger may have run
+    // the latest DELETE.
     if (type === Message.insert) this.beforeInsert(change.table);
     if (isMove) return deleted;
     if (type === Message.delete) this.#delayed.set(root, change);
@@ -71,9 +74,7 @@ export class DelayedDeletes {
     return undefined;
   }
 
-  /**
-   * Reports the partitions from which a row that is inserted into `table` may have moved. Each is reported only once.
-   */
+  /** Call this before an INSERT into `table`. Reports, once each, the partitions that the row may have moved from. */
   beforeInsert(table: TableStatements): void {
     const { root, oid, beforeInsert, writers } = table.info;
     if (typeof root !== 'string' || (beforeInsert !== true && typeof writers?.ofCheck !== 'string')) return;

@@ -13,8 +13,10 @@ export function runsScript(statement: string): boolean {
 
 /**
  * Identifies the row changes that an extension's script made on the origin. Replay skips them, because the script runs
- * on this node too. They are the changes to tables of an extension between the CREATE or ALTER EXTENSION statement and
- * its end message. A table that does not exist here counts as well, because the script must have dropped it again.
+ * on this node too. A change during CREATE or ALTER EXTENSION counts as the script's in two cases:
+ *
+ * - Its table belongs to an extension.
+ * - Its table does not exist on this node, so the script must have dropped it.
  */
 export class ExtensionScripts {
   readonly #connection: ServerConnection;

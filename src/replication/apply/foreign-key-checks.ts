@@ -62,17 +62,18 @@ function keyOf(placed: PlacedForeignKey, { row, old }: RowChange): (Buffer | nul
 /**
  * Collects the foreign key values that a replay must check, because replay does not fire PostgreSQL's own triggers.
  * Each distinct value is checked once, after all rows and before PREPARE. The check also locks the parent FOR KEY
- * SHARE, as the transaction did on its origin. This lock detects a concurrent DELETE of the parent on another node:
+ * SHARE, as the transaction did on its origin.
  *
- * - If the DELETE is prepared on this node, the check waits, and the wait is handled as a conflict. If the DELETE is
+ * Suppose that node A inserts a child row while node B deletes the parent:
+ *
+ * - Where the DELETE is already prepared, the child's check waits, which is handled as a conflict. Where the DELETE is
  *   committed, the check fails with 23503.
- * - On the child's origin, the trigger has locked the parent. The replay of the DELETE waits there, which is also
- *   handled as a conflict.
- * - A committed child was prepared on every member, so its lock was held everywhere. A later DELETE sees the child in
- *   the trigger on its own origin. The replay of a DELETE therefore needs no check.
- * - It follows that a parent which the origin has checked can be missing only if the transaction has already lost a
- *   conflict, or if the nodes have diverged. So it is safe to tolerate a missing parent whenever the origin may have
- *   skipped the check.
+ * - On A, PostgreSQL's trigger has locked the parent. The replay of the DELETE waits, which is also a conflict.
+ * - If the child commits first, its transaction has held the lock on every member, so B's own trigger sees the child.
+ *   The replay of a DELETE therefore needs no check.
+ *
+ * So if the origin has checked a parent, that parent can be missing here only after a lost conflict, or if the nodes
+ * have diverged. That makes it safe to tolerate a missing parent whenever the origin may have skipped the check.
  */
 export class ForeignKeyChecks {
   #checks = new Map<string, ForeignKeyCheck>();
@@ -80,12 +81,13 @@ export class ForeignKeyChecks {
   #confirmed = new Set<string>();
   /** The number of keys whose parents were missing at the last check. */
   #left = 0;
-  /** The probes that have not been sent. */
+  /** The unsent queries that test whether an UPDATE changes a foreign key. */
   readonly #probes = new Map<PlacedForeignKey, Probe[]>();
 
   /**
-   * Whether enough keys have accumulated for an intermediate check. The threshold grows with the keys left from the
-   * last check. Otherwise, when children precede their parents, every new row would cause all keys to be checked again.
+   * Whether enough keys have accumulated to check them in the middle of the replay. Keys without a parent stay pending
+   * after a check, so they raise the threshold. With a fixed threshold, a transaction that inserts many children before
+   * their parents would recheck all keys after every row.
    */
   get isFull(): boolean {
     return this.#checks.size > MAX_PENDING_KEYS + 2 * this.#left;
@@ -153,7 +155,7 @@ export class ForeignKeyChecks {
     }
   }
 
-  /** Sends the table's pending probes, which determine whether its UPDATEs change a foreign key. */
+  /** Sends the queries that test whether the table's pending UPDATEs change a foreign key. */
   probe(table: TableStatements, sink: TableSink): void {
     for (const placed of table.foreignKeys) {
       const probes = this.#probes.get(placed);

@@ -7,18 +7,18 @@ import type { TableStatements } from './statements.ts';
 import { needsOwner } from './table-access.ts';
 
 /**
- * A query that determines whether an UPDATE changes a foreign key, which logical decoding does not show. It reads the
- * row before the replay updates it. The read may happen at any earlier point in the transaction, because every value
- * that is written in between gets its own check.
+ * A query that tests whether an UPDATE changes a foreign key, which logical decoding does not show. It compares the new
+ * value with the stored row, so it must run before the UPDATE. Other changes of the row may be replayed between the
+ * query and the UPDATE, because the values that they write are checked separately.
  */
 export interface Probe {
   /** The row's key, and then the values of the foreign key. */
   readonly values: readonly (Buffer | null)[];
-  /** The probe sets `isNew` unless the stored row already has these values. */
+  /** `isNew` is set to true unless the stored row already has these foreign key values. */
   readonly check: { isNew: boolean };
 }
 
-/** Sends the probes of one foreign key. They neither read nor lock the referenced table. */
+/** Sends the queries that test whether UPDATEs change this foreign key. They neither read nor lock the parent table. */
 export function sendProbes(
   sink: TableSink,
   table: TableStatements,

@@ -5,7 +5,7 @@ import { tableName } from './statements.ts';
 import { Message, readRelation, readRelationId } from '../pgoutput/messages.ts';
 import { readRowChange } from '../pgoutput/tuples.ts';
 
-/** Milliseconds after its last conflict for which a table counts as hot. */
+/** After a conflict on a table, the keys of its changed rows are compared for this many milliseconds. */
 const HOT_FOR = 10_000;
 /** Transactions with more bytes of changes than this are not scanned for keys. */
 const MAX_SCANNED_BYTES = 64 * 1024;
@@ -31,7 +31,7 @@ interface HotTable {
 
 interface Changes {
   readonly origin: NodeId | undefined;
-  /** The changed rows of hot tables. The map key consists of the database, the table and the row's key. */
+  /** The changed rows of tables with a recent conflict. The map key consists of database, table and row key. */
   readonly rows: ReadonlyMap<string, HotTable>;
 }
 
@@ -44,7 +44,7 @@ interface Changes {
  * monotonic milliseconds.
  */
 export class HotRows {
-  /** The hot tables, by database and quoted name. */
+  /** The tables with a recent conflict, by database and quoted name. */
   readonly #tables = new Map<string, HotTable>();
   readonly #transactions = new Map<Gid, Changes>();
 

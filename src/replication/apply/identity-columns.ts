@@ -5,7 +5,10 @@ import type { RowStatement, TableStatements } from './statements.ts';
 
 const SET_VALUES = { key: IDENTITY_VALUES, sql: `SELECT pg_catalog.set_config('${IDENTITY_VALUES}', $1, true)` };
 
-/** The tables in which one transaction can set identity columns; see catalog/sql/replay/identity-columns.sql. */
+/**
+ * Lets a replayed UPDATE set columns that are GENERATED ALWAYS AS IDENTITY, by adding a temporary trigger to the table
+ * (catalog/sql/replay/identity-columns.sql).
+ */
 export class IdentityColumns {
   readonly #asProxy: StatementSink;
   /**
@@ -19,7 +22,8 @@ export class IdentityColumns {
   }
 
   /**
-   * Adds the trigger that sets identity columns. Call this before getting the sink for a statement that has `identity`.
+   * Adds the trigger that sets identity columns. For a statement with `identity` values, call this before obtaining the
+   * TableSink that will run it.
    */
   open({ info: { oid } }: TableStatements): void {
     if (this.#open.has(oid)) return;

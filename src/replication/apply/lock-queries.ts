@@ -23,7 +23,7 @@ export class LockQueries {
     this.#pool = pool;
   }
 
-  /** Returns the blockers of the replays that are due and have run for at least `age` milliseconds. */
+  /** Returns the blockers of the replays that `isDue` selects and that have run for at least `age` milliseconds. */
   async blocked(age: number, isDue: (gid: Gid) => boolean): Promise<{ gid: Gid; blocked: Blocked }[]> {
     const running = new Map([...this.#pool.runningSince(performance.now() - age)].filter(([, gid]) => isDue(gid)));
     if (running.size === 0) return [];

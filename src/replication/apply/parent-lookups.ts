@@ -5,7 +5,7 @@ import type { ReplayRole } from './role.ts';
 
 type FlowControl = Pick<RolePipeline, 'full' | 'room'>;
 
-/** Finds and locks the referenced rows of the keys that foreign-key-checks.ts has collected for one transaction. */
+/** Finds and locks the parent rows for the foreign key values that one replayed transaction has written. */
 export class ParentLookups {
   readonly #checks: Iterable<ForeignKeyCheck>;
   readonly #role: ReplayRole;
@@ -38,7 +38,10 @@ export class ParentLookups {
     return missing;
   }
 
-  /** Throws if a row still has one of these keys. A row that the same transaction removed again needs no parent. */
+  /**
+   * Throws a foreign key violation if a child row still references one of the `missing` parents. There may be no such
+   * row, because the transaction may have deleted the child again.
+   */
   async refuseOrphans(missing: readonly ForeignKeyCheck[]): Promise<void> {
     if (missing.length === 0 || (await functionsMaySkipChecks(this.#role.catalog))) return;
     for (const check of missing) {
@@ -51,7 +54,10 @@ export class ParentLookups {
     }
   }
 
-  /** Returns the keys that rows were inserted with or changed to. Waits for the results of probes if necessary. */
+  /**
+   * Returns the checks of inserted or changed foreign key values. First waits for any queries that test whether an
+   * UPDATE has changed a value.
+   */
   async #newKeys(): Promise<ForeignKeyCheck[]> {
     const checks = [...this.#checks];
     if (checks.some(({ isNew }) => !isNew)) await this.#settle();

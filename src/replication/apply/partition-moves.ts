@@ -14,17 +14,19 @@ export function asUpdate(deleted: TableRecord, inserted: TableRecord): RowChange
 }
 
 /**
- * Decides how a replay moves rows between partitions. A concurrent statement silently skips a deleted row, but fails
- * with 40001 on a row that an UPDATE has moved. To preserve that error, a move is replayed as an UPDATE of the
- * partitioned table. If that is impossible, the replay locks the source partition, so that other writers take their
- * snapshots after the commit.
+ * Decides how to replay a row's move between partitions, which is decoded as a DELETE and an INSERT.
+ *
+ * On a single server, a statement that waits for the moved row fails with 40001. After a plain DELETE, it would
+ * silently skip the row. So the move is replayed as an UPDATE of the partitioned table. If that is impossible, the
+ * replay locks the source partition, so that other writers take their snapshots after the commit.
  */
 export class PartitionMoves {
   readonly #role: ReplayRole;
   readonly #cache: TableCache;
   readonly #settle: () => Promise<void>;
   /**
-   * The table to update for each source and target. The choice depends on roles, so it is cached for one transaction.
+   * For each pair of source and target partitions, the ancestor table whose UPDATE moves a row between them. The choice
+   * depends on roles, so it is cached for only one transaction.
    */
   readonly #routes = new Map<string, TableStatements | undefined>();
   readonly #counts = new Map<TableStatements, number>();
@@ -37,7 +39,10 @@ export class PartitionMoves {
     this.#settle = settle;
   }
 
-  /** Returns the table to update for one move, or locks the source and returns undefined. */
+  /**
+   * Returns the ancestor table whose UPDATE moves a row from `source` to `target`. If the move must be replayed as
+   * DELETE and INSERT, locks `source` and returns undefined.
+   */
   async route(source: TableStatements, target: TableStatements): Promise<TableStatements | undefined> {
     if (this.#locked.has(source)) return undefined;
     const key = `${source.id} ${target.id}`;
@@ -45,7 +50,7 @@ export class PartitionMoves {
     const route = this.#routes.get(key);
     const count = (this.#counts.get(source) ?? 0) + 1;
     this.#counts.set(source, count);
-    // Without a key, each UPDATE may have to read the whole partition.
+    // Limit the UPDATEs of a keyless partition, because each may have to read the whole partition.
     if (route !== undefined && (source.relation.identity !== 'f' || count <= MIN_BATCH_ROWS)) return route;
     this.#locked.add(source);
     this.#role.asProxy.once(`LOCK TABLE ${source.only} IN EXCLUSIVE MODE`);
@@ -53,7 +58,9 @@ export class PartitionMoves {
   }
 
   /**
-   * Locks the partitions with these OIDs, if other writes can come between the DELETE and INSERT of a move to `target`.
+   * Locks the partitions (by OID) from which rows may have moved to the given table, if a trigger or CHECK constraint
+   * of that table can write. Such writes separate a move's DELETE from its INSERT, so it cannot be replayed as an
+   * UPDATE.
    */
   lockSources(sources: readonly string[], { info }: TableStatements): void {
     const values = `'{${sources.join(',')}}', ${info.oid}, ${typeof info.writers?.ofCheck === 'string'}`;
@@ -85,10 +92,10 @@ export class PartitionMoves {
       columns.set(column.name, {
         ...column,
         identityAlways: above.columns.get(column.name)?.identityAlways === true,
-        // Unique columns need no special treatment, because a move locks the row FOR UPDATE in any case.
+        // Setting a unique column can lock the row FOR UPDATE, but a move takes that lock in any case.
         unique: false,
-        // Partition keys are used in lookups too, except domains: the equality operator of enums does not accept a
-        // domain.
+        // Also search by the partition key. Skip columns of a domain type, because the equality operator of enums does
+        // not accept a domain.
         indexed: column.indexed || (operators.has(column.name) && column.bare === null),
         equals: column.equals ?? operators.get(column.name) ?? null,
       });

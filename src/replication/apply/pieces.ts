@@ -55,7 +55,7 @@ export async function* pieces(source: RemoteSource, start = 0): AsyncIterable<Bu
   }
 }
 
-/** A peer that cannot supply the changes sends only an error text. Report it as io_error, as that peer itself would. */
+/** Throws a failed read as io_error. A peer that cannot supply the changes sends an error text without its SQLSTATE. */
 function unreadable(error: Error): never {
   throw error instanceof PgError ? error : new PgError('58030', error.message);
 }

@@ -39,7 +39,8 @@ export class StatementPipeline {
    */
   #unconfirmed: string[] = [];
   /**
-   * The names returned by `nameOf`, which must stay valid until `value`. If evicted earlier, they wait in `#evicted`.
+   * The statement names that `nameOf` has returned since the last call of `value`. The next call may EXECUTE them. If
+   * the cache evicts such a name meanwhile, it goes to `#evicted`, and its statement is closed after that call.
    */
   readonly #named = new Set<string>();
   readonly #evicted: string[] = [];
@@ -167,8 +168,8 @@ export class StatementPipeline {
     while (this.#outstanding > 0) await this.#nextReply();
     const error = this.#error;
     this.#error = undefined;
-    // A Parse that came after the error was skipped: none of this batch's names can be relied on.
-    // Closing a statement that does not exist is not an error.
+    // The server skips every Parse after an error, so discard all statements that were prepared since the last
+    // `settle`. Closing a statement that does not exist is harmless.
     if (error !== undefined) for (const key of this.#unconfirmed) this.#prepared.delete(key);
     this.#unconfirmed = [];
     return error;

@@ -10,7 +10,8 @@ export interface PlacedForeignKey {
   readonly foreignKey: ForeignKey;
   readonly positions: readonly number[];
   /**
-   * For each of `positions`, whether it is a column of the foreign key itself. NULL in such a column needs no parent.
+   * For each of `positions`: true for a column of the foreign key, false for a mere input of a generated column. A row
+   * with NULL in a column of the foreign key needs no parent.
    */
   readonly isKey: readonly boolean[];
   readonly hasGenerated: boolean;
@@ -26,7 +27,8 @@ export function placeForeignKey(relation: Relation, info: TableInfo, foreignKey:
     const value = (name: string) => `${placeholders[names.indexOf(name)]}::${typeOf(name)}`;
     return foreignKey.columns.map((name) => {
       const computed = info.columns.get(name)?.computed;
-      // Cast to the base type, because the parent's owner must not run the constraints of the child's domain.
+      // Cast a domain to its base type. The query may run as the parent table's owner, who must not execute the
+      // constraints of the child's domain.
       const bare = info.columns.get(name)?.bare ?? typeOf(name);
       if (computed === undefined || computed === null) return `${placeholders[names.indexOf(name)]}::${bare}`;
       const row = computed.from.map((input) => `${value(input)} AS ${quote(input)}`).join(', ');
@@ -43,8 +45,8 @@ export function placeForeignKey(relation: Relation, info: TableInfo, foreignKey:
 }
 
 /**
- * Returns a value as an inline SQL expression. A statement that contains the expression of a generated column must be
- * parsed by the table's owner, and therefore cannot have parameters.
+ * Returns a value as an inline SQL expression, for statements that contain a generated column's expression. Such a
+ * statement must be parsed as the table's owner, which RoleBatch does only for statements without parameters.
  */
 export const constant = (value: Buffer | null): string => {
   if (value === null) return 'NULL';

@@ -2,9 +2,13 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../commit/origins.ts';
 
 /**
- * The kind of a PostgreSQL process that serves no client of this proxy: one of the proxy's own connections, `pgmm
- * verify`, the reader of a logical copy, a session that bypasses the proxy, or a server process such as autovacuum or a
- * walsender.
+ * The kind of a PostgreSQL process that serves no client of this proxy:
+ *
+ * - 'proxy': one of the proxy's own connections.
+ * - 'verify': a connection of `pgmm verify`.
+ * - 'copy': a session that reads the data for a logical copy.
+ * - 'direct': a session that bypasses the proxy.
+ * - 'server': a server process, such as autovacuum or a walsender.
  */
 export type ProcessKind = 'proxy' | 'verify' | 'copy' | 'direct' | 'server';
 

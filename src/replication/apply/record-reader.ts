@@ -1,8 +1,8 @@
 import { isLarge, LargeMessage } from '../../wire/large-message.ts';
 
 /**
- * A fast path that consumes complete records from offset `at` without allocating an object for each. Returns the offset
- * of the first record that it did not consume.
+ * Consumes consecutive complete records from offset `at` in bulk, which avoids allocating an object for each. Returns
+ * the offset of the first record that it did not consume.
  */
 export type TakeRun = (bytes: Buffer, at: number) => number;
 

@@ -5,12 +5,13 @@ const BEGIN = 'SELECT WHERE multimaster.begin_refill($1::pg_catalog.regclass, $2
 const END = 'SELECT multimaster.end_refill($1::pg_catalog.regclass)';
 
 /**
- * Hides the replacement of all rows of a relation from the consumers of change streams
+ * A refill replaces all rows of a relation, after a table rewrite or a refresh of a materialized view. This class hides
+ * those row changes from outside consumers of logical decoding, which would not see them on a single server either
  * (catalog/sql/streams/refill.sql).
  */
 export class Refill {
   readonly #sink: StatementSink;
-  /** The relation that is being refilled. `id` is the OID of the transfer table that carries its new rows. */
+  /** The relation whose rows are being replaced. `id` is the OID of the origin's scratch table with the new rows. */
   #open: { readonly id: number; readonly name: Buffer } | undefined;
 
   constructor(sink: StatementSink) {
@@ -22,8 +23,8 @@ export class Refill {
   }
 
   /**
-   * Tries to begin a refill, which empties the relation. After the pipeline has settled, `isOpen` shows whether it
-   * began.
+   * Empties the relation and hides its changes from logical decoding. Does nothing if no outside consumer has a slot.
+   * Once the statement has completed, `isOpen` shows whether the changes are hidden.
    */
   begin(id: number, table: string, isView: boolean): void {
     const name = Buffer.from(table);
@@ -32,7 +33,7 @@ export class Refill {
     });
   }
 
-  /** Whether this record ends the refill in progress, because it does not belong to the transfer table. */
+  /** Whether this record comes after the last replacement row: it is not about the scratch table with those rows. */
   isEndedBy(record: Buffer): boolean {
     if (this.#open === undefined || record[0] === Message.type) return false;
     const isOfTable = record[0] === Message.insert || record[0] === Message.relation;

@@ -16,7 +16,10 @@ export interface ReplayWatchOptions {
   /** The databases to monitor. Empty while PostgreSQL is unavailable. */
   readonly databases: () => Iterable<DatabaseReplica>;
   readonly victim: (pid: number) => ConflictVictim | undefined;
-  /** True for a client's backend, unless it waits for an advisory lock, which could hide a deadlock with the replay. */
+  /**
+   * Whether a replay may wait for this backend. True only for a client's backend that is not waiting for an advisory
+   * lock, because such a wait could be part of an undetected deadlock with the replay.
+   */
   readonly mayBeAwaited: (pid: number) => boolean;
   readonly events: Pick<ReplicaEvents, 'blocked' | 'progress'>;
   /** Called when a replay is found waiting for a row of this table. */
@@ -65,8 +68,8 @@ export class ReplayWatch {
   }
 
   /**
-   * Milliseconds for which a replay runs before its first check. The delay grows while checks find no blocker, because
-   * they would only add load to a server that is already slow.
+   * Milliseconds for which a replay runs before it is first checked for lock waits. The delay grows while checks find
+   * no blocker: the server is then merely slow, and more checks would add to its load.
    */
   get #firstCheckDelay(): number {
     const { conflictCheckAfter } = this.#options;
@@ -122,9 +125,10 @@ export class ReplayWatch {
   }
 
   /**
-   * Schedules a replay's next check, with exponential backoff while the blocker stays the same. That conflict is
-   * already being resolved, and a check costs more with every session that waits for the row. `holder` is '' if there
-   * is no blocker.
+   * Schedules a replay's next check for lock waits. `holder` identifies its blocker, or is '' if there is none.
+   *
+   * The pause doubles while the blocker stays the same. The conflict with that blocker is already being resolved, and
+   * checks are expensive when many sessions wait for one row.
    */
   #scheduleCheck(gid: Gid, holder: string, before: Backoff | undefined, longest: number): void {
     const shortest = this.#options.conflictCheckAfter / 2;
@@ -148,7 +152,10 @@ export class ReplayWatch {
     }
   }
 
-  /** Classifies the blockers that are neither sessions nor replays. Usually there is none, and no query is sent. */
+  /**
+   * Classifies the blockers that are neither the proxy's client sessions nor replays. Usually there are none, and no
+   * query is sent.
+   */
   #kindsOf(waits: readonly { blocked: Blocked }[], { pool, lockQueries }: DatabaseReplica): Promise<Kinds> {
     const pids = waits.flatMap(({ blocked: { holder, between } }) =>
       holder.type === 'backend' ? [...between, holder.pid] : between,
@@ -157,8 +164,8 @@ export class ReplayWatch {
   }
 
   /**
-   * Returns the holder to report. The cluster cannot abort a transaction that was prepared directly on PostgreSQL, so
-   * such a transaction is treated as a server process.
+   * Returns the blocker to report. A transaction that was prepared directly on PostgreSQL is reported as a server
+   * process, because the cluster cannot abort it.
    */
   #holderOf({ holder, table }: Blocked): Blocked['holder'] {
     if (holder.type === 'backend' || parseGid(holder.gid) !== undefined) return holder;
@@ -170,8 +177,8 @@ export class ReplayWatch {
   }
 
   /**
-   * Whether the replay should wait for this backend's table lock instead of treating it as a conflict. A replayed
-   * transaction without the write lease does not wait for a transaction that has the lease, but loses the conflict.
+   * Whether the replay should wait for this backend's table lock. If not, the two transactions conflict. For example,
+   * if only the local transaction runs under the write lease, the replay does not wait, and loses the conflict.
    */
   #awaits(gid: Gid, pid: number, kinds: Kinds): boolean {
     const { victim, mayBeAwaited } = this.#options;
@@ -207,7 +214,8 @@ export class ReplayWatch {
       if (precedence !== undefined && isOlder(precedence, gid))
         return events.blocked(gid, { type: 'backend', pid, precedence }, table);
     }
-    // A server process cannot retry as a client can, so it is terminated only for an already committed transaction.
+    // The replay waits for a server process such as autovacuum, which cannot retry as a client can. Such a process is
+    // terminated only if the replayed transaction is already committed.
     const reportBackend = (pid: number): void => {
       const isAwaited = isOfServer(pid, kinds);
       if (isAwaited) database.pool.markWaiting(gid);
@@ -220,7 +228,8 @@ export class ReplayWatch {
       events.blocked(gid, { type: 'transaction', gid: other, between: clients }, table);
       if (!isOlder(gid, other)) return;
     }
-    // Clients ahead of the replay in the lock queue would get the row next and lose then, so report them now.
+    // Also report the clients ahead of the replay in the lock queue. Each would get the row next, block the replay, and
+    // be aborted then.
     for (const pid of clients) reportBackend(pid);
   }
 }

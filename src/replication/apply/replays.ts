@@ -40,7 +40,8 @@ export class Replays {
   }
 
   /**
-   * Starts a requested replay. If HotRows finds a conflict, reports it first, so that the core can cancel the replay.
+   * Starts a requested replay. If another undecided transaction is known to change one of the same rows, reports that
+   * conflict first, so that the core can cancel the replay.
    */
   begin(gid: Gid): void {
     const { open, events, generation } = this.#options;
@@ -67,8 +68,8 @@ export class Replays {
   }
 
   /**
-   * Returns the conflicts that HotRows finds. An error is only logged: a missed conflict appears later as a lock wait,
-   * and damaged changes fail in their replay.
+   * Finds conflicts by comparing the keys of changed rows. An error is only logged, which is safe: a missed conflict
+   * appears later as a lock wait, and damaged changes make their replay fail.
    */
   #findConflicts(gid: Gid, database: string, data: Uint8Array): readonly RowConflict[] {
     try {

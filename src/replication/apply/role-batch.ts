@@ -60,7 +60,7 @@ export class RoleBatch implements TableSink {
   readonly #checks: (RowCheck | undefined)[] = [];
   /** The tables whose owners were checked. */
   readonly #used = new Set<TableAccess>();
-  /** The views through which an owner can access all rows, by table name. They are dropped at the end of the batch. */
+  /** By table name, the views created for owners who cannot access all rows directly. `send` drops them. */
   readonly #views = new Map<string, string>();
   /** The current table and its view, if the next statements must go through a view. */
   #viewed: { readonly table: string; readonly view: string } | undefined;
@@ -84,7 +84,7 @@ export class RoleBatch implements TableSink {
     if (!needsView) return;
     let view = this.#views.get(name);
     if (view === undefined) {
-      // The name is random, because it stays reserved for as long as the transaction that used it is prepared.
+      // Use a random name. A prepared transaction keeps the name of its view reserved, so a fixed name would collide.
       view = `multimaster."view ${randomBytes(8).toString('hex')}"`;
       this.#views.set(name, view);
       this.#pipeline.once(`SELECT multimaster.create_owner_view(${[view, name, owner].map(literal).join(', ')})`);
@@ -113,7 +113,8 @@ export class RoleBatch implements TableSink {
   }
 
   /**
-   * A statement without parameters is even parsed under the chosen role, so it may safely contain a user's expression.
+   * Adds a statement. If it has no parameters, the batch's role also parses it, so it may safely contain a user's
+   * expression.
    */
   once(sql: string, parameters: readonly (Buffer | null)[] = [], check?: RowCheck): void {
     if (parameters.length > 0) return this.prepared({ key: sql, sql, parameters }, check);

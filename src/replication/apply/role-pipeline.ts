@@ -11,8 +11,8 @@ export interface Writer {
   readonly role: string | null;
   readonly sessionRole: string | null;
   /**
-   * The privileges, as an array literal, that the client's role needs to run the statement on a superuser's table. Null
-   * if the statement must not run under that role.
+   * A statement on a superuser's table runs as the client's role only if that role has these privileges (an array
+   * literal). Null means that it never runs as the client's role.
    */
   readonly privileges: string | null;
 }
@@ -31,7 +31,7 @@ const BATCH_SIZE = 128 * 1024;
 export class RolePipeline {
   readonly #pipeline: StatementPipeline;
   readonly #asProxy: TableSink;
-  /** The tables that this transaction has locked and checked since a user's code last ran. */
+  /** The tables that are locked and whose cached TableAccess is verified. Cleared whenever user code may have run. */
   readonly #checked = new Map<TableAccess, TableLock>();
   #batch: RoleBatch | undefined;
 
@@ -50,7 +50,10 @@ export class RolePipeline {
     this.#checked.clear();
   }
 
-  /** Locks and checks a table, and returns a sink that runs statements on it under the appropriate role. */
+  /**
+   * Locks a table, verifies that `access` is still current, and returns a sink that runs statements on the table under
+   * the appropriate role.
+   */
   forTable(access: TableAccess, lock: TableLock, writer?: Writer): TableSink {
     const usesWriter = access.hasCode && writer !== undefined;
     if (usesWriter || needsOwner(access)) return this.forOwner(access, lock, writer);

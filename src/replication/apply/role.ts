@@ -13,15 +13,20 @@ import type { TableStatements } from './statements.ts';
 import { needsOwner } from './table-access.ts';
 
 /**
- * The role that writes to a superuser's table. With 'client', it is the client's role if a session message names one.
- * With 'proxy', it is always the table's owner.
+ * The role that writes to a table that a superuser owns:
+ *
+ * - 'client': the original client's role, if the origin has sent it.
+ * - 'proxy': always the table's owner.
  */
 export type RowWriter = 'client' | 'proxy';
 
 /**
- * Applies the client's settings from a session message. Any role can emit such a message, and the apply session runs as
- * a superuser. So this skips superuser-only settings, settings that a module or language may define once it is loaded,
- * and unknown settings.
+ * Applies the client's settings, which arrive in a logical message. Any role can forge that message, and the apply
+ * session is a superuser's. So the query skips:
+ *
+ * - settings that only a superuser may change;
+ * - settings that an extension or language may define once it is loaded;
+ * - unknown settings.
  */
 const SET_SETTINGS = `
 SELECT pg_catalog.set_config(s.key, s.value, true) FROM pg_catalog.json_each_text($1::pg_catalog.json) s
@@ -37,9 +42,9 @@ WHERE CASE WHEN s.key OPERATOR(pg_catalog.~) '[.]' THEN
     AND pg_catalog.current_setting(s.key, true) IS NOT NULL END`;
 
 /**
- * The built-in settings that are copied from the client. They do not affect how replayed values are parsed, because
- * dates and times arrive in ISO format with offsets. lc_monetary, array_nulls and xmloption would, so they are
- * excluded.
+ * The built-in settings that are copied from the client. None may affect how replayed values are parsed, which rules
+ * out lc_monetary, array_nulls and xmloption. DateStyle and TimeZone are safe, because dates and times arrive in ISO
+ * format with offsets.
  */
 const CLIENT_SETTINGS = [
   ...['DateStyle', 'IntervalStyle', 'TimeZone', 'bytea_output', 'xmlbinary'],
@@ -71,12 +76,12 @@ const list = (names: readonly string[]): Buffer => Buffer.from(`{${names.join(',
  * replay has no other way to send a statement. A schema statement chooses its role itself (catalog/ddl-message.ts).
  *
  * Rows are written under the client's settings, because generated columns, CHECK constraints, indexes and domains can
- * depend on them. Those settings stay in effect until `resetSettings` or the next session message.
+ * depend on them. Those settings stay in effect until `resetSettings` or `nextSession`.
  */
 export class ReplayRole {
   /** The sink for the proxy's own statements, which run under its superuser role. */
   readonly asProxy: StatementSink;
-  /** Runs the proxy's own catalog queries. The caller settles the pipeline first. */
+  /** The connection for the proxy's own catalog queries. The caller must first wait for all pipelined statements. */
   readonly catalog: ServerConnection;
   readonly #pipeline: RolePipeline;
   #sessions: readonly (OriginSession | undefined)[] = [];
@@ -93,7 +98,8 @@ export class ReplayRole {
   }
 
   /**
-   * Starts an attempt. The caller passes all session messages in advance, because each follows the rows it describes.
+   * Starts a replay attempt. `sessionMessages` carry the clients' settings and roles. The caller collects them in
+   * advance, because in the WAL each message comes after the rows that it applies to.
    */
   begin(sessionMessages: readonly Buffer[], writer: RowWriter): void {
     this.#sessions = sessionMessages.map(readSession);
@@ -104,7 +110,9 @@ export class ReplayRole {
     this.#pipeline.begin();
   }
 
-  /** True if the replay reached a session message that was not passed to `begin`. */
+  /**
+   * True if the replay has met a message with client settings that `begin` did not get, and so wrote rows without them.
+   */
   get missedSession(): boolean {
     return this.#at > this.#sessions.length;
   }
@@ -159,7 +167,8 @@ export class ReplayRole {
   }
 
   /**
-   * The client session whose search path a foreign key query uses. After the final session message, that one applies.
+   * The client session whose search path the foreign key queries use. This is the session that wrote the current rows
+   * or, at the end of the replay, the last session.
    */
   get #reader(): Writer | undefined {
     const session = this.#sessions.at(this.#at) ?? this.#sessions.at(-1);
@@ -175,7 +184,10 @@ export class ReplayRole {
     for (const sql of statements) this.#pipeline.once(sql);
   }
 
-  /** Adds a statement that the origin sent as a row, to complete a schema statement; see catalog/sql/ddl/rows.sql. */
+  /**
+   * Adds a follow-up statement that the origin sent after DDL, for example to set the value that 'now' had there
+   * (catalog/sql/ddl/rows.sql).
+   */
   runForOrigin(statement: Buffer | null): void {
     this.#pipeline.once(RUN_FOR_ORIGIN, [statement]);
   }
@@ -188,7 +200,8 @@ export class ReplayRole {
   }
 
   /**
-   * Advances to the next session. Call this at each session message, because a message describes the rows before it.
+   * Switches to the next client's settings. Call this on reaching a message with client settings, because that message
+   * ends the rows that it applies to.
    */
   nextSession(): void {
     this.resetSettings();

@@ -88,7 +88,8 @@ export class RowChanges {
   }
 
   /**
-   * Prepares `table` for a write and returns its sink. `named` is the ancestor, if a partition is written through one.
+   * Prepares `table` for a write, and returns the sink for the statement. `named` is the table that the statement
+   * names: `table` itself, or its ancestor if a row moves between partitions.
    */
   #sinkFor(table: TableStatements, type: RowChange['type'], named = table): TableSink {
     const { name, info } = table;
@@ -106,8 +107,8 @@ export class RowChanges {
   #send(table: TableStatements, change: RowChange): void {
     let statement = table.build(change, this.#careful);
     if (statement.identity !== undefined) {
-      // Catch-up uses DELETE and INSERT instead of the identity trigger. Adding the trigger can lock a row of pg_class,
-      // and a transaction later in the log must not get that lock first.
+      // An UPDATE needs a temporary trigger to set an identity column, and adding that trigger can lock a row of
+      // pg_class. During catch-up, the lock could block a replay that must commit first, so use DELETE and INSERT then.
       if (this.#isDecided) statement = table.replace(change, this.#careful);
       else this.identity.open(table);
     }

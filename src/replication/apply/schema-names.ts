@@ -22,7 +22,7 @@ export class SchemaNames {
   rename({ from, to }: SchemaRename): void {
     const before = [...this.#names].find(([, name]) => name === from)?.[0];
     if (before !== undefined) this.#names.set(before, to);
-    // If the original `from` was already renamed, this schema was created by the transaction and needs no entry.
+    // If `from` already has an entry, the transaction has reused that name for a new schema, which needs no entry.
     else if (!this.#names.has(from)) this.#names.set(from, to);
   }
 

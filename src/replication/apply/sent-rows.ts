@@ -3,9 +3,9 @@ import { readRelation, type Relation } from '../pgoutput/messages.ts';
 import { SENT_ROWS, SENT_STATEMENTS } from '../decode/transaction-records.ts';
 
 /**
- * Maps transfer tables to their target relations. An origin uses a transfer table to send the complete new contents of
- * a relation (catalog/sql/ddl/rows.sql). A logical message directly before the table names the target. A forged message
- * has no effect by itself, because only a superuser can create a transfer table.
+ * Maps transfer tables to their targets. A _transfer table_ is a scratch table through which the origin sends the
+ * complete new contents of a target relation (catalog/sql/ddl/rows.sql). A preceding logical message names the target.
+ * Forging that message achieves nothing, because only a superuser can create a transfer table.
  */
 export class SentRows {
   readonly #awaited = new Map<number, Relation>();
@@ -13,7 +13,10 @@ export class SentRows {
   #statements: number | undefined;
   #relation: Pick<Relation, 'schema' | 'name'> | undefined;
 
-  /** Records the target of the next transfer table. Any role can emit this message, so malformed content is ignored. */
+  /**
+   * Records which relation the origin is about to send in full. Any role can emit this message, so malformed content is
+   * ignored.
+   */
   message(content: Buffer): void {
     const relation = readRelationName(content);
     if (relation === undefined) return;
@@ -24,9 +27,9 @@ export class SentRows {
   }
 
   /**
-   * Records a table that does not exist on this node yet, so that its rows are skipped. Inside a function, CREATE TABLE
-   * AS is announced only after the rows that it wrote, and all rows are then sent again. `finish` verifies that they
-   * were.
+   * Records a table that does not exist on this node yet, so that its rows are skipped. This happens for CREATE TABLE
+   * AS inside a function: the origin sends the rows, then the statement, and then all rows again. `finish` throws if
+   * the rows were not sent again.
    */
   awaits(relation: Relation): void {
     this.#awaited.set(relation.id, relation);
@@ -42,7 +45,8 @@ export class SentRows {
   }
 
   /**
-   * Whether a RELATION message describes the table that carries follow-up statements of DDL. If so, records its OID.
+   * Whether a RELATION message describes `replayed_statement`, the table whose rows are statements to run after DDL. If
+   * so, records the table's OID.
    */
   isStatementTable(bytes: Buffer): boolean {
     if (!bytes.toString('latin1', 5, 5 + SENT_STATEMENTS.length).startsWith(SENT_STATEMENTS)) return false;
@@ -54,18 +58,21 @@ export class SentRows {
     return relation === this.#statements;
   }
 
-  /** Returns a cache key for the table definition in a RELATION message. A transfer table's key includes its target. */
+  /**
+   * Returns a cache key for the table definition in a RELATION message. If the table is a scratch table that carries
+   * another relation's rows, the key also names that relation.
+   */
   key(bytes: Buffer): string {
     const key = bytes.toString('latin1', 5);
     return key.startsWith(SENT_ROWS) ? `${JSON.stringify(this.#relation)} ${key}` : key;
   }
 
-  /** Whether a result of `key` denotes a transfer table. */
+  /** Whether a result of `key` denotes a scratch table that carries another relation's rows. */
   isRewritten(key: string): boolean {
     return key.includes(` ${SENT_ROWS}`);
   }
 
-  /** Parses a RELATION message. For a transfer table, the result has the name of the target relation. */
+  /** Parses a RELATION message. A scratch table gets the name of the relation whose rows it carries. */
   read(bytes: Buffer): Relation {
     const relation = readRelation(bytes);
     if (!bytes.toString('latin1', 5, 5 + SENT_ROWS.length).startsWith(SENT_ROWS)) return relation;

@@ -19,8 +19,8 @@ const isText = (value: unknown): boolean => typeof value === 'string';
 const NAMES_CATALOG = /(?:^|[\s",])pg_catalog(?:$|[\s",])/i;
 
 /**
- * Parses a session message. Any role can emit one, so this returns undefined unless it has the form that a proxy
- * writes.
+ * Parses a session message, which carries a client's settings and roles. Any role can emit such a message, so this
+ * returns undefined unless the content has the form that a proxy writes.
  */
 export function readSession(content: Buffer): OriginSession | undefined {
   let parsed: Partial<Record<keyof OriginSession | 'writer', unknown>> | null;
@@ -29,7 +29,7 @@ export function readSession(content: Buffer): OriginSession | undefined {
   } catch {
     return undefined;
   }
-  // An older proxy sends no `writer`, and `role` only if a value depends on it.
+  // An older proxy never sends `writer`. It sends `role` only if a value in the rows depends on the role.
   const { settings, path, writer = null, sessionRole = null } = parsed ?? {};
   const role = parsed?.role ?? writer;
   const isSession =
@@ -42,7 +42,7 @@ export function readSession(content: Buffer): OriginSession | undefined {
   return { settings, path, role, sessionRole } as OriginSession;
 }
 
-/** Returns the contents of the session messages of a transaction that is read in pieces. */
+/** Returns the messages with client settings and roles from a transaction that is read in pieces. */
 export async function scanForSessions(pieces: Iterable<Buffer> | AsyncIterable<Buffer>): Promise<Buffer[]> {
   const messages: Buffer[] = [];
   const reader = new RecordReader();
@@ -50,9 +50,7 @@ export async function scanForSessions(pieces: Iterable<Buffer> | AsyncIterable<B
   return messages;
 }
 
-/**
- * Returns the session messages of an in-memory transaction. Most have none, which a byte search shows without parsing.
- */
+/** Like `scanForSessions`, for changes in memory. A byte search avoids parsing if, as usual, there is no message. */
 export function sessionsOf(data: Buffer): Buffer[] {
   return data.includes(SESSION_PREFIX) ? [...sessionsIn(new RecordReader().push(data))] : [];
 }

@@ -56,8 +56,8 @@ export class SignedStatements {
 }
 
 /**
- * Builds the replay of a schema statement. DDL from inside a function arrives as it was written, so `withoutRows` must
- * be applied here.
+ * Builds the replay of a schema statement. Statements such as CREATE TABLE AS get WITH NO DATA, because their rows are
+ * replicated. The origin has not added that clause if the statement ran inside a function.
  */
 const replayed = (ddl: DdlStatement): ReplayedDdl => ({
   statements: replayStatements({ ...ddl, statement: withoutRows(ddl.statement) }),

@@ -25,7 +25,8 @@ export async function roomForStandIns(control: ControlClient): Promise<number> {
 interface Room {
   left: number;
   /**
-   * The sessions that were connecting during the query. They are subtracted from `left`, so they may be counted twice.
+   * The sessions that were still connecting when the free connections were counted. All are subtracted from `left`,
+   * which is therefore too low if PostgreSQL had already counted some of them.
    */
   readonly opening: readonly Promise<unknown>[];
 }
@@ -67,7 +68,8 @@ export class StandInSessions {
   }
 
   #takeSpare(): ApplySession | undefined {
-    // Prefer the oldest session. A query for lock waits may just have seen the newest in its previous transaction.
+    // Prefer the session that has been idle longest. A running query for lock waits may have seen a recently used
+    // session's old locks, which would then be attributed to the new stand-in.
     for (const [session, idle] of [...this.#spares].slice(-ROTATION)) {
       clearTimeout(idle);
       this.#spares.delete(session);

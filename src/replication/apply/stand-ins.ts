@@ -10,7 +10,7 @@ const WARNING_PAUSE = 10_000;
 interface StandIn {
   readonly gid: Gid;
   borrowed: { readonly session: ApplySession; readonly from: StandInSessions } | undefined;
-  /** True if the stand-in has taken a complete list of its transaction's locks, and every incremental list since. */
+  /** True if the stand-in holds all locks that the origin has listed: a complete list, and every addition since. */
   isComplete: boolean;
   isDropped: boolean;
   /** Resolves when the stand-in has processed all lock requests so far. Never rejects. */
@@ -129,7 +129,8 @@ export class StandIns {
   }
 
   /**
-   * Returns the backend's stand-in as a party to a conflict. It has the priority of the transaction that it represents.
+   * Returns a handle for aborting the stand-in in this backend. A stand-in has the conflict priority of the transaction
+   * that it represents.
    */
   victim(pid: number): ConflictVictim | undefined {
     const gid = this.gidOf(pid);

@@ -161,8 +161,9 @@ export class TableStatements {
   }
 
   /**
-   * Under a BEFORE UPDATE trigger, even one that does not fire, PostgreSQL locks the row FOR UPDATE if the statement
-   * names a unique column. That would conflict with foreign key checks, so such a column is set only if it changes.
+   * Builds the UPDATE of one row. If the table has a BEFORE UPDATE trigger, unique columns are set only if they change.
+   * With such a trigger, even one that does not fire, setting a unique column makes PostgreSQL lock the row FOR UPDATE,
+   * which would block foreign key checks.
    */
   #update({ old, oldIsKey, row = [] }: RowChange, careful: boolean, setsIdentity: boolean): Statement {
     const parameters = new Parameters();
@@ -175,12 +176,13 @@ export class TableStatements {
     );
     const assignments = written.map((i): Assignment => [i, parameters.add(row[i])]);
     const { condition, shape } = this.match(old ?? row, byKey, parameters, careful);
-    // Require identity columns to be unchanged. If one has changed, no row is found, and a careful attempt follows.
+    // Require identity columns to be unchanged. If one has changed, no row is found, and the replay is retried with
+    // `careful`, which sets them.
     const hidden = setsIdentity ? [] : this.#hiddenIdentity;
     const unchanged = hidden.map((i) => `${this.#quoted(i)} = ${parameters.add(row[i])}`);
     const complete = written.length === this.writtenColumns.length;
-    // Avoid setting unchanged inputs of a generated column, because PostgreSQL would recompute it. With a trigger, the
-    // column is recomputed in any case.
+    // Setting an input of a generated column makes PostgreSQL recompute that column, so leave unchanged inputs alone.
+    // That does not help with a BEFORE UPDATE trigger, which always causes recomputation.
     const sparesInputs = careful && !hasTrigger && this.info.hasChecksums === true;
     const kind = `${setsIdentity ? 'a' : sparesInputs ? 'g' : 'u'}${complete ? '*' : written.join(',')};${shape}`;
     return this.#statement(kind, parameters.values, () => {
@@ -207,9 +209,11 @@ export class TableStatements {
   }
 
   /**
-   * Returns an UPDATE that sets the columns chosen by `isSpared` only in rows where at least one of them changes.
-   * `update` builds a statement from a SET list, and that statement must end with its WHERE condition. `alias` is the
-   * prefix of the table's columns in it.
+   * Returns an UPDATE that avoids setting certain columns needlessly.
+   *
+   * - `isSpared` selects those columns. They are set only in rows where at least one of them changes.
+   * - `update` builds the statement from a SET list. The statement must end with its WHERE condition.
+   * - `alias` is the prefix of the table's columns in that statement, such as "t.".
    */
   updateSql(
     assignments: readonly Assignment[],
@@ -251,8 +255,8 @@ export class TableStatements {
   }
 
   /**
-   * Returns a statement that applies an UPDATE as DELETE and INSERT. A concurrent statement that waits for the row
-   * would skip it. Values that were not sent are taken from the deleted row.
+   * Returns a statement that applies an UPDATE as DELETE and INSERT. Values that were not sent are taken from the
+   * deleted row. This is unsafe with concurrent writers, because a statement that waits for the row would skip it.
    */
   replace({ old, oldIsKey, row = [] }: RowChange, careful: boolean): Statement {
     const parameters = new Parameters();
@@ -277,8 +281,8 @@ export class TableStatements {
   }
 
   /**
-   * Returns a query that finds a row only if it has the given foreign key. `values` has the row's key, then the foreign
-   * key.
+   * Returns a query that finds a row only if its foreign key columns have the given values. `values` lists the row's
+   * key first, and then those values.
    */
   rowWith(placed: PlacedForeignKey, values: readonly (Buffer | null)[]): Statement {
     const placeholders = values.map((_, at) => `$${at + 1}`);

@@ -7,7 +7,10 @@ export interface TableAccess {
   readonly owner: string;
   readonly ownerId: string;
   readonly isOfSuperuser: boolean;
-  /** The OIDs of all superusers at the time of the lookup, which trusted their tables, types and C functions. */
+  /**
+   * The OIDs of all superusers when these facts were read. The facts assume that tables, types and C functions of these
+   * roles can be trusted.
+   */
   readonly superusers: readonly string[];
   /** True if a statement about the table can call a function that is not known to be harmless. */
   readonly hasCode: boolean;

@@ -20,7 +20,7 @@ export interface ForeignKey {
   readonly parentColumns: readonly string[];
   /** The operators that compare each parent column with a child's value, as in PostgreSQL's own trigger. */
   readonly parentOperators: readonly string[];
-  /** The operators that compare each child column with a child's value. */
+  /** The operators that compare each referencing column with a value of its own type. */
   readonly childOperators: readonly string[];
   /** True for FOREIGN KEY ... PERIOD (PostgreSQL 18): the parent rows together must cover the last column's range. */
   readonly period: boolean;
@@ -31,8 +31,8 @@ export interface ColumnInfo {
   /** The type's name with its modifier, qualified. */
   readonly type: string;
   /**
-   * The base type, if the column's domain has a constraint that is NOT VALID or not immutable. Stored values may
-   * violate such a constraint, but the base type accepts them.
+   * The base type of the column's domain, if the domain has a constraint that is NOT VALID or not immutable. Stored
+   * values may violate such a constraint, so replay casts them to the base type.
    */
   readonly base: string | null;
   /** The base type, if the column's type is a domain of any kind. */

@@ -8,7 +8,7 @@ import { PROCESS_KIND, type ProcessKind } from './process-kinds.ts';
 export interface ResolvedLocks {
   /** The locks that the migration's transaction does not hold yet. */
   readonly all: readonly RelationLock[];
-  /** The subset of `all` that the statement takes first and that LOCK TABLE can take, in the statement's order. */
+  /** The locks in `all` that the statement takes first, in its order. Omits relations that LOCK TABLE cannot lock. */
   readonly named: readonly RelationLock[];
   /** True if the transaction or its session holds a lock that another session could wait for. */
   readonly holdsLocks: boolean;
@@ -65,9 +65,9 @@ WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f') AND n.nspname NOT LIKE 'pg\\_%' AND
 GROUP BY n.nspname, c.relname, c.relkind, l.mode ORDER BY pg_catalog.min(l.place)`;
 
 /**
- * Finds the holders of locks that conflict with the given ones, according to "Conflicting Lock Modes" in PostgreSQL's
- * manual. Parallel workers are represented by their leader. Ordinary autovacuum is omitted, because PostgreSQL cancels
- * it only when a request waits in the lock queue.
+ * Finds the transactions whose locks conflict with the given locks, according to "Conflicting Lock Modes" in
+ * PostgreSQL's manual. A parallel query is listed once, without its workers. Ordinary autovacuum is omitted, so that
+ * the migration goes on to request its lock: only a queued request makes PostgreSQL cancel autovacuum.
  */
 const USERS = `
 WITH locks AS MATERIALIZED (SELECT * FROM pg_catalog.pg_locks WHERE granted)

@@ -143,7 +143,7 @@ export class TransactionReplay {
     }
   }
 
-  /** The fast path for INSERT records that continue an open COPY batch and need no foreign key checks. */
+  /** Adds consecutive INSERT records directly to their table's open COPY batch, if they need no foreign key checks. */
   readonly takeRun: TakeRun = (bytes, at) => {
     if (this.changes.bulk === undefined || bytes[at + 4] !== Message.insert || at + 9 > bytes.length) return at;
     if (!this.changes.deletes.isEmpty) return at;
@@ -157,9 +157,7 @@ export class TransactionReplay {
     return end;
   };
 
-  /**
-   * Starts the replay. `isOpen` means that a stand-in has already begun the transaction, so BEGIN would log a warning.
-   */
+  /** Starts the replay. If a stand-in has already begun the transaction (`isOpen`), omits BEGIN to avoid a warning. */
   begin(isOpen: boolean): void {
     const { cache } = this.#context;
     if (cache.isTentative === true) cache.statements.clear();
@@ -329,8 +327,10 @@ export class TransactionReplay {
 
   /**
    * Takes the locks that the origin holds on tables and unchanged rows, so that no local transaction can hold a
-   * conflicting lock. The record uses the schema names that other sessions see, and renaming a schema does not lock its
-   * tables. So the names are translated if this transaction has renamed a schema.
+   * conflicting lock.
+   *
+   * The origin lists the locks under the schema names from before the transaction, so renamed schemas are translated.
+   * Their tables cannot just be skipped, because renaming a schema does not lock them.
    */
   async #lock({ tables, rows }: Locks): Promise<void> {
     const role = this.#role;
@@ -385,7 +385,8 @@ export class TransactionReplay {
     if (prefix === UNCHECKED_PREFIX) this.#checks.dropUnconfirmed();
     if (prefix === MAY_SKIP_PREFIX) this.#allowsOrphans = true;
     if (prefix === CHECKED_PREFIX) this.#checks.confirm();
-    // An end message matters only if it ends an extension's script, both here and for readers of this node's WAL.
+    // This message marks the end of a schema statement's changes. Unless the statement ran an extension's script, no
+    // reader needs the message, so it is not copied to this node's WAL.
     if (prefix === END_PREFIX && !this.#scripts.end()) return undefined;
     this.#emitMessage(prefix, content);
     if (prefix === NAMES_PREFIX) this.#role.asProxy.once(CHECK_NAMES, [asBytea(content)]);
@@ -394,15 +395,16 @@ export class TransactionReplay {
   }
 
   /**
-   * Writes a logical message to this node's WAL too. It is passed as bytea, as encoding conversion would break a
-   * signature.
+   * Copies a logical message to this node's WAL. The content is passed as bytea, because an encoding conversion would
+   * invalidate its signature.
    */
   #emitMessage(prefix: string, content: Buffer): void {
     this.#role.asProxy.once(EMIT_BYTES, [Buffer.from(prefix), asBytea(content)]);
   }
 
   #runDdl(content: Buffer): Promise<void> {
-    // Ordinals must increase. A copy of an earlier message is then verified with the wrong ordinal, and is rejected.
+    // A DDL message's signature covers its ordinal in the transaction. Forcing the ordinals to increase makes a copy of
+    // an earlier message fail verification.
     const ordinal = Math.max(unverifiedOrdinal(content) ?? 0, this.#nextOrdinal);
     this.#nextOrdinal = ordinal + 1;
     return this.#runStatement(this.#context.ddl(content, ordinal), content);
@@ -424,7 +426,7 @@ export class TransactionReplay {
     this.changes.identity.close();
     this.#context.waived.close();
     role.asProxy.once(PLAN_FREELY);
-    // The message precedes the statement's changes in this node's WAL too, for nodes that catch up from it.
+    // Write the DDL message to the WAL before the statement's changes, for nodes that catch up from this node.
     this.#emitMessage(DDL_PREFIX, content);
     role.runSchemaStatement(statements);
     if (!this.#isDecided) role.asProxy.once(REFUSE_BESIDE_DETACH);
@@ -443,7 +445,8 @@ export class TransactionReplay {
   }
 
   /**
-   * Completes the replay after the last record: runs the final checks, and writes the gid message (`names`) to the WAL.
+   * Completes the replay after the last record. Checks foreign keys and the schema digest, and writes the transaction's
+   * gids (`names`) to the WAL in a logical message.
    */
   async finish(names: string): Promise<void> {
     if (this.#refill.isOpen) this.#endRefill();
@@ -470,7 +473,8 @@ export class TransactionReplay {
   }
 
   /**
-   * Checks the foreign keys collected so far. Keeps only those without a parent, which a later record may still insert.
+   * Checks the foreign key values collected so far. A value without a parent stays pending, because the transaction may
+   * insert the parent later.
    */
   async #checkPendingKeys(): Promise<void> {
     this.changes.bulk?.flush();

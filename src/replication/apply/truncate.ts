@@ -6,8 +6,8 @@ export interface TruncateOptions {
   readonly restartIdentity: boolean;
   readonly cascade: boolean;
   /**
-   * True to ignore foreign keys that reference the tables. The origin has either truncated the referencing tables too,
-   * or sends the rows again.
+   * True to ignore foreign keys that reference the tables. That is safe in a replay, because the origin has either
+   * truncated the referencing tables too, or is about to send the truncated rows again.
    */
   readonly ignoresReferences: boolean;
 }

@@ -8,7 +8,7 @@ import type { TransactionReplay } from './transaction-replay.ts';
 /** Lost connections, conflicts, cancellations and failures of a machine do not result from damaged changes. */
 const INDEPENDENT_OF_CHANGES = /^(08|40|5[378])/;
 
-/** One attempt's pass over the changes of a transaction. Each piece goes to the verifier, and then to the replay. */
+/** Reads a transaction's changes for one replay attempt, and verifies their checksum while passing them on. */
 export class VerifiedChanges {
   readonly source: RecordSource;
   readonly #verifier: ChecksumVerifier;
@@ -21,8 +21,8 @@ export class VerifiedChanges {
   }
 
   /**
-   * Passes all records to the replay. Inline changes are verified first. `onPiece` can throw to stop a large
-   * transaction.
+   * Passes all records to the replay. Changes that are in memory are verified first. A large transaction is verified
+   * after its last piece, and `onPiece` can throw to stop it.
    */
   async feed(replay: TransactionReplay, onPiece: () => void): Promise<void> {
     const { source } = this;
@@ -50,9 +50,13 @@ export class VerifiedChanges {
   }
 
   /**
-   * Returns the error to report for a failed replay. Damaged changes can fail before their checksum is reached; a
-   * repeated piece causes a duplicate key, for example. So this reads the remaining changes and verifies the checksum.
-   * If they cannot be read, the cause is unknown, and the read error is returned.
+   * Returns the error to report for a failed replay. Damaged changes can make a statement fail before the checksum is
+   * verified: a piece that arrives twice causes a duplicate key, for example. So this reads the remaining changes, and
+   * returns:
+   *
+   * - `error`, if the checksum matches;
+   * - the checksum error, if it does not match;
+   * - the read error, if the changes cannot be read, because the cause is then unknown.
    */
   async causeOf(error: PgError, onPiece: () => void): Promise<PgError> {
     if (this.#isRead || isChecksumFailure(error) || INDEPENDENT_OF_CHANGES.test(error.sqlstate)) return error;

@@ -20,15 +20,15 @@ export class WaivedChecks {
   #domains: 'checked' | 'waived' | 'open' = 'checked';
 
   /**
-   * `isNext` means that all earlier log entries are committed. Only then may domain constraints be waived: that locks
-   * them until the commit, which could deadlock with a replay that must commit first.
+   * `isNext` means that all earlier log entries are committed. Only then may domain constraints be disabled. Disabling
+   * a domain constraint locks it until the commit, which could deadlock with a replay that must commit first.
    */
   constructor(sink: StatementSink, isNext: boolean) {
     this.#sink = sink;
     this.#isNext = isNext;
   }
 
-  /** Waives the violated CHECK or NOT NULL constraint for later attempts. Returns whether a retry may now succeed. */
+  /** Marks the violated CHECK or NOT NULL constraint to be disabled. Returns whether a retry may now succeed. */
   waive(error: PgError): boolean {
     if (this.#isNext && this.#domains === 'checked' && violatesDomain(error)) {
       this.#domains = 'waived';
@@ -41,8 +41,8 @@ export class WaivedChecks {
   }
 
   /**
-   * Waives the checks of deferrable keys, if the error is that a security-restricted operation cannot defer such a
-   * check. Returns whether a retry may now succeed.
+   * Marks deferrable keys to be disabled in later attempts, if the error says that a security-restricted operation
+   * cannot defer their checks. Returns whether a retry may now succeed.
    */
   waiveKeys({ fields }: PgError): boolean {
     if (this.#keys !== undefined || fields['R'] !== 'afterTriggerMarkEvents') return false;
@@ -50,7 +50,10 @@ export class WaivedChecks {
     return true;
   }
 
-  /** Returns the error for the client. Only a table's first error names the real constraint, not its temporary copy. */
+  /**
+   * Returns the error for the client: the first violation in the same table, if any. Later attempts replace the table's
+   * constraints with temporary ones, so their errors have the wrong constraint name.
+   */
   original(error: PgError): PgError {
     return this.#failures.get(violatedTable(error) ?? '') ?? error;
   }
@@ -70,8 +73,10 @@ export class WaivedChecks {
   }
 
   /**
-   * Disables the table's checks if they are waived. Call this before writing a row. Pass `always` if a CHECK constraint
-   * of the table writes rows, because the origin already sends those rows.
+   * Disables the table's checks if one of them failed in an earlier attempt. Call this before writing a row.
+   *
+   * `always` disables them in any case. It is for a CHECK constraint that writes rows: the origin sends those rows, so
+   * running the constraint here would write them twice.
    */
   open(table: string, always: boolean): void {
     if (!(always || this.#failures.has(table)) || this.#open.has(table)) return;
@@ -80,8 +85,8 @@ export class WaivedChecks {
   }
 
   /**
-   * Disables the table's deferrable keys if they are waived. Call this before writing to a table with user-defined
-   * code.
+   * Disables the table's deferrable keys if `waiveKeys` has asked for that. Call this before writing to a table that
+   * can call user-defined code.
    */
   openKeys(table: string): void {
     if (this.#keys === undefined || this.#keys.has(table)) return;

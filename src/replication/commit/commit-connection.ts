@@ -9,12 +9,12 @@ import { CommitStatements, type GroupMembers } from './commit-statements.ts';
 import type { UnpreparedTransactions } from './unprepared-transactions.ts';
 import { lendOrigin, reclaimOrigin } from './lent-origins.ts';
 
-/** Commits some of a group's transactions on another session, whose replication origin stays at position 0. */
+/** Commits some of a group's transactions on an apply session, without advancing that session's replication origin. */
 export type CommitHelper = (members: GroupMembers) => Promise<void>;
 
 /**
- * Returns the helpers that are idle now, which must be used at once. Waiting for a busy session could deadlock, because
- * its replay may be waiting for this group to commit.
+ * Returns a helper for each apply session that is idle now. The caller must use them at once. Waiting for a busy
+ * session could deadlock, because its replay may be waiting for the locks of the transactions to be committed.
  */
 export type CommitHelpers = () => readonly CommitHelper[];
 
@@ -25,7 +25,8 @@ export interface OriginCommitOptions {
   readonly helpers: CommitHelpers;
   readonly unprepared: UnpreparedTransactions;
   /**
-   * Called if the replication origin was lent and not returned. Its position is unreliable until the proxy reconnects.
+   * Called if the replication origin was lent to a client's session for a COMMIT, and was not taken back. The origin's
+   * position is then unreliable until the proxy reconnects.
    */
   readonly originLost: (error: Error) => void;
 }
@@ -53,9 +54,10 @@ export class OriginCommitConnection implements CommitConnection {
   }
 
   /**
-   * Commits log entries in order. Consecutive entries with one prepared transaction each share a pipeline. If a group's
-   * transactions are prepared separately, all but the last are committed first. The last then joins the next pipeline,
-   * and only its commit advances the replication origin (docs/internals/groups.md).
+   * Commits log entries in order, and pipelines consecutive entries where possible.
+   *
+   * The entry of a group can consist of several prepared transactions. All but the last of them are committed first,
+   * outside the pipeline. Only the commit of the last advances the replication origin (docs/internals/groups.md).
    */
   async commit(
     entries: readonly DueCommit[],

@@ -21,8 +21,8 @@ export function parseCommitOrigin(name: string): { readonly lane: number; readon
 }
 
 /**
- * Groups the positions of replication origins by the lane count in their names. A lane without an origin has position
- * 0.
+ * Groups the positions of replication origins by the number of parallel committers (lanes) that they were created for.
+ * Each array is indexed by lane, and has 0 where a lane's origin is missing.
  */
 export function positionsByLanes(
   origins: readonly (readonly [name: string, position: LogIndex])[],
@@ -54,7 +54,10 @@ export async function readCommitPositions(
 /** Converts the position of a replication origin, formatted as an LSN, to the log index that it encodes. */
 export const toIndex = (position: string): LogIndex => logIndex(Number(parseLsn(position)));
 
-/** Returns each lane's highest position over all databases. The entries of all databases share the same lanes. */
+/**
+ * Returns the highest position of each lane (parallel committer) over all databases. A lane commits entries of every
+ * database, and has a replication origin in each.
+ */
 export function highestPositions(databases: readonly ReadonlyMap<number, LanePositions>[]): LanePositions[] {
   const sets = new Map<number, LogIndex[]>();
   for (const [lanes, positions] of databases.flatMap((one) => [...one])) {
@@ -68,11 +71,11 @@ export function highestPositions(databases: readonly ReadonlyMap<number, LanePos
 }
 
 /**
- * Creates any missing replication origins for `lanes` lanes, and returns whether they can be used yet.
+ * Creates any missing replication origins for `lanes` parallel committers, and returns whether they can be used yet.
  *
- * A transaction is decoded with the catalog as of its start. If it began before its origin existed, the history slot
- * would yield it without its log index. So the origins are usable only when all running and prepared transactions are
- * younger than they are. If that is not true yet, the next start checks again.
+ * A transaction is decoded with the catalog as of its start. If it commits under a replication origin that did not
+ * exist then, the history slot yields it without its log index. So the origins cannot be used while any transaction
+ * from before their creation is running or prepared. In that case the next start checks again.
  */
 export async function prepareLanes(control: ControlClient, oid: string, lanes: number): Promise<boolean> {
   const marker = (what: string) => `pgmm_lanes_${oid}_${lanes}${what}`;
@@ -80,8 +83,8 @@ export async function prepareLanes(control: ControlClient, oid: string, lanes: n
     control,
     Array.from({ length: lanes }, (_, lane) => commitOrigin(oid, lane, lanes)),
   );
-  // Create the marker in a separate transaction. Any transaction with a higher XID then began after the origins
-  // existed.
+  // The marker is a dummy replication origin, created in a later transaction than the committers' origins. Any
+  // transaction whose XID is above the marker's xmin therefore began after those origins existed.
   await create(control, [marker('')]);
   const { rows } = await control.ask<{ isOver: boolean; isOlder: boolean }>(
     `SELECT EXISTS (SELECT FROM pg_catalog.pg_replication_origin WHERE roname = $2) AS "isOver",
@@ -92,14 +95,14 @@ export async function prepareLanes(control: ControlClient, oid: string, lanes: n
   );
   const [{ isOver, isOlder }] = rows;
   if (!isOver && !isOlder) return false;
-  // Persist the result, because the comparison with the marker's xmin becomes invalid after XID wraparound.
+  // Record the success as another dummy replication origin, because the XID comparison is invalid after wraparound.
   await create(control, [marker('_used')]);
   return true;
 }
 
 /**
- * Whether PostgreSQL can track enough replication origins for `lanes` committers in each database. It tracks every
- * origin that was ever used until that origin is dropped, so the origins of other lane counts also take up capacity.
+ * Whether PostgreSQL can track enough replication origins for `lanes` committers in each database. PostgreSQL tracks a
+ * used origin until it is dropped, so origins left from a different number of committers also count toward the limit.
  */
 export async function hasRoomForLanes(control: ControlClient, lanes: number, databases: number): Promise<boolean> {
   const { rows } = await control.ask<{ name: string | null; most: number }>(
@@ -111,12 +114,16 @@ export async function hasRoomForLanes(control: ControlClient, lanes: number, dat
   );
   const taken = rows.filter(({ name }) => name !== null);
   const existing = taken.filter(({ name }) => parseCommitOrigin(name!)?.lanes === lanes).length;
-  // `persistCommitted` needs one more origin, that of the single lane, unless it is already tracked.
+  // `persistCommitted` also uses the replication origin of the commit order "strict". Count it if it is not tracked
+  // yet.
   const extra = taken.some(({ name }) => parseCommitOrigin(name!)?.lanes === 1) ? 0 : 1;
   return rows[0].most - taken.length >= lanes * databases - existing + extra;
 }
 
-/** Whether a node with this number of committers still needs this replication origin or `prepareLanes` marker. */
+/**
+ * Whether a node with this many committers still needs this replication origin, which may be a dummy origin of
+ * `prepareLanes`.
+ */
 export function isInUse(name: string, committers: number): boolean {
   const lanes = parseCommitOrigin(name)?.lanes ?? /^pgmm_lanes_\d+_(\d+)/.exec(name)?.[1];
   return lanes === undefined || Number(lanes) === 1 || Number(lanes) === committers;
@@ -131,9 +138,9 @@ async function create(control: ControlClient, origins: readonly string[]): Promi
 }
 
 /**
- * Durably records that all entries up to `index` are committed. The origins of several lanes may not prove that,
- * because an idle lane's position lags behind. The index is stored in the replication origin of the commit order
- * "strict", which no session holds while there are several lanes.
+ * Durably records that all entries up to `index` are committed. With parallel committers, their own replication origins
+ * may not show that, because an idle committer's position lags behind. The index is stored in the replication origin of
+ * the commit order "strict", which parallel committers leave unused.
  */
 export async function persistCommitted(control: ControlClient, oid: string, index: LogIndex): Promise<void> {
   const origin = commitOrigin(oid, 0, 1);

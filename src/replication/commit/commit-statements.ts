@@ -65,8 +65,8 @@ export class CommitStatements {
   }
 
   /**
-   * Commits transactions of a group at origin position 0. That position marks them as parts of a log entry that is not
-   * fully committed yet (history/group-parts.ts).
+   * Commits transactions of a group, with 0 as the replication origin's position. To readers of the WAL, position 0
+   * means that more transactions of the same log entry follow (history/group-parts.ts).
    */
   commitMembers({ names, time, delay, done }: GroupMembers): Promise<void> {
     const values = ['0/0', String(time / 1000)];
@@ -79,7 +79,7 @@ export class CommitStatements {
     });
   }
 
-  /** Commits the last prepared transaction of each entry, with the entry's log index as the origin's position. */
+  /** Commits each entry's last prepared transaction, and advances the replication origin to the entry's log index. */
   commitEntries(entries: readonly DueCommit[], done: (index: LogIndex) => void): Promise<void> {
     for (const [at, { index, gid, members, names, time }] of entries.entries()) {
       const last = names[names.length - 1];
@@ -94,9 +94,11 @@ export class CommitStatements {
   }
 
   /**
-   * Adds the statement that sets the origin's position. It is wrapped in BEGIN and COMMIT, because in a pipeline COMMIT
-   * PREPARED may only follow a statement that ended its transaction. The statements are prepared once, because parsing
-   * them each time would take a tenth of PostgreSQL's work for a commit.
+   * Adds the statement that sets the replication origin's position. It gets its own BEGIN and COMMIT, because COMMIT
+   * PREPARED cannot run inside a pipeline's implicit transaction.
+   *
+   * The statements are prepared once, because parsing them each time would take a tenth of PostgreSQL's work for a
+   * commit.
    */
   #setUp(name: keyof typeof TEXTS, values: readonly string[]): void {
     const writer = this.#writer;

@@ -5,8 +5,8 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import { takeOver } from './origins.ts';
 
 /**
- * Releases the committer's replication origin for the session of the unprepared transaction `xid`. Returns the _seal_,
- * a token that this session must present to acquire the origin.
+ * Releases the committer's replication origin, so that the unprepared transaction `xid` can commit under it. Returns a
+ * token that the transaction's session must present to acquire the origin.
  */
 export async function lendOrigin(
   committer: ServerConnection,
@@ -29,7 +29,10 @@ export async function reclaimOrigin(committer: ServerConnection, origin: string)
   );
 }
 
-/** A replication origin that was lent at position `before`, to commit the log entry at position `place`. */
+/**
+ * A replication origin that was lent to a client's session to commit an unprepared transaction. That commit advances
+ * its position from `before` to `place`.
+ */
 export interface LentOrigin {
   readonly origin: string;
   readonly before: string;
@@ -38,7 +41,8 @@ export interface LentOrigin {
 
 /** Lists this database's replication origins that were lent to transactions which have not committed. */
 export async function readUncommittedOrigins(control: ControlClient): Promise<LentOrigin[]> {
-  // After `pgmm leave` has dropped the table, an ordinary role could create a view of the same name.
+  // Trust the table only if a superuser owns it. After `pgmm leave` has dropped it, an ordinary role could create a
+  // view of the same name.
   const { rowCount } = await control.ask(
     `SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_roles r ON r.oid = c.relowner
      WHERE c.oid = pg_catalog.to_regclass('multimaster.lent_origin') AND r.rolsuper`,

@@ -42,14 +42,14 @@ export interface ServerCommitState {
 }
 
 /**
- * Returns the part of an entry that remains to be committed, when its COMMIT PREPARED may already have been sent.
- * `names` is empty if the entry is fully committed. Only the replication origin's position proves that, never the
- * absence of a prepared transaction. Returns undefined if the entry is neither committed nor prepared, which must not
- * happen.
+ * Returns a log entry whose commit may have been interrupted, with only its uncommitted transactions left in `names`.
+ *
+ * The entry counts as fully committed only if a replication origin's position shows that. The absence of its prepared
+ * transactions proves nothing. Returns undefined if the entry is neither committed nor prepared, which must not happen.
  */
 export function remainder(entry: DueCommit, { progress, prepared }: ServerCommitState): DueCommit | undefined {
   if (progress.has(entry.index)) return { ...entry, names: [] };
   const names = entry.names.filter((name) => prepared.has(name));
-  // The entry's last transaction must still be prepared, because its commit would have advanced the origin.
+  // The entry's last transaction must still be prepared, because its commit would have shown in `progress`.
   return names.at(-1) === entry.names.at(-1) ? { ...entry, names } : undefined;
 }

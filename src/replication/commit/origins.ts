@@ -3,7 +3,10 @@ import { errorCode } from '../../postgres/errors.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 
-/** The application_name prefix of the proxy's own connections. Cleanup after an earlier run terminates only these. */
+/**
+ * The application_name prefix of the proxy's own connections. Only backends with this prefix are terminated as
+ * leftovers of an earlier proxy process.
+ */
 export const APPLICATION_NAME = 'pgmm';
 
 const OBJECT_IN_USE = '55006';
@@ -39,9 +42,9 @@ async function terminateLeftover(control: ControlClient, error: Error): Promise<
 const WRITERS = ['apply', 'committer', 'rollback'].map((purpose) => `${APPLICATION_NAME} ${purpose}`);
 
 /**
- * Terminates the proxy's earlier writing backends in this database, and waits until they have exited. A backend in a
- * lock wait does not notice that its client has disconnected, and could later prepare a transaction that the proxy no
- * longer tracks. Call this before opening new connections.
+ * Terminates the leftover backends of the proxy that could still write in this database, and waits until they have
+ * exited. A backend in a lock wait does not notice that the proxy has disconnected, and could later prepare a
+ * transaction that the proxy no longer tracks. Call this before opening new connections.
  */
 export async function terminateWriters(control: ControlClient): Promise<void> {
   for (let left = ATTEMPTS; ; left--) {

@@ -9,33 +9,33 @@ export interface ProvenCommitsOptions {
 }
 
 /**
- * Tracks two log indexes up to which all entries are committed locally: the index that this process has observed, and
- * the index that PostgreSQL's replication origins would prove after a restart.
+ * Tracks the log index up to which all entries are committed locally, in two forms:
+ *
+ * - `last` is the index that this process has observed.
+ * - `proven` is the index that a restarted proxy could derive from PostgreSQL's replication origins.
  */
 export class ProvenCommits {
   readonly #options: ProvenCommitsOptions;
-  /**
-   * The committed index that this process has observed, and the index that it has persisted while using several lanes.
-   */
+  /** The log index up to which this process has seen all entries commit. */
   #last = 0 as LogIndex;
+  /** The last index that was passed to `persist`. Only parallel committers need that. */
   #persisted = 0 as LogIndex;
-  /**
-   * The progress that was last read from PostgreSQL, and the last index that was committed while using a single lane.
-   */
+  /** The commit progress that was last read from PostgreSQL's replication origins. */
   #found = new CommitProgress([]);
+  /** The last index that was committed while the node had only one committer. */
   #lastOfSingleLane = 0 as LogIndex;
 
   constructor(options: ProvenCommitsOptions) {
     this.#options = options;
   }
 
-  /** The log index up to which this process has seen all entries commit. */
   get last(): LogIndex {
     return this.#last;
   }
 
   /**
-   * The log index up to which PostgreSQL can prove all commits after a restart. Infinity if it can prove every commit.
+   * The log index up to which a restarted proxy could tell from the replication origins that all entries are committed.
+   * Infinity if the origins account for every commit.
    */
   get proven(): LogIndex {
     return this.#options.lanes() === 1 ? this.#found.provenBy(this.#lastOfSingleLane) : this.#persisted;
@@ -58,9 +58,12 @@ export class ProvenCommits {
   }
 
   /**
-   * Returns and persists the committed index, given the progress read from PostgreSQL. With several lanes, the origins
-   * understate the index if a lane was idle, so the index that this process observed is preferred. If PostgreSQL has
-   * lost commits, its lower index is returned, which makes the core stop (I7).
+   * Persists and returns the log index up to which all entries are committed, given the progress read from PostgreSQL.
+   *
+   * - With parallel committers, `progress` understates the index if one of them was idle. The index that this process
+   *   has observed is then used.
+   * - If PostgreSQL has lost commits, the index from `progress` is used. The core sees the index decrease, and stops
+   *   (I7).
    */
   async reconcile(progress: CommitProgress): Promise<LogIndex> {
     const { contiguous } = progress;

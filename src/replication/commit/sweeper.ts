@@ -26,8 +26,8 @@ export class Sweeper {
   async sweep(): Promise<void> {
     const { isAbandoned, log } = this.#options;
     const databases = new Map(this.#options.databases());
-    // Keep the suspects while PostgreSQL is unavailable. Otherwise repeated connection losses could prevent a second
-    // sighting, and an orphan would keep its locks.
+    // While PostgreSQL is unavailable, keep the previous sweep's findings. A rollback needs two sweeps that find the
+    // transaction, so otherwise repeated connection losses could let it keep its locks forever.
     if (databases.size === 0) return;
     const found = new Map([...this.#suspects].filter(([, name]) => !databases.has(name)));
     try {

@@ -23,10 +23,12 @@ export interface LockCompletionOptions {
   readonly log: Logger;
 }
 
-/** Appends records of their row and table locks to the decoded transactions of one database. */
+/**
+ * Appends a list of row and table locks to decoded transactions of one database, so that peers take those locks too.
+ */
 export class LockCompletion {
   readonly #options: LockCompletionOptions;
-  /** The survey and its connection are opened when the first transaction needs them. */
+  /** Finds a transaction's locks. It is created, with its connection, when the first transaction needs it. */
   #survey: Promise<LockSurvey> | undefined;
 
   constructor(options: LockCompletionOptions) {

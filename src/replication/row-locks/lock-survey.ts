@@ -51,10 +51,10 @@ const CHUNK = 512 * 1024;
 /** The end of a Bind message without parameters that asks for binary results. */
 const BINARY_RESULT = Buffer.from([0, 0, 0, 0, 0, 1, 0, 1]);
 
-/** Selects only locks that exceed those of the row changes, because replaying a change takes its lock anyway. */
+/** Omits the row locks that the transaction's own updates and deletes imply, because their replay takes them anyway. */
 const BEYOND_CHANGES: RowChoice = { withChanged: false, sinceRound: 0 };
 
-/** The table lock modes that queries and row changes do not take, from their pg_locks names to LOCK TABLE syntax. */
+/** Maps pg_locks mode names to LOCK TABLE syntax. Omits the weak modes that queries and row changes take. */
 const TABLE_MODES: ReadonlyMap<string, string> = new Map([
   ['ShareUpdateExclusiveLock', 'SHARE UPDATE EXCLUSIVE'],
   ['ShareLock', 'SHARE'],
@@ -71,8 +71,8 @@ const ALL_TABLE_MODES: ReadonlyMap<string, string> = new Map([
 ]);
 
 /**
- * The table lock modes that keep others from locking or changing any row, so row locks need not be listed. Under ACCESS
- * EXCLUSIVE, which ALTER TABLE takes, the survey could not even read the rows.
+ * The table lock modes that keep other transactions from locking or changing any row, so row locks need not be listed.
+ * Under ACCESS EXCLUSIVE, which ALTER TABLE takes, the rows' keys could not even be read.
  */
 const COVERS_ROWS: ReadonlySet<string> = new Set(['EXCLUSIVE', 'ACCESS EXCLUSIVE']);
 
@@ -87,7 +87,7 @@ const tableLocks = (rows: readonly (readonly (string | null)[])[]): TableLock[] 
 const SHARED = `c.relpersistence = 'p' AND c.oid >= 16384 AND n.nspname <> 'multimaster'`;
 const REPLICATED = `c.relkind IN ('r', 'p') AND ${SHARED}`;
 
-/** The survey's queries. They are prepared once, because planning them takes longer than running them. */
+/** The queries of LockSurvey. They are prepared once, because planning them takes longer than running them. */
 const PREPARED = `
 PREPARE wal (text, pg_catalog.int8, pg_catalog.int8) AS
 SELECT pg_catalog.pg_read_binary_file('pg_wal/' || pg_catalog.pg_walfile_name($1::pg_catalog.pg_lsn), $2, $3);
@@ -170,8 +170,8 @@ export class LockSurvey {
   }
 
   /**
-   * Returns the lock records to append to a transaction's changes. The result is empty if the changes imply all of its
-   * locks. `progress` is called after each chunk of WAL and after each record.
+   * Returns a transaction's locks, encoded as records to append to its changes. The result is empty if replaying the
+   * changes takes all of those locks anyway. `progress` is called after each chunk of WAL and after each record.
    */
   async findLocks(target: SurveyTarget, progress: () => void = () => undefined): Promise<Buffer[]> {
     const found = new TransactionLocks(target.xid);
@@ -181,7 +181,8 @@ export class LockSurvey {
 
   /** Describes the transaction that a backend has open, in one round trip. */
   async transactionOf(backend: number): Promise<OpenTransaction> {
-    // Read the WAL position first, so that the relations include every relation that the WAL mentions up to there.
+    // Read the WAL position before the table locks. Every table that the transaction's WAL mentions up to that position
+    // is then among the locked tables.
     const [[[xid, position]], rows] = await Promise.all([
       this.#connection.query(`EXECUTE progress (${backend})`),
       this.#connection.query(`EXECUTE relations_of_backend (${backend})`),
@@ -194,7 +195,7 @@ export class LockSurvey {
     return { xid: xid === null ? undefined : Number(xid), to: parseLsn(position ?? ''), relations };
   }
 
-  /** Returns records for the table locks, and for the chosen row locks that no table lock covers. */
+  /** Encodes the table locks, and the row locks that `choose` selects. Omits the rows of exclusively locked tables. */
   async encode(
     tables: readonly TableLock[],
     found: TransactionLocks | undefined,

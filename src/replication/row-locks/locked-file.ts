@@ -35,7 +35,9 @@ export interface RowLock {
 export interface RowChoice {
   /** Whether to include the locks that UPDATE and DELETE take implicitly. */
   readonly withChanged: boolean;
-  /** Omits the rows whose locks last changed before this round; see `TransactionLocks.beginRound`. */
+  /**
+   * Lists only the locks taken or strengthened since `TransactionLocks.beginRound` returned this number. 0 lists all.
+   */
   readonly sinceRound: number;
   /** Lists only the rows that are known to be locked FOR NO KEY UPDATE or FOR UPDATE. */
   readonly onlyExclusive?: boolean;
@@ -64,8 +66,8 @@ interface RowState {
 type RowEvent = Partial<Record<'lock' | 'change' | 'held' | 'multixact', number>>;
 
 /**
- * A map keyed by ctid, with an array for each block. A Map with an entry for each row would stall the process to
- * rehash.
+ * A map keyed by ctid, with an array for each heap page. A plain Map with an entry for each row would grow so large
+ * that rehashing it would stall the process.
  */
 class CtidMap<Value> {
   readonly blocks = new Map<number, (Value | undefined)[]>();
@@ -87,8 +89,9 @@ const BATCH = 1000;
 const ROWS_PER_YIELD = 20_000;
 
 /**
- * The rows of one relation that a transaction has locked or changed. Each event takes constant time. A row is
- * identified by its _original_ ctid, at which other transactions see it, however often this transaction has updated it.
+ * The rows of one relation that a transaction has locked or changed. Recording a lock or change takes constant time. A
+ * row is identified by its _original_ ctid: that of the version before this transaction's updates, which other
+ * transactions still see.
  */
 export class LockedFile {
   readonly file: RelationFile;
@@ -97,7 +100,9 @@ export class LockedFile {
   /** For each row version that an UPDATE has written: the row's original ctid, and the subtransaction that wrote it. */
   readonly #originals = new CtidMap<Ctid>();
   readonly #writers = new CtidMap<number>();
-  /** The most recent state. Consecutive rows with an equal state, as from one statement, share this object. */
+  /**
+   * The most recently created RowState. Consecutive rows share it if their states are equal, as within one statement.
+   */
   #latest: RowState | undefined;
   #lasting = 0;
   /** The subtransactions that have inserted or updated a row. */
@@ -151,7 +156,8 @@ export class LockedFile {
   }
 
   /**
-   * Returns a row version's original ctid. A rolled-back version is ignored, because another row may reuse its ctid.
+   * Returns the ctid that the row at `at` had before this transaction updated it. An UPDATE that was rolled back is
+   * ignored, because another row may since have reused the ctid that it wrote.
    */
   #original(at: Ctid): Ctid {
     const writer = this.#writers.get(at);
@@ -165,8 +171,8 @@ export class LockedFile {
   }
 
   /**
-   * Merges an event into the row's state. A lock that is no stronger than an earlier lock is not recorded, because any
-   * rollback that undoes the earlier lock undoes the later one too.
+   * Merges a lock or change into the row's state. A lock that is no stronger than an earlier lock is not recorded,
+   * because any rollback that undoes the earlier lock undoes the later one too.
    */
   #raise(xid: number, at: Ctid, { lock = NO_LOCK, change = NO_LOCK, held = lock, multixact }: RowEvent): void {
     const original = this.#original(at);
@@ -225,8 +231,8 @@ const areEqual = (a: RowState, b: RowState): boolean =>
   a.xid === b.xid && a.round === b.round && a.before === b.before && holdSame(a, b);
 
 function rowLock(at: Ctid, { locked, changed, held, multixacts }: RowState, withChanged: boolean): RowLock | undefined {
-  // Do not list a row that moved to another partition. An older proxy replays the move as DELETE and INSERT, so a
-  // statement that waited for this lock would skip the row, although it must fail.
+  // Do not list a row that moved to another partition. A statement that waits for such a row must fail. But an older
+  // proxy replays the move as DELETE and INSERT, so a statement that waited there would silently skip the row.
   if (changed === LEFT_PARTITION) return undefined;
   const mayExceedChange = locked > changed || (multixacts !== undefined && changed < 3);
   return withChanged || mayExceedChange ? { ctid: at, strength: held, multixacts } : undefined;

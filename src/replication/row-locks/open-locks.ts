@@ -6,15 +6,18 @@ import type { SurveyPool } from './survey-pool.ts';
 import { TransactionLocks } from './transaction-locks.ts';
 
 /**
- * The locks of an open transaction. `written` and `whole` are cumulative. They name the root of each table's partition
- * or inheritance tree, without its schema, and omit the tables that the transaction has created.
+ * The locks of an open transaction. The table lists `written` and `whole` cover the entire transaction so far, except
+ * for tables that it has created. Names have no schema, and a partition or child table is listed as its root table.
  */
 export interface ListedLocks {
   /** Lock records with at least the locks taken since the previous list. Undefined if there is nothing to send. */
   readonly records: Uint8Array | undefined;
   /** The tables in which the transaction may have inserted or updated a row. */
   readonly written: readonly string[];
-  /** The tables with too many locked rows to list, and the materialized views, which a stand-in cannot lock. */
+  /**
+   * The relations that count as locked in full: tables with too many locked rows to list, and materialized views. A
+   * stand-in cannot lock a materialized view.
+   */
   readonly whole: readonly string[];
 }
 
@@ -23,7 +26,7 @@ export interface ListedLocks {
  * locks alone exceed it, a table lock is listed instead.
  */
 const MAX_ROWS = 50_000;
-/** Limits the cost of complete lists: on average, a list repeats at most this many rows of earlier lists. */
+/** Limits how often all row locks are sent again: with N times this many locked rows, every Nth list is complete. */
 const REPEATED_ROWS = 1000;
 
 const ALL_ROWS: RowChoice = { withChanged: true, sinceRound: 0 };
@@ -40,7 +43,7 @@ export class OpenTransactionLocks {
   #found: TransactionLocks | undefined;
   #newRows = ALL_ROWS;
   #listedTables = '[]';
-  /** The files that had too many locked rows for the previous list to include them all. */
+  /** The tables whose locked rows exceeded MAX_ROWS when the locks were last listed. */
   #overLimit: ReadonlySet<LockedFile> = new Set();
   #partialLists = 0;
   #listing: Promise<unknown> = Promise.resolve();
@@ -62,7 +65,7 @@ export class OpenTransactionLocks {
       if (surveys === undefined) throw new Error('the database is not connected');
       return await surveys.use((survey) => this.#list(survey, isComplete));
     };
-    // Serialize the calls. The write lease does not wait for a slow list, and may request the next list meanwhile.
+    // Serialize the calls, because the caller may stop waiting for a slow call and make the next one.
     return (this.#listing = this.#listing.then(next, next));
   }
 

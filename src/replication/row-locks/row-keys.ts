@@ -33,14 +33,18 @@ const MEMBER_MODES: ReadonlyMap<string, LockStrength> = new Map([
 const LOCK_TIMEOUTS: ReadonlySet<string> = new Set(['55P03', '57014']);
 
 /**
- * Translates the ctids of one table's locked rows into keys, which the locks protect from other transactions. Rows that
- * the locking transaction has inserted are invisible here. They need no lock, because no other node has them yet.
+ * Translates the ctids of one table's locked rows into their keys. The locks keep other transactions from changing
+ * those keys. Rows that the locking transaction has inserted are invisible to this connection and are omitted. They
+ * need no lock, because no other node has them yet.
  */
 export class RowKeys {
   readonly #connection: ServerConnection;
   readonly #table: LockedTable;
   readonly #transaction: TransactionLocks;
-  /** True once a lock on the table or one of its indexes has timed out. Later reads then go through an alias. */
+  /**
+   * True once a lock on the table or one of its indexes has timed out. Later reads avoid those locks by using an alias:
+   * a temporary catalog entry for the same data file.
+   */
   #needsAlias = false;
 
   constructor(connection: ServerConnection, table: LockedTable, transaction: TransactionLocks) {
@@ -97,9 +101,11 @@ export class RowKeys {
   }
 
   /**
-   * Reads the keys of the rows at these ctids. Waiting for the table's lock could deadlock: the request may queue
-   * behind a session that waits for the transaction, whose commit needs these keys. So if the lock is not free, the
-   * rows are read through an alias (catalog/sql/locks/locked-rows.sql).
+   * Reads the keys of the rows at these ctids. Waiting for the table's lock could deadlock: this read may queue behind
+   * an ALTER TABLE, which waits for the locking transaction, whose commit waits for this read.
+   *
+   * So if the lock is not free, the rows are read through an alias: a temporary catalog entry that has the same data
+   * file but a lock of its own (catalog/sql/locks/locked-rows.sql).
    */
   async #keys(ctids: readonly Ctid[]): Promise<ByteRow[]> {
     const { schema, table, columns } = this.#table;

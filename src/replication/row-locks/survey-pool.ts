@@ -6,8 +6,8 @@ const MAX_CONNECTIONS = 3;
 const IDLE_TIMEOUT = 3000;
 
 /**
- * The lock timeout is needed because the surveyed transaction may hold a lock on a system catalog until it ends.
- * Commits are local because a survey writes nothing that a standby needs.
+ * The lock timeout is needed because the transaction whose locks are being listed may itself have locked a system
+ * catalog. Commits do not wait for standbys, because these connections write nothing that a standby needs.
  */
 const SETTINGS = { lock_timeout: '200ms', synchronous_commit: 'local' };
 
@@ -19,8 +19,8 @@ interface Shared {
 }
 
 /**
- * The connections that list the locks of one database's open transactions. Each query of a survey runs in its own
- * transaction. Several lists can therefore share a connection, and a long list does not block the others.
+ * The connections that list the locks of one database's open transactions. Several callers can share a connection,
+ * because each query runs in its own transaction. Their queries interleave, so a slow caller does not block the others.
  */
 export class SurveyPool {
   readonly #options: ConnectionOptions;

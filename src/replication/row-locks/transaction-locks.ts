@@ -129,8 +129,8 @@ export class TransactionLocks {
   }
 
   /**
-   * Marks a rolled-back subtransaction and its children as aborted. This sees the abort records of all transactions: if
-   * only the children have written WAL, no record links the subtransaction itself to its top-level transaction.
+   * Marks a rolled-back subtransaction and its children as aborted. The caller passes every abort record, even with an
+   * unknown XID. A subtransaction that wrote no WAL itself is unknown here, but its children may have locked rows.
    */
   #onAbort({ xid, info, data }: WalRecord): void {
     const abort = (one: number): void => {

@@ -20,7 +20,7 @@ const aligned = (length: number): number => (length + 7) & ~7;
 export class WalReader {
   /** The LSN of the page that must be pushed next. */
   #page: bigint;
-  /** The bytes still to skip of a record that began before the first page. */
+  /** The number of bytes left to skip, if the first page starts in the middle of a record. */
   #skip: number | undefined;
   #buffered: Buffer[] = [];
   #bufferedLength = 0;

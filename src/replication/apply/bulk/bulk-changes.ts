@@ -11,14 +11,14 @@ import type { BulkSink } from './sink.ts';
 const MAX_SIZE = 16 * 1024 * 1024;
 
 /**
- * PostgreSQL's limit of columns in a query, minus the helper columns of `changeByImage`. That statement also needs two
- * columns for each column of the table, for the old and the new value.
+ * The number of values that a batched statement on a keyless table can select for each row. This is PostgreSQL's limit,
+ * minus the helper columns of `changeByImage`. Each table column needs two values, the old and the new.
  */
 const MAX_COLUMNS = 1660;
 
 /**
- * Whether KeylessChanges may take this change. It merges successive changes of one row, which would break the checksums
- * of generated columns: those cover every row version that the origin wrote.
+ * Whether KeylessChanges may batch this change. That class skips the intermediate versions of a row. The checksums of
+ * generated columns would then differ, because they cover every row version that the origin wrote.
  */
 const mayMerge = ({ info }: TableStatements, type: number): boolean =>
   info.hasChecksums !== true || type === Message.delete;
@@ -46,8 +46,8 @@ export class BulkChanges {
   }
 
   /**
-   * Adds a change to its table's batch. Returns false if the change needs a statement of its own. The changes that must
-   * precede it have then been flushed.
+   * Adds a change to its table's batch. Returns false if the change cannot be batched. The caller can then send it at
+   * once, because the buffered changes that must precede it have been flushed.
    */
   add(table: TableStatements, record: Buffer): boolean {
     if (table.info.hasTriggers) {

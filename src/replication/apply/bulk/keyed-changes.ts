@@ -25,7 +25,7 @@ export class KeyedChanges implements ChangeBatch {
   readonly #settable: readonly number[];
   readonly #places = new TupleOffsets();
   #first: Buffer[] = [];
-  /** The settable columns for which the pending statement's rows have values. Undefined before its first row. */
+  /** The columns of `#settable` that the origin sent for the rows of the pending statement. Undefined without rows. */
   #sent: readonly number[] | undefined;
   #arrays: ArrayText[] = [];
   #size = 0;
@@ -59,8 +59,8 @@ export class KeyedChanges implements ChangeBatch {
 
   /** Returns false if the change needs a statement of its own. The caller must then flush this batch first. */
   add(record: Buffer): boolean {
-    // An UPDATE must begin with its new row (N), and a DELETE with its key (K). An UPDATE with K has changed the key,
-    // and O introduces a complete old row.
+    // Only an UPDATE that begins with its new row (tag N) or a DELETE that begins with its key (tag K) can be batched.
+    // That excludes an UPDATE of the key (K), and any change that has the complete old row (O).
     if (record[5] !== (this.type === Message.update ? 0x4e : 0x4b)) return false;
     if (this.#settable.length === 0 && this.type === Message.update) return false;
     if (this.#rows > 0 && this.#append(record)) return true;
@@ -89,8 +89,8 @@ export class KeyedChanges implements ChangeBatch {
   }
 
   /**
-   * Adds a row to the pending statement. If that already updates the row, sends the statement instead and returns
-   * false.
+   * Adds a row to the pending statement. A statement cannot update a row twice, so for a repeated key this sends the
+   * statement without adding the row, and returns false.
    */
   #append(record: Buffer): boolean {
     const key = this.#readKey(record);
@@ -109,7 +109,7 @@ export class KeyedChanges implements ChangeBatch {
     return true;
   }
 
-  /** Returns the columns to set. An UPDATE without new values sets its key, because it must still find its row. */
+  /** Returns the columns to set. If an UPDATE has no values to set, it sets the key, to verify that the row exists. */
   #written(sent: readonly number[]): readonly number[] {
     return this.type === Message.update && sent.length === 0 ? this.#key : sent;
   }
@@ -124,7 +124,8 @@ export class KeyedChanges implements ChangeBatch {
   }
 
   /**
-   * Whether the current row has values for the same columns as the pending rows. Unchanged TOASTed values are omitted.
+   * Whether the current row has values for the same columns as the pending rows. Rows can differ in this, because
+   * logical decoding omits unchanged TOASTed values.
    */
   #hasSameColumns(): boolean {
     if (this.#sent === undefined) return true;

@@ -20,8 +20,9 @@ interface NetChange {
 
 /**
  * A batch of changes to a table without a key. Batches should be large, because each statement scans the whole table.
- * Rows with equal values are interchangeable, so only the final number of each matters. Several changes of one row are
- * therefore merged into one.
+ *
+ * Successive changes are merged: an update from A to B and an update from B to C become one from A to C. That is
+ * correct even if two different rows had the values B, because equal rows are interchangeable.
  */
 export class KeylessChanges implements ChangeBatch {
   readonly table: TableStatements;

@@ -28,7 +28,7 @@ const quoted = (table: TableStatements, i: number): string => quote(table.relati
 
 /**
  * Returns an UPDATE of the rows `t` with the values in `from`. If the table has a BEFORE UPDATE trigger, unique columns
- * are set only where they change; `TableStatements.#update` explains why.
+ * are set only in rows where they change, because setting them would lock the row against foreign key checks.
  */
 function update(table: TableStatements, written: readonly number[], from: string, found: string): string {
   return table.updateSql(
@@ -69,8 +69,8 @@ export function changeByKey(table: TableStatements, written: readonly number[], 
 }
 
 /**
- * Returns a query for the ordinals of the rows that do not currently have the given foreign key values. Parameters: an
- * array for each key column, an array for each of `placed.positions`, and an array of the ordinals.
+ * Returns a query that compares stored rows with given foreign key values, and yields the ordinals of the rows that
+ * differ. Parameters: an array for each key column, an array for each of `placed.positions`, and the ordinals.
  */
 export function rowsWithout(table: TableStatements, placed: PlacedForeignKey): string {
   const columns = [...table.keyColumns, ...placed.positions];
@@ -82,9 +82,7 @@ export function rowsWithout(table: TableStatements, placed: PlacedForeignKey): s
 const image = (values: readonly string[]): string =>
   `ROW(${values.join(', ')})::pg_catalog.text COLLATE pg_catalog."C"`;
 
-/**
- * Returns an indexed column by which a batch's rows can be found. It must have no NULLs, which `= ANY` cannot match.
- */
+/** Returns an indexed column for finding a batch's rows. Skips columns with NULLs, which `= ANY` cannot match. */
 export function indexedColumn(table: TableStatements, hasNulls: (column: number) => boolean): number | undefined {
   return table.writtenColumns.find((i) => {
     const info = columnInfo(table, i);
