@@ -81,7 +81,7 @@ export class ServerConnection {
   readonly #transcoder: Transcoder | undefined;
   readonly #socket: Socket;
   readonly #direct: DirectSocket;
-  /** The names of the statements whose last execution succeeded. */
+  /** The names of the statements that are known to be prepared, because their last execution succeeded. */
   readonly #prepared = new Set<string>();
   #handlers: ResponseHandler[] = [];
   #head = 0;
@@ -90,7 +90,8 @@ export class ServerConnection {
   #partial: Buffer[] = [];
   #partialLength = 0;
   /**
-   * The length that `#partial` must reach before it is parsed: the header, or the whole message if its length is known.
+   * The number of bytes to collect before parsing continues: 5 for a message's header, or the length of the whole
+   * message once its header has arrived.
    */
   #needed = 5;
   /** An incomplete large message, which is assembled here instead of in `#partial`. */
@@ -238,7 +239,7 @@ export class ServerConnection {
   /** Like `query`, for one statement that the server keeps prepared under its name. */
   async execute({ name, text }: NamedStatement, values: readonly string[]): Promise<(string | null)[][]> {
     const writer = new FrontendWriter();
-    // Close the statement before Parse, because a pending or failed request may already have prepared it.
+    // Parse fails if the statement exists, and a pending or failed request may have prepared it. So close it first.
     if (!this.#prepared.has(name)) writer.closeStatement(name).parse(name, text);
     const parameters = values.map((value) => Buffer.from(value));
     try {
@@ -356,8 +357,8 @@ export class ServerConnection {
     const error = this.#error;
     this.#error = undefined;
     this.#head += 1;
-    // A completed handler can keep much memory alive. The queue never becomes empty during a long pipeline, so it is
-    // also trimmed every COMPACT_AT requests.
+    // Drop the handlers of completed requests, which can keep much memory alive. Do so when no request is pending, and
+    // also every COMPACT_AT requests, because a long pipeline always has pending requests.
     if (this.#head === this.#handlers.length || this.#head >= COMPACT_AT) {
       this.#handlers = this.#handlers.slice(this.#head);
       this.#head = 0;

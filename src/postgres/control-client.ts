@@ -32,7 +32,7 @@ export class ControlClient extends LosslessClient {
     // If an idle connection breaks, the next query fails. A caller that needs to know sooner adds its own listener.
     this.on('error', () => undefined);
     const { connection } = this as unknown as { connection: { stream: Socket } & NodeJS.EventEmitter };
-    // A session without its pinned settings must not be used.
+    // Close the connection if `beginOwnSession` fails, because the proxy depends on the settings that it applies.
     const fail = (error: unknown): void => void connection.stream.destroy(asPgError(error));
     this.once('connect', () => void beginOwnSession(this).catch(fail));
     if (keepalive !== undefined) connection.once('connect', () => tuneSocket(connection.stream, keepalive));

@@ -1,13 +1,13 @@
 // The prefixes of the logical decoding messages that the proxy and its installed functions write into the WAL. They are
-// a stored format. Only a superuser can emit a message with such a prefix (catalog/sql/base/messages.sql). In WAL that
-// was written under an older proxy, however, the message can come from any role.
+// a stored format. Ordinary roles cannot emit such messages freely (catalog/sql/base/messages.sql). Older proxies did
+// not enforce that, so a message in their WAL can come from any role.
 
 /** The common beginning of all the proxy's prefixes. */
 export const RESERVED_PREFIX = 'pgmm:';
 
 /** The message carries the gid of its transaction. */
 export const GID_PREFIX = 'pgmm:gid';
-/** The message names a group and its members: transactions that are committed one by one but share one log entry. */
+/** The message lists the gid of a group and the gids of its transactions, which share one log entry. */
 export const GROUP_PREFIX = 'pgmm:group';
 /** The message follows all changes of an unprepared ("held") transaction; see catalog/unprepared-message.ts. */
 export const UNPREPARED_PREFIX = 'pgmm:held';
@@ -28,7 +28,10 @@ export const NAMES_PREFIX = 'pgmm:names';
  * catalog/sql/ddl/schema-digest.sql.
  */
 export const DIGEST_PREFIX = 'pgmm:digest';
-/** The message names the relation whose rows follow in a transfer table; see catalog/sql/ddl/rows.sql. */
+/**
+ * The message names a relation whose rows are all to be replaced. The new rows follow as inserts into a scratch table;
+ * see catalog/sql/ddl/rows.sql.
+ */
 export const ROWS_PREFIX = 'pgmm:rows';
 
 /** The message describes the session that wrote the preceding rows; see catalog/sql/replay/session-state.sql. */
@@ -44,18 +47,19 @@ export const SEQUENCES_PREFIX = 'pgmm:sequences';
 export const NOTIFY_PREFIX = 'pgmm:notify';
 
 /**
- * The origin checked the foreign keys of the rows written since the last CHECKED_PREFIX or UNCHECKED_PREFIX message.
+ * The message states that the origin node checked the foreign keys of the preceding rows. It covers the rows since the
+ * last message with CHECKED_PREFIX or UNCHECKED_PREFIX.
  */
 export const CHECKED_PREFIX = 'pgmm:checked';
 /**
- * The origin fired no triggers, and so checked no foreign keys, for the rows written since the last CHECKED_PREFIX or
- * UNCHECKED_PREFIX message.
+ * The message states that the origin node fired no triggers for the preceding rows, and so checked no foreign keys. It
+ * covers the rows since the last message with CHECKED_PREFIX or UNCHECKED_PREFIX.
  */
 export const UNCHECKED_PREFIX = 'pgmm:unchecked';
-/** The origin may have skipped the foreign key checks for any row of the transaction. */
+/** The message states that the origin node may have skipped the foreign key checks for any row of the transaction. */
 export const MAY_SKIP_PREFIX = 'pgmm:may-skip';
 
-/** A subscription has written the rows from here to the next message with UNCHECKED_PREFIX. */
+/** The message states that a subscription wrote the rows that follow, up to the next UNCHECKED_PREFIX message. */
 export const SUBSCRIBED_PREFIX = 'pgmm:subscribed';
 
 /** The complete list, for output plugins that can filter messages only by their exact prefix. */

@@ -24,9 +24,8 @@ export const NO_TIMEOUTS = {
 export const OWN_SEARCH_PATH = 'pg_catalog, pg_temp';
 
 /**
- * The settings that the proxy's own connections depend on. The owner of a database can change their defaults, so the
- * proxy sends them in the startup packet, which takes precedence. A test lists every other setting with the reason why
- * it is harmless.
+ * The settings that the proxy's own connections depend on. They are sent in the startup packet, which overrides any
+ * default that a database's owner has set. For each setting that is not listed here, a test states why it is harmless.
  */
 export const PINNED_SETTINGS = {
   ...NO_TIMEOUTS,
@@ -82,8 +81,8 @@ export function startupOptions(settings: OwnSettings = {}, isWalsender = false):
 }
 
 /**
- * Pinned settings that older PostgreSQL releases lack. They are set after login, because a server rejects a startup
- * packet that contains an unknown setting.
+ * Settings that the proxy depends on, but that older PostgreSQL releases lack. They are set after login, because a
+ * server rejects a startup packet that contains an unknown setting.
  */
 export const NEWER_PINNED_SETTINGS = {
   transaction_timeout: '0',
@@ -114,7 +113,10 @@ SELECT pg_catalog.set_config('search_path', '${OWN_SEARCH_PATH}', false),
     SELECT pg_catalog.set_config(s.name, 'local', false) FROM pg_catalog.pg_settings s
     WHERE s.name OPERATOR(pg_catalog.=) 'synchronous_commit' AND s.source OPERATOR(pg_catalog.<>) 'client') END`;
 
-/** Pins the remaining settings. This must be the first query on each of the proxy's own connections. */
+/**
+ * Applies the settings that the startup packet could not set. Must be the first query on each of the proxy's own
+ * connections.
+ */
 export async function beginOwnSession(client: pg.ClientBase): Promise<void> {
   await client.query(SET_AFTER_LOGIN);
 }

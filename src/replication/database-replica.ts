@@ -76,13 +76,11 @@ export interface DatabaseReplicaOptions {
   readonly protocolVersion: () => number;
   /** Returns the log index up to which all entries are committed locally. */
   readonly committed: () => LogIndex;
-  /** Called when `safety` has been replaced; see KnownSchemaOptions. */
+  /** Called when `safety`, the cached catalog facts for classifying statements, has been replaced. */
   readonly safetyChanged?: (() => void) | undefined;
   readonly rolesChanged: () => void;
   readonly retention: Retention;
-  /**
-   * The proxy address that the guard's error suggests to clients that bypass the proxy; undefined if the guard is off.
-   */
+  /** The proxy's address, which the guard names in its error to a bypassing client. Undefined if the guard is off. */
   readonly guard: string | undefined;
   readonly log: Logger;
   readonly own: OwnTransactions;
@@ -111,7 +109,7 @@ export class DatabaseReplica {
   readonly surveys: SurveyPool;
   readonly #options: DatabaseReplicaOptions;
   readonly #control: ControlClient;
-  /** The connection for the queries of LockQueries and the decoder, which must not wait behind other queries. */
+  /** The connection for urgent queries, such as those about lock waits, which must not queue behind other queries. */
   readonly #watch: ControlClient;
   /** The connection for slow queries, such as advancing the history slot over a large amount of WAL. */
   readonly #keeper: ControlClient;
@@ -207,15 +205,16 @@ export class DatabaseReplica {
     await this.readJobs();
     await this.#openPool(oid);
     this.#lockQueries = new LockQueries(this.#watch, this.#pool);
-    // The changes of already prepared transactions are unknown, so assume that each changes the schema, roles and jobs.
+    // Some transactions may have been prepared before this connection. Their changes are unknown, so assume that each
+    // changes the schema, roles and jobs.
     const prepared = await this.preparedGids();
     for (const gid of prepared as Gid[]) {
       this.#schema.add(gid);
       this.#schema.addRoleChange(gid);
       this.#jobs.add(gid);
     }
-    // Read the schema after listing the prepared transactions, so that no schema change is missed: an earlier commit is
-    // visible to this read, and a later commit causes another read.
+    // Read the schema only after listing the prepared transactions, so that no schema change is missed. A change that
+    // committed before the listing is visible to this read. A listed change causes another read when it commits.
     await this.#schema.read();
     this.#history = this.#createHistory(prepared);
     this.#slots = this.#createSlots();
@@ -321,8 +320,8 @@ export class DatabaseReplica {
   }
 
   /**
-   * Creates the replication origins of all configured committers, and returns whether they are usable yet. If not, the
-   * next start checks again.
+   * Creates a replication origin for each parallel committer (lane), and returns whether these origins are usable. They
+   * are not while any transaction is older than they are; the next start then checks again.
    */
   lanesAreReady(): Promise<boolean> {
     return prepareLanes(this.#control, this.#oid, this.#options.committers);
@@ -332,7 +331,7 @@ export class DatabaseReplica {
     return hasRoomForLanes(this.#control, this.#options.committers, databases);
   }
 
-  /** Opens one committer connection per lane. Must be called once, before anything is committed. */
+  /** Opens a connection for each of the `lanes` parallel committers. Must be called once, before any commit. */
   async openCommitters(lanes: number): Promise<void> {
     const oid = this.#oid;
     const committers: OriginCommitConnection[] = [];
@@ -398,8 +397,8 @@ export class DatabaseReplica {
   }
 
   /**
-   * Reloads the unfinished jobs. Must be called before replays begin, because job updates by this node's own
-   * transactions are not tracked.
+   * Reloads the list of unfinished jobs. Must be called before replays begin: only replayed transactions keep the list
+   * up to date, so it lacks the updates by this node's own transactions.
    */
   readJobs(): Promise<void> {
     return this.#jobs.read();
@@ -517,8 +516,9 @@ export class DatabaseReplica {
   }
 
   /**
-   * Returns the positions of all committers' replication origins, grouped by the number of lanes that they were created
-   * for. Includes the origins of databases that have left the cluster.
+   * Returns the log index that each committer has recorded in its replication origin. Each number of parallel
+   * committers has its own set of origins, and that number is the map's key. Databases that have left the cluster are
+   * included.
    */
   commitPositions(): Promise<ReadonlyMap<number, LanePositions>> {
     return readCommitPositions(this.#control);

@@ -40,7 +40,7 @@ export interface ReplicaEvents {
   /** WAL was lost before it was checked for writes that bypassed the proxy. Throws if the loss cannot be recorded. */
   unseen(name: string, wal: UnseenWal): void;
 
-  /** A long replay is making progress, or waits for something that will end. */
+  /** A long replay is not stuck: it is making progress, or waits for other work, such as a table rewrite. */
   progress(gid: Gid): void;
   blocked(gid: Gid, holder: Blocker, table: string | undefined): void;
   /** A replay has prepared its transaction, or has failed. */

@@ -10,9 +10,9 @@ import { decoderDeadlock } from './decode/decoder-blockers.ts';
 export interface HousekeepingOptions {
   /** Returns the databases by key, beginning with the first database; undefined while PostgreSQL is unavailable. */
   readonly databases: () => Databases | undefined;
-  /** Whether PostgreSQL's commit state is known. It is not while a recovery is in progress. */
+  /** Whether the proxy knows what PostgreSQL has committed and prepared. False while it is reading that state. */
   readonly isKnown: () => boolean;
-  /** Whether a local prepared transaction has no waiting session, and can no longer be committed by the log. */
+  /** Whether a prepared transaction originated on this node, has no session waiting for it, and can never commit. */
   readonly isAbandoned: SweeperOptions['isAbandoned'];
   readonly neededHistory: () => LogIndex;
   readonly persistCommitted: () => Promise<void>;

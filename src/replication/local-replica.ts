@@ -115,8 +115,8 @@ export class LocalReplica {
       rollBack: (gid, database) => this.#rollBack(gid, database),
       watchReset: () => {
         const { generation } = this.#connector;
-        // A rollback becomes obsolete after a reconnect or when a new recovery begins. The current recovery does not
-        // count, because the core requests rollbacks from within its `up` event.
+        // A requested rollback becomes obsolete after a reconnect, or when a new recovery begins. A recovery that is
+        // already running does not make it obsolete, because rollbacks are requested during a recovery's last step.
         const recovery = this.#recovery.current;
         return () =>
           generation !== this.#connector.generation || ![undefined, recovery].includes(this.#recovery.current);
@@ -473,7 +473,8 @@ export class LocalReplica {
   }
 
   /**
-   * The log index up to which PostgreSQL can prove all commits after a restart. Infinity if it can prove every commit.
+   * The log index up to which PostgreSQL's replication origins would show, after a restart, that all entries are
+   * committed. Infinity if they reflect every commit.
    */
   get provenCommitted(): LogIndex {
     return this.#commits.proven;

@@ -16,8 +16,8 @@ const LONGEST_PAYLOAD = 8000;
 const BATCH_SIZE = 1000;
 
 /**
- * The maximum milliseconds that a session waits for the delivery of its notifications, and that a deferred delivery
- * waits for its session.
+ * The timeout in milliseconds for two waits: a session waits until its notifications are delivered, and a delivery
+ * waits until the sending transaction's LISTEN or UNLISTEN has taken effect.
  */
 const WAIT_TIMEOUT = 1000;
 
@@ -52,9 +52,9 @@ interface TransactionNotifications {
 }
 
 /**
- * Delivers the notifications of one database's transactions to this node's listeners. They are kept until their
- * transaction has committed locally and they have been sent to PostgreSQL, even across a reconnect. They need not be
- * durable, because listeners lose their sessions when the proxy stops.
+ * Delivers the notifications of one database's transactions to this node's listeners. A notification is kept in memory,
+ * even across a reconnect, until its transaction has committed locally and it has been sent to PostgreSQL. It need not
+ * be durable, because listeners lose their sessions when the proxy stops.
  */
 export class Notifications {
   readonly #log: Logger;
@@ -104,7 +104,7 @@ export class Notifications {
     this.#deferred.set(gid, new Signal());
   }
 
-  /** Allows a deferred delivery, and waits for it as `delivery` does. */
+  /** Undoes `deferDelivery`, and waits until the notifications have been sent to PostgreSQL, or until WAIT_TIMEOUT. */
   async release(gid: Gid): Promise<void> {
     this.#endDeferral(gid);
     await this.delivery(gid);
@@ -117,7 +117,7 @@ export class Notifications {
 
   /**
    * Waits until a committed transaction's notifications have been sent to PostgreSQL, or until WAIT_TIMEOUT. Returns
-   * undefined if none are due, or if their delivery is deferred.
+   * undefined if there is nothing to send, or if `deferDelivery` is in effect for the transaction.
    */
   delivery(gid: Gid): Promise<void> | undefined {
     return this.#deferred.has(gid) ? undefined : this.#due.get(gid)?.delivery.wait();
@@ -165,8 +165,8 @@ export class Notifications {
 }
 
 /**
- * Whether a logical message is a valid notification. Any user can emit a message with the notification prefix. Invalid
- * messages are ignored, because PostgreSQL's error would also discard the transaction's other notifications.
+ * Whether a logical message is a valid notification. Any user can emit a message with the notification prefix. Sending
+ * an invalid one to PostgreSQL would raise an error, which would discard the transaction's other notifications too.
  */
 function isNotification(message: Buffer): boolean {
   const parts = isUtf8(message) ? message.toString().split('\0') : [];
@@ -176,7 +176,10 @@ function isNotification(message: Buffer): boolean {
   return isShorter(channel, LONGEST_CHANNEL) && isShorter(payload, LONGEST_PAYLOAD);
 }
 
-/** Compares the length in code points. `text.length` can be too high: an escaped byte takes two UTF-16 code units. */
+/**
+ * Whether the text has fewer than `limit` code points. `text.length` counts some code points twice, including those
+ * that stand for bytes without a UTF-8 equivalent.
+ */
 const isShorter = (text: string, limit: number): boolean => text.length < limit || Array.from(text).length < limit;
 
 const senderIn = (message: Buffer): string | undefined =>

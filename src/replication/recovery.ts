@@ -75,7 +75,7 @@ export class Recovery {
     this.#parts.requests.clear();
     this.#parts.committer.reset(this.#parts.connector.lanes);
     this.#options.log.info({ committed, prepared: prepared.size }, 'recovered commit state from PostgreSQL');
-    // This call is outside the try block: an error from the core is no failure of PostgreSQL, and must end the process.
+    // Keep this call outside the `try`: an error in the handler is no failure of PostgreSQL, and must end the process.
     this.#options.events.up(committed, progress, prepared);
   }
 
@@ -110,8 +110,8 @@ export class Recovery {
   }
 
   /**
-   * Reads the commit state after a reconnect, and adjusts the interrupted requests so that they can be resumed. Returns
-   * undefined if a full recovery is needed instead.
+   * After a reconnect, reads what PostgreSQL has committed and prepared, and adjusts the interrupted commits and
+   * replays so that they can be resumed. Returns undefined if they cannot, in which case `recover` must be called.
    */
   async resolveInterrupted(opening: ReadonlyMap<string, DatabaseReplica>): Promise<ServerCommitState | undefined> {
     const { reconnectWindow } = this.#parts.connector;
@@ -128,8 +128,8 @@ export class Recovery {
       if (rest === undefined) return undefined;
       this.#parts.requests.commits.set(index, rest);
     }
-    // Roll back interrupted replays that got as far as PREPARE, so that they run again. Their replies were lost, so it
-    // is unknown whether they found all their rows.
+    // Roll back each interrupted replay that got as far as PREPARE, so that it runs again. PostgreSQL's replies were
+    // lost, so it is unknown whether the replay found every row that it had to change.
     for (const gid of this.#parts.requests.replays.keys()) {
       const database = prepared.get(gid);
       if (database !== undefined) await opening.get(database)?.rollbackPrepared(gid);

@@ -39,9 +39,9 @@ export interface LocalReplicaOptions {
   readonly log: Logger;
   readonly events: ReplicaEvents;
   readonly admission: ServerCheck;
-  /** Whether this run of the proxy began the transaction. */
+  /** Whether this proxy began the transaction since it last started. */
   readonly isOwn: (gid: Gid) => boolean;
-  /** Whether a local prepared transaction has no waiting session, and can no longer be committed by the log. */
+  /** Whether a prepared transaction originated on this node, has no session waiting for it, and can never commit. */
   readonly isAbandoned: (gid: Gid) => boolean;
   readonly victim: (pid: number) => ConflictVictim | undefined;
   readonly waitsForAdvisoryLock: (pid: number) => boolean;

@@ -36,12 +36,11 @@ const [BUFFER, ON_READ] = ['kBuffer', 'kBufferCb'].map((name) =>
 );
 
 /**
- * Reads and writes a connected socket directly, bypassing its Node.js stream, whose overhead exceeds all of a session's
- * own work on a query. The stream is still used to pause and close the connection, and to send data that the kernel
- * does not accept immediately. A TLS socket always uses the stream.
+ * Reads and writes a connected socket directly, without its Node.js stream. The stream would cost more per query than
+ * everything else that a session does. It is still used to pause and close the connection, and to send data that the
+ * kernel does not accept immediately. A TLS socket always uses the stream.
  *
- * After the first call of `write`, a caller that writes to the stream itself must not call `write` again, because the
- * data could be sent out of order.
+ * Do not write to the stream between two calls of `write`, because the data could be sent out of order.
  */
 export class DirectSocket {
   readonly #socket: Socket;
@@ -74,8 +73,8 @@ export class DirectSocket {
     Object.assign(socket, { [BUFFER]: SHARED, [ON_READ]: (length: number): void => onData(firstBytes(length)) });
     this.#handle.useUserBuffer(SHARED);
     this.#onData = onData;
-    // An ordinary paused stream keeps reading until its buffer is full. Now that `onread` is set, pausing again really
-    // stops the reads.
+    // Without `onread`, a paused stream keeps reading until its buffer is full. With `onread` set, as it is now,
+    // another call of `pause` stops the reads at once.
     if (socket.isPaused()) socket.pause();
   }
 

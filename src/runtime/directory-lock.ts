@@ -14,12 +14,9 @@ export interface Holder {
    * does not provide it.
    */
   readonly began: string | null;
-  /** The kernel's boot ID. A service may get the same process ID at the same tick after each boot. */
+  /** The kernel's boot ID. After a reboot, another process may have the same process ID and the same start time. */
   readonly boot?: string | undefined;
-  /**
-   * Whether the process reloads its configuration on SIGHUP. That signal would terminate any other lock holder,
-   * including an older proxy.
-   */
+  /** Whether the process reloads its configuration on SIGHUP. If not, as with older proxies, SIGHUP would kill it. */
   readonly reloads?: boolean;
 }
 
@@ -29,8 +26,9 @@ const FILE = 'pgmm.lock';
  * Locks a directory for this process, and returns a function that releases the lock. A stale lock file of a dead
  * process is replaced. Throws DirectoryInUse if a live process holds the lock, or is acquiring it.
  *
- * Checking and replacing the lock file is not atomic. Each process therefore writes a candidate file first, and then
- * checks the other candidates. Of two concurrent processes, at least one finds the other; both may be refused.
+ * Checking and replacing the lock file is not atomic. Each process therefore first writes a file `pgmm.lock.<PID>`, and
+ * then looks for such files of other processes. Of two concurrent processes, at least one finds the other; both may be
+ * refused.
  */
 export function lockDirectory(directory: string, { reloads = false } = {}): () => void {
   mkdirSync(directory, { recursive: true });
@@ -46,7 +44,7 @@ export function lockDirectory(directory: string, { reloads = false } = {}): () =
   try {
     writeFileSync(candidate, own, { flag: 'wx', mode: 0o600 });
     const candidates = readdirSync(directory).filter((name) => name.startsWith(`${FILE}.`));
-    // Check the lock file last, because a candidate may be renamed to it meanwhile.
+    // Check the lock file last, because another process may meanwhile rename its candidate file to the lock file.
     for (const name of [...candidates, FILE]) refuseOtherHolder(directory, name);
     renameSync(candidate, path);
   } finally {

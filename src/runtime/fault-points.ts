@@ -30,14 +30,14 @@ export const FAULT_POINTS = {
   leader: ['proposal.received', 'entry.appended', 'entry.durable', 'entry.committed'],
 } as const;
 
-/** The fault points during the replacement of the former databases with a logical copy. */
+/** The fault points while a logical reclone replaces the node's databases with their copies. */
 type CopyFaultPoint = 'copy.noted' | 'copy.first-replaced' | 'copy.adopted';
 
 /** The fault point at which the origin has committed some transactions of a group, but not the last. */
 type GroupFaultPoint = 'coordinator.group.begun';
 /**
- * The fault point at which the committer has released its replication origin, so that a client's session can commit an
- * unprepared transaction under it.
+ * The fault point at which the committer has handed its replication origin to a client's session, which needs it to
+ * commit an unprepared transaction.
  */
 type UnpreparedFaultPoint = 'coordinator.origin.lent';
 /** The fault point just before a large, partly decoded transaction is announced to the members. */

@@ -1,16 +1,17 @@
-/** Counter steps within one millisecond; readings stay exact integers (below 2^53) until the year 2248. */
+/** The clock's units per millisecond. Readings stay exact integers (below 2^53) until the year 2248. */
 export const STEPS = 1024;
 
 /**
  * A hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014). It never goes backward, and is never
- * behind a reading received from another node. A transaction that is prepared after this node has learned of another
- * transaction therefore gets the later reading, however wrong the wall clocks are.
+ * behind a reading received from another node. If this node learns of transaction A and then prepares B, B gets a later
+ * reading than A, however wrong the wall clocks are.
  *
- * This clock differs from the paper in one respect: it advances from the highest known reading at the rate of the
- * monotonic clock, instead of standing still until the wall clock catches up. With the paper's rule, if one node's wall
- * clock were hours ahead, the other nodes' readings would trail that node's by the age of its last message. The older
- * reading wins a conflict, so that node would lose most conflicts. Here all nodes follow the clock that is furthest
- * ahead, to within the network delay.
+ * In the paper, a clock that receives a reading from the future stands still until its wall clock catches up. If one
+ * node's wall clock were hours ahead, the other nodes' clocks would advance only with its messages. Its transactions
+ * would look younger than theirs, and lose most conflicts.
+ *
+ * This clock therefore keeps running from the highest known reading, at the rate of the monotonic clock. All nodes
+ * follow the clock that is furthest ahead, to within the network delay.
  */
 export class HybridClock {
   readonly #wall: () => number;
@@ -29,7 +30,7 @@ export class HybridClock {
   next(): number {
     const elapsed = this.#elapsed();
     this.#ahead = Math.max(this.#ahead, Math.floor(this.#wall()) * STEPS - elapsed);
-    // The increment that keeps readings unique is not added to `#ahead`. Otherwise the nodes would keep pushing each
+    // The `+ 1` keeps readings unique. It must not go into the offset `#ahead`, or the nodes would keep pushing each
     // other's clocks forward.
     this.#last = Math.max(this.#last + 1, Math.floor(elapsed + this.#ahead));
     return this.#last;
@@ -45,8 +46,8 @@ export class HybridClock {
   }
 
   /**
-   * Returns the monotonic time in steps. It is not rounded to milliseconds, because rounding errors would accumulate
-   * between nodes that exchange readings often.
+   * Returns the monotonic time in units of 1/STEPS millisecond. It is not rounded, because rounding errors would
+   * accumulate between nodes that exchange readings often.
    */
   #elapsed(): number {
     return this.#monotonic() * STEPS;

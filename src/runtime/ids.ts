@@ -1,4 +1,4 @@
-/** Identifiers that must not be mixed up. A brand costs nothing at run time. */
+/** Branded types keep different kinds of identifiers from being mixed up, and cost nothing at run time. */
 declare const brand: unique symbol;
 type Branded<T, Name extends string> = T & { readonly [brand]: Name };
 
@@ -8,7 +8,7 @@ export type NodeId = Branded<number, 'NodeId'>;
 export type LogIndex = Branded<number, 'LogIndex'>;
 /** A byte position in a PostgreSQL server's WAL (pg_lsn, 64 bits). */
 export type Lsn = Branded<bigint, 'Lsn'>;
-/** The index of the log entry that admitted this incarnation of a node; 0 before the first admission. */
+/** One period of a node's membership, identified by the log index of its admission; 0 before the first admission. */
 export type Epoch = Branded<number, 'Epoch'>;
 /** The name of a prepared transaction, at most 200 bytes; see commit/gid.ts. */
 export type Gid = Branded<string, 'Gid'>;

@@ -2,10 +2,7 @@ import fs from 'node:fs';
 
 /** The maximum number of buffered characters. Further log lines are dropped. */
 const MAX_BUFFERED = 16 << 20;
-/**
- * The delay in milliseconds before a write to a full pipe is retried, and, below, the number of retries at process
- * exit.
- */
+/** A write to a full pipe is retried after RETRY_DELAY milliseconds; at process exit, at most TRIES_AT_EXIT times. */
 const RETRY_DELAY = 20;
 const TRIES_AT_EXIT = 50;
 
@@ -47,7 +44,7 @@ export class LogOutput {
       process.off('exit', this.#flush);
       return;
     }
-    // Start on a new line after a loss, because the last written line may be incomplete.
+    // Start on a new line after output was dropped, because the last written line may be incomplete.
     const bytes = Buffer.from(this.#loss === undefined ? this.#waiting : `\n${this.#waiting}`);
     this.#waiting = '';
     this.#send(bytes);

@@ -1,8 +1,8 @@
 import { LRUCache } from 'lru-cache';
 
 /**
- * Creates a cache of at most `capacity` entries, which grows as it fills. The option `max` would allocate all entries
- * at once, and the settings allow a million for each database.
+ * Creates a cache of at most `capacity` entries, which allocates memory as it fills. LRUCache's option `max` is avoided
+ * because it preallocates all entries, and `capacity` can be configured as high as a million for each database.
  */
 export function lruCache<Value extends object | string | boolean>(
   capacity: number,

@@ -1,4 +1,4 @@
-/** Above this many bytes, the native `indexOf` is faster despite the overhead of calling it. */
+/** Above this many bytes, `Buffer.indexOf` is faster than a search in JavaScript, despite the cost of a native call. */
 const NATIVE_SEARCH_THRESHOLD = 512;
 
 /**

@@ -7,9 +7,9 @@ interface SharedTimer {
 const timers = new Map<number, SharedTimer>();
 
 /**
- * Calls a function every `interval` milliseconds until the returned function is called. Callbacks with the same
- * interval share one timer, because waking up costs an idle proxy more than the callbacks do. The first call can
- * therefore come early.
+ * Calls `callback` every `interval` milliseconds, and returns a function that stops the calls. Callbacks with the same
+ * interval share one timer, so the first call can come early. Sharing saves wakeups, which cost an idle proxy more than
+ * the callbacks do.
  */
 export function periodically(interval: number, callback: () => void): () => void {
   const shared = timers.get(interval) ?? startTimer(interval);

@@ -39,16 +39,19 @@ function loadLibrary(): NonNullable<typeof library> {
   }
 }
 
-/** Returns why this system can set only the idle time of KeepaliveSettings, or undefined if it can set all options. */
+/**
+ * Returns the reason why net-keepalive could not be loaded, or undefined if it is available. Without that library, only
+ * `idle` of the KeepaliveSettings takes effect.
+ */
 export function missingOptions(): string | undefined {
   load();
   return library?.failure;
 }
 
 /**
- * Resolves when a full stream has drained, closed or failed. Errors are left to the stream's other listeners.
- * `events.once` is not used because it rejects on an error, and leaks a listener each time it loses a race against
- * another event.
+ * Resolves when a full stream has drained, closed or failed. Errors are left to the stream's other listeners. A
+ * `Promise.race` of `events.once` calls would reject on an error, and leak the listeners of the events that did not
+ * occur.
  */
 export function drained(stream: EventEmitter): Promise<void> {
   return new Promise((resolve) => {
@@ -72,11 +75,11 @@ export function tuneSocket(socket: Socket, settings: KeepaliveSettings): void {
 }
 
 /**
- * The interval between checks for unsent data, in milliseconds. A reader counts as slow if two consecutive checks find
- * unsent data. That must happen well before `userTimeout` expires.
+ * The milliseconds between checks for unsent data. If two consecutive checks find some, the other end is reading
+ * slowly, and TCP_USER_TIMEOUT is disabled. That must happen well before the timeout expires.
  */
 const CHECK_INTERVAL = 1000;
-/** The minimum number of checks within `userTimeout`. A short timeout therefore shortens the interval. */
+/** The minimum number of checks for unsent data within TCP_USER_TIMEOUT, however short that timeout is. */
 const CHECKS_PER_TIMEOUT = 8;
 
 interface Watched {

@@ -60,8 +60,8 @@ export class TlsFiles {
   get current(): Credentials {
     const stamp = this.#readStamp();
     if (stamp === this.#stamp) return this.#current;
-    // Record the stamp even if the reload fails. The certificate and the key do not match while only one of them has
-    // been replaced, and replacing the second file triggers another reload.
+    // Record the files' metadata even if the reload fails, as it does while only the certificate or only the key has
+    // been replaced. Replacing the second file changes the metadata again, which triggers another reload.
     this.#stamp = stamp;
     try {
       this.#current = readCredentials(this.#files, this.#more);
@@ -84,7 +84,7 @@ function stampOf(path: string): string {
     const { ino, size, mtimeNs, ctimeNs } = statSync(path, { bigint: true });
     return `${ino}/${size}/${mtimeNs}/${ctimeNs}`;
   } catch (error) {
-    // The changed stamp causes one attempt to read the file, which reports the problem.
+    // The message differs from the previous result, so the caller tries once to reload the file, and reports the error.
     return (error as Error).message;
   }
 }

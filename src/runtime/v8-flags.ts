@@ -8,9 +8,9 @@ import { setFlagsFromString } from 'node:v8';
 const HEAP_GROWTH = '--heap-growing-percent=100';
 
 /**
- * The flags that make V8 optimize functions about four times sooner, by V8 version. The default threshold is about
- * 3,000 calls, and a commit calls most of its functions only once. An even lower threshold slows down a migration,
- * which ends before the compilation pays off. Node.js 24 has a mid-tier compiler, and gains nothing from such flags.
+ * The flags that make V8 optimize functions about four times sooner, by V8 version. By default, a function is optimized
+ * after about 3,000 calls, which for most of the commit path means 3,000 commits. Optimizing even sooner would slow
+ * down a migration, which ends before the compilation pays off. Node.js 24 has a mid-tier compiler, and needs no flags.
  */
 const EARLY_OPTIMIZATION: Readonly<Partial<Record<string, readonly string[]>>> = {
   '11.3': ['--interrupt-budget=16000'],

@@ -1,6 +1,6 @@
 /**
- * Converts between a server encoding and UTF-8 without loss (docs/internals/encodings.md). A character that PostgreSQL
- * cannot convert to UTF-8 and back becomes one escape for each of its bytes.
+ * Converts between a server encoding and UTF-8 without loss (docs/internals/encodings.md). If PostgreSQL cannot convert
+ * a character to UTF-8 and back, each of its bytes is represented by an _escape_: a Unicode private-use character.
  */
 import { isAscii, isUtf8 } from 'node:buffer';
 import { PgError } from '../../runtime/errors.ts';
@@ -140,7 +140,7 @@ export class Codec {
   }
 }
 
-/** A growing output buffer. It copies byte by byte, because for short runs a loop is cheaper than a native call. */
+/** A growing output buffer. It copies in a loop, which for a few bytes is cheaper than calling `Buffer.copy`. */
 class Output {
   #buffer: Buffer;
   #length = 0;
@@ -153,7 +153,7 @@ class Output {
     return this.#buffer.subarray(0, this.#length);
   }
 
-  /** Appends the run of ASCII characters that begins at `start`, and returns the offset after the run. */
+  /** Appends the ASCII characters from `start` up to the next non-ASCII byte, and returns the offset after them. */
   addAscii(text: Buffer, start: number): number {
     let end = start;
     while (end < text.length && text[end] < 0x80) end++;

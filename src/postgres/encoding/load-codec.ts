@@ -40,8 +40,8 @@ END $do$;
 SELECT current_setting('multimaster.equivalents') AS list`;
 
 /**
- * A one-way mapping of EUC_JP. PostgreSQL converts U+00A6 to these bytes, but converts the bytes back to a different
- * code point, so the EQUIVALENTS query does not find this pair.
+ * The broken bar (U+00A6) in EUC_JP. PostgreSQL converts it to these bytes, but converts the bytes back to a different
+ * code point. The EQUIVALENTS query finds only round trips, and so misses this pair.
  */
 const BROKEN_BAR: Equivalent = [Buffer.from('8fa2c3', 'hex'), Buffer.from('\u00a6')];
 
@@ -58,7 +58,7 @@ export async function loadCodec(client: pg.ClientBase, encoding: string): Promis
   const known = codecs.get(encoding);
   if (known !== undefined) return known;
   const read = readCodec(client, encoding);
-  // Concurrent callers wait for this read. If it fails, each of them reads the table over its own connection.
+  // Concurrent callers wait for this codec. If loading fails, each of them tries again over its own connection.
   loading.set(encoding, Promise.allSettled([read]));
   return await read;
 }

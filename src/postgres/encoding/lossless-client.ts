@@ -33,8 +33,8 @@ export class LosslessClient extends pg.Client {
     this.#internals.on('parameterStatus', (status: { parameterName: string; parameterValue: string }) => {
       if (status.parameterName === 'server_encoding') this.#encoding = status.parameterValue;
     });
-    // Log in with client_encoding SQL_ASCII, which every database accepts. RESET ALL returns to this value, so it
-    // cannot turn the server's own conversion back on.
+    // Log in with client_encoding SQL_ASCII, which every database accepts, and under which the server converts no text.
+    // RESET ALL restores the value given at login, so it cannot turn conversion on.
     this.#internals.startup = (parameters) => {
       const all = Object.entries({ ...parameters, client_encoding: 'SQL_ASCII' });
       const asBytes = new Map(all.map(([name, value]) => [name, Buffer.from(value).toString('latin1')]));

@@ -19,7 +19,7 @@ export class Transcoder {
    */
   readonly #isWalsender: boolean;
   #isDecoding = false;
-  /** Between STREAM START and STREAM STOP, each change begins with a transaction ID. */
+  /** True between pgoutput's STREAM START and STREAM STOP, where each change begins with a transaction ID. */
   #isStreaming = false;
   /** The incomplete last line of the COPY data for the server. It is buffered because it can end within a character. */
   #unsent = NOTHING;
@@ -128,9 +128,11 @@ function convertParameters(editor: MessageEditor): void {
 }
 
 /**
- * Returns a replacement for a message that cannot be converted. The replacement fails on the server, which then aborts
- * the transaction as usual. Outside COPY it is a string literal with the offending character, so that the server's
- * lexer reports that character. A bare literal is not a valid statement, so it can never succeed.
+ * Returns a message that fails on the server, to be sent in place of a message that cannot be converted. The server
+ * then aborts the transaction as usual.
+ *
+ * During COPY, the result is CopyFail. Otherwise it is a query that consists of a string literal with the offending
+ * character, so that the server's error names that character. Such a query is never valid SQL.
  */
 function failingMessage(type: number, { codePoint, message }: UntranslatableCharacter): Buffer {
   const writer = new FrontendWriter();

@@ -25,8 +25,8 @@ interface ConnectorOwner {
   readonly stopCommits: () => void;
   readonly quiesce: () => Promise<void>;
   /**
-   * Uses the new connections to determine the outcome of the requests that were in progress. Resolves to undefined if
-   * they cannot be resumed, so that a full recovery is needed.
+   * After a reconnect, determines the outcome of the commits and replays that the lost connections were running.
+   * Resolves to undefined if that work cannot be resumed, so that a full recovery is needed.
    */
   readonly resolveInterrupted: (
     opening: ReadonlyMap<string, DatabaseReplica>,
@@ -48,30 +48,30 @@ export const OPENED_AT_ONCE = 4;
 
 /**
  * Connects to the cluster's databases in the local PostgreSQL, and reconnects after a connection is lost. If the
- * affected database was idle, only that database is reopened; otherwise all are. If reconnecting finishes within the
- * ReconnectWindow, the interrupted requests resume. Otherwise PostgreSQL is reported as down.
+ * affected database was idle, only that database is reopened; otherwise all are. If reconnecting takes less than
+ * `reconnectTimeout`, the interrupted commits, replays and rollbacks resume. Otherwise PostgreSQL is reported as down.
  */
 export class Connector {
   readonly #options: LocalReplicaOptions;
   readonly #databases: DatabasesInUse;
   readonly #owner: ConnectorOwner;
   /**
-   * The keys of the databases whose background reconnect failed. The next full reconnect must open them before the node
-   * continues.
+   * The keys of the databases that could not be reconnected in the background. The next reconnect to the whole server
+   * waits for these databases, even if they are idle.
    */
   readonly #failing = new Set<string>();
   /**
-   * The databases that the current attempt has opened so far. During a reconnect window, `#databases` still has the
-   * old, closed replicas.
+   * The databases that the current connection attempt has opened so far. They replace the contents of `#databases` only
+   * when the attempt succeeds.
    */
   #opening = new Map<string, DatabaseReplica>();
   #reconnectWindow: ReconnectWindow | undefined;
   /**
-   * The transactions that were released during a reconnect, with their database keys. They are released again
-   * afterwards, because a new decoder may have read them in the meantime.
+   * The transactions for which `release` was called during a reconnect, each with its database's key. The call is
+   * repeated after the reconnect, because the new decoder may have read these transactions again.
    */
   readonly #released = new Map<Gid, string>();
-  /** Incremented at each connection attempt and each loss, so that events from older connections can be ignored. */
+  /** Incremented whenever connecting begins or a connection is lost, so that events of old connections are ignored. */
   #generation = 0;
   #up = false;
   #problem: string | undefined;
@@ -188,7 +188,7 @@ export class Connector {
       else later.push({ known, replica });
     }
     const opened = [first, ...(await this.#open(needed, generation))];
-    // The number of lanes must be usable in every database, so it can change only when all of them are open.
+    // All databases must use the same number of parallel committers, so choose it only when all of them are open.
     if (later.length === 0) this.#lanes = await chooseLanes(opened, { order, committers: database.committers, log });
     for (const one of opened) await one.openCommitters(this.#lanes);
     this.mustBeCurrent(generation);
@@ -223,8 +223,8 @@ export class Connector {
   }
 
   /**
-   * Closes all connections and begins to reconnect. `isLost` means that a lost connection is the only problem; if it is
-   * false, PostgreSQL is reported as down immediately.
+   * Closes all connections and begins to reconnect. Pass false as `isLost` if the problem is more than a lost
+   * connection. PostgreSQL is then reported as down immediately, without waiting for the reconnect.
    */
   onClosed(error: Error, generation: number, isLost = true): void {
     if (generation !== this.#generation || this.#stopped) return;
@@ -248,8 +248,8 @@ export class Connector {
   }
 
   /**
-   * Ends the reconnect window, if there is one, and reports PostgreSQL as down. Called when reconnecting takes too
-   * long, or when the interrupted requests cannot be resumed.
+   * Reports PostgreSQL as down, if that report was being delayed for a reconnect. Called when reconnecting takes too
+   * long, or when the interrupted work cannot be resumed.
    */
   giveUp(): void {
     if (this.#reconnectWindow === undefined) return;
@@ -263,9 +263,9 @@ export class Connector {
   }
 
   /**
-   * Handles a lost connection to one database. If that database was idle and is not the first, the others stay
-   * connected. This case is common: scripts terminate all sessions of a database, including the proxy's, before they
-   * drop it.
+   * Handles a lost connection to one database. If that database was idle and is not the first database, the other
+   * databases stay connected. This case is common: before a script drops a database, it terminates all sessions there,
+   * including the proxy's.
    */
   onDatabaseClosed(database: KnownDatabase, error: Error, generation: number): void {
     const { key } = database;
@@ -284,7 +284,7 @@ export class Connector {
     try {
       await this.add(database);
     } catch (error) {
-      // Ignore the failure if a full reconnect has begun, or if the database was removed in order to be dropped.
+      // Ignore the failure if the whole server is being reconnected, or if the database is about to be dropped.
       if (generation !== this.#generation || !this.#databases.lost.all.has(key)) return;
       this.#failing.add(key);
       this.onClosed(error as Error, generation);

@@ -27,21 +27,19 @@ export class DatabasesInUse {
     return this.#all.get(key);
   }
 
-  /** Like `get`, but also returns the closed replica of a lost database. Use the result only for its cached state. */
+  /** Like `get`, but also finds a database that is being reconnected. Use the result only for its cached state. */
   lastKnown(key: string): DatabaseReplica | undefined {
     return this.get(key) ?? this.lost.all.get(key)?.replica;
   }
 
-  /**
-   * The replicas of all databases, including the closed replicas of lost ones. Use them only for their cached state.
-   */
+  /** All databases, including those that are being reconnected. Use them only for their cached state. */
   get allKnown(): DatabaseReplica[] {
     return [...this.#all.values(), ...[...this.lost.all.values()].map(({ replica }) => replica)];
   }
 
   /**
-   * Returns the database, or the first database if it no longer exists here. A transaction of such a database is
-   * replaced by an empty one, which is prepared and committed in the first database.
+   * Returns the database with this key. If it was dropped, returns the first database, where an empty transaction is
+   * prepared and committed in place of each transaction of the dropped database.
    */
   getOrFirst(key: string): DatabaseReplica | undefined {
     return this.get(key) ?? this.firstDatabase;
@@ -60,15 +58,15 @@ export class DatabasesInUse {
     this.#all.delete(key);
   }
 
-  /** Replaces the connected databases, and forgets the lost ones. */
+  /** Replaces the connected databases, and clears the list of databases to reconnect. */
   replace(all: Map<string, DatabaseReplica>): void {
     this.#all = all;
     this.lost.clear();
   }
 
   /**
-   * Returns a lane's connection to a database. If the database is being reconnected, its commits wait for that, and so
-   * delay the commits that follow.
+   * Returns the connection of committer number `lane` to a database. If the database is being reconnected, a commit
+   * waits until it is connected, and so delays the commits that follow.
    */
   committer(key: string, lane: number): CommitConnection | undefined {
     const reconnected = this.lost.need(key);

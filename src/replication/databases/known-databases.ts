@@ -29,24 +29,24 @@ export function newKey(name: string, job: Gid): string {
 export const isCreated = (key: string): boolean => KEY.test(key);
 
 /**
- * The prefix of the replication origins that store database keys, as `<prefix><database OID>_<key in hex>`. These
- * origins have no position; only their names are used. Origins suit this purpose because they are visible from every
- * database, and are included in physical copies but not in dumps. Using the OID lets a key survive a rename.
+ * Each database's key is stored in the name of a replication origin: `<this prefix><database OID>_<key in hex>`. The
+ * origin's position is unused. Replication origins suit this purpose because they are visible from every database, and
+ * are included in physical copies but not in dumps. Using the OID lets a key survive a rename.
  */
 const LABEL = 'pgmm_database_';
 /**
- * The origin name prefix that marks a database that predates the cluster, and was dropped or renamed through a proxy.
- * The configuration may still list its name.
+ * A replication origin with this prefix marks a database as dropped or renamed through a proxy. The marker is for
+ * databases that predate the cluster, whose names the configuration may still list.
  */
 const FORMER = 'pgmm_former_';
 /**
- * The origin name prefix that marks a database that has missed commits, because this node's configuration did not list
- * it for some time.
+ * A replication origin with this prefix marks a database as having missed commits, because this node's configuration
+ * did not list the database for some time.
  */
 const LEFT_OUT = 'pgmm_left-out_';
 /**
- * The origin name prefix that marks, by key, a database that the other nodes have dropped and this node is about to
- * drop. Its last transactions were skipped during catch-up, so its data is incomplete.
+ * A replication origin with this prefix and a database's key marks that database as about to be dropped. The other
+ * nodes have already dropped it. Catch-up has therefore skipped its last transactions, and its data is incomplete.
  */
 const PENDING_DROP = 'pgmm_hollow_';
 
@@ -89,7 +89,7 @@ export interface FoundDatabases {
   readonly pendingDrop: readonly string[];
 }
 
-/** Reads the server's databases, and the keys and markers that are recorded for them. */
+/** Reads the server's databases, and the facts about them that the proxy stores in names of replication origins. */
 export async function findDatabases(client: Pick<ControlClient, 'ask'>): Promise<FoundDatabases> {
   const { rows } = await client.ask<Omit<FoundDatabase, 'key'> & { label: string | null }>(FOUND);
   const others = (await client.ask<{ name: string }>(NAMES)).rows.map(({ name }) => name);
@@ -105,8 +105,8 @@ export async function findDatabases(client: Pick<ControlClient, 'ask'>): Promise
 }
 
 /**
- * Matches the names of the databases that a logical copy loads into, and of the old databases that it has replaced; see
- * reclone/logical-copy/names.ts.
+ * Matches the names of the extra databases that a logical reclone produces: the copies being loaded, and the replaced
+ * originals. See reclone/logical-copy/names.ts.
  */
 const COPY = /_pgmm_(?:copy|old_\w+)$/;
 
@@ -178,8 +178,8 @@ async function createMarker(client: ControlClient, origin: string): Promise<void
 }
 
 /**
- * Records that a database that predates the cluster was dropped or renamed, so that its name is ignored if the
- * configuration still lists it.
+ * Records that a database was dropped or renamed, so that its name is ignored if the configuration still lists it.
+ * Needed only for databases that predate the cluster.
  */
 export const markFormer = (client: ControlClient, name: string): Promise<void> =>
   createMarker(client, FORMER + toHex(name));

@@ -14,7 +14,10 @@ export interface KnownSchemaOptions {
   readonly received: () => Lsn;
   /** Called before and after a schema change commits. `isChanging` is true while any such commit is in progress. */
   readonly changed: (isChanging: boolean) => void;
-  /** Called when `safety` has been replaced. For a schema change, the first call precedes its COMMIT PREPARED. */
+  /**
+   * Called when `safety`, the cached catalog facts for classifying statements, has been replaced. A schema change
+   * causes several calls, the first before its COMMIT PREPARED.
+   */
   readonly safetyChanged?: (() => void) | undefined;
   /** Called when a transaction that may have changed roles has committed. Roles are shared by all databases. */
   readonly rolesChanged: () => void;
@@ -57,9 +60,12 @@ export class KnownSchema {
     return this.#safety;
   }
 
-  /** Loads the lock schema. This happens on demand, so that a series of schema changes does not reload it each time. */
+  /**
+   * Loads the parts of the schema that determine what statements lock. They are loaded on demand, to avoid a reload
+   * after every schema change.
+   */
   lockSchema(): Promise<LockSchema> {
-    // Concurrent callers share one query. The result is not cached here, because the calling processes cache it.
+    // Concurrent callers share one query. The result is not cached here, because the core and each worker cache it.
     return (this.#lockSchema ??= loadLockSchema(this.#options.control).finally(() => (this.#lockSchema = undefined)));
   }
 
@@ -73,8 +79,8 @@ export class KnownSchema {
   }
 
   /**
-   * Makes the sessions reload `lockSchema` after a role change. They cache it for as long as `safety` is the same
-   * object, so this replaces `safety` with a copy.
+   * Invalidates the sessions' cached results of `lockSchema` after a role change. Sessions discard that cache when
+   * `safety` becomes a different object, so this method replaces `safety` with a copy.
    */
   forgetRoles(): void {
     this.#lockSchema = undefined;
@@ -88,8 +94,8 @@ export class KnownSchema {
   }
 
   /**
-   * Called just before COMMIT PREPARED is sent. If the transaction changes the schema, the cache is marked as stale
-   * now: sessions and replays that wait for its locks continue as soon as it commits, and must not use the old schema.
+   * Called just before COMMIT PREPARED is sent. Marks the cached schema as stale if the transaction changes the schema.
+   * After the commit would be too late: sessions and replays that wait for the transaction's locks continue at once.
    */
   committing(gid: Gid): void {
     if (!this.#ddl.has(gid)) return;
@@ -128,7 +134,7 @@ export class KnownSchema {
       this.#analysisTimer = setTimeout(() => void this.#addSideEffects(safety), ANALYSIS_DELAY).unref();
   }
 
-  /** Adds the side-effect analysis to `safety`. A failure is only logged: commits then cannot use the fast path. */
+  /** Runs the side-effect analysis and caches it. A failure is only logged: commits then cannot use the fast path. */
   async #addSideEffects(safety: SafetyNames): Promise<void> {
     const { control, isClosed, log } = this.#options;
     if (isClosed()) return;
@@ -142,8 +148,8 @@ export class KnownSchema {
   }
 
   /**
-   * Reloads `safety` until it is current. All changes that commit during one reload share the next reload, so a
-   * migration of hundreds of statements does not queue up hundreds of reloads.
+   * Reloads the cached catalog facts, and repeats that if the schema has changed meanwhile. One repetition covers all
+   * such changes, so a migration of hundreds of statements does not queue up hundreds of reloads.
    */
   async #reload(): Promise<void> {
     const { control, isClosed } = this.#options;

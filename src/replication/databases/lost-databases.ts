@@ -11,24 +11,23 @@ export interface LostDatabase {
 }
 
 export interface LostDatabasesOptions {
-  /** Whether the server as a whole is connected. No single database is reconnected while this is false. */
+  /** Whether the proxy is connected to the server. Reconnecting individual databases stops while this is false. */
   readonly isUp: () => boolean;
-  /**
-   * Reconnects a database, and never rejects. Afterwards the database is no longer lost, or the whole server is down.
-   */
+  /** Reconnects a database. Never rejects: a failure is handled by reconnecting to the whole server. */
   readonly connect: (database: KnownDatabase) => Promise<void>;
 }
 
 /**
- * Reconnects idle databases in the background while the node continues to work. Each takes a fraction of a second, so
- * reconnecting dozens first would take longer than the other nodes wait for a vote. A database that is needed is
- * reconnected immediately. The others follow one at a time, the most recently used first.
+ * Reconnects idle databases in the background while the node continues to work. The node cannot wait for them: each
+ * takes a fraction of a second, and with dozens of databases the other nodes would time out waiting for its votes.
+ *
+ * A database that is needed is reconnected immediately. The rest follow one at a time, the most recently used first.
  */
 export class LostDatabases {
   readonly #options: LostDatabasesOptions;
   readonly #lost = new Map<string, LostDatabase>();
   readonly #attempts = new Map<string, Promise<void>>();
-  /** When each database was last needed, in monotonic milliseconds. Includes databases that are not lost. */
+  /** When each database, connected or not, was last needed, in monotonic milliseconds. */
   readonly #neededAt = new Map<string, number>();
   #isWorking = false;
 
@@ -56,7 +55,7 @@ export class LostDatabases {
 
   /**
    * Reconnects a database immediately. Resolves when it is connected, or when the whole server is down. Returns
-   * undefined if the database is not lost.
+   * undefined if the database is not waiting to be reconnected.
    */
   need(key: string): Promise<void> | undefined {
     this.#neededAt.set(key, performance.now());
@@ -70,8 +69,8 @@ export class LostDatabases {
   }
 
   /**
-   * Waits for a reconnect of this database that is in progress. Other code must await this before it opens the
-   * database, because opening terminates the proxy's earlier connections to it.
+   * Waits until any current attempt to reconnect this database has ended. Await this before opening the database
+   * elsewhere, because opening it terminates the proxy's other connections to it.
    */
   async settled(key: string): Promise<void> {
     await this.#attempts.get(key);

@@ -6,7 +6,7 @@ export class OpenJobs {
   readonly #control: Pick<ControlClient, 'ask'>;
   /** The uncommitted transactions that may update the job queue. */
   readonly #transactions = new Set<Gid>();
-  /** The IDs of the jobs whose end is not committed here, each with the replayed transaction that ordered it. */
+  /** The unfinished jobs by ID. The value is the replayed transaction that queued the job, if known. */
   readonly #open = new Map<string, Gid | undefined>();
   /** The transactions that end a job, each with that job's ID. */
   readonly #ends = new Map<Gid, string>();
@@ -16,8 +16,8 @@ export class OpenJobs {
   }
 
   /**
-   * Reloads the unfinished jobs. Must be called before replays begin, because job updates by this node's own
-   * transactions are not tracked.
+   * Reloads the list of unfinished jobs. Must be called before replays begin: only replayed transactions keep the list
+   * up to date, so it lacks the updates by this node's own transactions.
    */
   async read(): Promise<void> {
     const { rows } = await this.#control.ask<{ id: string }>('SELECT id FROM multimaster.job WHERE NOT ended');

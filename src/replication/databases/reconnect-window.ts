@@ -5,8 +5,8 @@ import type { LogIndex } from '../../runtime/ids.ts';
 const SERVER_DOWN_CODES = ['ECONNREFUSED', 'ENOENT', '57P03'];
 
 /**
- * The period from losing connections, for example to pg_terminate_backend(), until they are replaced. The loss is
- * reported to the cluster node only if this takes too long. The node's votes stay valid meanwhile, because prepared
+ * A grace period for reconnecting after connections to PostgreSQL were lost, for example to pg_terminate_backend().
+ * PostgreSQL is reported as down if the period expires. The node's votes stay valid meanwhile, because prepared
  * transactions survive a disconnection.
  */
 export class ReconnectWindow {

@@ -14,8 +14,8 @@ const OWNERS = `
     ELSE a.backend_type = 'client backend' AND a.application_name NOT LIKE '${APPLICATION_NAME} %' END`;
 
 /**
- * Returns SQL that drops orphaned temporary objects. It lists the objects before it checks that they have no owner, so
- * it cannot drop the objects of a session that starts after the check.
+ * Returns SQL that drops the temporary objects whose session has ended. The SQL lists the objects first and looks for
+ * their sessions afterwards. In the opposite order, it could drop the objects of a session that starts in between.
  */
 const dropSql = (blockingSchemas: readonly string[]): string => `
 DO $do$

@@ -2,7 +2,7 @@ import type { ErrorReport } from '../../commit/core/types.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../commit/origins.ts';
 
-/** A backend that holds or awaits a lock which a decoder waits for. */
+/** A backend that blocks a decoder, by holding a lock or by being ahead of the decoder in the lock's queue. */
 export interface DecoderBlocker {
   readonly pid: number;
   readonly relation: number;
@@ -23,9 +23,10 @@ WHERE a.backend_type = 'walsender' AND a.application_name = '${APPLICATION_NAME}
   AND b.pid <> 0`;
 
 /**
- * Finds the backends for which a decoder of this server has waited longer than `deadlock_timeout`. To write a value of
- * a row type as text, PostgreSQL locks the type's relation. A transaction that blocks this cannot commit, because every
- * commit waits for the decoder. PostgreSQL does not see that deadlock.
+ * Finds the backends that have blocked a decoder of this server for longer than `deadlock_timeout`.
+ *
+ * To output a value of a row type, the decoder's walsender locks the type's relation. A transaction with a conflicting
+ * lock then blocks the decoder, but needs the decoder in order to commit. PostgreSQL does not see that deadlock.
  */
 export async function readDecoderBlockers(client: ControlClient): Promise<DecoderBlocker[]> {
   return (await client.ask<DecoderBlocker>({ name: 'pgmm_decoder_blockers', text: BLOCKERS })).rows;

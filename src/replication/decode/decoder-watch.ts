@@ -11,7 +11,7 @@ export interface SenderPosition {
 export interface DecoderWatchOptions {
   /** Queries the walsender's position. Resolves to undefined if no walsender is using the slot. */
   readonly position: () => Promise<SenderPosition | undefined>;
-  /** Called when the walsender lags but is making progress, so that commits keep waiting for their changes. */
+  /** Called when the walsender lags but is making progress, so that commits that wait for it do not time out. */
   readonly decoding: () => void;
   readonly log: Logger;
 }
@@ -45,7 +45,7 @@ export class DecoderWatch {
     this.#options = options;
   }
 
-  /** Starts polling, because a commit may have to wait for the walsender. Polling stops once it has caught up. */
+  /** Polls the walsender's position until it has caught up. Called when a commit may have to wait for it. */
   expect(): void {
     this.#isExpected = true;
     this.#schedulePoll();

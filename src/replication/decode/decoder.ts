@@ -24,7 +24,7 @@ import { isCausedByChanges, UNKNOWN_TABLES } from './undecodable.ts';
 import { Walsender, type WalsenderOptions } from './walsender.ts';
 
 interface DecoderHandlers {
-  /** Whether the transaction was begun by this run of the proxy, and its changes are still needed. */
+  /** Whether this proxy began the transaction since it last started, and still needs the transaction's changes. */
   wants(gid: Gid): boolean;
   /**
    * Receives the next records of a transaction, in the format of `TransactionRecords`. Returning false pauses the
@@ -51,14 +51,16 @@ interface DecoderHandlers {
   /** The transaction sends these notifications when it commits. */
   notifies(gid: Gid, messages: readonly Buffer[]): void;
   /**
-   * All records of the transaction have been passed to `changes`. The handler must append `checksum`, which covers
-   * them. `end` is the LSN after the last record. `held` means an unprepared transaction, which is still open
-   * (docs/internals/unprepared.md).
+   * Called when all of a transaction's changes have been passed to `changes`.
+   *
+   * - `checksum` covers those changes, and the handler must append it to them.
+   * - `end` is the LSN after the transaction's last WAL record.
+   * - `held` is true for an unprepared transaction, which is still open (docs/internals/unprepared.md).
    */
   prepared(gid: Gid, checksum: Checksum, xid: number, end: Lsn, held: boolean): void;
   /** A transaction has changed these tables directly on PostgreSQL, bypassing the proxy. */
   bypass(xid: number, relations: readonly string[]): void;
-  /** The transaction's text values contain the escapes of postgres/encoding/codec.ts. */
+  /** The transaction has text without an exact UTF-8 equivalent, which postgres/encoding/codec.ts has escaped. */
   escapes(gid: Gid): void;
   /**
    * PostgreSQL cannot decode a transaction, and no more of its records will arrive. `gid` is set if `wants` had
@@ -66,8 +68,8 @@ interface DecoderHandlers {
    */
   undecodable(error: PgError, xid: number, gid: Gid | undefined): void;
   /**
-   * Called repeatedly while streaming is off because of the undecodable transaction `xid`. Unprepared transactions
-   * cannot be decoded during that time.
+   * Called repeatedly while pgoutput's `streaming` option is off in order to get past the undecodable transaction
+   * `xid`. Unprepared transactions need that option, and cannot be decoded meanwhile.
    */
   notStreaming(xid: number): void;
   /** The replication stream has ended, and the decoder has stopped. */
@@ -112,21 +114,24 @@ export class Decoder {
   /** The LSN up to which the WAL has been received and processed. */
   #received: Lsn = ZERO_LSN;
   #gid: Gid | undefined;
-  /** The transaction being decoded, unless it is streamed. A walsender that starts at `end` skips it. */
+  /** The transaction being decoded, unless it is streamed. To skip the transaction, restart the walsender at `end`. */
   #current: { readonly xid: number; readonly end: Lsn } | undefined;
   /** The number of bytes of the current transaction since the last call of `handlers.decoding`. */
   #bytes = 0;
-  /** The gid of the transaction being decoded, if it was prepared outside the proxy and has no replication origin. */
+  /**
+   * The gid of the transaction being decoded, if it may be a bypass: it was prepared outside the proxy, and has no
+   * replication origin.
+   */
   #externalGid: string | undefined;
   /**
-   * The tables changed by each transaction that was prepared outside the proxy and has not ended yet.
+   * The transactions that were prepared outside the proxy and have not ended yet, each with the tables that it changed.
    * max_prepared_transactions bounds the size of this map.
    */
   readonly #externalPrepared = new Map<string, ReadonlySet<string>>();
   readonly #streamed: StreamedTransactions;
   /** The transaction being decoded, if it was committed without being prepared. */
   #plain: { readonly xid: number; hasOrigin: boolean } | undefined;
-  /** The messages that are buffered while a query about subtransactions is in progress; undefined at other times. */
+  /** The messages that wait until PostgreSQL has answered a query about subtransactions; undefined if no query runs. */
   #postponed: Buffer[] | undefined;
   /** An error that arrived while messages were postponed. It is handled after them. */
   #postponedError: PgError | undefined;
@@ -190,8 +195,8 @@ export class Decoder {
     const { handlers } = this.#options;
     const streamed = this.#streamed.current;
     if (streamed !== undefined) {
-      // The transaction cannot be skipped yet, because its end LSN is unknown. With streaming off, PostgreSQL decodes
-      // it only at its end, and not at all if it aborts.
+      // Skipping the transaction needs its end LSN, which is not known yet. So turn streaming off: PostgreSQL then
+      // decodes the transaction only at its end, and not at all if it aborts.
       handlers.undecodable(error, streamed.xid, streamed.hasGid ? streamed.name : undefined);
       this.#walsender.restartWithoutStreaming(streamed.xid);
     } else if (this.#current !== undefined) {
@@ -241,7 +246,10 @@ export class Decoder {
     return this.#received;
   }
 
-  /** Whether no transaction is being decoded, is still needed, or is being tracked until its end. */
+  /**
+   * Whether the decoder has nothing pending: no partly decoded transaction, no changes that are still needed, and no
+   * open transaction that was prepared outside the proxy.
+   */
   get isIdle(): boolean {
     const isWithin = this.#gid !== undefined || this.#plain !== undefined || this.#externalGid !== undefined;
     return !isWithin && this.#outstanding.length + this.#externalPrepared.size === 0 && this.#streamed.isEmpty;
@@ -427,7 +435,8 @@ export class Decoder {
     if (!wanted) return;
     this.#options.streams.begin(gid as Gid);
     this.#gid = gid as Gid;
-    // Confirm the slot only up to just before the PREPARE record, so that it retains the transaction until `finished`.
+    // Keep the slot's confirmed position before the PREPARE record until `finished` is called, so that the transaction
+    // can be decoded again.
     this.#outstanding.push({ gid: this.#gid, before: lsn(prepareLsn - 1n) });
   }
 
@@ -477,8 +486,9 @@ export class Decoder {
 }
 
 /**
- * Whether a logical message announces a schema statement. The proxy's own job statements, marked `"own":true`, change
- * no schema. A statement's text cannot match that marker, because JSON escapes its quotes.
+ * Whether a logical message announces a schema statement. The proxy's updates of the job queue use the same prefix but
+ * change no schema; their JSON has `"own":true`. That string cannot come from a statement's text, where JSON would
+ * escape the quotes.
  */
 function isDdl(bytes: Buffer, at: number, end: number): boolean {
   return hasPrefix(bytes, at, DDL_PREFIX) && !bytes.subarray(at, end).includes('"own":true');

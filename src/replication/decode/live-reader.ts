@@ -36,13 +36,14 @@ const POLL_INTERVAL = 1000;
 /** The milliseconds without a local write after which decoding is suspended. */
 const SUSPEND_AFTER = 10_000;
 /**
- * The maximum milliseconds of one suspension. During that time the slot retains unneeded WAL, and a bypass goes
- * undetected. Each suspension lasts a random 50 to 100 percent of this, so that databases are not all checked at once.
+ * The maximum milliseconds for which decoding stays suspended before the database is checked for changes. Meanwhile the
+ * slot retains unneeded WAL, and a bypass goes undetected. The actual time is a random 50 to 100 percent of this, so
+ * that databases are not all checked at once.
  */
 const SUSPENSION_TIME = 30_000;
 /**
- * Decoding resumes after this many consecutive suspensions, or this many bytes of unread WAL, even if the statistics
- * show no change.
+ * Even if a database's statistics show no changed rows, its decoding resumes after this many consecutive suspensions,
+ * or when MAX_UNREAD bytes of WAL are unread.
  */
 const MAX_SUSPENSIONS = 20;
 const MAX_UNREAD = 32n * 1024n * 1024n;
@@ -192,8 +193,8 @@ export class LiveReader {
   }
 
   /**
-   * Resumes decoding, or extends the suspension if the statistics show no change. Querying them is about a hundred
-   * times cheaper than starting a walsender.
+   * Resumes decoding, unless the database's statistics show that no row has changed. Querying the statistics is about a
+   * hundred times cheaper than starting a walsender.
    */
   async #resumeIfNeeded(): Promise<void> {
     const { changedRows, flushed } = this.#options;

@@ -3,14 +3,14 @@ import type { ReplicaEvents } from '../events.ts';
 import { isUngroupable } from './ungroupable.ts';
 
 export interface OwnTransactionsOptions {
-  /** True if this run of the proxy began the transaction. */
+  /** Whether this proxy began the transaction since it last started. */
   readonly isOwn: (gid: Gid) => boolean;
   /** Checks a local transaction for conflicts with the replays in progress. */
   readonly replays: { ownDecoded(gid: Gid, database: string, data: Uint8Array): void };
   readonly events: Pick<ReplicaEvents, 'decoded'>;
 }
 
-/** The state that the decoders keep about this node's own transactions, until the core releases each transaction. */
+/** The decoders' state for each transaction that originates on this node, kept until `release` is called for it. */
 export class OwnTransactions {
   readonly #options: OwnTransactionsOptions;
   /** The transactions that are fully decoded. A restarted decoder skips them. */
@@ -48,7 +48,7 @@ export class OwnTransactions {
     events.decoded(gid, database, data, data === undefined || isUngroupable(data));
   }
 
-  /** Whether any transaction of this database has not been released yet. */
+  /** Whether the changes of any transaction in this database are still needed. */
   hasAnyIn(database: string): boolean {
     return [...this.#databaseOf.values()].includes(database);
   }
@@ -62,7 +62,10 @@ export class OwnTransactions {
     return database;
   }
 
-  /** Lets all transactions be decoded again, because the core is restarting and needs their changes again. */
+  /**
+   * Lets all transactions be decoded again. Called when PostgreSQL is reported as down, after which the node needs
+   * their changes again.
+   */
   forgetDecoded(): void {
     this.#decoded.clear();
   }

@@ -45,7 +45,7 @@ export class ReplicationStream {
   #stopped = false;
   /** The number of row changes since the last message of another type. */
   #rows = 0;
-  /** Counts the row changes that were part of a long run. Batched reads continue while this number grows. */
+  /** Counts the row changes that followed a long series of row changes. Batched reads continue while it grows. */
   #rowsOfRuns = 0;
   #isPaused = false;
   #isBatching = false;
@@ -120,9 +120,10 @@ export class ReplicationStream {
 
   /**
    * Reads the rows of a large transaction in batches. A walsender sends each row separately, and waking this process
-   * for each row is costly for both sides. So the socket is paused, and read once per event-loop iteration. A blocking
-   * wait stretches the iteration to BATCH_INTERVAL. A timer would be too slow: it takes at least a millisecond, and the
-   * walsender fills a Unix-domain socket's buffer in less.
+   * for each row is costly for both sides. So the socket is paused, and read at most once every BATCH_INTERVAL.
+   *
+   * The wait between two reads blocks the event loop. A timer would take at least a millisecond, and by then the
+   * walsender would have filled the buffer of a Unix-domain socket.
    */
   #readBatch(): void {
     this.#isBatching = true;

@@ -21,8 +21,8 @@ interface Spooled {
   /** Whether any bytes have been written to the file, or are queued for it. */
   spilled: boolean;
   /**
-   * The number of truncations that are queued behind writes. Until it is 0, `written` may include discarded bytes, so
-   * the file must not be read.
+   * The number of truncations that wait for queued file writes. The file must not be read until this is 0, because
+   * `written` may still count bytes that are being discarded.
    */
   rewinding: number;
   /** The chain of queued file writes, which run one at a time. A failed write sets `failure`. */
@@ -48,7 +48,7 @@ export interface SpoolOptions {
 /** The number of bytes that are buffered before they are written to the file. */
 const WRITE_SIZE = 1 << 20;
 /**
- * The milliseconds after which a reader that waits for the decoder gets an empty piece, so that it does not time out.
+ * A read that has waited this many milliseconds for the decoder returns no bytes, so that the reader does not time out.
  */
 const EMPTY_PIECE_DELAY = 50;
 
@@ -62,8 +62,8 @@ const INTERRUPTED = new PgError('40001', 'their decoding was interrupted');
 
 /**
  * Stores the changes of this node's prepared transactions until they are released: small transactions in memory, and
- * large ones in files under data_dir. The files need not survive a restart, because a new run has a new epoch. Several
- * readers can read at their own pace, even while the transaction is still being decoded.
+ * large ones in files under data_dir. Several readers can read at their own pace, even while the transaction is still
+ * being decoded. The files need not survive a restart of the proxy, which ends the epoch of their transactions.
  */
 export class TransactionSpool {
   readonly #options: SpoolOptions;
@@ -89,7 +89,7 @@ export class TransactionSpool {
     return { memory: this.#inMemory, disk };
   }
 
-  /** Begins to store a transaction. Data from an earlier, interrupted decoding of it is handled as by `interrupt`. */
+  /** Begins to store a transaction. If the spool already has changes for this gid, `interrupt` is called first. */
   begin(gid: Gid): void {
     if (!this.#freeGid(gid)) return;
     this.#transactions.set(gid, {
@@ -109,8 +109,9 @@ export class TransactionSpool {
   }
 
   /**
-   * Begins a transaction whose gid is not known yet, and returns a unique provisional name. The transaction ID would
-   * not be unique, because PostgreSQL 15 streams empty blocks of a transaction to the decoders of all databases.
+   * Begins a transaction whose gid is not known yet, and returns a unique provisional name. The transaction ID cannot
+   * serve as the name: PostgreSQL 15 announces a streamed transaction to the decoders of all databases, so several
+   * decoders would use the same name.
    */
   beginUnnamed(): Gid {
     const name = `streamed:${++this.#count}` as Gid;
@@ -137,21 +138,24 @@ export class TransactionSpool {
   }
 
   /**
-   * Discards a transaction whose decoding was interrupted. If part of it was already offered to readers, it fails
-   * instead: a second decoding may produce different bytes, which must not be joined to those already read.
+   * Discards a transaction whose decoding was interrupted, so that it can be decoded again. But if readers may already
+   * have part of it, marks it as failed: a second decoding may produce different bytes, which would not fit that part.
    */
   interrupt(gid: Gid): void {
     if (this.#transactions.get(gid)?.offered === undefined) this.release(gid);
     else this.fail(gid, INTERRUPTED);
   }
 
-  /** Frees a gid for a new decoding. Returns false if the earlier entry has failed instead, and must stay. */
+  /**
+   * Discards any changes stored under this gid. Returns false if readers may already have some of them; the transaction
+   * then stays in the spool, marked as failed.
+   */
   #freeGid(gid: Gid): boolean {
     this.interrupt(gid);
     return !this.#transactions.has(gid);
   }
 
-  /** Discards all but the first `length` bytes of a transaction. Offered bytes must not be discarded. */
+  /** Discards all but the first `length` bytes of a transaction. Bytes that `offer` has made readable must remain. */
   truncate(gid: Gid, length: number): void {
     const t = this.#transactions.get(gid);
     if (t === undefined || t.failure === INTERRUPTED || length >= t.length) return;

@@ -99,8 +99,8 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
         for (const message of messages) notifications.add(gid, message);
       },
       prepared: (gid, checksum, xid, to, held) => {
-        // Report an unsupported feature directly. If this node is the only member, no peer reads the spool, so the
-        // failure stored there would go unnoticed.
+        // Report an unsupported feature here. Normally a peer gets the error when it reads the spool, but there is no
+        // such peer if this node is the only member.
         const failure = spool.failureOf(gid);
         if (failure?.sqlstate === '0A000') events.undecodable(gid, failure);
         const from = own.locksSince(gid);
@@ -124,7 +124,7 @@ function refusals(
   const fail = (gid: Gid, error: PgError): void => {
     spool.fail(gid, error);
     events.undecodable(gid, error);
-    // Reporting the transaction as decoded makes the core release it, even if it was already aborted.
+    // Report the transaction as decoded, so that its spool entry is released even if it was already aborted.
     own.onDecoded(gid, key, spool.complete(gid));
   };
   return {

@@ -22,25 +22,25 @@ export interface StreamStore {
 }
 
 /**
- * A run of consecutive changes by one transaction or subtransaction, or a single logical message. `mark` is where it
- * begins in the records.
+ * A part of a streamed transaction: consecutive changes by the same transaction or subtransaction, or a single logical
+ * message. `mark` is the position at which the part begins in the transaction's stored changes.
  */
 interface Span {
   readonly mark: RecordsMark;
   /**
-   * The ID of the transaction or subtransaction that wrote the span. pgoutput labels every logical message with the
-   * top-level ID, so a message has its LSN here until the real writer is looked up.
+   * The ID of the transaction or subtransaction that wrote these changes. For a logical message, pgoutput sends only
+   * the top-level ID, so this field holds the message's LSN until the writer has been looked up in the WAL.
    */
   writer: number | Lsn;
 }
 
 /**
- * Whether the span's writer is known to have begun before subtransaction `xid`. IDs are assigned in that order, and the
- * comparison allows for wraparound.
+ * Whether these changes are known to come from a transaction or subtransaction that began before subtransaction `xid`,
+ * and so has a lower ID. The comparison allows for wraparound.
  */
 const isBefore = ({ writer }: Span, xid: number): boolean => typeof writer === 'number' && ((writer - xid) | 0) < 0;
 
-/** The maximum number of spans whose subtransactions one query checks. */
+/** The maximum number of subtransaction IDs that one query checks for a rollback. */
 const MAX_CHECKED = 4096;
 
 /** A large transaction that is being streamed, and whose end has not been decoded yet. */
@@ -49,11 +49,11 @@ export interface Streamed {
   /** The transaction's name in the store: a provisional name, or the gid once that is known. */
   name: Gid;
   hasGid: boolean;
-  /** The number of bytes before the last span that no rollback to a savepoint can undo. */
+  /** The number of leading bytes that no rollback to a savepoint can undo, not counting the last entry of `spans`. */
   stable: number;
   readonly records: TransactionRecords;
   readonly spans: Span[];
-  /** Whether `dropAborted` has run since the transaction's last stream block. */
+  /** Whether the check for rolled-back subtransactions has run since the transaction's last STREAM START. */
   isChecked: boolean;
   hasDdl: boolean;
   hasNestedDdl: boolean;
@@ -69,9 +69,9 @@ export function stableLength({ xid, spans, records, stable }: Streamed): number 
 }
 
 /**
- * Tracks the large transactions that pgoutput sends in blocks while they run (its `streaming` option). Streaming lets
- * other transactions be decoded in between, and leaves little work for PREPARE. A rollback to a savepoint discards the
- * changes received since that savepoint.
+ * Tracks the large transactions that pgoutput sends while they run (its `streaming` option), in blocks from STREAM
+ * START to STREAM STOP. Streaming lets other transactions be decoded in between, and leaves little work for PREPARE. A
+ * rollback to a savepoint discards the changes received since that savepoint.
  */
 export class StreamedTransactions {
   readonly #store: StreamStore;
@@ -79,7 +79,7 @@ export class StreamedTransactions {
   readonly #subtransactions: Subtransactions;
   readonly #streamed = new Map<number, Streamed>();
   #current: Streamed | undefined;
-  /** Whether the current transaction's first block was received, and the transaction has been tracked since. */
+  /** False if the last STREAM START continued a transaction that this object was not tracking. */
   #isKnown = false;
 
   constructor(store: StreamStore, emit: (name: Gid, records: Buffer) => void, subtransactions: Subtransactions) {
@@ -102,8 +102,9 @@ export class StreamedTransactions {
 
   stop(): void {
     if (this.#current?.hasGid === true) this.#store.offer(this.#current.name, stableLength(this.#current));
-    // Forget an untracked transaction after an empty block, because PostgreSQL may never report its end. An unprepared
-    // transaction causes such a block if it changes the catalog during its COMMIT.
+    // PostgreSQL can send STREAM START and STREAM STOP without changes for a transaction that is no longer tracked
+    // here. That happens if an unprepared transaction changes the catalog during its COMMIT. Forget the transaction
+    // again, because PostgreSQL may never report its end.
     if (this.#current?.spans.length === 0 && !this.#isKnown) this.#forget(this.#current);
     this.#current = undefined;
   }
@@ -131,8 +132,8 @@ export class StreamedTransactions {
   }
 
   /**
-   * Makes the stable part of a transaction readable under its gid. Returns false if `wants` refuses the transaction, or
-   * if it has ended in the meantime.
+   * Lets peers read a transaction under its gid, as far as no rollback to a savepoint can undo its changes. Returns
+   * false if `wants` refuses the transaction, or if it has ended in the meantime.
    */
   offer(xid: number, gid: Gid, wants: (gid: Gid) => boolean): boolean {
     const streamed = this.#streamed.get(xid);
@@ -146,14 +147,14 @@ export class StreamedTransactions {
 
   /**
    * Removes the transaction ID from a streamed message in place, which gives it the non-streamed format. Returns the
-   * message's new offset. Begins a new span if the writer has changed.
+   * message's new offset. Also records in `spans` where the changes of a different subtransaction begin.
    */
   unwrap(streamed: Streamed, bytes: Buffer, at: number): number {
     const type = bytes[at];
     if (type === Message.origin) return at;
     const writer = type === Message.message ? readLsn(bytes, at + 6) : readStreamXid(bytes, at);
-    // Every transaction has a logical message with its gid. That message changes nothing, so it joins the previous
-    // span, which saves the query for its writer.
+    // Finding the subtransaction that wrote a logical message costs a query. Avoid that for the gid message, which
+    // every transaction has and which changes nothing: count it as part of the preceding changes.
     const joinsSpan = type === Message.message && streamed.spans.length > 0 && hasPrefix(bytes, at + 4, GID_PREFIX);
     if (!joinsSpan && streamed.spans.at(-1)?.writer !== writer) {
       streamed.stable = stableLength(streamed);
@@ -189,8 +190,8 @@ export class StreamedTransactions {
    * Drops the changes of subtransactions whose abort PostgreSQL has not reported. PostgreSQL omits STREAM ABORT if it
    * read more than 4,096 changes of the subtransaction back from disk, as it does for a value of 8 MB.
    *
-   * Call this before each block and before the transaction's end. An abort falls between two blocks, so the aborted
-   * changes are then in the last spans. If a promise is returned, pass in no further message until it resolves.
+   * Call this before each STREAM START and before the transaction's end. An abort can only follow a STREAM STOP, so the
+   * aborted changes are then the last ones received. If a promise is returned, pass in no message until it resolves.
    */
   dropAborted(xid: number): Promise<void> | undefined {
     const streamed = this.#streamed.get(xid);
@@ -207,7 +208,7 @@ export class StreamedTransactions {
       const first = Math.max(kept - count, 0);
       const writers = await this.#findWriters(spans.slice(first, kept));
       const aborted = await this.#subtransactions.abortedAmong(writers);
-      // Keep the top-level transaction's spans even if it has aborted, because readers may already have them.
+      // Keep the top-level transaction's changes even if it has aborted, because peers may already have read them.
       kept = first + writers.findLastIndex((xid) => xid === streamed.xid || !aborted.has(xid)) + 1;
       if (kept > first) break;
     }
@@ -215,7 +216,8 @@ export class StreamedTransactions {
   }
 
   /**
-   * Returns the ID of each span's writer. For logical messages, it queries the server and stores the ID in the span.
+   * Returns the ID of the transaction or subtransaction that wrote each of `spans`. The ID for a logical message is
+   * queried from the server, and cached in `writer`.
    */
   async #findWriters(spans: readonly Span[]): Promise<number[]> {
     const messages = spans.filter(({ writer }) => typeof writer !== 'number');

@@ -39,9 +39,11 @@ FROM pg_catalog.unnest($1::pg_catalog.pg_lsn[]) WITH ORDINALITY p (position, n),
 ORDER BY p.n`;
 
 /**
- * Returns the IDs of the transactions or subtransactions that wrote the WAL records that end at these LSNs. Each record
- * must be followed by another: xl_prev, the second 8-byte word of the next record, gives the start of the wanted
- * record, whose first word contains xl_xid.
+ * Takes the end LSNs of WAL records, and returns the ID of the transaction or subtransaction that wrote each record.
+ * The ID is read from the WAL files in two steps:
+ *
+ * 1. The following record, which must exist, has xl_prev in its second 8-byte word. That is the wanted record's start.
+ * 2. The wanted record has xl_xid in its first word.
  */
 async function readWriters(server: Server, ends: readonly Lsn[]): Promise<number[]> {
   const segment = BigInt((await server.ask<{ bytes: string }>(SEGMENT)).rows[0].bytes);

@@ -15,25 +15,25 @@ import { mayChangeRoles } from './role-statements.ts';
 
 /** The schema of the proxy's own tables. With the exceptions below, their rows are not replicated. */
 const OWN_SCHEMA = 'multimaster';
-/** The table into which the event triggers write nested schema statements for the other nodes. */
+/** The table in which event triggers record the schema statements that run inside functions, for the other nodes. */
 const STATEMENTS = 'multimaster.statement';
 const LARGE_OBJECTS = 'multimaster.large_object';
 /**
- * The type byte of a record with a schema statement that ran inside a function (catalog/nested-statement.ts). Clients
- * cannot forge such a record: no pgoutput message has this type, and the proxy creates it only from rows that the event
- * triggers alone can write.
+ * The type byte that marks a schema statement which ran inside a function (catalog/nested-statement.ts), among the
+ * changes sent to peers. Clients cannot forge it: pgoutput has no such message type, and the proxy emits it only for
+ * rows of a table that its event triggers alone can write to.
  */
 export const STATEMENT_RECORD = 0x4e; // N
 /**
- * The type byte of a record with a change of a large object (catalog/sql/large-objects/capture.sql). Only the proxy
- * creates such records. The type is followed by a description in JSON, a zero byte, and the content.
+ * The type byte that marks a change of a large object (catalog/sql/large-objects/capture.sql), among the changes sent
+ * to peers. Only the proxy emits it. It is followed by a description in JSON, a zero byte, and the content.
  */
 export const LARGE_OBJECT_RECORD = 0x47; // G
 
 /**
- * Two kinds of tables in the proxy's schema are sent to the other nodes (catalog/sql/ddl/rows.sql): one carries the
- * rows of another relation, and the other carries statements. These prefixes match the schema and table name that
- * follow the relation ID in a RELATION message.
+ * The names of the tables in the proxy's schema whose rows are replicated (catalog/sql/ddl/rows.sql), in the format of
+ * a RELATION message. SENT_ROWS is the name prefix of scratch tables that carry another relation's rows.
+ * SENT_STATEMENTS is the table of statements for the other nodes to run.
  */
 export const SENT_ROWS = `${OWN_SCHEMA}\0rows of `;
 export const SENT_STATEMENTS = `${OWN_SCHEMA}\0replayed_statement\0`;
@@ -73,26 +73,27 @@ export class TransactionRecords {
   #described: Set<number> | undefined;
   /** Names of the tables that the transaction has changed. */
   #changed = new Set<string>();
-  /**
-   * The relation of the last change. It saves lookups, because large transactions change many rows of a table in a row.
-   */
+  /** The relation of the last change. Caching it saves lookups, because consecutive changes often affect one table. */
   #lastRelation: number | undefined;
   #notifications: Buffer[] = [];
   #changesLargeObjects = false;
   #changesFiring = false;
   #namesRoles = false;
   /**
-   * The buffer that collects records, to avoid an allocation per record. A flush emits a view of it, so it is then
-   * replaced rather than reused.
+   * The buffer that collects records, to avoid an allocation per record. It cannot be reused after a flush, because the
+   * receiver keeps a view of it.
    */
   #buffer = Buffer.alloc(0);
   #length = 0;
   /** The number of bytes of the transaction that have been emitted. */
   #emitted = 0;
-  /** The checksum of at least all emitted records. It is extended in batches, because each call of zlib is costly. */
+  /**
+   * The checksum of all emitted records, and possibly of some buffered ones. It is updated for many records at once,
+   * because each call of zlib is costly.
+   */
   #checksum = EMPTY_CHECKSUM;
   #count = 0;
-  /** The copier for large transactions. It is created once a transaction has emitted its first chunk. */
+  /** Speeds up copying for large transactions. Created only after a transaction has emitted its first chunk. */
   #copier: Copier | undefined;
   readonly #emit: (records: Buffer) => void;
   readonly #onStatement: () => void;
@@ -273,8 +274,8 @@ export class TransactionRecords {
   }
 
   /**
-   * Marks a relation as changed, and adds its RELATION message if the transaction lacks it. Returns false for the
-   * proxy's own tables, whose rows are not replicated.
+   * Marks a relation as changed, and adds its RELATION message to the transaction's records at the first change.
+   * Returns false for the proxy's own tables, whose rows are not replicated.
    */
   #useRelation(id: number): boolean {
     if (id === this.#lastRelation) return true;

@@ -4,8 +4,8 @@ import { PgError } from '../../runtime/errors.ts';
 import { parseLsn, type Lsn } from '../../runtime/ids.ts';
 
 /**
- * The SQLSTATEs that a transaction's data does not cause: failures of the connection, the server or the slot, and a
- * missing publication.
+ * Matches the SQLSTATEs of errors that are unrelated to the transaction being decoded: failures of the connection, the
+ * server or the slot, and a missing publication.
  */
 const INDEPENDENT_OF_CHANGES = /^(08|40|5[578]|53[^2]|42704)/;
 
@@ -31,7 +31,7 @@ export function notStreamed(xid: number): PgError {
   });
 }
 
-/** Returns no row until the transaction ends: it holds the lock on its own ID until then, even while it is prepared. */
+/** Returns no row while transaction $1 holds the lock on its own ID, that is, while it is running or prepared. */
 const POSITION_AFTER = `
 SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS flushed
 WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_locks WHERE transactionid = $1::pg_catalog.xid)`;

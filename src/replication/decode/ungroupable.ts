@@ -3,9 +3,10 @@ import { GID_PREFIX } from '../../postgres/message-prefixes.ts';
 import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
 
 /**
- * Whether a transaction must stay out of groups (docs/internals/groups.md), because its records contain more than row
- * changes. Schema statements and sequence messages are signed for the transaction's own gid. TRUNCATE and explicit
- * locks block more than the changed rows.
+ * Whether a transaction must stay out of groups (docs/internals/groups.md), because it has more than row changes:
+ *
+ * - Schema statements and sequence allocations are signed for the transaction's gid, and a group has a different gid.
+ * - TRUNCATE and explicit locks block more than the changed rows.
  */
 export function isUngroupable(records: Buffer): boolean {
   for (let at = 0; at < records.length; at += 4 + records.readUInt32BE(at)) {

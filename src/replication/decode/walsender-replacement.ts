@@ -4,8 +4,8 @@ import type { Logger } from '../../runtime/log.ts';
 
 const MAX_RELATIONS = 20_000;
 /**
- * The maximum bytes of WAL that a replacement may have to reread. A new walsender starts at the slot's restart_lsn, and
- * commits wait until it has caught up.
+ * A walsender is replaced only if the new one has to reread less than this many bytes of WAL. It starts at the slot's
+ * restart_lsn, and commits wait until it has caught up.
  */
 const MAX_REREAD = 64n * 1024n * 1024n;
 const QUERY_INTERVAL = 1000;

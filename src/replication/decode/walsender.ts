@@ -20,22 +20,23 @@ export interface WalsenderOptions {
 interface WalReader extends StreamHandlers {
   /** The position at which a new walsender starts. */
   received(): Lsn;
-  /** Whether a transaction that is not streamed has been received in part. */
+  /** Whether the reader is in the middle of receiving a transaction. Streamed transactions do not count. */
   isInTransaction(): boolean;
   /**
    * Called before a restart. The next walsender describes all relations again, and sends the transactions in progress
    * from their beginning.
    */
   restarting(): void;
-  /** Called repeatedly while streaming is off because of the undecodable transaction `xid`. */
+  /** Called repeatedly while pgoutput's `streaming` option is off because of the undecodable transaction `xid`. */
   notStreaming(xid: number): void;
   restartFailed(error: PgError): void;
 }
 
-/** Milliseconds between two checks whether streaming can be turned on again. */
+/** The milliseconds between checks of whether pgoutput's `streaming` option can be turned on again. */
 const STREAMING_CHECK = 100;
 /**
- * The errors that a restart retries: the previous walsender may still have the slot, or count against max_wal_senders.
+ * The SQLSTATEs after which starting a new walsender is retried. Until the previous walsender has exited, it still
+ * holds the slot, and counts against max_wal_senders.
  */
 const WALSENDER_EXITING = new Set(['55006', '53300']);
 const RESTART = { attempts: 100, delay: 20 };
@@ -55,7 +56,7 @@ export class Walsender {
     this.#reader = reader;
   }
 
-  /** Whether messages can contain the escapes of postgres/encoding/codec.ts. */
+  /** Whether messages can contain escapes for characters that have no UTF-8 equivalent (postgres/encoding/codec.ts). */
   get mayHaveEscapes(): boolean {
     return this.#mayHaveEscapes;
   }
@@ -100,7 +101,10 @@ export class Walsender {
     this.#startWithRetries().catch((error: unknown) => this.#reader.restartFailed(asPgError(error)));
   }
 
-  /** Restarts with streaming off, and again with streaming on when the reader has passed the end of `xid`. */
+  /**
+   * Restarts the walsender with pgoutput's `streaming` option off. Once the reader has passed the end of transaction
+   * `xid`, a second restart turns the option back on.
+   */
   restartWithoutStreaming(xid: number): void {
     this.#isStreaming = false;
     this.#streamAfter(xid).catch((error: unknown) => this.#reader.restartFailed(asPgError(error)));

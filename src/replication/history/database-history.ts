@@ -83,9 +83,9 @@ export class DatabaseHistory {
   }
 
   /**
-   * Whether a group may be partly committed, with some of its transactions committed before the proxy connected and
-   * others still prepared. The slot must not advance then: the group's log index is unknown here, so the history could
-   * begin in the middle of the group.
+   * Whether a group may be partly committed: some of its transactions committed before the proxy connected, and the
+   * rest are still prepared. The group's log index is unknown here, so advancing the history slot could discard the
+   * committed part while a node still needs the group.
    */
   async #mayBeWithinGroup(): Promise<boolean> {
     const before = this.#stillPrepared;
@@ -95,8 +95,8 @@ export class DatabaseHistory {
   }
 
   /**
-   * Returns the highest log index that is committed, or whose COMMIT PREPARED may have been sent. It also queries
-   * PostgreSQL, because a proxy that has just started has sent nothing yet.
+   * Returns the highest log index that is committed, or whose COMMIT PREPARED may have been sent. PostgreSQL is queried
+   * too, because `dispatched` is still 0 just after the proxy has started.
    */
   async committedOrSent(): Promise<LogIndex> {
     const { highest } = new CommitProgress([...(await readCommitPositions(this.#options.control)).values()]);

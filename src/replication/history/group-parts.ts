@@ -5,18 +5,20 @@ export interface CommittedEntry {
   readonly gid: string;
   /** The gids of the group's transactions; undefined if the entry is not a group. */
   readonly members: readonly string[] | undefined;
-  /** The changes of the group's transactions that were committed before the last one. */
+  /** The changes of all transactions of the group except the last. */
   readonly records: readonly Buffer[];
 }
 
 /**
- * Reassembles groups from the history. On their origin, a group's transactions are committed one by one under their own
- * gids, and only the last commit carries the log index (docs/internals/groups.md). The earlier transactions are
- * buffered until the last arrives. Before that commit, the committer writes a logical message that lists the group.
+ * Reassembles groups while the history slot is read (docs/internals/groups.md). The origin node's WAL has:
+ *
+ * - The commits of all the group's transactions but the last, each under its own gid. This class buffers them.
+ * - A logical message that lists the group's transactions, written before the last commit.
+ * - The commit of the last transaction, which alone carries the log index.
  */
 export class GroupParts {
   readonly #parts = new Map<string, readonly Buffer[]>();
-  /** The announced groups, by the gid of their last transaction. A value is the group's gid, then its members' gids. */
+  /** Maps the gid of a group's last transaction to a list: the group's gid, then the gids of all its transactions. */
   readonly #groups = new Map<string, readonly string[]>();
 
   announce(names: string): void {
@@ -29,8 +31,8 @@ export class GroupParts {
   }
 
   /**
-   * Returns the log entry that transaction `name` completes. If `needsRecords` is set, throws when an earlier
-   * transaction of the group was not read. That can happen because a slot's position can be in the middle of a group.
+   * Returns the group that ends with transaction `name`, or just that transaction if it is not in a group. If reading
+   * began in the middle of the group, its first transactions are missing; that throws if `needsRecords` is set.
    */
   complete(name: string, needsRecords = true): CommittedEntry {
     const group = this.#groups.get(name);

@@ -20,8 +20,11 @@ interface HistoryHandlers {
    */
   piece(index: LogIndex, records: Buffer): boolean;
   /**
-   * All records of the transaction have been passed to `piece`. `time` is when its commit was decided, in milliseconds.
-   * All entries up to `after` have been delivered. `members` lists the transactions if the entry is a group.
+   * Called when all changes of the log entry `index` have been passed to `piece`.
+   *
+   * - `time` is when the commit was decided, in milliseconds.
+   * - `after` is the log index up to which all entries have been delivered.
+   * - `members` lists the transactions if the entry is a group.
    */
   committed(index: LogIndex, gid: string, time: number, after: LogIndex, members: readonly string[] | undefined): void;
   /** The server has nothing more to send for now: all commits up to this LSN have been delivered. */
@@ -31,9 +34,7 @@ interface HistoryHandlers {
 
 export interface HistoryReaderOptions {
   readonly connection: ConnectionOptions;
-  /**
-   * `slot` names the history slot. `copy` names the temporary copy that is read, and is dropped with the connection.
-   */
+  /** `slot` names the history slot. The reader uses a temporary copy of that slot, named `copy`. */
   readonly slot: string;
   readonly copy: string;
   readonly publication: string;
@@ -49,10 +50,10 @@ const STATUS_INTERVAL = 250;
 const POSTGRES_EPOCH_MS = 946_684_800_000;
 
 /**
- * Reads the transactions that this node has committed, from all origins, in commit order. Each carries its log index,
- * which the committer stored as the position of its replication origin. With the commit order "strict", commits arrive
- * in log order; with "relaxed", a commit can be up to COMMIT_WINDOW entries early. A group is delivered as one entry,
- * when its last transaction arrives.
+ * Reads the transactions that this node has committed, wherever they originated, in commit order. Each carries its log
+ * index, which the committer stored as the position of its replication origin. With the commit order "strict", commits
+ * arrive in log order; with "relaxed", a commit can be up to COMMIT_WINDOW entries early. A group is delivered as one
+ * entry, when its last transaction arrives.
  */
 export class HistoryReader {
   readonly #options: HistoryReaderOptions;
@@ -142,8 +143,8 @@ export class HistoryReader {
   }
 
   /**
-   * Takes the transaction's log index from the position of the committer's replication origin. Position 0 marks a group
-   * member other than the last. Transactions with origins that are not the proxy's are skipped.
+   * Handles an ORIGIN message, whose position is the transaction's log index. In a group, only the last transaction has
+   * the index, and the others have 0. A transaction is skipped if its replication origin is not one of the proxy's.
    */
   #onOrigin(bytes: Buffer, at: number, end: number): void {
     const name = bytes.toString('latin1', at + 9, end - 1);
@@ -185,8 +186,8 @@ export class HistoryReader {
   }
 
   /**
-   * Returns the log entry that the current transaction completes. `index` is undefined for a skipped transaction, in
-   * which case an incomplete group is not an error.
+   * Returns the current transaction, or the group that ends with it. A group whose first transactions were not read is
+   * reported as an error, unless it is being skipped anyway (`index` is undefined).
    */
   #complete(index: LogIndex | undefined): CommittedEntry | undefined {
     try {

@@ -25,8 +25,8 @@ export interface HistoryPiece {
   readonly members?: readonly string[];
   readonly time?: number;
   /**
-   * The log index up to which all entries have been read; `index` by default. Only a donor with the commit order
-   * "relaxed" sets it, on the last part.
+   * The log index up to which all entries have been sent, if it differs from `index`. That happens only if the donor
+   * commits out of log order ("relaxed"). Set only on a transaction's last piece.
    */
   readonly after?: LogIndex;
 }
@@ -42,7 +42,7 @@ export interface HistoryAnswer {
   readonly after?: LogIndex;
 }
 
-/** Everything up to `index` is committed before `position` in the WAL. */
+/** A log index and an LSN: the commits of all entries up to `index` lie before `position` in the WAL. */
 interface CommittedMark {
   readonly index: LogIndex;
   readonly position: Lsn;
@@ -76,7 +76,7 @@ type OpenReader = (options: HistoryReaderOptions) => Reader;
 
 /** Bytes read ahead for one reader. */
 const READ_AHEAD = 4 * 1024 * 1024;
-/** The milliseconds for which a request waits for data, and after which a cursor without requests is closed. */
+/** A request waits up to LONG_POLL milliseconds for data. An unused cursor is closed after IDLE_TIMEOUT. */
 const LONG_POLL = 500;
 const IDLE_TIMEOUT = 15_000;
 
@@ -89,7 +89,10 @@ class HistoryCursor {
   #offset = 0;
   #caughtUp = false;
   #error: Error | undefined;
-  /** The mark that the reader has yet to reach, or 'asked' while the query for the mark is in progress. */
+  /**
+   * A log index and an LSN: once the reader reaches the LSN, it has read all commits up to the index. 'asked' while the
+   * pair is being queried.
+   */
   #mark: CommittedMark | 'asked' | undefined;
   #passed = 0 as LogIndex;
   #wake: (() => void) | undefined;
@@ -238,8 +241,8 @@ export class HistoryServer {
     if (source === undefined) throw new Error(`database "${database}" is not available here`);
     if (after < source.from) throw new HistoryGone(`the history kept here begins after log index ${source.from}`);
     let cursor = this.#cursors.get(key);
-    // Comparing positions does not detect every lost answer, so `fresh` is needed too. The position does not advance
-    // within a transaction, and can stall for a while with the commit order "relaxed".
+    // Start reading again if the requesting node has missed an answer. Comparing positions does not always show that,
+    // hence `fresh`: the position stays the same within a transaction, and can stall with the commit order "relaxed".
     if (cursor !== undefined && (fresh === true || cursor.position !== after || cursor.headersOnly !== headersOnly)) {
       this.#end(key, cursor);
       cursor = undefined;
@@ -263,14 +266,14 @@ export class HistoryServer {
     }
   }
 
-  /** Closes a node's cursor after an answer could not be delivered, so that its next request reads the data again. */
+  /** Closes a node's history reader after an answer to it was lost, so that its next request reads the data again. */
   forget(reader: NodeId, database: string): void {
     const key = keyOf(reader, database);
     const cursor = this.#cursors.get(key);
     if (cursor !== undefined) this.#end(key, cursor);
   }
 
-  /** Closes all cursors of a database. */
+  /** Closes all readers of a database's history. */
   leave(database: string): void {
     for (const [key, cursor] of this.#cursors) if (key.slice(key.indexOf(' ') + 1) === database) this.#end(key, cursor);
   }

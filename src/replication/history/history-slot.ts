@@ -14,7 +14,7 @@ export interface Retention {
   readonly time: number;
 }
 
-/** The report of `advance` that history which some node may still need has been discarded. */
+/** Reports that the history slot has discarded WAL which some node may still need for catch-up. */
 export interface HistoryLoss {
   /**
    * `retention`: a retention limit was exceeded. `server`: the slot was dropped, or PostgreSQL removed its WAL, as
@@ -37,22 +37,23 @@ export interface HistorySlotOptions {
   readonly log: Pick<Logger, 'warn'>;
 }
 
-/** The milliseconds between two writes of the samples to the state file, while some node is behind. */
+/** While some node is behind, the sampled WAL positions are saved to disk at this interval, in milliseconds. */
 const RECORD_INTERVAL = 60_000;
 /**
  * The minimum number of bytes by which the slot advances. Advancing decodes the WAL again, so small steps do not pay.
  */
 const STEP = 16n * 1024n * 1024n;
 /**
- * The milliseconds for which the slot avoids advancing into a transaction in progress. PostgreSQL would retain that
- * transaction's WAL anyway, and each advance would reread it from its start, taking CPU time from the workload.
+ * Before the slot advances to a position, it waits up to this many milliseconds for the transactions that were open at
+ * that position to end. Until they end, PostgreSQL retains their WAL anyway, and each advance would waste CPU time on
+ * rereading it.
  */
 const WAIT_FOR_WRITERS = 60_000;
 
 /**
- * After an advance, the next one waits this many times as long as the advance took, unless retention is exceeded. Each
- * advance rereads all WAL since the oldest transaction in progress began, which can be gigabytes if a transaction stays
- * open or prepared for hours.
+ * The pause after advancing the slot, as a multiple of the time that advancing took. Each advance rereads all WAL since
+ * the oldest open or prepared transaction began, which can be gigabytes if that was hours ago. There is no pause while
+ * a retention limit is exceeded.
  */
 const BACKOFF_FACTOR = 20;
 const MAX_BACKOFF = 600_000;
@@ -81,7 +82,8 @@ export class HistorySlot {
   #confirmed: Lsn;
   #samples: Sample[] = [];
   /**
-   * The samples from the state file. They are used only after a new sample shows that the server's WAL reaches them.
+   * The WAL positions that were sampled before a restart. They are added to `#samples` once the server's end of WAL is
+   * known; any beyond that end are dropped.
    */
   #restored: readonly Sample[] = [];
   #recordedAt = -Infinity;
@@ -123,11 +125,11 @@ export class HistorySlot {
   }
 
   /**
-   * Creates the slot, replacing any existing one. The new slot has only later commits, and the state file must at no
-   * point claim more.
+   * Creates the slot, replacing any existing one. The new slot lacks the commits from before its creation, so the state
+   * file must never state that the history begins earlier.
    */
   async #recreate(committed: () => Promise<LogIndex>): Promise<void> {
-    // Remove the old state file durably first. After a crash, it would claim history that the new slot lacks.
+    // Remove the old state file durably first. After a crash, it would describe history that the new slot lacks.
     await removeDurably(this.#file);
     await this.#create(this.name);
     const from = await committed();
@@ -140,14 +142,12 @@ export class HistorySlot {
     this.#restored = [];
   }
 
-  /** The end of the flushed WAL when the last sample was taken. */
+  /** The end of the flushed WAL, as last read by `advance`. */
   get flushed(): Lsn | undefined {
     return this.#samples.at(-1)?.position;
   }
 
-  /**
-   * Returns the bytes of WAL since a log entry was committed. This is an estimate, because samples are seconds apart.
-   */
+  /** Estimates the bytes of WAL since a log entry was committed, from WAL positions sampled every few seconds. */
   walSince(index: LogIndex): number {
     const newest = this.#samples.at(-1);
     if (newest === undefined) return 0;
@@ -206,7 +206,8 @@ export class HistorySlot {
     const passed = isLoss ? overdue : wanted;
     if (passed === undefined || passed.position - this.#confirmed < STEP) return undefined;
     if (overdue === undefined && newest.at < this.#nextAdvanceAt) return undefined;
-    // Write the state file before advancing. After a crash in between, it claims too little history, never too much.
+    // Record the history's new beginning before advancing the slot. After a crash in between, the state file then
+    // understates the available history, which is safe.
     await this.#record(passed.index, needed);
     this.#from = passed.index;
     await this.#control.ask('SELECT pg_catalog.pg_replication_slot_advance($1, $2)', [
@@ -226,8 +227,8 @@ export class HistorySlot {
   }
 
   /**
-   * Writes the state file. It includes the samples that some node still needs, so that a restart does not reset their
-   * age for `retention.time`.
+   * Writes the state file. It includes the age of the WAL positions that some node still needs, so that
+   * `retention.time` does not count from zero again after a restart.
    */
   async #record(from: LogIndex, needed: LogIndex): Promise<void> {
     await writeHistoryState(this.#file, {
@@ -237,11 +238,12 @@ export class HistorySlot {
     this.#recordedAt = performance.now();
   }
 
-  /** Returns the newest sample that is beyond the retention limits, if any. */
+  /** Returns the newest sampled WAL position that exceeds a retention limit, by age or by bytes of WAL since. */
   #overdue(newest: Sample, { wal, time }: Retention): Sample | undefined {
     const limit = newest.position - BigInt(wal);
     const old = this.#samples.filter(({ at, position }) => position <= limit || at <= newest.at - time).at(-1);
-    // WAL from before the proxy started may have no samples. If that WAL exceeds the limit, use the oldest sample.
+    // The slot can retain too much WAL even if no sample exceeds a limit, because WAL from before the proxy started may
+    // have no samples. Use the oldest sample then.
     return old ?? (this.#confirmed < limit ? this.#samples.at(0) : undefined);
   }
 }

@@ -14,8 +14,8 @@ export interface HistoryState {
 }
 
 /**
- * A sample is stored with its age, not with a time of day. Otherwise a jump of the clock, or a weekend for which the
- * cluster was stopped, would discard the history before the other nodes could ask for it.
+ * A sampled WAL position, stored as [age in milliseconds, log index, LSN]. With a timestamp in place of the age, a
+ * clock jump or a weekend of downtime would make the history expire before the other nodes could ask for it.
  */
 const SAMPLE = z.tuple([count, count, z.string().regex(/^[\dA-F]{1,8}\/[\dA-F]{1,8}$/i)]);
 /** Older proxies store no samples. */

@@ -4,7 +4,7 @@ import type { LogIndex, Lsn } from '../../runtime/ids.ts';
 export interface Sample {
   /** When the sample was taken, in monotonic milliseconds. */
   readonly at: number;
-  /** Every COMMIT PREPARED of a higher index was sent after `position` was read. */
+  /** A log index such that the commits of all later entries come after `position` in the WAL. */
   readonly index: LogIndex;
   readonly position: Lsn;
   /** The next transaction ID at the time of the sample. All transactions then in progress have lower IDs. */
@@ -12,12 +12,12 @@ export interface Sample {
 }
 
 const MAX_SAMPLES = 1000;
-/** The number of newest samples that are never thinned out. The slot advances to these while no node is absent. */
+/** This many of the newest samples are always kept, because the slot advances to them while no node is absent. */
 const RECENT = 200;
 
 /**
- * Appends a sample. Beyond the limit, it removes the one that leaves the smallest gap in time and in WAL, so that the
- * others cover the whole history evenly. The oldest sample always stays.
+ * Appends a sample. If there are then more than MAX_SAMPLES, removes the sample whose neighbors are closest together in
+ * time and in WAL, so that the rest cover the whole history evenly. The oldest sample always stays.
  */
 export function addSample(samples: Sample[], newest: Sample): void {
   if (samples.push(newest) <= MAX_SAMPLES) return;

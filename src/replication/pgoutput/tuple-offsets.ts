@@ -1,6 +1,6 @@
 import { damagedMessage } from './messages.ts';
 
-/** The entries in `starts` that mark a NULL, and an unchanged TOASTed value that was not sent. */
+/** Special offsets: NULL_VALUE marks a NULL, and NOT_SENT an unchanged TOASTed value that pgoutput has omitted. */
 const NULL_VALUE = -1;
 export const NOT_SENT = -2;
 

@@ -55,8 +55,9 @@ const LIVE_SLOT_LOST =
  * Opens one database's live slot and history slot, and creates them if needed: at the first start, after a slot was
  * dropped, or after PostgreSQL invalidated it.
  *
- * Losing the live slot loses no commit, because a transaction of an earlier epoch is committed only if every member has
- * already prepared it (docs/reference/failures.md). But bypasses in the unread WAL can no longer be detected.
+ * Losing the live slot loses no commit. A transaction of an earlier epoch commits only if every member has already
+ * prepared it, so it need not be decoded again (docs/reference/failures.md). But bypasses in the unread WAL can no
+ * longer be detected.
  */
 export class DatabaseSlots {
   readonly live: string;
@@ -107,8 +108,8 @@ export class DatabaseSlots {
   }
 
   /**
-   * Creates the slots of a new database in the foreground, so that a failure reaches the job that creates the database.
-   * The history is complete, so it begins at log index 0.
+   * Creates the slots of a new database. The job that creates the database waits for this, and so sees any failure. The
+   * history slot will have every commit of the database, so its history begins at log index 0.
    */
   async #createInitial(): Promise<void> {
     await this.#createNow(this.live, true);
@@ -116,9 +117,9 @@ export class DatabaseSlots {
   }
 
   /**
-   * Creates a new database's slot on the control connection, which has no other user yet. There is no old slot to drop.
-   * PostgreSQL waits for all write transactions on the server. The connection's lock_timeout interrupts that wait
-   * periodically, so that `isUnwanted` can be checked.
+   * Creates a slot for a new database, which has no old slot to drop. PostgreSQL first waits for all write transactions
+   * on the server. That blocks the control connection, but nothing else uses it yet. Its lock_timeout interrupts the
+   * wait periodically, to check whether the database is still wanted.
    */
   async #createNow(name: string, twoPhase: boolean): Promise<void> {
     const { control, database, isUnwanted = () => false, log } = this.#options;
@@ -188,9 +189,11 @@ export class DatabaseSlots {
   }
 
   /**
-   * Handles the transactions that block a new slot while the node is not ready. Those of the proxy's clients are
-   * aborted: they began before the slot, so the other nodes would not receive all their changes, and they could not
-   * commit anyway. Blockers from outside the proxy are reported in `unready`.
+   * Handles the transactions that block the creation of a slot while the database cannot accept writes.
+   *
+   * - Transactions of the proxy's clients are aborted. They could not commit anyway, because the slot would lack their
+   *   first changes.
+   * - Transactions from outside the proxy are reported in `unready`.
    */
   #onWaits({ pids, own, prepared }: SlotWaits): void {
     if (this.#unready === undefined) return;
@@ -218,7 +221,10 @@ export class DatabaseSlots {
   }
 }
 
-/** Deletes the state files of all history slots. Called on adopting a copy, which has none of those slots. */
+/**
+ * Deletes the state files of all history slots. Called when the node adopts a copy of another node's data, because the
+ * copy has none of those slots.
+ */
 export function forgetSlots(directory: string): void {
   for (const name of readdirSync(directory)) if (/^history-\d+\.json$/.test(name)) rmSync(join(directory, name));
 }

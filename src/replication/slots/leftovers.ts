@@ -27,7 +27,7 @@ export async function dropUnusedSlots(client: ControlClient, names: readonly str
   );
 }
 
-/** Deletes the history slots' state files of dropped databases. */
+/** Deletes the state file of each history slot whose database has been dropped. */
 export async function removeUnusedStateFiles(client: ControlClient, directory: string): Promise<void> {
   const { rows } = await client.ask<{ oid: string }>('SELECT oid::pg_catalog.text AS oid FROM pg_catalog.pg_database');
   for (const name of readdirSync(directory)) {
@@ -37,10 +37,11 @@ export async function removeUnusedStateFiles(client: ControlClient, directory: s
 }
 
 /**
- * Drops the replication origins of dropped databases, and those for a different number of committers, because
- * PostgreSQL limits the number of origins. A committer's origin proves how far this node has committed, so it stays
- * until the origins in use prove as much. If its database exists, it also stays until `historyFrom` has reached its
- * position, because reading the history needs the origin's name.
+ * Drops unused replication origins, because PostgreSQL limits their number. An origin is unused if its database was
+ * dropped, or if it was created for a number of committers other than `committers`. It is still kept while:
+ *
+ * - it records a committed log index that the origins in use have not reached yet, or
+ * - its database exists and the history has commits under this origin, because decoding them needs the origin's name.
  */
 export async function dropUnusedOrigins(
   client: ControlClient,

@@ -26,7 +26,7 @@ export async function findSlot(control: ControlClient, name: string): Promise<Fo
   return row && { isLost: row.lost, confirmed: parseLsn(row.confirmed ?? '0/0') };
 }
 
-/** Whether the slot can be read: it exists, is not invalidated, and was not left half-created by an interrupted run. */
+/** Whether the slot can be read: it exists, is not invalidated, and its creation has finished. */
 export const isUsable = (slot: FoundSlot | undefined): slot is FoundSlot & { readonly isLost: false } =>
   slot !== undefined && !slot.isLost && slot.confirmed !== ZERO_LSN;
 
@@ -37,9 +37,10 @@ export interface UnseenWal {
 }
 
 /**
- * Returns undefined if the live slot is usable. Otherwise the slot must be created, and `unseen` describes the WAL that
- * will never be decoded; it is undefined for a database's first slot. `hadSlots` is true if the database has been
- * decoded before.
+ * Returns undefined if the live slot is usable, and an object if the slot must be created. The object's `unseen`
+ * describes the WAL that was lost with the previous slot, if there was one.
+ *
+ * `hadSlots` is true if the database has been decoded before.
  */
 export function checkLiveSlot(
   found: FoundSlot | undefined,
