@@ -133,12 +133,9 @@ export interface Change {
   readonly due: TakesEffect;
   /** Writes the new value into the running configuration. */
   readonly apply: () => void;
-  /**
-   * The node that this change adds to `nodes`. The addition can be possible without a restart; see
-   * cluster/node-list.ts.
-   */
+  /** The node that this change adds to `nodes`. Despite `due`, cluster/node-list.ts may add it without a restart. */
   readonly adds?: NodeId;
-  /** The node that this change removes from `nodes`. The removal can also be possible without a restart. */
+  /** The node that this change removes from `nodes`, possibly without a restart. */
   readonly removes?: NodeId;
 }
 
@@ -170,8 +167,8 @@ function* nodeDifferences(running: Config, next: Config): Generator<Change> {
     const before = running.nodes.find((one) => one.id === id);
     if (before !== undefined)
       for (const change of differences(before, after, `nodes[${id}]`)) {
-        // Other nodes' client addresses are only displayed, so they can be reloaded. This node's own address needs a
-        // restart, because it is installed at startup in the write guard's error hint.
+        // Other nodes' client addresses are only displayed, so they can be reloaded. This node's address needs a
+        // restart: it is stored in PostgreSQL at startup, for the hint in the write guard's error.
         const isOnlyShown = id !== running.node && change.setting.startsWith(`nodes[${id}].client`);
         yield isOnlyShown ? { ...change, due: 'reload' } : change;
       }
@@ -200,8 +197,8 @@ function nameInFile(group: string, key: string): string {
 }
 
 /**
- * Returns when a change of the setting takes effect. A whole group that is added or removed can be reloaded only if
- * every setting in it can.
+ * Returns when a change of the setting takes effect. If `setting` names a section of the file, such as `listen.tls`,
+ * the result is `reload` only if every setting in that section can be reloaded.
  */
 function takesEffectOf(setting: string): TakesEffect {
   const name = setting.replaceAll(/\[\d+\]/g, '[]');

@@ -14,9 +14,9 @@ function toRegExp(pattern: string): RegExp {
 }
 
 /**
- * Reorders the `databases` setting so that it begins with the first database, which stores the server-wide state. The
- * first database is the first entry that is not a pattern, or else `preferred` (`postgres.database`) if a pattern
- * matches it. Returns undefined if neither exists.
+ * Chooses the first database, which stores the cluster's records, and returns the list with that database in front. The
+ * choice is the earliest entry that is not a pattern. If all entries are patterns, it is `preferred` (the setting
+ * `postgres.database`), provided that a pattern matches it. Otherwise the result is undefined.
  */
 export function orderDatabases(databases: readonly string[], preferred: string): string[] | undefined {
   const first =

@@ -15,8 +15,8 @@ export const DEFAULTS = {
   databases: ['postgres'],
   nodes: { witness: false },
   /**
-   * No commit waits for the referee while both nodes are up. A longer timeout would not help a lone leader either,
-   * because it steps down after an election timeout without the referee's response.
+   * A short timeout suffices. While both nodes are up, no commit waits for the referee. While one is down, the other
+   * steps down as leader anyway if the referee is silent for an election timeout.
    */
   referee: { timeout: '1s', trust_settings: false },
   /** The timeout is twenty intervals, so that a pause for garbage collection does not get a node excluded. */
@@ -26,8 +26,8 @@ export const DEFAULTS = {
   /** The timeout is long enough to replay a large transaction, and short enough to exclude a hung node in seconds. */
   member: { vote_timeout: '10s' },
   /**
-   * With `strict` order, no reader on any node sees a commit before an earlier commit. With `relaxed` order, four
-   * committers already get most of the benefit of sharing fsyncs.
+   * - `order`: with `strict`, no reader on any node sees commits out of order.
+   * - `committers`: applies only to `relaxed` order, where four get most of the benefit of sharing fsyncs.
    */
   commit: { decision_timeout: '30s', visible: 'everywhere', order: 'strict', committers: 4 },
   /**
@@ -43,7 +43,7 @@ export const DEFAULTS = {
    * The commands that write a new file turn the guard on.
    */
   guard: 'off',
-  /** One percent of one processor reads about a hundred million rows a day. */
+  /** `share` is a percentage of one processor's time. One percent compares about a hundred million rows a day. */
   comparison: { share: 1, interval: '30min' },
   /**
    * - `sessions`: concurrent replays share fsyncs, but more than eight gain little.
@@ -56,12 +56,15 @@ export const DEFAULTS = {
    * - `patience`: most application transactions take less than a second, even under load.
    */
   lease: { enabled: true, slice: '40ms', patience: '1s' },
-  /** The wait in the retry queue rarely exceeds 100 ms. A client that waits longer is queued behind an idle client. */
+  /**
+   * Clients that lost a conflict queue up to retry one at a time. That rarely takes more than 100 ms, unless a client
+   * ahead in the queue is idle.
+   */
   conflicts: { retry_patience: '2s' },
   spool: { memory: '64MB', inline: '256kB' },
   /**
-   * A stride of 16 lets the cluster grow to sixteen nodes without altering any sequence, and still leaves each node
-   * 2,047 values of a smallint sequence.
+   * `stride` is the highest node ID allowed. With 16, the cluster can grow to sixteen nodes without altering any
+   * sequence, and each node still gets 2,047 values of a smallint sequence.
    */
   sequences: { ordered: true, stride: 16 },
   /**
@@ -79,7 +82,7 @@ export const DEFAULTS = {
   },
   /** A log segment is as large as a WAL segment of PostgreSQL. The entries of 100,000 commits take a few megabytes. */
   raft: { segment_size: '16MB', retain_entries: 100_000 },
-  /** The limits cover one busy day on many systems, and keep the disk from filling up while a node is absent. */
+  /** The history kept for an absent node. These limits cover a busy day on many systems without filling the disk. */
   retention: { wal: '10GB', time: '24h' },
   /**
    * - `mode`: replacing a node's data is the operator's decision.

@@ -1,7 +1,10 @@
 /**
- * The description of every setting and group of settings, in Markdown. docs/reference/configuration.md is generated
- * from these texts, the schema, the defaults and `TAKES_EFFECT`, so a text must not repeat the range or the default.
- * The path of a manual page becomes a link. `host` and `port` settings are covered by the description of their group.
+ * The description of every setting and group of settings, in Markdown, for the generated page
+ * docs/reference/configuration.md.
+ *
+ * - Do not state the range or the default. The generator adds them, and whether a change needs a restart.
+ * - The path of a manual page becomes a link.
+ * - `host` and `port` need no entry, because the description of their group covers them.
  */
 export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   node: 'The id of this node in `nodes`. No other setting has to differ between nodes.',

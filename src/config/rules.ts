@@ -56,7 +56,7 @@ function checkNodes({ node, nodes, sequences }: FileConfig): SettingProblem[] {
   return problems;
 }
 
-/** A referee is allowed only with exactly two nodes. A larger cluster keeps a majority after one failure without it. */
+/** A referee is allowed only with exactly two nodes. Three or more nodes keep a majority when one fails. */
 function checkReferee({ referee, nodes }: FileConfig): SettingProblem[] {
   if (referee === undefined) return [];
   const problems: SettingProblem[] = [];
@@ -165,7 +165,7 @@ function checkSessionSsl({ postgres }: FileConfig): SettingProblem[] {
   return [{ path: ['postgres', 'session_ssl'], message }];
 }
 
-/** Rejects access rules that require TLS features that the listener lacks, because no client could satisfy them. */
+/** Rejects access rules that no client could satisfy because a `listen.tls` setting is missing. */
 function checkAccess({ access = [], listen: { tls } }: FileConfig): SettingProblem[] {
   return access.flatMap(({ action }, index) => {
     const path = ['access', index, 'action'];

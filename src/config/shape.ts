@@ -32,8 +32,8 @@ function unwrap(schema: unknown): unknown {
   if (schema instanceof z.ZodDefault || schema instanceof z.ZodPrefault || schema instanceof z.ZodOptional) {
     return unwrap(schema.unwrap());
   }
-  // The input side of a pipe normally describes the value in the file. With `z.preprocess`, the input side only
-  // normalizes alternative spellings, and the output side has the schema.
+  // A Zod pipe has two sides, and the schema of the value in the file is normally `in`. With `z.preprocess` it is
+  // `out`, because `in` only normalizes alternative spellings.
   if (schema instanceof z.ZodPipe) return unwrap(schema.in instanceof z.ZodTransform ? schema.out : schema.in);
   return schema;
 }

@@ -86,8 +86,8 @@ export function integerOrAuto(min: number, max: number) {
 export const port = () => integer(1, 65_535);
 
 export function text(what: string, pattern = /./s) {
-  // YAML reads unquoted digits as a number and drops leading zeros, so the original text cannot be recovered. The
-  // message omits the value, because it may be a password.
+  // Ask for quotes rather than convert a number to text: YAML has already read `007` as 7. The message omits the
+  // number, because it may be a password.
   const error = (issue: { input?: unknown }): string =>
     typeof issue.input === 'number' ? `expected ${what}: put it in quotes` : expected(what)(issue);
   return z.string({ error }).regex(pattern, { error });

@@ -28,8 +28,9 @@ const PREPARED = refused(
 );
 
 /**
- * The error for a statement that takes a session-level advisory lock and releases it. The proxy acquires such locks in
- * the cluster after the statement, and cannot do so for a lock that is already released.
+ * The error for a statement that both takes and releases a session-level advisory lock. If the proxy cannot predict a
+ * lock, it finds the lock after the statement has run, and only then acquires it cluster-wide. It would miss a lock
+ * that is already released.
  */
 export const RELEASED = refused(
   'a statement cannot take an advisory lock for the session and release it in a coordinated database',
@@ -57,7 +58,10 @@ export const LOCK_OIDS: ReadonlySet<number> = new Set([
   ...Array.from({ length: 8 }, (_, i) => 3089 + i),
 ]);
 
-/** The functions that may compute a lock key in advance, because a second call returns the same result. */
+/**
+ * The functions that return the same result when called twice. If a lock's key calls only these, the proxy can evaluate
+ * the key in a separate query before the client's statement runs.
+ */
 const SAFE_FUNCTIONS: ReadonlySet<string> = new Set([
   ...['hashtext', 'hashtextextended', 'hashint4', 'hashint8', 'abs', 'mod', 'md5', 'length', 'ascii', 'lower', 'upper'],
   ...['concat', 'left', 'right', 'substring', 'substr', 'current_database', 'current_schema', 'bit_length'],
@@ -79,7 +83,7 @@ const SAFE_FUNCTIONS: ReadonlySet<string> = new Set([
   ],
 ]);
 
-/** The only fields that a SELECT may have if its advisory locks are to be determined before it runs. */
+/** The parse tree fields of a simple SELECT. With any other clause, the proxy cannot predict its advisory locks. */
 const PLAIN_FIELDS: ReadonlySet<string> = new Set<keyof SelectStmt>([
   'targetList',
   'fromClause',
@@ -90,15 +94,13 @@ const PLAIN_FIELDS: ReadonlySet<string> = new Set<keyof SelectStmt>([
 
 const nameOf = (call: FuncCall | undefined): string => stringOf(call?.funcname?.at(-1));
 
-/** The functions and views of a database that take advisory locks, which the calling statement does not show. */
+/** The functions and views that take advisory locks internally, so that a statement's text does not show the locks. */
 export interface HiddenLocks {
   readonly functions: ReadonlySet<string>;
   readonly relations: ReadonlySet<string>;
-  /**
-   * The functions that take a session-level lock and release it. `byOid` lists the functions whose keys may be derived
-   * from OIDs.
-   */
+  /** The functions that both take and release a session-level lock. */
   readonly releasing: ReadonlySet<string>;
+  /** The functions whose lock keys may be derived from OIDs. */
   readonly byOid: ReadonlySet<string>;
   /** Whether a trigger, default, rule or similar object calls a locking function, so that any statement may lock. */
   readonly fires: boolean;
@@ -114,9 +116,14 @@ export const NOTHING_HIDDEN: HiddenLocks = {
 };
 
 /**
- * Classifies a statement by its use of advisory locks, or returns undefined if it uses none. The kind is `lock` if the
- * keys can be computed in advance, and `locking` if the locks must be found after the statement has run. `sql` is the
- * whole query string, because locations in the tree are byte offsets into that string.
+ * Classifies a statement by its use of advisory locks. The result is:
+ *
+ * - `lock` if the proxy can compute the keys before the statement runs;
+ * - `locking` if the proxy must find the locks afterwards;
+ * - `unsupported` if the locks cannot be made cluster-wide;
+ * - undefined if the statement uses no advisory locks.
+ *
+ * `sql` is the whole query string, because locations in the parse tree are byte offsets into that string.
  */
 export function classifyLocks(
   statement: RawStatement,
@@ -215,7 +222,7 @@ class LockReader {
     this.#tokens = tokensOf(this.#bytes, charset);
   }
 
-  /** Returns the `lock` kind for these calls, or undefined if a key cannot be computed before the statement runs. */
+  /** Classifies the SELECT as `lock`. Returns undefined if a key cannot be computed before the statement runs. */
   read(select: SelectStmt, nodes: readonly FuncCall[]): StatementKind | undefined {
     const inFrom = new Set(
       [...descendants(select, 'RangeFunction')].flatMap((from) => [...descendants(from, 'FuncCall')]),
@@ -223,7 +230,7 @@ class LockReader {
     const calls: LockCall[] = [];
     for (const node of nodes) {
       const call = this.#call(node);
-      // A denied pg_try_ call is replaced by a scalar subquery, which is not possible in FROM.
+      // If the cluster denies a pg_try_ lock, a scalar subquery must replace the call. FROM does not allow that.
       if (call === undefined || (call.effect === 'try' && inFrom.has(node))) return undefined;
       calls.push(call);
     }
@@ -302,7 +309,7 @@ const OID_FUNCTION =
 
 function derivesKeyFromOid(call: FuncCall): boolean {
   const casts = [...descendants(call, 'TypeCast')];
-  // A value such as a regclass that is cast to text is a name, which is the same on all nodes.
+  // Allow expressions such as `x::regclass::text`. They give the object's name, which is the same on all nodes.
   const named = new Set(casts.filter((cast) => TEXT_TYPE.test(typeOf(cast))).map(({ arg }) => tagged(arg).node));
   if ([...descendants(call, 'FuncCall')].some((one) => OID_FUNCTION.test(nameOf(one)) && !named.has(one))) return true;
   if (casts.some((cast) => OID_TYPE.test(typeOf(cast)) && !named.has(cast))) return true;
@@ -334,12 +341,13 @@ function isPrecomputable(expression: Node | undefined): boolean {
   }
 }
 
-/** The setting in which the session lists the numbers of the calls that the cluster denied, as `,1,3,`. */
+/** The setting that lists the pg_try_ calls whose locks the cluster denied, by index in the statement: `,1,3,`. */
 export const DENIED_SETTING = 'multimaster.denied_locks';
 
 /**
- * Rewrites each pg_try_ call to return false if `DENIED_SETTING` lists it. The call alone would succeed, because the
- * local server does not know the locks of other nodes. The replacement is a subquery, which preserves the column name.
+ * Wraps each pg_try_ call so that it returns false if the cluster denied its lock, as listed in `DENIED_SETTING`. The
+ * original call would succeed, because the local server does not know the locks of other nodes. The wrapper is a
+ * subquery, which preserves the column name.
  */
 export function withDenials(sql: string, { calls }: LockStatement): string {
   return replaceCalls(sql, calls, (call, number) =>
@@ -350,7 +358,7 @@ export function withDenials(sql: string, { calls }: LockStatement): string {
   );
 }
 
-/** Rewrites the statement with `false` in place of the calls whose numbers are in `denied`. */
+/** Replaces the denied advisory lock calls with `false`. `denied` contains indexes into `calls`. */
 export function withoutCalls(sql: string, { calls }: LockStatement, denied: ReadonlySet<number>): string {
   return replaceCalls(sql, calls, (_call, number) => (denied.has(number) ? 'false' : undefined));
 }
@@ -372,9 +380,12 @@ function replaceCalls(
 }
 
 /**
- * Returns a query that evaluates the lock keys. Its columns are one bigint or two integers for each call,
- * idle_in_transaction_session_timeout as text, the lock, statement and deadlock timeouts in milliseconds, and the
- * backend's process ID.
+ * Returns a query that evaluates the keys of a statement's advisory locks. Its columns are:
+ *
+ * - the key of each call, as one bigint or two integers;
+ * - idle_in_transaction_session_timeout, as text;
+ * - lock_timeout, statement_timeout and deadlock_timeout, in milliseconds;
+ * - the backend's process ID.
  */
 export function keysSql({ calls }: LockStatement): string {
   const keys = calls.flatMap(({ key }) =>

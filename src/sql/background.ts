@@ -4,7 +4,7 @@ import type { Statement } from './classify.ts';
 import type { SafetyNames } from './names.ts';
 import type { LexicalSettings } from './reading.ts';
 
-/** Gives the thread the current catalog names of one classifier's database. */
+/** Tells the background thread which functions and relations of a database may write or lock. */
 export interface NamesMessage {
   readonly type: 'names';
   readonly classifier: number;
@@ -65,8 +65,8 @@ function startWorker(): Worker {
 }
 
 /**
- * Classifies texts in a worker thread if they are too long for the sessions' thread, or nested too deeply for its
- * stack. The worker starts with the first such text. If it fails or exits, all pending requests are rejected.
+ * Classifies SQL texts in a background thread, if they would block the main thread for too long or overflow its stack.
+ * The thread starts with the first such text. If the thread fails or exits, all pending requests are rejected.
  */
 export class BackgroundThread {
   #worker: Worker | undefined;
@@ -141,7 +141,10 @@ export class BackgroundThread {
   }
 }
 
-/** Returns the text in shared memory. A long text needs no copy, because ClientStream receives it into such memory. */
+/**
+ * Returns the text in a SharedArrayBuffer, copying it if necessary. ClientStream receives long texts directly into
+ * shared memory.
+ */
 function shared(text: Uint8Array): Uint8Array {
   if (text.buffer instanceof SharedArrayBuffer) return new Uint8Array(text.buffer, text.byteOffset, text.length);
   const copy = new Uint8Array(new SharedArrayBuffer(text.length));

@@ -45,7 +45,7 @@ export function classifyWrite(node: WriteStmt): StatementKind {
   const { schemaname = 'pg_catalog', relname = '' } = node.relation ?? {};
   const setsStatistics = setsOnlyStatistics(node);
   if (!CATALOGS.includes(relname) || schemaname !== 'pg_catalog') return setsStatistics ? SETS_STATISTICS : WRITE;
-  // Skip the values assigned to statistics columns: a large row or page count is not an OID.
+  // Leave the new statistics out of the search for OIDs below, where a large row count would look like an OID.
   const checked: WriteStmt = setsStatistics ? { ...node, targetList: [] } : node;
   const isReplayable =
     !contains(node, 'ParamRef') &&

@@ -20,12 +20,12 @@ import { charsetOf, lenient } from './reading.ts';
 import type { LexicalSettings } from './reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from './repeated-words.ts';
 
-/** Longer texts are not cached. They seldom repeat, and would only evict useful entries. */
+/** The longest text to cache, in bytes. Longer texts seldom repeat, and would push useful entries out of the cache. */
 const MAX_CACHED_LENGTH = 8192;
 const MAX_CACHED = 1000;
 /**
- * The longest texts, in bytes, that the lexer and the parser handle on this thread. Both block all of its sessions: the
- * lexer for about 8 ns per byte, the parser for about 150 ns.
+ * The longest texts, in bytes, that the lexer and the parser handle on the main thread. All sessions of the process
+ * wait meanwhile: about 8 ns per byte for the lexer, and 150 ns for the parser.
  */
 const MAX_EXAMINED = 256 * 1024;
 const MAX_PARSED = 16 * 1024;
@@ -58,8 +58,8 @@ export class Classifier {
   #sideEffects: HashedSideEffects | undefined;
 
   /**
-   * `safety` returns the current catalog names, and must return a new object whenever they change. `followLocks` is
-   * true if advisory locks are cluster-wide.
+   * `safety` returns the functions and relations that may write or lock, and must return a new object whenever they
+   * change. `followLocks` is true if advisory locks are cluster-wide.
    */
   constructor(safety: () => SafetyNames, followLocks = false, cacheSize = MAX_CACHED) {
     this.#parsed = cacheSize > 0 ? lruCache(cacheSize) : undefined;
@@ -81,12 +81,12 @@ export class Classifier {
     return changingSince !== undefined || hiddenAdvisory?.fires === true;
   }
 
-  /** The functions that take advisory locks, directly or through others. */
+  /** The functions that take advisory locks, directly or by calling other functions. */
   get lockingFunctions(): ReadonlySet<string> {
     return (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN).functions;
   }
 
-  /** The functions that take an advisory lock for the session and release it. */
+  /** The functions that both take and release a session-level advisory lock. */
   get releasingFunctions(): ReadonlySet<string> {
     return (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN).releasing;
   }
@@ -104,7 +104,7 @@ export class Classifier {
     if (verdict !== 'read') return verdict;
     if (names.operators.some((operator) => bytes.subarray(start, end).includes(operator))) return 'parse';
     if (this.#writing.size === 0) return verdict;
-    // A text that looked like a read but wrote has unknown effects, so assume that it also locks rows.
+    // If this text once tried to write although it looks like a read, its effects are unknown. Assume row locks too.
     return this.#writing.get(bytes.toString('latin1', start, end)) === undefined ? 'read' : 'locking';
   }
 
@@ -113,7 +113,7 @@ export class Classifier {
     return this.#safety();
   }
 
-  /** The record of when names became unsafe, updated to the current catalog names. */
+  /** Tells whether a schema change may have turned a prepared read into a write. */
   get unsafeSince(): Pick<UnsafeSince, 'edition' | 'affects'> {
     this.#names();
     return this.#unsafeSince;
@@ -139,15 +139,15 @@ export class Classifier {
     return this.#sideEffects;
   }
 
-  /** Records that the server refused a presumed read because it tried to write, so that it next runs as a write. */
+  /** Remembers a text that was sent as a read and failed because it tried to write. Next time it runs as a write. */
   learnWriting(bytes: Buffer, start: number, end: number): void {
     if (end - start <= MAX_CACHED_LENGTH) this.#writing.set(bytes.toString('latin1', start, end), true);
   }
 
-  /** Parses and classifies a text, which must already have passed through `readable` (reading.ts). */
+  /** Parses and classifies a text. The caller must first normalize its encoding and escapes with `readable`. */
   classify(text: Uint8Array, reading: LexicalSettings = STANDARD): Classified {
     if (text.length > MAX_PARSED) return { type: 'later' };
-    // Refresh the catalog names first, which clears cached results that depend on the old names.
+    // Called for its side effect: it clears the cache if a schema change has made the cached results stale.
     this.#names();
     const charset = charsetOf(reading);
     const key = charset + Buffer.from(text.buffer, text.byteOffset, text.length).toString('latin1');
@@ -158,7 +158,7 @@ export class Classifier {
     return result;
   }
 
-  /** Frees the background thread's copy of the names. The classifier remains usable. */
+  /** Frees the background thread's copy of this database's catalog data. The classifier remains usable. */
   release(): void {
     THREAD.release(this.#number);
   }
@@ -187,7 +187,7 @@ export class Classifier {
     }
   }
 
-  /** Whether functions, triggers or views lock rows or tables, so that any statement may lock without showing it. */
+  /** Whether some function, trigger or view locks rows or tables. Any statement may then lock, whatever its text. */
   get hidesLocks(): boolean {
     return this.#safety().hidesLocks;
   }
@@ -207,7 +207,7 @@ export class Classifier {
     return changingSince === undefined ? defersTriggers : 'unknown';
   }
 
-  /** The LSN since which the schema may differ from the known catalog names. Undefined if the names are current. */
+  /** Set from a schema change until the catalogs are read again: the LSN since which the cached data may be stale. */
   get changingSince(): Lsn | undefined {
     return this.#safety().changingSince;
   }

@@ -78,7 +78,8 @@ class LongText {
     if (verdict === 'parse') return undefined;
     const writes = FIRST_WORD.test(this.#text.toString('latin1', start, start + 8));
     return {
-      // Never classify as a read: a text this long is not kept, so it could not be retried as a write.
+      // Treat even a SELECT as a possible write. A presumed read that tries to write has to be run again, and the proxy
+      // does not keep a text this long.
       kind: writes ? WRITE : POSSIBLE_WRITE,
       locks: verdict === 'locking',
       query: true,
@@ -118,8 +119,8 @@ class LongText {
   }
 
   /**
-   * Returns the statements, or undefined if one has a syntax error. PostgreSQL runs no part of a text with a syntax
-   * error, so a text that is sent in several parts must be checked in full first.
+   * Returns the statements, or undefined if any has a syntax error. PostgreSQL runs no part of a query string that has
+   * a syntax error. To behave the same, the proxy must check the whole text before it sends the text in parts.
    */
   #checkSyntax(): Statement[] | undefined {
     const isOne = this.#found.length < 2;

@@ -5,11 +5,13 @@
  *
  * 1. Give its node type a rule in `RULES` below, or in `DDL_RULES` (ddl.ts) if it changes the schema. The compiler
  *    requires a rule for every statement type of `@pgsql/types`. A type without a rule is refused at run time.
- * 2. Let the rule return a `StatementKind` (kinds.ts). Only a new variant of that type needs a change in the session,
- *    which starts at session/query/route.ts.
- * 3. If the statement blocks the writers of a table, add its locks to table-locks.ts. If it fires no event trigger,
- *    list it in catalog/nested-statement.ts. scopes/statements.ts assumes that an unlisted type may lock any row.
- * 4. Add an example to test/unit/sql/replicated-statements.txt, or to docs/reference/statements.md if the statement is
+ * 2. Let the rule return a `StatementKind` (kinds.ts). If you add a variant to that type, handle it in the session,
+ *    starting at session/query/route.ts. Also review the predicates in kinds.ts and every `default:` branch over kinds,
+ *    which the compiler does not flag: `takesSnapshot` and `needsTransaction` silently return false for a new variant.
+ * 3. If the statement blocks the writers of a table, add its locks to table-locks.ts.
+ * 4. If it fires no event trigger, add it to `UNCAPTURED_STATEMENTS` (catalog/nested-statement.ts).
+ * 5. If it locks nothing, add it to `LOCKS_NOTHING` (scopes/statements.ts). By default its scope is the whole database.
+ * 6. Add an example to test/unit/sql/replicated-statements.txt, or to docs/reference/statements.md if the statement is
  *    not simply replicated. A schema statement also needs an example in test/unit/sql/classify.test.ts.
  *
  * Most queries never get here, because lexer.ts classifies them without parsing. A new form of SELECT, INSERT, UPDATE,
@@ -64,15 +66,15 @@ import {
 
 export interface Statement {
   readonly kind: StatementKind;
-  /** Whether the text shows that the statement may lock rows or tables other than by changing them. */
+  /** Whether the statement may take explicit locks, as with FOR UPDATE or LOCK TABLE, judging by its text. */
   readonly locks: boolean;
-  /** True for SELECT, INSERT, UPDATE, DELETE and MERGE, whose effects in the database a rollback undoes. */
+  /** True for SELECT, INSERT, UPDATE, DELETE and MERGE. A rollback undoes their effects in the database. */
   readonly query: boolean;
   /** The prepared statement that EXECUTE runs. The name is decoded as Latin-1, like names in protocol messages. */
   readonly executes?: string;
-  /** Whether the text mentions a setting in `READ_SETTINGS`, which it may change through set_config(). */
+  /** Whether the text mentions multimaster.read_level, read_after or write_lease, and so may change that setting. */
   readonly setsReads: boolean;
-  /** The number of characters before the statement. Set only for long texts, in which counting is slow. */
+  /** The number of characters before the statement. Precomputed only for long texts, where counting is slow. */
   readonly before?: number;
   /** Offsets into the text, in bytes. */
   readonly start: number;
@@ -153,7 +155,7 @@ export function classify(
   }));
 }
 
-/** Converts a name to the form that names from protocol messages have: Latin-1, whatever client_encoding is. */
+/** Converts a name to one character per byte (Latin-1), which is how the proxy decodes names in protocol messages. */
 const toProtocolName = (name: string, charset: Charset): string => Buffer.from(name, charset).toString('latin1');
 
 function withProtocolName(kind: StatementKind, charset: Charset): StatementKind {
@@ -200,8 +202,9 @@ function classifyStatement(
 }
 
 /**
- * Whether a query reads default_transaction_read_only. A query with set_config() is excluded: the session learns the
- * new value from the server's report, which must not be masked.
+ * Whether a query reads default_transaction_read_only. The proxy keeps that setting on, and switches to the client's
+ * value around such a query. A query with set_config() is excluded: it may change the setting, and the switch would
+ * hide the server's report of that change.
  */
 const asksReadOnly = (sql: string): boolean => /'default_transaction_read_only'/i.test(sql) && !/set_config/i.test(sql);
 

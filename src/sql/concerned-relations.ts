@@ -37,7 +37,7 @@ export function concernedRelations(statement: string): string[] {
   return only === undefined ? [] : (readRelations(only) ?? changedRelations(only)).filter((oid) => oid !== '');
 }
 
-/** Returns the relations from which a statement creates an object, or undefined for other types of statement. */
+/** Returns the relations that a new object is based on, such as a view's tables. Undefined for other statements. */
 function readRelations({ name, node }: RawStatement): string[] | undefined {
   switch (name) {
     case 'CreateStmt':
@@ -91,7 +91,7 @@ function ofRelation(relation: RangeVar | undefined): string {
   return relation?.relname ? `pg_catalog.to_regclass(${plainLiteral(quotedName(relation))})` : '';
 }
 
-/** Returns an expression for one relation of a temporary schema, which represents all relations in that schema. */
+/** Returns SQL for the OID of one relation in a temporary schema. One suffices, because all of them are temporary. */
 function ofSchema(name: string): string {
   if (!/^pg_temp_\d+$/.test(name)) return '';
   const schema = `pg_catalog.to_regnamespace('${name}')`;
@@ -108,8 +108,8 @@ function ofRowType(type: TypeName | undefined): string {
 }
 
 /**
- * Returns an expression for the temporary table that a function is dropped with. It gives NULL unless every function of
- * this name has such a table.
+ * Returns SQL for the OID of a temporary table on which the named function depends, so that both are dropped together.
+ * The SQL gives NULL unless every function of this name depends on a temporary table.
  */
 function ofFunction(name: string | undefined): string {
   if (name === undefined) return '';
@@ -119,7 +119,7 @@ function ofFunction(name: string | undefined): string {
 }
 
 /**
- * Returns an expression for the table of a statistics object, which can be in any schema even if the table is
+ * Returns SQL for the OID of a statistics object's table. The object's own schema does not show whether that table is
  * temporary.
  */
 function ofStatistics(names: readonly string[]): string {

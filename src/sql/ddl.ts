@@ -38,8 +38,9 @@ import {
 } from './tree.ts';
 
 /**
- * Marks a statement that creates a temporary relation, for temporary-tables.ts to rewrite. The marker is an error
- * because it remains in place under EXPLAIN ANALYZE, which is not rewritten and fires no event trigger.
+ * A marker for statements that create a temporary relation. The classifier normally replaces it with a rewritten
+ * statement (temporary-tables.ts). EXPLAIN ANALYZE is not rewritten and fires no event trigger, so there the marker
+ * stays and the client gets this error.
  */
 export const TEMPORARY = unsupported(
   'EXPLAIN ANALYZE cannot create a temporary table in a coordinated database',
@@ -55,14 +56,16 @@ const LABEL = unsupported(
 );
 
 /**
- * Classifies a statement that can name many types of object. A statement about a large object is not replayed: the
- * other nodes receive those changes at the end of the transaction (catalog/sql/large-objects/capture.sql).
+ * Classifies a statement such as COMMENT or GRANT by the type of its object. For a large object it is an ordinary
+ * write: the other nodes receive the resulting changes at the end of the transaction, and do not run the statement
+ * (catalog/sql/large-objects/capture.sql).
  */
 const byObject = (type: ObjectType | undefined): StatementKind => (type === 'OBJECT_LARGEOBJECT' ? WRITE : DDL);
 
 /**
- * A schema statement that the event triggers describe to the other nodes, instead of the session announcing its text.
- * The prelude clears the setting that marks a statement as announced, because the client may have set it.
+ * A schema statement whose text the session does not send to the other nodes. The event triggers send a description of
+ * its result. They skip that if multimaster.ddl marks the statement as already sent, so the prelude clears that setting
+ * in case the client has set it.
  */
 const UNANNOUNCED: StatementKind = {
   type: 'write',
@@ -169,8 +172,8 @@ export const DDL_RULES = {
 } satisfies Partial<StatementRules<StatementKind>>;
 
 /**
- * Classifies REFRESH MATERIALIZED VIEW. With CONCURRENTLY it becomes a call of a function in
- * catalog/sql/ddl/refresh.sql.
+ * Classifies REFRESH MATERIALIZED VIEW. PostgreSQL implements CONCURRENTLY with a temporary table, which prevents
+ * PREPARE TRANSACTION, so that form becomes a call of the proxy's own implementation (catalog/sql/ddl/refresh.sql).
  */
 function refresh(node: RefreshMatViewStmt): StatementKind {
   if (!node.concurrent || node.skipData) return DDL;
@@ -187,8 +190,8 @@ const MOVED: Readonly<Partial<Record<ObjectType, string>>> = {
 };
 
 /**
- * Rewrites ALTER … ALL IN TABLESPACE as a call of a function in catalog/sql/ddl/move-all.sql. With NOWAIT, that
- * function still waits up to 1 ms for each lock.
+ * Rewrites ALTER … ALL IN TABLESPACE as a function call that moves each relation by a separate, replicated statement
+ * (catalog/sql/ddl/move-all.sql). With NOWAIT, the function still waits up to 1 ms for each lock.
  */
 function moveAll(node: AlterTableMoveAllStmt): StatementKind {
   const command = (node.objtype && MOVED[node.objtype]) ?? 'ALTER TABLE';
@@ -222,9 +225,9 @@ function createSchema({ schemaElts = [] }: CreateSchemaStmt): StatementKind {
 }
 
 /**
- * Classifies CREATE TABLE AS and SELECT INTO. Other nodes create the table empty and receive its rows
- * (without-rows.ts). They cannot run a statement that uses the client's parameters, prepared statements or temporary
- * functions, so in those cases the event triggers describe the table instead.
+ * Classifies CREATE TABLE AS and SELECT INTO. Normally the other nodes run the statement WITH NO DATA, and then receive
+ * the rows. That is impossible if the statement uses the client's parameters, prepared statements or temporary
+ * functions. In those cases the event triggers send the new table's definition.
  */
 export function fillTable(into: IntoClause | undefined, query: Node | undefined): StatementKind {
   if (isTemporary(into?.rel)) return TEMPORARY;

@@ -9,9 +9,9 @@ export const SUBENABLED = 'subenabled';
 const REFERENCE = /^(?:(?:"[^"]*"|\w+)\s*\.\s*)*(?:"subenabled"|subenabled)/i;
 
 /**
- * Rewrites a query of pg_subscription alone, such as psql's \dRs, so that `subenabled` shows the state in the cluster.
- * In the catalog every subscription is disabled (catalog/sql/streams/subscriptions.sql). Returns undefined for other
- * statements.
+ * Rewrites a SELECT whose only table is pg_subscription, such as psql's \dRs, so that `subenabled` shows whether the
+ * subscription is enabled in the cluster. The catalog lists every subscription as disabled, because the proxies run
+ * subscriptions in place of PostgreSQL. Returns undefined for other statements.
  */
 export function withEnabledSubscriptions(
   { name, node }: RawStatement,

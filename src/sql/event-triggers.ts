@@ -14,16 +14,17 @@ const OWN_TRIGGER_REFUSED: StatementKind = {
 const KEPT_AS: Readonly<Partial<Record<string, string>>> = { A: 'ENABLE', R: 'DISABLE' };
 
 /**
- * Returns a RAISE NOTICE that reports which clause was applied to an event trigger. Both arguments are SQL expressions.
+ * Returns a RAISE NOTICE saying that an event trigger got plain ENABLE or DISABLE (`clause`) in place of ENABLE ALWAYS
+ * or ENABLE REPLICA. Both arguments are SQL expressions.
  */
 export const keptAsNotice = (name: string, clause: string): string =>
   `RAISE NOTICE 'event trigger "%" is kept as by %', ${name}, ${clause}
     USING DETAIL = 'Event triggers fire where the client is; what they do there reaches the other nodes.'`;
 
 /**
- * Rewrites ENABLE ALWAYS as ENABLE, and ENABLE REPLICA as DISABLE. An event trigger must not fire on replay, because
- * the replayed transaction already contains its effects. ENABLE suffices for ALWAYS: a client's schema statements fire
- * enabled triggers whatever its session_replication_role.
+ * Rewrites ENABLE ALWAYS as ENABLE, and ENABLE REPLICA as DISABLE. Both original modes would fire the event trigger on
+ * replay, although the replayed transaction already contains its effects. Clients lose nothing by plain ENABLE: through
+ * the proxy, their schema statements fire enabled triggers under any session_replication_role.
  */
 export function alterEventTrigger({ trigname: name = '', tgenabled = '' }: AlterEventTrigStmt): StatementKind {
   if (OWN_NAME.test(name)) return OWN_TRIGGER_REFUSED;

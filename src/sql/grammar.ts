@@ -107,7 +107,7 @@ export class Grammar {
     this.#current = this.#spare;
     this.#spare = undefined;
     this.#loading = this.#prepare();
-    // A loading error is not lost: `load` rejects with it, and parsing throws while there is no instance.
+    // Avoid an unhandled rejection. A failure still surfaces: `load` rejects, and parsing throws without an instance.
     this.#loading.catch(() => undefined);
   }
 
@@ -150,8 +150,8 @@ function withResult<Result>(
 ): Result | undefined {
   const result = withText(module, text, (pointer) => module._wasm_parse_query_raw(pointer));
   if (result === 0) throw new Error('out of memory');
-  // PgQueryParseResult has three 4-byte pointers: tree, stderr and error. The error begins with message, function,
-  // file.
+  // The C struct PgQueryParseResult has three 4-byte pointers: tree, stderr and error. The error struct begins with
+  // three more: message, function name and file name.
   const error = module.getValue(result + 8, 'i32');
   if (error !== 0) {
     const file = readString(module, module.getValue(error + 8, 'i32'), 'latin1');

@@ -14,8 +14,8 @@ export interface IndexStatement {
   /** Whether an expression or the predicate contains a string constant. */
   readonly hasStrings: boolean;
   /**
-   * The types that the string constants are cast to, or their element types. A name without a schema is taken to be in
-   * `pg_catalog`. Undefined if the context decides the type of some constant.
+   * The types to which the string constants are cast; for an array, its element type. An unqualified type is assumed to
+   * be in `pg_catalog`. Undefined if PostgreSQL has to infer the type of some constant.
    */
   readonly types: readonly string[] | undefined;
 }
@@ -51,7 +51,8 @@ function typesOfConstants(statement: IndexStmt): Map<A_Const | undefined, string
     const qualified = names.length === 1 ? ['pg_catalog', ...names] : names;
     types.set(unwrap(cast.arg, 'A_Const'), qualified.map(quote).join('.'));
   }
-  // The grammar turns the keywords of EXTRACT and NORMALIZE into strings. No such function is polymorphic.
+  // The grammar turns key words, such as YEAR in EXTRACT, into string constants. They count as text, because none of
+  // the functions with such special syntax is polymorphic.
   for (const call of descendants(statement, 'FuncCall'))
     if (call.funcformat === 'COERCE_SQL_SYNTAX')
       for (const argument of unwrapAll(call.args, 'A_Const')) types.set(argument, 'pg_catalog.text');

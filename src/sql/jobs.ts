@@ -13,9 +13,9 @@ import { quote } from '../runtime/sql-text.ts';
 import { objectName, quotedName, stringOf, stringsOf, unwrap, unwrapAll } from './tree.ts';
 
 /**
- * The kinds of job. A job is a statement that cannot be replicated in a prepared transaction, because it cannot run in
- * a block, commits internally or rewrites tables. Each node runs the statement separately (src/jobs). These names are
- * stored in tables of schema multimaster, so existing names must not change.
+ * The kinds of job. A job is a statement that each node runs separately (src/jobs). It cannot be replicated in a
+ * prepared transaction, because it is not allowed in a transaction block, commits internally, or rewrites tables. These
+ * names are stored in tables of schema multimaster, so existing names must not change.
  */
 export type JobAction =
   /** CREATE INDEX CONCURRENTLY. */
@@ -73,7 +73,7 @@ export interface SharedObject {
 export interface SubscriptionStatement {
   readonly verb: 'create' | 'enable' | 'refresh' | 'drop';
   readonly name: string;
-  /** The statement that is left for PostgreSQL, which runs it without contacting the publisher. */
+  /** The rewritten statement that PostgreSQL runs. It does not contact the publisher. */
   readonly sql: string;
   readonly copiesData?: boolean;
   readonly createsSlot?: boolean;
@@ -82,7 +82,7 @@ export interface SubscriptionStatement {
 }
 
 export interface JobStatement {
-  /** The kind of job. `subscription` and `parallel-vacuum` are never queued: only the client's node runs them. */
+  /** The kind of job. `subscription` and `parallel-vacuum` run only on the client's node, outside the job queue. */
   readonly action: JobAction | 'subscription' | 'parallel-vacuum';
   /** The command tag for CommandComplete. */
   readonly tag: string;
@@ -90,7 +90,7 @@ export interface JobStatement {
   readonly target?: string;
   /** The name of the new index, if the statement gives one. For DETACH, the name of the partition. */
   readonly name?: string;
-  /** The command to run for each table of a rewrite. The table's name is appended. */
+  /** For VACUUM, CLUSTER and REINDEX: the command to run on each table, to which the table's name is appended. */
   readonly each?: string;
   readonly targets?: readonly string[];
   readonly sweep?: Sweep;
@@ -103,7 +103,7 @@ export interface JobStatement {
   readonly prelude?: string;
 }
 
-/** True if PostgreSQL always runs the statement in several transactions, unless it names a temporary table. */
+/** Whether PostgreSQL always splits the statement into several transactions, assuming that no table is temporary. */
 export const commitsInternally = ({ action, tag, sweep }: JobStatement): boolean =>
   ['create-index', 'reindex', 'detach-partition'].includes(action) || tag === 'VACUUM' || sweep !== undefined;
 

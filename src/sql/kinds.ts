@@ -7,7 +7,7 @@ export interface LockCall {
   readonly shared: boolean;
   /** Whether the lock is transaction-level rather than session-level. */
   readonly transaction: boolean;
-  /** The arguments as SQL: one of type bigint or two of type integer; parameters are numbered as in `parameters`. */
+  /** The arguments as SQL: one bigint or two integers. `$n` means the nth entry of `LockStatement.parameters`. */
   readonly key: readonly string[];
   /** The position of the call in the statement's text, in UTF-16 code units. */
   readonly start: number;
@@ -18,7 +18,7 @@ export interface LockCall {
 /** A SELECT whose advisory lock calls run at most once each, with keys that can be computed in advance. */
 export interface LockStatement {
   readonly calls: readonly LockCall[];
-  /** The numbers of the client's parameters that the keys use, counted from 1. */
+  /** The client's parameters that the lock keys use: [3, 1] means $3 and $1. */
   readonly parameters: readonly number[];
   /** Whether every call takes a lock and is certain to be evaluated. */
   readonly onlyTakes: boolean;
@@ -32,8 +32,8 @@ export interface Rewrite {
   readonly sql: string;
   readonly tag?: string;
   /**
-   * Maps error positions back to the client's text. The query that finally runs ends with `length` characters of the
-   * client's statement, which begin after the first `before` characters of that statement.
+   * The part of the client's statement that the rewrite copies to the end of its dynamic SQL. The part starts after
+   * `before` characters of the statement and has `length` characters. Used to map error positions back.
    */
   readonly own?: { readonly before: number; readonly length: number };
 }
@@ -49,13 +49,14 @@ export interface FinishPrepared {
 
 /** How the session must handle a statement. The variants are named after the handling, not after the SQL command. */
 export type StatementKind = Handling & {
-  /** Set if the statement has to wait for the users of tables on all nodes. */
+  /** The statement's predicted table locks that block writers. It waits for those tables' users on all nodes. */
   readonly tables?: ForeseenLocks;
 };
 
 type Handling =
   /**
-   * Changes nothing, and is sent directly. With `runsQuery`, that holds only if its functions and views do not write.
+   * A statement that changes nothing, and is forwarded directly. `runsQuery` marks COPY TO, which can still write
+   * through a function or view.
    */
   | { readonly type: 'read'; readonly runsQuery?: true }
   /**
@@ -74,9 +75,9 @@ type Handling =
       readonly instead?: Rewrite;
       /** Set for a statement about a temporary object. `actsAtCommit` means ON COMMIT DROP or DELETE ROWS. */
       readonly temporary?: { readonly actsAtCommit: boolean; readonly isView?: boolean };
-      /** LISTEN or UNLISTEN; see listening.ts. */
+      /** Set for LISTEN and UNLISTEN, which the proxy defers until after the commit. */
       readonly listens?: true;
-      /** The query reads default_transaction_read_only, whose value on the server differs from the client's. */
+      /** The query reads default_transaction_read_only, and must see the client's value rather than the proxy's. */
       readonly asksReadOnly?: true;
       /** SQL that the session runs before the statement, in the same transaction. */
       readonly prelude?: string;
@@ -84,7 +85,10 @@ type Handling =
       /** A CALL or DO that may end transactions itself. */
       readonly mayCommit?: true;
     }
-  /** BEGIN. `unchanged` is the client's statement; `readWrite` adds READ WRITE unless an access mode is given. */
+  /**
+   * BEGIN, in two versions of SQL. `unchanged` has the client's transaction modes. `readWrite` also has READ WRITE,
+   * unless the client gave an access mode.
+   */
   | {
       readonly type: 'begin';
       readonly readWrite: string;
@@ -101,8 +105,10 @@ type Handling =
   /** Takes or releases cluster-wide advisory locks whose keys can be computed in advance. */
   | { readonly type: 'lock'; readonly locks: LockStatement }
   /**
-   * May take advisory locks that are known only after the statement has run. `byOid` means that the keys may be derived
-   * from OIDs. `releases` marks a CALL that may also release locks, which is allowed only in a procedure that commits.
+   * A statement that may take advisory locks, which the proxy can find only after the statement has run.
+   *
+   * - `byOid`: the keys may be derived from OIDs, which differ between nodes.
+   * - `releases`: a CALL that may also release its locks. This is allowed only if the procedure commits.
    */
   | {
       readonly type: 'locking';
@@ -111,16 +117,18 @@ type Handling =
       readonly mayCommit?: true;
       readonly instead?: Rewrite;
     }
-  /** Replayed on the other nodes as a statement. */
+  /** A schema statement, which the other nodes replay as SQL text. */
   | { readonly type: 'ddl'; readonly instead?: Rewrite }
   /** Runs outside a transaction, separately on every node. The client waits for all nodes. */
   | { readonly type: 'job'; readonly job: JobStatement }
   /**
-   * Affects only this session or server, and is sent without a transaction of the proxy around it.
+   * A statement that affects only this session or server. The proxy does not wrap it in a transaction of its own.
    *
-   * `sets` marks SET and RESET, which must run in the right transaction because a rollback undoes them. It is 'reads'
-   * for multimaster.read_level, read_after and write_lease, and 'checks' for session_replication_role, which can
-   * disable foreign key checks.
+   * `sets` marks SET and RESET. A rollback undoes them, so they must share the transaction of adjacent statements.
+   *
+   * - 'reads': multimaster.read_level, read_after or write_lease.
+   * - 'checks': session_replication_role, which can disable foreign key checks.
+   * - 'other': any other setting.
    */
   | {
       readonly type: 'local';
@@ -131,7 +139,10 @@ type Handling =
       readonly holdsCursor?: true;
       readonly serializes?: Serializes;
     }
-  /** Changes default_transaction_read_only, which the proxy tracks. `sql` is any remainder for the server to run. */
+  /**
+   * Changes the client's default_transaction_read_only, which the proxy keeps apart from the server's value. If the
+   * statement also changes other settings, as RESET ALL does, the server runs `sql` for those.
+   */
   | {
       readonly type: 'set-read-only';
       readonly value: boolean | 'reset';
@@ -192,7 +203,7 @@ export const READ_SETTING: StatementKind = { type: 'local', forgets: { what: 'no
 /** Whether a statement is SET or RESET, which writes nothing and takes no snapshot. */
 export const isSetting = (kind: StatementKind): boolean => kind.type === 'local' && kind.sets !== undefined;
 
-/** Whether a statement may change the settings that decide how fresh the session's reads must be. */
+/** Whether a statement may change multimaster.read_level, read_after or write_lease. */
 export function changesReads(kind: StatementKind): boolean {
   if (kind.type === 'set-read-only') return kind.sql === 'RESET ALL';
   return kind.type === 'local' && (kind.sets === 'reads' || kind.forgets.what === 'everything');
@@ -233,8 +244,8 @@ export const isHarmlessLocal = (kind: StatementKind): boolean =>
     kind.tables === undefined);
 
 /**
- * Whether a statement sets session_replication_role. The session must first report to the other nodes how the rows so
- * far were checked.
+ * Whether a statement sets session_replication_role, which turns foreign key checks on or off. Before the change, the
+ * session must tell the other nodes whether the rows written so far were checked.
  */
 export const switchesChecks = (kind: StatementKind): boolean => kind.type === 'local' && kind.sets === 'checks';
 
@@ -273,7 +284,7 @@ export function needsTransaction(kind: StatementKind): boolean {
     kind.type === 'locking' ||
     kind.type === 'ddl' ||
     kind.type === 'set-read-only' ||
-    // Outside a transaction, SHOW would report the read-only mode in which the proxy runs reads.
+    // Outside a transaction this SHOW would always report `on`, because the proxy makes backends read-only by default.
     (kind.type === 'show-read-only' && kind.name === 'transaction_read_only') ||
     (kind.type === 'local' && (kind.sets !== undefined || kind.holdsCursor === true))
   );

@@ -43,9 +43,9 @@ const WRITE_FIRST = hashes('insert', 'update', 'delete', 'merge');
 const CHANGING = hashes('insert', 'update', 'delete', 'merge', 'share');
 const ANALYZE = hashes('analyze', 'analyse', 'execute');
 const HIDDEN_SETTINGS = hashes('default_transaction_read_only', 'transaction_read_only');
-/** The setting's name as a string constant, as used with current_setting() or pg_settings. */
+/** Identifies queries that read this setting through current_setting() or pg_settings. */
 const READ_ONLY_CONSTANT = Buffer.from(`'default_transaction_read_only'`);
-/** The names that, after a word in `BEFORE_TABLE`, indicate a possible write to a system catalog. */
+/** The names that suggest a write to a system catalog if they follow a word in `BEFORE_TABLE`: `UPDATE pg_enum`. */
 const CATALOG = hashes('pg_catalog', ...CATALOGS, ...STATISTICS);
 const BEFORE_TABLE = hashes('update', 'into', 'from', 'only', 'set');
 const ENABLED = hashName(SUBENABLED);

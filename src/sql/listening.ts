@@ -4,18 +4,18 @@ import type { StatementKind } from './kinds.ts';
 import { perform } from './perform.ts';
 
 /**
- * Whether a recorded LISTEN or UNLISTEN is well formed: `+channel`, `-channel`, or `-` for UNLISTEN *. The channel is
- * hex-encoded UTF-8. The check is needed because a client can write anything into the setting that stores these
- * records.
+ * Validates the record of a LISTEN or UNLISTEN that is deferred until after the commit. Such records are kept in a
+ * setting, into which a client can write anything. The valid forms are `+channel`, `-channel`, and `-` for UNLISTEN *,
+ * with the channel in hex-encoded UTF-8.
  */
 export const isListenChange = (change: string): boolean => /^(?:[+-](?:[\da-f]{2})+|-)$/.test(change);
 
 export const channelIn = (change: string): string => Buffer.from(change.slice(1), 'hex').toString();
 
 /**
- * Returns a rule that defers LISTEN or UNLISTEN, because PostgreSQL cannot prepare a transaction that ran either. The
- * rewritten statement records the change in a transaction-local setting, which savepoints also restore. The session
- * applies the change after the commit, when it would take effect anyway (session/features/listening.ts).
+ * Returns a classifier rule that defers LISTEN or UNLISTEN, because PostgreSQL cannot prepare a transaction that ran
+ * either. The rewritten statement only records the command in a transaction-local setting, so ROLLBACK TO SAVEPOINT
+ * undoes it. The session runs the command after the commit, when it would take effect anyway.
  */
 const later =
   (sign: '+' | '-', tag: string) =>

@@ -13,9 +13,12 @@ export interface NamedLock {
   /** True if the statement also locks the partitions and child tables. */
   readonly recurses: boolean;
   /**
-   * The related tables that the statement also locks: the table of an index (`indexed`), tables that lose a partition
-   * or foreign key through DROP TABLE (`dropped`) or DROP CONSTRAINT (`constraint`), or tables that TRUNCATE CASCADE
-   * empties (`referencing`).
+   * Which other tables the statement also locks:
+   *
+   * - `indexed`: the table of the named index.
+   * - `dropped`: the tables that lose a partition or foreign key through DROP TABLE.
+   * - `constraint`: the table at the other end of a foreign key that DROP CONSTRAINT removes.
+   * - `referencing`: the tables that TRUNCATE CASCADE empties.
    */
   readonly related?: 'indexed' | 'dropped' | 'constraint' | 'referencing';
   readonly constraint?: string;
@@ -24,10 +27,10 @@ export interface NamedLock {
 /** The table locks that can be predicted from the text of a statement (docs/internals/migrations.md). */
 export interface ForeseenLocks {
   readonly locks: readonly NamedLock[];
-  /** Whether the statement takes the locks before any other work, while it runs, or only conditionally. */
+  /** When the locks are taken: before any other work (`first`), during it (`later`), or possibly never (`perhaps`). */
   readonly when: 'first' | 'later' | 'perhaps';
   readonly noWait: boolean;
-  /** The beginning of the text, without any character that could end a comment. */
+  /** The start of the statement, for use in an SQL comment. Characters that could end the comment are removed. */
   readonly summary: string;
 }
 
@@ -42,8 +45,9 @@ const ALTERS = /\balter\s+table\b/i;
 const LOCKS = /\b(?:truncate|drop\s+(?:table|index)|create\s+(?:unique\s+)?index|refresh\s+materialized)\b/i;
 
 /**
- * Whether a call of this routine counts as a migration, which waits in advance for the users of its tables. Routines
- * that are called often but seldom lock a permanent table, such as those that add a missing partition, are excluded.
+ * Whether a call of this routine counts as a migration, and so first waits for the transactions that use its tables.
+ * The heuristic excludes routines that are called often but seldom lock a permanent table, such as a routine that adds
+ * a partition if it is missing.
  */
 export function migrates({ body }: Routine): boolean {
   if (body.length > MAX_BODY_LENGTH || !(ALTERS.test(body) || LOCKS.test(body))) return false;

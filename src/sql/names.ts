@@ -32,10 +32,10 @@ export interface SafetyNames {
   readonly migrating?: readonly Routine[];
   /** Whether any function, rule or view locks rows or tables. */
   readonly hidesLocks: boolean;
-  /** Undefined where CHECK constraints, generated columns, indexes and domains are the same for every session. */
+  /** The session state that CHECK constraints, generated columns, indexes and domains read. Undefined if none. */
   readonly dependsOnSession?: SessionDependence | undefined;
   readonly defersTriggers?: DefersTriggers;
-  /** The side-effect analysis. Undefined shortly after a schema change, and if no statement can take the fast path. */
+  /** The side-effect analysis. Undefined just after a schema change, or if the schema rules out the fast path. */
   readonly sideEffects?: SideEffects | undefined;
   /**
    * The LSN since which the other fields may be out of date. Set from the commit of a schema change until the catalogs
@@ -44,7 +44,7 @@ export interface SafetyNames {
   readonly changingSince?: Lsn;
 }
 
-/** The names to use while PostgreSQL is disconnected. Nothing can be written then, so misclassification is harmless. */
+/** The placeholder while PostgreSQL is disconnected. Nothing can be written then, so misclassification is harmless. */
 export const NOTHING_KNOWN: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set(), hidesLocks: false };
 
 /** The functions that change large objects. PostgreSQL 15 allows them even in a read-only transaction. */
@@ -54,8 +54,8 @@ const LARGE_OBJECT_FUNCTIONS: readonly string[] = [
 ];
 
 /**
- * The functions that prevent a query from running as a read. They have effects that read-only mode does not block, or
- * would reveal that the backend is in read-only mode.
+ * A query that calls one of these functions is never classified as a read. Reads run in read-only mode, and these
+ * functions either have effects despite that mode or would reveal the mode to the client.
  */
 const EFFECTFUL_FUNCTIONS: readonly string[] = [
   ...['nextval', 'setval', 'setval_here', 'set_config', 'current_setting'],
@@ -72,7 +72,7 @@ const EFFECTFUL_FUNCTIONS: readonly string[] = [
 /** The OIDs of `LARGE_OBJECT_FUNCTIONS`, for the FunctionCall message. They are fixed in pg_proc.dat. */
 export const LARGE_OBJECT_OIDS: ReadonlySet<number> = new Set([715, 957, 964, 3460, 3457, 764, 767, 955, 1004, 3172]);
 
-/** The catalog names as hashes, which the lexer can compare without creating strings. */
+/** The names of objects that may write or lock, as hashes that the lexer can compare without creating strings. */
 export interface NameHashes {
   readonly volatile: ReadonlySet<number>;
   readonly tainted: ReadonlySet<number>;
@@ -80,19 +80,19 @@ export interface NameHashes {
   readonly operators: readonly string[];
   /** The functions whose calls need the parser: they take advisory locks or are migrations. */
   readonly needsParser: ReadonlySet<number>;
-  /** The tainted relations that need the parser, because reading them takes advisory locks. */
+  /** The relations that take advisory locks when they are read. A query that names one needs the parser. */
   readonly locking: ReadonlySet<number>;
 }
 
 const NONE: ReadonlySet<number> = new Set();
 
-/** Hashes the catalog names for the lexer. `followLocks` is true if advisory locks are cluster-wide. */
+/** Hashes the names for the lexer. `followLocks` is true if advisory locks are cluster-wide. */
 export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
   const hidden = names.hiddenAdvisory;
   const advisory = followLocks ? [...LOCK_FUNCTIONS, ...(hidden?.functions ?? [])] : [];
   return {
     volatile: new Set([...names.volatileNames, ...EFFECTFUL_FUNCTIONS].map(hashName)),
-    // Temporary functions are not among the catalog names, but every call must qualify them with pg_temp.
+    // Any mention of pg_temp may be a write. `names` omits temporary functions, but their calls must name that schema.
     tainted: new Set([...names.taintedRelations, ...(names.volatileTypes ?? []), 'pg_temp'].map(hashName)),
     operators: [...(names.volatileOperators ?? [])],
     needsParser: new Set([...advisory, ...(names.migrating ?? []).map(({ name }) => name)].map(hashName)),

@@ -27,8 +27,8 @@ const callOf = ({ conditionname = '', payload = '' }: NotifyStmt): string =>
   `pg_catalog.pg_notify(${plainLiteral(conditionname)}, ${plainLiteral(payload)})`;
 
 /**
- * Rewrites NOTIFY as pg_notify(). Only that function reaches the other nodes and allows the transaction to be prepared
- * (catalog/sql/notifications/notify.sql).
+ * Rewrites NOTIFY as pg_notify(), which the proxy has redefined to reach all nodes
+ * (catalog/sql/notifications/notify.sql). A real NOTIFY would stay on this node and prevent PREPARE TRANSACTION.
  */
 export const notify = (node: NotifyStmt): StatementKind => ({
   type: 'write',
@@ -71,7 +71,8 @@ const asAction = (node: NotifyStmt): string => `SELECT 1 AS "${RULE_COLUMN}" WHE
 function ruleWithoutNotify(node: RuleStmt, statement: string): Rewrite | undefined {
   // PostgreSQL refuses NOTIFY in conditional and ON SELECT rules. A rewrite would hide that error.
   if (!MAY_NOTIFY.test(statement) || node.whereClause !== undefined || node.event === 'CMD_SELECT') return undefined;
-  // WITH and COPY refuse a lone INSTEAD NOTIFY, but would run a lone query in place of the statement.
+  // Keep a rule whose only action is INSTEAD NOTIFY. PostgreSQL refuses to apply such a rule inside WITH or COPY, but
+  // would accept the SELECT that replaces NOTIFY.
   if (node.instead && node.actions?.length === 1) return undefined;
   const sql = replaced(statement, notifyActions(scan(statement)), (action) => {
     const parsed = parse(action)?.at(0);

@@ -10,9 +10,8 @@ const TAGS: Readonly<Partial<Record<ObjectType, string>>> = {
 const NOTICE = `DO $$ BEGIN RAISE NOTICE 'schema "multimaster" belongs to pgmm, skipping'; END $$`;
 
 /**
- * Turns a DROP … IF EXISTS that names only the proxy's objects into a notice. Schema synchronization tools generate
- * such statements for every schema that their models lack, in the same script as the changes that the application
- * needs.
+ * Turns a DROP … IF EXISTS that names only the proxy's objects into a notice. Schema synchronization tools try to drop
+ * every schema that is not in their model. An error would fail their whole script, including the application's changes.
  */
 export function skipDropOfOwnObjects(node: DropStmt): StatementKind | undefined {
   const tag = node.removeType && TAGS[node.removeType];

@@ -23,8 +23,8 @@ export function loadParser(): Promise<void> {
 }
 
 /**
- * Parses a query string. Returns undefined for a syntax error, after allowing for the key words of older PostgreSQL
- * versions. Throws GrammarFailure if the parser fails, as with an expression that is too deep for this thread's stack.
+ * Parses a query string, or returns undefined for a syntax error. Recent key words are accepted as names, as on older
+ * servers. Throws GrammarFailure if the parser itself fails, for example by a stack overflow.
  */
 export function parse(text: string): RawStatement[] | undefined {
   const bytes = Buffer.from(text, 'utf8');

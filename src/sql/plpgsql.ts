@@ -16,7 +16,7 @@ type PartType =
   /** Any other statement of SQL or PL/pgSQL, including END. */
   | 'statement';
 
-/** A range of words. `to` is exclusive, and the range omits the semicolon, THEN or LOOP that ends the part. */
+/** A part of a routine's body, as token indexes. `to` is exclusive. A closing semicolon, THEN or LOOP is left out. */
 interface BodyPart {
   readonly type: PartType;
   readonly from: number;
@@ -30,7 +30,7 @@ const HEAD_ENDS: ReadonlyMap<string, string> = new Map([
   ...['while', 'for', 'foreach'].map((word) => [word, 'loop'] as const),
   ['case', 'when'],
 ]);
-/** The second word of an assignment. The first word does not decide, because most key words can name a variable. */
+/** The tokens that mark an assignment when they come second. The first token cannot: key words can name variables. */
 const AFTER_VARIABLE = [':=', '=', '.', '['];
 
 /**
@@ -90,7 +90,7 @@ export interface LocatedPart extends BodyPart {
   readonly firstWord: string;
 }
 
-/** Applies `splitBody` to the result of `scan`. */
+/** Splits the tokens of a routine's body into statements and other parts, each with its offsets in the text. */
 export function splitTokens(tokens: readonly Token[]): LocatedPart[] {
   const words = tokens.map(({ text }) => text.toLowerCase());
   return splitBody(words).map(({ type, from, to }) => ({

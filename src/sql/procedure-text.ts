@@ -13,7 +13,7 @@ import { bodyIn } from './tree.ts';
  */
 export interface Gating {
   readonly mailbox: number;
-  /** Returns the name of a procedure's gated copy, or undefined if it has none. `written` is the name in the CALL. */
+  /** Maps a procedure's name, as written in a CALL, to the name of its copy with gates. Undefined if it has no copy. */
   readonly copyOf: (written: string) => string | undefined;
 }
 
@@ -25,7 +25,7 @@ export const mayEndTransactions = (source: string): boolean => /commit|rollback|
 /** A statement that needs a gate, or runs code that may need one. The offsets exclude its semicolon. */
 type Step = { readonly start: number; readonly end: number } & (
   | { readonly type: 'end' }
-  /** PERFORM pg_advisory_unlock(…). The proxy must acquire the lock in the cluster before it is released. */
+  /** PERFORM pg_advisory_unlock(…). The proxy must acquire the lock cluster-wide before the procedure releases it. */
   | { readonly type: 'unlock' }
   | { readonly type: 'call'; readonly name: string; readonly nameEnd: number }
   /** A DO block. `body` is undefined unless the language is PL/pgSQL. */
@@ -69,7 +69,7 @@ export class ProcedureText {
     return this.#tokens.length > 0 && !/\bclose\s+all\b/i.test(this.#text);
   }
 
-  /** The words of the text, apart from the calls that release an advisory lock at a gate. */
+  /** The words of the text, without its PERFORM pg_advisory_unlock(…) statements, which the rewrite handles. */
   get ungatedWords(): string[] {
     const gated = this.#steps.filter(({ type }) => type === 'unlock');
     const others = this.#tokens.filter(({ start }) => !gated.some((step) => start >= step.start && start < step.end));
@@ -83,13 +83,13 @@ export class ProcedureText {
     );
   }
 
-  /** Returns the gated replacement for a client's CALL or DO. */
+  /** Returns a client's CALL or DO, rewritten so that each commit inside it stops at a gate. */
   gatedStatement(gating: Gating): string | undefined {
     const step = this.#steps.at(0);
     return step === undefined ? undefined : this.#gated(step, gating);
   }
 
-  /** Returns the gated version of a PL/pgSQL body, with line numbers preserved. */
+  /** Returns the PL/pgSQL body, rewritten so that each commit stops at a gate. Line numbers are preserved. */
   gatedBody(gating: Gating): string {
     // Options of the compiler, such as #variable_conflict use_column, must stay first.
     const first = splitTokens(this.#tokens).find(({ type }) => type !== 'option');
@@ -120,14 +120,15 @@ export class ProcedureText {
     }
   }
 
-  /** Returns the step for the statement `parts[index]`, or undefined if gating leaves that statement unchanged. */
+  /** Describes the statement `parts[index]` if it is COMMIT, ROLLBACK, CALL, DO or an advisory unlock. */
   #stepAt(parts: readonly LocatedPart[], index: number): Step | undefined {
     const { from: at, firstWord: word } = parts[index];
     const next = this.#word(at + 1);
     const place = this.#place(parts[index]);
     if (word === 'commit' || word === 'rollback') {
       if (next !== ';' && next !== 'and') return undefined;
-      // Set the gate after any SET statements that follow, because SET TRANSACTION must precede every query.
+      // Include any SET statements that follow, so that the next gate is set after them. Setting a gate runs a query,
+      // and SET TRANSACTION must come before a transaction's first query.
       let last = index;
       while (parts.at(last + 1)?.firstWord === 'set') last++;
       return { type: 'end', start: place.start, end: this.#place(parts[last]).end };

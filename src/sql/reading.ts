@@ -15,8 +15,9 @@ const BACKSLASH = 0x5c;
 const UNDERSCORE = 0x5f;
 
 /**
- * Normalizes a text for the proxy's lexer and parser, which assume standard strings and that every byte below 0x80 is
- * ASCII. The length is unchanged, so offsets also apply to the original. Returns the same array if no change is needed.
+ * Masks the bytes that would mislead the proxy's lexer and parser: parts of multibyte characters that look like ASCII,
+ * and backslash escapes if standard_conforming_strings is off. The length is unchanged, so offsets also apply to the
+ * original. Returns the same array if no change is needed.
  */
 export function readable(text: Uint8Array, reading: LexicalSettings): Uint8Array {
   const isPlain = isAsciiSafe(reading.encoding) && (reading.standardStrings || !text.includes(BACKSLASH));
@@ -28,8 +29,8 @@ export function readable(text: Uint8Array, reading: LexicalSettings): Uint8Array
 }
 
 /**
- * Key words of the parser's grammar (PostgreSQL 18) that are ordinary names on older servers. Unlike most new key
- * words, they are not allowed everywhere as names.
+ * Words that are ordinary names on older servers, but that the proxy's parser (PostgreSQL 18) rejects as names in some
+ * positions.
  */
 const NEW_KEYWORDS = [
   ...[
@@ -46,8 +47,8 @@ const NEW_KEYWORDS = [
 ];
 
 /**
- * Masks new key words and escape sequences, for a second attempt to parse a rejected text. A server with an older
- * version or another encoding may accept what this parser rejects, and makes the final decision.
+ * Masks recently added key words, and escape sequences, so that a text that the parser rejected can be tried again. The
+ * server may accept the text if it has an older version or another encoding than the parser.
  */
 export function lenient(text: Uint8Array): Uint8Array {
   const result = Uint8Array.from(text);

@@ -14,8 +14,8 @@ const releases = (source: string, known: ReadonlySet<string>): boolean =>
   releasesWhatItTakes(source) || namesAny(source, known);
 
 /**
- * Returns the name of the routine that a statement defines, if that routine takes and releases an advisory lock, itself
- * or through a routine in `known`.
+ * If `sql` creates a routine that both takes and releases an advisory lock, returns the routine's name. `known` lists
+ * the existing routines that do so; calling one of them counts too.
  */
 export function releasingRoutine(sql: string, known: ReadonlySet<string>): string | undefined {
   const only = releases(sql, known) ? parse(sql)?.at(0) : undefined;
@@ -24,8 +24,8 @@ export function releasingRoutine(sql: string, known: ReadonlySet<string>): strin
 }
 
 /**
- * Whether a statement defines a temporary routine that takes and releases an advisory lock, so that no call would be
- * allowed. A procedure that commits is exempt.
+ * Whether a statement defines a temporary routine that both takes and releases a session-level advisory lock. The proxy
+ * could not make that lock cluster-wide. A procedure that commits is exempt.
  */
 export function isTemporaryReleasing(statement: StatementNode, sql: string, known: ReadonlySet<string>): boolean {
   if (stringOf(fieldsOf(statement).funcname?.at(0)) !== 'pg_temp') return false;
@@ -44,8 +44,13 @@ export function callsReleasing(sql: Buffer, charset: Charset, names: ReadonlySet
 
 const LETTER = String.raw`[\w$\x80-\xff]`;
 /**
- * The start of a string, a comment, a table before its columns, a quoted name, or a name before a parenthesis. Numbers
- * and other words do not match, so that a long list of values takes little time.
+ * Matches the tokens that matter in a search for function calls:
+ *
+ * - the start of a string or comment;
+ * - `INTO t` and `COPY t`, whose column list would look like a call;
+ * - a quoted name, or a name before a parenthesis.
+ *
+ * Numbers and other words do not match, so that a long list of values takes little time.
  */
 const TOKEN =
   String.raw`'|--.*|/\*|"([^"]*)"\s*(\()?|` +
@@ -53,7 +58,10 @@ const TOKEN =
 const ONLY_PLANS = /^\s*explain\b(?![^]*\banaly[sz]e\b)/i;
 const DO_BLOCK = /\bdo\s*(?:language\b|\$|--|\/\*)/i;
 
-/** Returns the end of the string or comment that `token` begins, or a lower position if its content is to be read. */
+/**
+ * Returns the offset after the string or block comment that `token` opens, or -1 if its end is not found. Returns `at`
+ * if there is nothing to skip. In a text with a DO block (`hasBlock`), dollar-quoted strings are not skipped.
+ */
 function endOfText(sql: Buffer, hasBlock: boolean, token: string, at: number): number {
   if (token === "'") return skipString(sql, at, sql.length);
   if (/^e'$/i.test(token)) return skipEscapeString(sql, at + 1, sql.length);
@@ -61,7 +69,7 @@ function endOfText(sql: Buffer, hasBlock: boolean, token: string, at: number): n
   return token === '$' && !hasBlock ? skipDollar(sql, at, sql.length) : at;
 }
 
-/** The names that a statement or DO block seems to call. In other encodings than UTF8, only those in ASCII. */
+/** Yields the names that a statement or DO block seems to call. Non-ASCII names are skipped unless `isUtf8`. */
 export function* calledNames(sql: Buffer, isUtf8: boolean): Iterable<string> {
   const source = sql.toString('latin1');
   if (ONLY_PLANS.test(source)) return;

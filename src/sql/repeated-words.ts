@@ -1,11 +1,14 @@
 import { Words } from './words.ts';
 
-/** The limit on `repeatedWords` for the sessions' thread. Parsing this many words takes tens of milliseconds. */
+/**
+ * The most words that a parse tree may duplicate if it is built on the main thread. This many take tens of
+ * milliseconds.
+ */
 export const MAX_REPEATED_WORDS = 20_000;
 
 /** The text within one pair of brackets. */
 interface Level {
-  /** The number of copies of this level in the parse tree. `itemCopies` is the number for its current list item. */
+  /** How often the parse tree repeats this text. `itemCopies` is the same for the current comma-separated item. */
   readonly copies: number;
   itemCopies: number;
   items: number;

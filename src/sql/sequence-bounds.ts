@@ -9,8 +9,9 @@ const WITHIN_BOUNDS = new Set(['restart', 'owned_by', 'cache', 'cycle']);
 const CHANGES_IDENTITY: readonly AlterTableType[] = ['AT_SetIdentity', 'AT_AlterColumnType'];
 
 /**
- * Returns the calls that prepare a node's sequences for a statement that may change their bounds
- * (catalog/sql/sequences/bounds.sql). The calls must run with the client's role and search_path.
+ * Returns the SQL calls to run before a statement that may change a sequence's bounds. Each moves the sequence back to
+ * its start value if this node has not used it, because the node's sequence block may lie outside the new bounds. The
+ * calls must run with the client's role and search_path.
  */
 export function readyForBounds(statement: string): string[] {
   // A cheap test avoids parsing most statements.

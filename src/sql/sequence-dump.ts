@@ -7,8 +7,8 @@ const ALL =
 const LONGEST = 400;
 
 /**
- * Rewrites a query by which pg_dump reads sequences, and returns undefined for any other text. The local position can
- * be below values that other nodes have used, and a restored database would generate those values again.
+ * Rewrites pg_dump's query for sequence positions to account for all nodes, and returns undefined for any other text.
+ * The local position can be below values that other nodes have used, and a restored database would repeat those values.
  */
 export function sequenceDumpQuery(text: Buffer): Buffer | undefined {
   if (text.length > LONGEST || !text.includes('is_called FROM ')) return undefined;

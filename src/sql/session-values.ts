@@ -5,7 +5,7 @@ import { scan } from './parser.ts';
 export interface SessionValue {
   readonly start: number;
   readonly end: number;
-  /** An SQL expression that returns the text which the other nodes receive in place of this part. */
+  /** An SQL expression for the client's session to evaluate. Its result replaces this part for the other nodes. */
   readonly expression: string;
 }
 

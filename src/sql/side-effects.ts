@@ -1,9 +1,9 @@
 import { hashName } from './hash-name.ts';
 
 /**
- * The side-effect analysis of one database: the effects that a statement can have through the names in its text. A
- * fast-path statement runs only built-in code on the rows of its tables. It changes no catalog or large object, and
- * uses only known sequences. Names are unqualified, because their schema depends on the session's search_path.
+ * The side-effect analysis of one database: which functions and relations keep a statement off the fast path if it
+ * names them. A fast-path statement runs only built-in code, changes no catalog or large object, and uses only the
+ * sequences listed here. Names are unqualified, because their schema depends on the session's search_path.
  */
 export interface SideEffects {
   /**

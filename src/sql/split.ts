@@ -23,7 +23,7 @@ export function* split(bytes: Uint8Array, start: number, end: number): Generator
   /** The nesting depth of BEGIN ATOMIC and CASE in a CREATE statement. */
   let blocks = 0;
   let creates = false;
-  /** Whether the previous token was BEGIN, or was AS or a dot, after which a key word is only a name. */
+  /** The previous token: 'begin' for BEGIN, and 'name' for AS or a dot, after which CASE and END are only names. */
   let before: 'begin' | 'name' | undefined;
   while (words.next()) {
     if (words.isSign(SEMICOLON) && depth === 0 && blocks === 0) {

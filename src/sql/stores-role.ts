@@ -4,9 +4,9 @@ import { contains, unwrapAll, type StatementType } from './tree.ts';
 const WITHOUT_EXPRESSIONS = new Set<StatementType>(['AlterRoleSetStmt', 'AlterDatabaseSetStmt', 'AlterFunctionStmt']);
 
 /**
- * Whether a statement may store a value of `role` or `session_authorization`, and contains no expression. PostgreSQL
- * refuses to validate those settings in a security-restricted operation. Without expressions, the statement can safely
- * run outside such an operation.
+ * Whether a statement may store a value of `role` or `session_authorization`, as ALTER FUNCTION … SET role does, and
+ * contains no expression. PostgreSQL refuses those settings in a security-restricted operation, so the statement must
+ * be replayed outside one. That is safe only because it has no expression that could call a user's function.
  */
 export function storesRole(statement: string): boolean {
   const only = /\bset\b[^]*(role|authorization)/i.test(statement) ? parse(statement)?.at(0) : undefined;

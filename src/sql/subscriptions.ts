@@ -60,8 +60,9 @@ export function dropSubscription(node: DropSubscriptionStmt): StatementKind {
 }
 
 /**
- * Returns the job for a subscription statement. In a transaction block the statement runs directly: PostgreSQL refuses
- * it if it needs the publisher, and catalog/sql/streams/subscriptions.sql refuses it if it would start a worker.
+ * Returns the job for a subscription statement. Inside a transaction block, the job is not used and the statement goes
+ * to PostgreSQL. There it fails if it needs the publisher, or if it would start a logical replication worker
+ * (catalog/sql/streams/subscriptions.sql).
  */
 const job = (command: string, subscription: SubscriptionStatement, prelude?: string): StatementKind =>
   asJob({

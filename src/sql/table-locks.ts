@@ -31,14 +31,14 @@ import {
 
 const SUMMARY_LENGTH = 200;
 /**
- * The maximum number of locks listed for a statement. The connection that resolves their names also detects the
- * conflicts of replays, so it must not be kept busy.
+ * The maximum number of table locks predicted for a statement. The proxy looks up the tables on the connection that
+ * also watches for blocked replays, so the lookup must be quick.
  */
 const MAX_LOCKS = 500;
 
 /**
- * Predicts from a statement's text the table locks that will block writers. Doubtful locks are omitted: a missing lock
- * is still waited for at COMMIT, while a wrongly listed lock would be taken needlessly.
+ * Predicts from a statement's text which of its table locks will block writers. Doubtful locks are omitted. If a lock
+ * is missed, the other nodes still take it at COMMIT, whereas a wrong prediction would block a table needlessly.
  */
 export function foreseeLocks(
   statement: RawStatement,
@@ -185,7 +185,7 @@ const letsRead = ({ subtype, def }: AlterTableCmd): boolean =>
 
 const CALLING = new Set<StatementType>(['DoStmt', 'CallStmt', 'SelectStmt']);
 const MAY_LOCK = /\b(?:alter|create|drop|lock|refresh|truncate)\b/i;
-/** Matches a PL/pgSQL statement after which later statements may be skipped, or may have a different timeout. */
+/** Matches PL/pgSQL that makes later locks unpredictable: control flow can skip them, and SET can change a timeout. */
 const DIVERTS = /^(?:if|case|for|foreach|while|loop|exit|return|exception|set|<<)/i;
 const BUILDS_EXCLUSIVE = /\b(?:(?:alter|drop)\s+table|truncate)\s/i;
 

@@ -26,8 +26,9 @@ const AT_COMMIT: Readonly<Partial<Record<OnCommitAction, string>>> = {
 const COUNTED = 'SELECT';
 
 /**
- * Rewrites the creation of a temporary table, view or sequence as a call into catalog/sql/temporary/tables.sql, so that
- * the transaction can be prepared. Returns undefined for other statements.
+ * Rewrites the creation of a temporary table, view or sequence as a function call that emulates the object, for example
+ * with an unlogged table (catalog/sql/temporary/tables.sql). PostgreSQL could not prepare a transaction that used a
+ * true temporary relation. Returns undefined for other statements.
  */
 export function temporaryRelation(statement: string): StatementKind | undefined {
   const only = parse(statement)?.at(0);
@@ -85,16 +86,19 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
 }
 
 /**
- * Whether a statement must reach PostgreSQL unchanged. The rewrite uses EXECUTE, which cannot see the client's
- * parameters. UNLOGGED in pg_temp is an error that PostgreSQL should report.
+ * Whether the creation of a temporary relation must reach PostgreSQL without being rewritten. There are two cases:
+ *
+ * - It combines UNLOGGED with pg_temp, an error that PostgreSQL should report.
+ * - It has parameters, which the dynamic SQL of the rewrite could not see.
  */
 function needsNativeTemporary({ name, node }: StatementNode, created: RangeVar): boolean {
   return (name !== 'ViewStmt' && created.relpersistence === 'u') || contains(node, 'ParamRef');
 }
 
 /**
- * Makes the rewrite of a table with INHERITS depend on its parents. The child of a permanent table must be a true
- * temporary table, or other sessions would see its rows through the parent.
+ * Handles CREATE TEMP TABLE … INHERITS. The proxy normally emulates a temporary table with an unlogged table, but other
+ * sessions would see such a table's rows through a permanent parent. The returned SQL therefore creates a true
+ * temporary table, unless all parents are emulated too.
  */
 function withInheritance(rewritten: StatementKind, node: CreateStmt, rest: Source): StatementKind {
   if (rewritten.type !== 'write' || rewritten.instead === undefined) return rewritten;
@@ -122,7 +126,10 @@ const startOf = (relation: RangeVar, source: Source): number =>
 const afterName = (relation: RangeVar, source: Source): Source =>
   source.from(nameEnd(source, startOf(relation, source)));
 
-/** Returns the text after the relation's name without ON COMMIT, which only true temporary tables accept. */
+/**
+ * Removes ON COMMIT from the text after the relation's name. The unlogged table that emulates a temporary table does
+ * not accept that clause.
+ */
 function withoutClause(rest: Source, clause: OnCommitAction = 'ONCOMMIT_NOOP', at = 0): ClientFragment {
   const words = clause === 'ONCOMMIT_NOOP' ? 0 : clause === 'ONCOMMIT_DROP' ? 3 : 4;
   return { words: rest.without(at, at + words), asWritten: rest.between(0), before: rest.before(0) };

@@ -75,8 +75,9 @@ export function readBoolean(word: string): boolean | undefined {
 }
 
 /**
- * Classifies SET and RESET. Backends run with default_transaction_read_only on, so the proxy tracks the client's value
- * of that setting itself. A statement that makes the current transaction READ WRITE must never be sent as a read.
+ * Classifies SET and RESET. Backends run with default_transaction_read_only on, so that no write can commit on one node
+ * alone. The proxy therefore tracks the client's value of that setting itself. A SET that makes the current transaction
+ * READ WRITE lifts this protection, so it is classified as a possible write.
  */
 export function classifySet(node: VariableSetStmt): StatementKind {
   const [kind, serializes] = [classifySetting(node), madeSerializable(node)];

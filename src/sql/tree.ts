@@ -34,7 +34,7 @@ type Tagged<Type extends NodeType = NodeType> = {
 }[Type];
 export type StatementNode = Tagged<StatementType>;
 
-/** Any object in a tree. `name` is undefined for lists, wrappers, and nodes whose type is not recorded. */
+/** Any object in a parse tree. `name` is its node type, or undefined for a list, a wrapper or an untagged node. */
 export type Subtree = Tagged | { readonly name: undefined; readonly node: object };
 
 /** Returns the node in a wrapper, or undefined if the node has another type. */
@@ -53,12 +53,12 @@ export function tagged(wrapper: Node | undefined): Subtree {
   return { name, node } as Subtree;
 }
 
-/** Like `tagged`, for a field in which the grammar always puts a statement. */
+/** Returns the statement in a field together with its type name. The field must always contain a statement. */
 export const statementIn = (wrapper: Node | undefined): StatementNode => tagged(wrapper) as StatementNode;
 
 export const isStatement = (subtree: Subtree): subtree is StatementNode => subtree.name?.endsWith('Stmt') === true;
 
-/** Like `includes`, but a listed value that `value` can never have is a compile error. */
+/** Like `values.includes(value)`, but the compiler rejects list entries that are outside the type of `value`. */
 export const isOneOf = <Value>(value: Value, values: readonly NoInfer<Value>[]): boolean => values.includes(value);
 
 type KeysOf<Union> = Union extends unknown ? keyof Union : never;
@@ -84,7 +84,10 @@ export function applyRule<Result>(
 
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null;
 
-/** Yields the wrapped nodes of one type at any depth, parents first. Nodes without a wrapper are not reported. */
+/**
+ * Yields the nodes of one type at any depth, parents first. Only nodes in a wrapper, such as `{ RangeVar: … }`, are
+ * found. A field with a fixed type, such as `InsertStmt.relation`, has no wrapper.
+ */
 export function* descendants<Type extends NodeType>(root: object | undefined, type: Type): Generator<Nodes[Type]> {
   // Recursion would overflow the stack: an expression with thousands of terms has as many levels.
   const pending = [root];
@@ -95,11 +98,11 @@ export function* descendants<Type extends NodeType>(root: object | undefined, ty
   }
 }
 
-/** Whether a tree has a wrapped node of any of these types. */
+/** Whether a tree has a node of any of these types. Only nodes in a wrapper, such as `{ RangeVar: … }`, count. */
 export const contains = (root: object | undefined, ...types: readonly NodeType[]): boolean =>
   types.some((type) => descendants(root, type).next().done !== true);
 
-/** The fields without a wrapper for which `childrenOf` reports a node type. */
+/** The node types of some fields for which the JSON tree does not name the type. */
 const FIELD_TYPES: ReadonlyMap<string, NodeType> = new Map<keyof StatementFields, NodeType>([
   ['funccall', 'FuncCall'],
   ['intoClause', 'IntoClause'],
@@ -122,7 +125,7 @@ export function childrenOf(parent: Subtree): Subtree[] {
   return children;
 }
 
-/** Yields every reference to a role, with or without a wrapper. */
+/** Yields every reference to a role in a parse tree. */
 export function* rolesIn(root: object): Generator<RoleSpec> {
   const role: RoleSpec = root;
   if (role.roletype !== undefined) yield role;

@@ -2,11 +2,11 @@ import type { NameHashes } from './names.ts';
 import type { WordHashes } from './side-effects.ts';
 
 /**
- * Records when each name became unsafe for reads, as when a function is made volatile. A prepared read can then be
- * checked again without its text.
+ * Records since when each function or relation may cause writes, for example because a function was made volatile. A
+ * prepared statement that was classified as a read can then be checked again without its text.
  */
 export class UnsafeSince {
-  /** Increases whenever a name becomes unsafe. */
+  /** A version number that increases whenever a further function, relation or operator may cause writes. */
   edition = 0;
   readonly #words = new Map<number, number>();
   #operators = 0;

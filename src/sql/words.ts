@@ -145,8 +145,8 @@ export class Words {
   }
 
   /**
-   * Returns the offset after white space and comments. With `continuing`, skips only what may separate two parts of a
-   * string constant: white space that includes a newline, and single-line comments.
+   * Returns the offset after white space and comments. `continuing` is for the gap between two parts of one string
+   * constant. That gap must contain a newline, and cannot contain block comments.
    */
   #skipBlank(from: number, continuing: boolean): number {
     const bytes = this.#bytes;

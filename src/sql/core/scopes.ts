@@ -2,28 +2,31 @@
 const ROW_MODES = ['key share', 'share', 'no key update', 'update'] as const;
 
 /**
- * The row lock modes and three more. `key` covers new entries of a unique or exclusion index. `any` covers the whole
- * database. `use` covers only the table locks of ordinary queries, and every other scope includes it.
+ * The modes of a scope: the row lock modes, and three more.
+ *
+ * - `key`: new entries of a unique or exclusion index.
+ * - `any`: the whole database.
+ * - `use`: only the table locks that ordinary queries take. Every other mode includes `use`.
  */
 export const SCOPE_MODES = [...ROW_MODES, 'key', 'any', 'use'] as const;
 
 export type ScopeMode = (typeof SCOPE_MODES)[number];
 
-/** The condition that a column has one of these values. Values are canonical, so they can be compared as strings. */
+/** The condition `column IN (values)`. Each value has one canonical spelling, so values can be compared as strings. */
 export type Equality = readonly [column: string, values: readonly string[]];
 
 /** Rows or keys that a statement may lock (docs/internals/lease.md). */
 export interface Scope {
-  /** The name, without the schema, of the root of the table's inheritance tree. Empty for `any` and `use`. */
+  /** The table's unqualified name; for a partition or child table, its root's. Empty in modes `any` and `use`. */
   readonly table: string;
   readonly mode: ScopeMode;
-  /** Identifies an index of the table, equally on all nodes. If absent, a `key` scope applies to every index. */
+  /** The index of a `key` scope, identified by its columns. If absent, the scope applies to all the table's indexes. */
   readonly index?: string;
-  /** Without equalities, the scope is the whole table or index. */
+  /** The conditions that select the rows or keys. If there are none, the scope is the whole table or index. */
   readonly equalities: readonly Equality[];
-  /** True if the equalities name whole unique keys, or are the statement's only conditions. */
+  /** Whether the statement locks every row that matches: the equalities are whole unique keys, or its only filter. */
   readonly isExact: boolean;
-  /** The values of the row's other unique keys, if the equalities select one row and the session has read them. */
+  /** For a scope of one row: its other unique keys, such as the email of a row selected by ID, once looked up. */
   readonly otherKeys?: readonly Equality[];
   /** Set if the statement does not wait for a locked row, but fails or skips the row. */
   readonly policy?: 'nowait' | 'skip locked';
@@ -41,7 +44,10 @@ export const TABLE_USE: Scope = { table: '', mode: 'use', equalities: [], isExac
 /** The number of scopes per transaction beyond which new scopes are widened to whole tables. */
 const MAX_SCOPES = 64;
 
-/** The degrees of overlap between two scopes, ascending. `weak` means that a scope is weak or is the whole database. */
+/**
+ * How likely two scopes are to conflict, in ascending order. The degree is `weak` if either scope is the whole
+ * database, or belongs to a user who may lack the privilege to lock the table.
+ */
 export const Overlap = { none: 0, weak: 1, possible: 2, certain: 3 } as const;
 export type Overlap = (typeof Overlap)[keyof typeof Overlap];
 
@@ -58,17 +64,18 @@ const contradicts = (equalities: Equalities, scope: Scope): boolean =>
 const bindsAllOf = (equalities: Equalities, scope: Scope): boolean =>
   scope.equalities.every(([column]) => equalities?.some(([name]) => name === column));
 
-/** Whether a statement with the scope `wanted` would wait for a transaction with the scope `held` on one server. */
+/** Returns how likely it is that, on a single server, a statement with scope `wanted` would wait for scope `held`. */
 export function overlap(wanted: Scope, held: Scope): Overlap {
   if (wanted.mode === 'any' || held.mode === 'any') return Overlap.weak;
   if (wanted.table !== held.table || !modesConflict(wanted, held)) return Overlap.none;
   if (contradicts(wanted.equalities, held)) return Overlap.none;
   const isNested = bindsAllOf(wanted.equalities, held) || bindsAllOf(held.equalities, wanted);
-  // `otherKeys` may be stale, so they are used only if the equalities do not decide the overlap.
+  // A row's other unique keys may have changed since they were looked up. Rule out an overlap by them only if the
+  // scopes select by different columns, such as ID and email.
   if (!isNested && (contradicts(wanted.otherKeys, held) || contradicts(held.otherKeys, wanted))) return Overlap.none;
   if (wanted.isExact && held.isExact && (isNested || bindsAllOf(wanted.otherKeys, held))) return Overlap.certain;
-  // A new key does not wait for a row lock that only possibly overlaps, or every DELETE would delay every INSERT. At
-  // worst the INSERT finds the old row, as if it had run first.
+  // Inserting a key waits for a row lock only if the overlap is certain. Otherwise every DELETE would delay every
+  // INSERT. At worst the INSERT finds the old row, as if it had run before the DELETE.
   if (wanted.mode === 'key' && held.mode !== 'key') return Overlap.none;
   return wanted.isWeak === true || held.isWeak === true ? Overlap.weak : Overlap.possible;
 }
@@ -88,8 +95,8 @@ export function overlapOfAll(wanted: readonly Scope[], held: readonly Scope[]): 
 }
 
 /**
- * Whether a transaction with `held` need not request `wanted`. The whole-database scope does not cover keys, because
- * key scopes are kept longer.
+ * Whether `held` includes `wanted`, so that a transaction need not request `wanted`. The whole-database scope does not
+ * include `key` scopes: a long transaction gives up the former, but must keep its keys.
  */
 export function covers(held: Scope, wanted: Scope): boolean {
   if (wanted.mode === 'use') return true;
@@ -101,8 +108,8 @@ export function covers(held: Scope, wanted: Scope): boolean {
 }
 
 /**
- * Returns the scopes that a transaction must request in addition to `held`. They are widened if the transaction would
- * otherwise exceed the limit on its number of scopes.
+ * Returns the scopes that a transaction must request in addition to `held`. If the transaction would have too many
+ * scopes, the result is widened to whole tables, or even to the whole database.
  */
 export function missingScopes(held: readonly Scope[], wanted: readonly Scope[]): readonly Scope[] {
   const missing = wanted.filter((scope) => !held.some((one) => covers(one, scope)));
@@ -123,6 +130,7 @@ export function withScopes(held: readonly Scope[], added: readonly Scope[]): rea
 }
 
 /**
- * Whether `wider` makes `scope` redundant. An inexact scope never replaces an exact one, which others wait longer for.
+ * Whether `wider` makes `scope` redundant. An exact scope, whose rows are certainly locked, is never replaced by an
+ * inexact scope, because other transactions wait only a limited time for inexact scopes.
  */
 const replaces = (wider: Scope, scope: Scope): boolean => covers(wider, scope) && (wider.isExact || !scope.isExact);

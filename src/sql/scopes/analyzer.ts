@@ -27,7 +27,9 @@ export interface StatementSource {
 }
 
 const MAX_SHAPES = 1000;
-/** The size in characters, including the shape, above which a plan goes into a separate cache with fewer entries. */
+/**
+ * The size, in characters, of a scope plan plus its SQL text above which the plan goes into a separate, smaller cache.
+ */
 const LARGE_PLAN = 16 * 1024;
 const MAX_LARGE_PLANS = 64;
 const LONG_TEXT = 16 * 1024;
@@ -39,7 +41,7 @@ export class ScopeAnalyzer {
   readonly #kinds: ReadonlyMap<number, ValueKind>;
   readonly #plans = lruCache<Plan>(MAX_SHAPES);
   readonly #largePlans = lruCache<Plan>(MAX_LARGE_PLANS);
-  /** The shapes of long texts, keyed weakly by their buffer so that an entry is freed with its message. */
+  /** Caches `shapeOf` for long texts. The key is the message's buffer, so an entry is freed with its message. */
   readonly #longShapes = new WeakMap<ArrayBufferLike, { text: Buffer; reading: string; shape: Shape | undefined }>();
 
   constructor(schema: LockSchema) {
@@ -65,7 +67,7 @@ export class ScopeAnalyzer {
       const parameters = bind === undefined ? [] : parametersOf(bind, parameterTypes);
       return plan.scopesWith(new Values(shape.literals, parameters, reading, this.#kinds));
     } catch (error) {
-      // A RangeError is a malformed message, an exhausted stack or an exhausted budget.
+      // A RangeError means a malformed message, a stack overflow, or a statement that is too complex to analyze.
       if (error instanceof GrammarFailure || error instanceof RangeError) return [WHOLE_DATABASE];
       throw error;
     }
@@ -75,7 +77,7 @@ export class ScopeAnalyzer {
     return lookupOf(this.#database.tables, scope);
   }
 
-  /** Returns the shape of a long text. It is cached because Parse, Bind, Execute and each retry need the same shape. */
+  /** Separates a long text from its constants. The result is cached: Parse, Bind, Execute and each retry need it. */
   #longShape(text: Buffer, reading: LexicalSettings): Shape | undefined {
     if (text.length > MAX_SCANNED) return undefined;
     const known = this.#longShapes.get(text.buffer);

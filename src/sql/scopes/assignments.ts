@@ -36,7 +36,7 @@ function isStar(value: Node | undefined): boolean {
   return unwrapAll(fields, 'A_Star').length > 0;
 }
 
-/** Returns the row that INSERT, or an INSERT clause of MERGE, builds from `values`. Undefined `values` are unknown. */
+/** Returns the row that INSERT, or an INSERT clause of MERGE, builds. Without `values`, its values are unknown. */
 export function newRowOf(
   insert: InsertStmt & MergeWhenClause,
   values: readonly (Node | undefined)[] | undefined,

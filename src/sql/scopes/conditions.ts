@@ -9,8 +9,11 @@ import { LONGEST_LIST } from './values.ts';
 export interface Selection {
   readonly values: Row;
   /**
-   * How well `values` describes the rows. With `complete`, the values are the only conditions. With `partial`, there
-   * are further conditions. With `loose`, even a whole key among the values may not be selected.
+   * How well `values` describes the selected rows:
+   *
+   * - `complete`: the values are the only conditions.
+   * - `partial`: there are further conditions, but a row whose whole unique key is listed counts as selected.
+   * - `loose`: the values are only an upper bound, even if they list a whole unique key.
    */
   readonly fit: 'complete' | 'partial' | 'loose';
 }
@@ -90,12 +93,12 @@ function anyOf(parts: readonly Selection[]): Selection {
   if (shared.length === 0) return SOME_ROWS;
   return {
     values: new Map(shared.map((column) => [column, oneOf(parts.map(({ values }) => values.get(column)!))])),
-    // Separate value lists for several columns allow combinations that no branch of the OR has.
+    // Merging by column loses precision: `(a = 1 AND b = 2) OR (a = 3 AND b = 4)` then also admits a = 1, b = 4.
     fit: parts.some(({ values }) => values.size > 1) ? 'loose' : worstFit(parts),
   };
 }
 
-/** Returns the operands of the equalities, and the IN subqueries, that a condition combines with AND. */
+/** Splits a condition at AND, and returns both sides of each `=` and each `IN (SELECT …)`. */
 export function equatedIn(condition: Node | undefined): Node[] {
   if (condition === undefined) return [];
   const { name, node } = tagged(condition);

@@ -11,7 +11,7 @@ import type { Table, Tables } from './tables.ts';
 import { cast, DEFAULT, hasAlternatives, NULL, PERHAPS_DEFAULT, UNKNOWN } from './terms.ts';
 import type { Row, Term } from './terms.ts';
 
-/** A `LockSchema`, prepared for lookups. */
+/** The tables, routines and types of a database, indexed for computing scopes. */
 export interface Database {
   readonly tables: Tables;
   readonly routines: Routines;
@@ -19,16 +19,18 @@ export interface Database {
   readonly typeUses: Uses | undefined;
 }
 
-/** The properties of an operation on a table, which the operations that it causes inherit. */
+/** The circumstances of an operation on a table. They are passed on to its consequences, such as cascaded deletes. */
 export interface Manner {
-  /** The operation may not happen, so its scopes are inexact. */
+  /** The operation may not happen, as in a branch of a trigger. Its scopes are then never marked `isExact`. */
   readonly isUncertain?: boolean;
-  /** The table is one of several that a name may mean. */
+  /** The table's name is unqualified, and several schemas have a table of that name. */
   readonly isAmbiguous?: boolean;
   readonly isDeferred?: boolean;
-  /** The OID of the candidate table, if the ambiguous name appears in the client's own text. */
+  /**
+   * With `isAmbiguous`: the OID of the table being considered. Set only if the client wrote the name, not a routine.
+   */
   readonly target?: number;
-  /** The NOWAIT or SKIP LOCKED policy, and the table to whose row scopes it applies. */
+  /** The statement's NOWAIT or SKIP LOCKED option. It applies only to row locks on `table`. */
   readonly waiting?: { readonly table: string; readonly policy: Scope['policy'] };
 }
 
@@ -60,7 +62,7 @@ export class Effects {
   readonly #run: (body: Body, manner: Manner) => void;
   readonly #seen = new Map<object, Set<string>>();
 
-  /** `run` reports the operations of a routine's statements to this object. */
+  /** `run` is a callback that walks a routine's body, and calls `insert`, `update` and so on for its statements. */
   constructor(database: Database, run: (body: Body, manner: Manner) => void) {
     this.#database = database;
     this.#run = run;
@@ -170,8 +172,8 @@ export class Effects {
   }
 
   /**
-   * Adds the scopes for assigning columns. Locks that need a changed value are uncertain: the new value may equal the
-   * old.
+   * Adds the scopes for the SET list of an update. PostgreSQL takes some locks only if a value changes. Those are
+   * marked uncertain, because the new value may equal the old value.
    */
   #change(table: Table, rows: Selection, assigned: Row, manner: Manner): void {
     const changes = this.#write(table, TriggerType.update, assigned, manner);
@@ -192,7 +194,10 @@ export class Effects {
     this.insert(table, part(row, [...table.columns.keys()]), ifChanged);
   }
 
-  /** Analyzes the code that a write runs, and returns the values after defaults, triggers and generated columns. */
+  /**
+   * Adds the scopes of the triggers, defaults and other expressions that a write runs. Returns the row's values after
+   * defaults, BEFORE triggers and generated columns have been applied.
+   */
   #write(table: Table, event: number, given: Row, manner: Manner): Row {
     this.plan.writes = true;
     this.budget.spend(table.columns.size + table.triggers.length);
@@ -233,7 +238,7 @@ export class Effects {
     this.lock(parent, 'key share', { values, fit: 'partial' }, deferredIf(key.isDeferrable, manner));
   }
 
-  /** Adds the scopes of a foreign key's action on the child rows. `newRow` is undefined if the parents are deleted. */
+  /** Adds the scopes of a foreign key's ON UPDATE action, or of its ON DELETE action if `newRow` is undefined. */
   #followChildren(
     table: Table,
     key: Table['referencedBy'][number],
@@ -247,7 +252,7 @@ export class Effects {
     const action = newRow === undefined ? key.onDelete : key.onUpdate;
     const setTo = (term: Term): void =>
       this.update(child, children, new Map(key.columns.map((name) => [name, term])), manner);
-    // SET NULL and SET DEFAULT may name only some columns of a composite key.
+    // 'n' is SET NULL, 'd' is SET DEFAULT, and 'c' is CASCADE. The first two may set only part of a composite key.
     if (action === 'n' || action === 'd') {
       setTo(action === 'n' ? NULL : DEFAULT);
       if (key.columns.length > 1 && action === 'd') setTo(UNKNOWN);
@@ -258,7 +263,7 @@ export class Effects {
 
   #addKey(table: Table, key: Key, row: Row, manner: Manner, isOptional: boolean): void {
     if (isFresh(key, row)) return;
-    // Identify the index by its columns. Unlike its name, they are the same in all partitions and tenant schemas.
+    // Identify the index by its columns, because its name can differ between partitions and between tenant schemas.
     const scope = { mode: 'key', index: key.inputs.join(), ...(isOptional && { isOptional }) } as const;
     const matching = { exactWith: key.isExact ? [key.columns] : [], nullsAreEqual: key.nullsAreEqual };
     this.#add(table, scope, part(row, key.columns), matching, deferredIf(key.isDeferrable, manner));

@@ -3,9 +3,9 @@ import { Words } from '../words.ts';
 
 /** The SQL that a PL/pgSQL body may run, collected from all of its branches. */
 export interface ExtractedSql {
-  /** An expression appears as a SELECT, and a cursor as a DECLARE. Dynamic SQL remains an EXECUTE. */
+  /** The statements. An expression is wrapped in SELECT, and a cursor's query in DECLARE. EXECUTE is kept as it is. */
   readonly statements: readonly string[];
-  /** The columns of NEW that a trigger assigns. Undefined if it may return any row. */
+  /** The columns of NEW that a trigger function assigns. Undefined if the function may replace the whole row. */
   readonly assigns: readonly string[] | undefined;
 }
 
@@ -24,7 +24,8 @@ export function extractSql(body: string): ExtractedSql {
     else if (type === 'assignment') extractor.assignment(part);
     else if (type === 'control') extractor.control(part);
     else if (type === 'statement') extractor.statement(part);
-    // With use_variable, a name in a condition need not be the column. Passing the option on makes the analysis fail.
+    // Under `#variable_conflict use_variable`, a name that looks like a column may be a variable. Emit the option as
+    // SQL, so that parsing fails and the routine gets the scope of the whole database.
     else if (type === 'option' && part[2] === 'use_variable') extractor.statement(part);
   }
   return extractor;

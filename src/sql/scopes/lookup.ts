@@ -3,7 +3,7 @@ import type { Equality, Scope } from '../core/scopes.ts';
 import type { Tables } from './tables.ts';
 import { Values } from './values.ts';
 
-/** A query for the other unique keys of the row that a scope selects. The session's encoding must be UTF8. */
+/** A query that finds a row by one unique key and returns its other unique keys. It needs client_encoding UTF8. */
 export interface Lookup {
   readonly sql: string;
   readonly read: (row: readonly (string | null)[]) => Equality[];
@@ -12,8 +12,8 @@ export interface Lookup {
 const constants = (): Values => new Values([], [], { encoding: 'UTF8', standardStrings: true }, new Map());
 
 /**
- * Returns the lookup for a scope that selects one row of a table with other unique keys. Returns undefined otherwise,
- * and for a table with row security, whose policies the query would run.
+ * If a scope selects one row by a unique key, returns the query for the row's other unique keys. Returns undefined if
+ * there are none, or if the table has row security, because the query would run its policies.
  */
 export function lookupOf(tables: Tables, scope: Scope): Lookup | undefined {
   const named = tables.named('', scope.table);

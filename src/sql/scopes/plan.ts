@@ -6,29 +6,32 @@ import { MAX_VALUES } from './values.ts';
 import type { Values } from './values.ts';
 
 export interface StatementScope extends Scope {
-  /** Whether the ambiguous table name is in the client's own text, so that the client's role needs the privileges. */
+  /**
+   * Set if several schemas have a table of this name, and the client's statement names it directly rather than through
+   * a routine or view. PostgreSQL then checks the client's own privileges on the table.
+   */
   readonly isDirect?: boolean;
 }
 
-/** A scope that still lacks its values. */
+/** A scope without its column values, which each execution of the statement supplies. */
 export interface Template {
   readonly scope: StatementScope;
   readonly columns: readonly string[];
-  /** The scope is exact if the values of all columns in one of these lists are known. */
+  /** Lists of columns, such as unique keys. The scope gets `isExact` if all columns of some list have known values. */
   readonly exactWith: readonly (readonly string[])[];
   readonly nullsAreEqual: boolean;
 }
 
-/** The values of each column of a template, where they are known. */
+/** The possible values of each of `Template.columns`, or undefined for a column whose values are unknown. */
 type Tuple = readonly (readonly string[] | undefined)[];
 
-/** The maximum number of rows that get separate scopes for a composite key. More rows share one inexact scope. */
+/** Up to this many rows with a composite key get one scope each. More rows are merged into one approximate scope. */
 const MAX_SEPARATE_ROWS = 16;
 const LARGEST_PLAN = 512 * 1024;
-/** Represents NULL under NULLS NOT DISTINCT. It cannot collide, because no canonical value ends with a space. */
+/** Represents NULL under NULLS NOT DISTINCT. No real value in a scope equals it, because none ends with a space. */
 const NULL_VALUE = 'NULL ';
 
-/** The scope templates for one statement shape. `scopesWith` fills in the values of an execution. */
+/** The scopes of a statement, apart from its constants and parameters. `scopesWith` adds those for each execution. */
 export class Plan {
   writes = false;
   isUnbounded = false;
@@ -81,7 +84,7 @@ function known(values: Values, term: Term, nullsAreEqual: boolean): string[] | u
 function merged(template: Template, tuples: readonly Tuple[]): Scope[] {
   if (tuples.length < 2) return tuples.map((tuple) => filled(template, tuple));
   const columns = template.columns.map((_name, at) => tuples.map((tuple) => tuple[at]));
-  // If the rows differ in several columns, the union admits combinations that no row has.
+  // Merging rows by column is exact only if they differ in at most one: (1, 2) and (3, 4) would also admit (1, 4).
   const isFaithful = columns.filter((column) => new Set(column.map((one) => one?.join('\0'))).size > 1).length < 2;
   if (!isFaithful && tuples.length <= MAX_SEPARATE_ROWS) return tuples.map((tuple) => filled(template, tuple));
   const union = columns.map((column) => (column.includes(undefined) ? undefined : column.flatMap((one) => one ?? [])));

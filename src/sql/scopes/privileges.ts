@@ -11,9 +11,9 @@ const [PUBLIC, WRITE_ALL_DATA] = [0, 6182];
 const withoutValues = (scope: Scope): Scope => ({ ...scope, equalities: [], isExact: false });
 
 /**
- * Limits scopes to the privileges of the session user. Any role can send a statement about any table, and PostgreSQL
- * checks privileges only when the statement runs. Scopes must not let such a role block the table, or discover which
- * keys other sessions are writing.
+ * Limits scopes to the privileges of the session user. Scopes are requested before the statement runs, and therefore
+ * before PostgreSQL checks privileges. A role without privileges on a table must not be able to block that table, or to
+ * learn from its own waits which keys other sessions are writing.
  */
 export class Privileges {
   readonly #tables: Tables;
@@ -26,7 +26,11 @@ export class Privileges {
     this.#roles = new Map(roles.map((role) => [role.oid, role]));
   }
 
-  /** Weakens the scopes that a session user could lock only through another role's trigger, function or constraint. */
+  /**
+   * Restricts the scopes on tables that `user` has no privilege to lock. Such a scope loses its values and gets
+   * `isWeak`, which keeps waits short. It is not dropped, because another role's trigger, function or constraint may
+   * still take the locks.
+   */
   limit(scopes: readonly StatementScope[], user: string): readonly Scope[] {
     const roles = this.#memberships.get(user) ?? this.#rolesOf(user);
     const hasAny = (grantees: readonly number[]): boolean => roles === 'all' || grantees.some((oid) => roles.has(oid));
@@ -37,16 +41,16 @@ export class Privileges {
       if (allowed.length === named.length) return this.#forAll(scope, allowed);
       if (!isDirect || allowed.length === 0 || allowed.length > MAX_VALUES)
         return { ...withoutValues(scope), isWeak: true };
-      // Restrict the scope to the permitted tables. If the name resolves to any other, PostgreSQL refuses the
-      // statement.
+      // Several schemas have a table of this name. Keep only those where the user has privileges: if the name resolves
+      // to another schema, PostgreSQL refuses the statement.
       const { equalities } = this.#forAll(scope, allowed);
       return { ...scope, equalities: [[SCHEMA_COLUMN, allowed.map((one) => one.schema)], ...equalities] };
     });
   }
 
   /**
-   * Removes the values from a scope for several tables, unless all have the same writers. Otherwise a writer of one
-   * table could probe for the values that are being written to another.
+   * Removes the values from a scope that covers several tables, unless the same roles may write all of them. Otherwise
+   * a writer of one table could learn from its waits which values are being written to another table.
    */
   #forAll(scope: Scope, tables: readonly Relation[]): Scope {
     return tables.every((one) => this.#writersOf(one) === this.#writersOf(tables[0])) ? scope : withoutValues(scope);

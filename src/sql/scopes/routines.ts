@@ -45,7 +45,7 @@ export class Routines {
     return this.#byOid.get(oid);
   }
 
-  /** All overloads that need analysis. Undefined if the name is unknown. */
+  /** Returns the overloads of a name, except those known to lock no row. Returns undefined if the name is unknown. */
   named(name: string, schema = ''): Routine[] | undefined {
     const found = this.#byName.get(name)?.filter((routine) => schema === '' || routine.schema === schema) ?? [];
     const isHarmless = schema === 'multimaster' || (schema !== 'pg_temp' && this.#harmless.has(name));

@@ -1,4 +1,4 @@
-/** The types whose values are equal exactly if their canonical strings are. An enum counts as text. */
+/** The families of types whose values can be normalized and then compared as strings. An enum counts as text. */
 export type ValueKind = 'integer' | 'boolean' | 'uuid' | 'text';
 
 /** Functions that never return a value twice. */
@@ -9,7 +9,7 @@ export const MAX_PARSED = 16 * 1024;
 
 /** The functions and relations that a stored expression or query refers to, by OID. */
 export interface Uses {
-  /** The called functions, except harmless ones. A function that is not in `LockSchema.routines` may do anything. */
+  /** The called functions that may lock rows. A function that is missing from `LockSchema.routines` may do anything. */
   readonly functions: readonly number[];
   readonly relations: readonly number[];
   readonly locksRows: boolean;
@@ -19,7 +19,7 @@ export interface Uses {
 export interface Column {
   readonly name: string;
   readonly kind?: ValueKind;
-  /** Absent if the default is NULL. */
+  /** `fresh` if the default never repeats a value, like nextval(). Absent if the default is NULL. */
   readonly default?: 'fresh' | 'unknown';
   readonly defaultUses?: Uses;
   readonly generatedFrom?: readonly string[];
@@ -28,13 +28,13 @@ export interface Column {
 /** A unique or exclusion index. */
 export interface Key {
   readonly name: string;
-  /** The columns in which two conflicting rows are certainly equal. */
+  /** The columns that must be equal for two rows to conflict in this index. */
   readonly columns: readonly string[];
   /** The columns whose change can create a new index entry. */
   readonly inputs: readonly string[];
-  /** True if all rows that are equal in `columns` conflict. */
+  /** True if equality in `columns` is also sufficient for a conflict, unlike in a partial index. */
   readonly isExact: boolean;
-  /** True if a change of the key locks the row FOR UPDATE. */
+  /** True if a foreign key could reference this index. An UPDATE of its columns then locks the row FOR UPDATE. */
   readonly isReferable: boolean;
   readonly nullsAreEqual: boolean;
   readonly isDeferrable: boolean;
@@ -78,9 +78,7 @@ export interface Relation {
   readonly foreignKeys: readonly ForeignKey[];
   readonly triggers: readonly Trigger[];
   readonly hasRowSecurity: boolean;
-  /**
-   * The roles that can lock the relation's rows, as owner or by privilege. `inserters` are the roles that may insert.
-   */
+  /** The OIDs of the roles that can lock the relation's rows, as owner or by privilege. */
   readonly lockers: readonly number[];
   readonly inserters: readonly number[];
   /** The objects used by the query of a view, or by the policies of a table. */
@@ -96,7 +94,7 @@ export interface Routine {
   /** The routine's language. Only bodies in `sql` and `plpgsql` can be analyzed. */
   readonly language: string;
   readonly body: string;
-  /** Whether the routine takes a row, so that `alias.name` can call it. */
+  /** Whether the routine takes a row as its argument, so that `t.f` can mean `f(t)`. */
   readonly takesRow: boolean;
   /** The objects used by an SQL-standard body, by argument defaults, or by an aggregate's definition. */
   readonly uses?: Uses;
@@ -119,7 +117,7 @@ export interface LockSchema {
   /** The names of compiled functions that lock no row. */
   readonly harmlessFunctions: readonly string[];
   readonly operators: readonly (readonly [name: string, routine: number])[];
-  /** The types to which a cast preserves a value of their kind. */
+  /** The types whose casts leave a value of the same `kind` unchanged, as `::bigint` does with an integer. */
   readonly types: readonly (readonly [oid: number, name: string, kind: ValueKind])[];
   /** The objects used by casts and domain constraints. */
   readonly typeUses?: Uses;

@@ -3,11 +3,11 @@ import type { LexicalSettings } from '../reading.ts';
 import { Words } from '../words.ts';
 import { MAX_PARSED } from './schema.ts';
 
-/** A statement with its comments removed and its constants extracted. Both fields have one character for each byte. */
+/** A statement without comments, split into its text and its constants. Both are decoded as Latin-1, byte for byte. */
 export interface Shape {
   /**
-   * The text with the nth constant replaced by `n` or `'n'`, because the grammar does not allow a parameter everywhere.
-   * The number 0 means an unknown value. A DO statement keeps its body.
+   * The text with each constant replaced by its ordinal number: `a = 42 AND b = 'x'` becomes `a = 1 AND b = '2'`. `$n`
+   * would not parse everywhere that a constant does. The number 0 means an unknown value. The body of DO is unchanged.
    */
   readonly text: string;
   /** The constants as they were written. */
@@ -20,7 +20,7 @@ const MAX_WORDS = 200_000;
 const MAX_DEPTH = 100;
 const SEMICOLON = 0x3b;
 
-/** Returns the shape of a text, or undefined if the text is too large or cannot be normalized for the parser. */
+/** Separates a text from its constants. Returns undefined if it is too large or cannot be normalized for the parser. */
 export function shapeOf(original: Buffer, reading: LexicalSettings): Shape | undefined {
   if (original.length > MAX_SCANNED) return undefined;
   const bytes = readable(original, reading);
@@ -51,7 +51,10 @@ export function shapeOf(original: Buffer, reading: LexicalSettings): Shape | und
   return short === undefined || short.length > MAX_PARSED ? undefined : { text: short, literals };
 }
 
-/** Makes all values unknown, and drops the rows of VALUES, list elements and CASE branches that then repeat. */
+/**
+ * Shortens a text that is too long to parse. Every constant and parameter becomes 0, which means unknown. That makes
+ * many VALUES rows, list elements and CASE branches identical, and the duplicates are dropped.
+ */
 function abridged(text: string): string | undefined {
   const words = new Words(Buffer.from(text, 'latin1'), 0, text.length);
   const outer: string[][] = [];
@@ -86,7 +89,7 @@ function joined(items: readonly string[]): string {
   return kept.join('');
 }
 
-/** Drops each run of items from one separator to the next that equals the run before it. */
+/** Splits `items` before each separator, and drops every piece that equals the previous piece. */
 function withoutRepeats(items: readonly string[], separator: string): string[] {
   const runs: string[][] = [[]];
   for (const item of items) {

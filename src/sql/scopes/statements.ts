@@ -44,8 +44,8 @@ import { hasAlternatives, UNKNOWN } from './terms.ts';
 import type { TermSource } from './terms.ts';
 
 /**
- * The statements that need no scope. FETCH, SET CONSTRAINTS and COMMIT can lock rows, but an earlier statement has
- * already requested those scopes as deferred.
+ * The statements that need no scope. FETCH, SET CONSTRAINTS and COMMIT can lock rows, but the statement that declared
+ * the cursor or queued the deferred trigger has already requested those scopes.
  */
 const LOCKS_NOTHING = new Set<StatementType>([
   'VariableSetStmt',
@@ -231,8 +231,8 @@ class Walker {
   }
 
   /**
-   * Returns the tables that a name may refer to. If none has the assigned columns, the known schema is out of date, and
-   * the statement gets the scope of the whole database.
+   * Returns the tables that a name may refer to. If none of them has all columns in `targets`, the cached schema must
+   * be out of date, and the statement gets the scope of the whole database.
    */
   #tables(range: RangeVar, { manner, source }: Context, targets: readonly ResTarget[] = []): [Table, Manner][] {
     const tables = this.#database.tables.named(range.schemaname ?? '', range.relname ?? '');
@@ -304,8 +304,8 @@ class Walker {
     for (const [table, outer] of this.#tables(range, context, targetsIn(targetList))) {
       const selected = selectionOf(condition, range, table, context.source);
       const rows = joined.length > 0 ? narrowed(selected) : selected;
-      // Inherit NOWAIT or SKIP LOCKED from a subquery that selects the rows, as in a job queue: it has locked them
-      // already.
+      // In `UPDATE … WHERE id IN (SELECT … FOR UPDATE SKIP LOCKED)`, the subquery has already locked the rows. The
+      // outer statement therefore inherits its SKIP LOCKED or NOWAIT.
       const policy = feeders.map((select) => this.#policies.get(select)?.get(table)).find((one) => one !== undefined);
       const manner = { ...outer, waiting: { table: table.root.name, policy } };
       if (targetList !== undefined) this.effects.update(table, rows, changesOf(targetList, context.source), manner);
@@ -342,7 +342,10 @@ class Walker {
   }
 }
 
-/** The SELECTs whose results a condition compares for equality: directly, or through FROM items and WITH queries. */
+/**
+ * Returns the subqueries that choose the rows of an UPDATE or DELETE, as in `WHERE id IN (SELECT …)`. That includes
+ * FROM items and WITH queries that the condition joins with `=`.
+ */
 function feedersOf(condition: Node | undefined, joined: readonly Node[], context: Context): SelectStmt[] {
   const sides = equatedIn(condition);
   const sources = new Set<Node | CommonTableExpr>(sides);

@@ -1,10 +1,10 @@
 import type { Column, ForeignKey, Key, Relation, Trigger } from './schema.ts';
 
-/** A relation with everything that applies to its rows, which includes the objects of its ancestors and descendants. */
+/** A relation with all keys and triggers that apply to its rows, including those of its parent and child tables. */
 export interface Table {
   readonly relation: Relation;
   readonly root: Relation;
-  /** True if another schema has a relation with the name of the root. */
+  /** True if another schema has a relation with the same name as `root`, the top of the inheritance tree. */
   readonly hasNamesake: boolean;
   readonly lineage: readonly Relation[];
   readonly columns: ReadonlyMap<string, Column>;

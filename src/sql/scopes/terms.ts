@@ -4,20 +4,23 @@ import type { Budget } from './budget.ts';
 import { FRESH_FUNCTIONS } from './schema.ts';
 import type { ValueKind } from './schema.ts';
 
-/** A value that the statement supplies. `kind` is present if the statement gives it a type. */
+/** A constant or parameter of the statement. `kind` is present if its type is known, as from a cast. */
 export type Supplied = { readonly kind?: ValueKind; readonly isArray?: boolean } & (
   | { readonly type: 'constant'; readonly text: string }
   /** The nth literal or parameter, counted from 1. A negative number means that the literal is negated. */
   | { readonly type: 'literal' | 'parameter'; readonly number: number }
 );
 
-/** A value, as far as the statement's shape determines it. A `fresh` value, such as nextval(), equals no other. */
+/**
+ * A symbolic value, before the statement's constants and parameters are filled in. `fresh` means a newly generated
+ * value, as from nextval(), which equals no other value.
+ */
 export type Term =
   | Supplied
   | { readonly type: 'unknown' | 'fresh' | 'default' | 'null' }
   | { readonly type: 'one of'; readonly terms: readonly Term[] };
 
-/** Terms by column name. */
+/** The symbolic values of a row, by column name. */
 export type Row = ReadonlyMap<string, Term>;
 
 export const UNKNOWN: Term = { type: 'unknown' };
@@ -35,7 +38,8 @@ export const hasAlternatives = (term: Term): boolean =>
 
 export interface TermSource {
   /**
-   * True for the shape of a client's text. False for a routine's body, which has real constants and unknown parameters.
+   * True for a client's statement, in which ordinal numbers have replaced the constants. False for a routine's body,
+   * which has its real constants, and parameters whose values are unknown.
    */
   readonly isShape: boolean;
   readonly budget: Budget;
@@ -43,7 +47,7 @@ export interface TermSource {
   readonly isRoutine: (name: string) => boolean;
 }
 
-/** Returns the term for an expression or, with `isArray`, for the elements of an array expression. */
+/** Returns the symbolic value of an expression or, with `isArray`, of the elements of an array expression. */
 export function termOf(expression: Node | undefined, source: TermSource, isArray = false): Term {
   source.budget.spend(1);
   const { name: type, node } = tagged(expression);
@@ -83,7 +87,7 @@ function constantOf({ isnull, boolval, ival, sval }: A_Const, isShape: boolean, 
   return /^[ -~]*$/.test(value) ? { type: 'constant', text: value, kind, isArray } : UNKNOWN;
 }
 
-/** Casts a term to a kind. A value of another kind becomes unknown, because its canonical string may change. */
+/** Casts a symbolic value. A cast between kinds, such as text to integer, may change the value, so it gives UNKNOWN. */
 export function cast(term: Term, kind: ValueKind | undefined): Term {
   if (term.type === 'null') return term;
   if (kind === undefined) return UNKNOWN;

@@ -4,7 +4,7 @@ import { Budget } from './budget.ts';
 import type { ValueKind } from './schema.ts';
 import type { Supplied, Term } from './terms.ts';
 
-/** A canonical string, null for NULL, or undefined if the value is unknown. */
+/** A value in its normalized spelling, such as `7` for `007`. Null means NULL, and undefined means unknown. */
 export type Value = string | null | undefined;
 
 interface Parameter {
@@ -15,7 +15,8 @@ interface Parameter {
 
 export const MAX_VALUES = 100;
 /**
- * The longest list or array that is analyzed. A longer list would use up the budget, and probably exceed MAX_VALUES.
+ * The longest IN list or array that is analyzed. A longer list would take too much work, and would probably have more
+ * distinct values than a scope can list (MAX_VALUES).
  */
 export const LONGEST_LIST = 2 * MAX_VALUES;
 const LONGEST_VALUE = 64;
@@ -58,7 +59,8 @@ export function parametersOf(bind: Buffer, types: Buffer | undefined): Parameter
 }
 
 /**
- * Resolves terms to canonical values for one execution of a statement. Input texts have one character for each byte.
+ * Supplies the constants and parameters of one execution of a statement, as normalized strings. Input texts must be
+ * decoded as Latin-1, byte for byte.
  */
 export class Values {
   readonly #literals: readonly string[];
@@ -170,7 +172,7 @@ export class Values {
           .join('-');
       case 'text': {
         const isAscii = !/[\x80-\xff]/.test(text);
-        // An assignment to varchar(n) may cut off trailing spaces.
+        // A value with trailing spaces counts as unknown, because an assignment to varchar(n) may cut them off.
         if (text.endsWith(' ') || text.includes('\0') || !(isAscii || this.#reading.encoding === 'UTF8'))
           return undefined;
         // The hash is longer than LONGEST_VALUE, so it cannot equal an unhashed value.
