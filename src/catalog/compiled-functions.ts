@@ -20,8 +20,9 @@ export const IS_VOLATILE = `(p.provolatile = 'v'
   OR l.lanname IN ('c', 'internal') AND p.prorettype = 'pg_catalog.void'::pg_catalog.regtype)`;
 
 /**
- * The functions of user-defined operators and casts, which are trusted even in an unknown library. Operators are
- * recognized by name, so distrusting one type's `=` would slow down nearly every statement.
+ * The functions that implement user-defined operators and casts. Their declared volatility is trusted even if their
+ * library is not in KNOWN_LIBRARIES. The proxy recognizes operators by name alone, so distrusting one type's `=` would
+ * slow down nearly every statement.
  */
 const OPERATOR_AND_CAST_FUNCTIONS = `SELECT oprcode::pg_catalog.oid FROM pg_catalog.pg_operator WHERE oid >= 16384
   UNION ALL SELECT castfunc FROM pg_catalog.pg_cast WHERE oid >= 16384`;

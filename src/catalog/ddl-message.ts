@@ -21,8 +21,8 @@ export interface DdlStatement {
 }
 
 /**
- * The distance between the ordinals of consecutive top-level schema statements in a transaction. The gap leaves room
- * for the schema statements that functions and triggers run in between, which get their ordinals during replay.
+ * A transaction numbers its top-level schema statements in steps of this size; the number is the statement's ordinal.
+ * Replay uses the numbers in between for schema statements that ran inside functions and triggers.
  */
 export const ORDINAL_STEP = 2 ** 30;
 
@@ -56,8 +56,8 @@ export class DdlMessages {
 }
 
 /**
- * Returns the ordinal in a message, if any, without verifying the signature. A reader cannot derive the ordinal by
- * counting messages, because a rollback to a savepoint leaves gaps.
+ * Returns the ordinal (the statement's number within its transaction) from a message, without verifying the signature.
+ * Counting the messages would not give the ordinal, because a rollback to a savepoint discards some of them.
  */
 export function unverifiedOrdinal(content: Buffer): number | undefined {
   const text = content.toString('utf8');
@@ -93,7 +93,8 @@ export function replayStatements(ddl: DdlStatement): string[] {
 }
 
 /**
- * Runs the statement as the client's role, which the functions that it calls cannot change (sql/security/run-as.sql).
+ * Returns SQL that runs the statement as the client's role. run_as() prevents any function that the statement calls
+ * from switching back to the proxy's superuser role.
  */
 function restricted({ statement, role, sessionRole }: DdlStatement, path: string): string[] {
   const statements = [...readyForBounds(statement).map((call) => `SELECT ${call}`), statement];
@@ -105,7 +106,10 @@ function restricted({ statement, role, sessionRole }: DdlStatement, path: string
   ];
 }
 
-/** Runs the statement after SET ROLE. A function could undo that, so the statement must not call any function. */
+/**
+ * Returns SQL that runs the statement under a plain SET ROLE. Use it only for statements that call no function, because
+ * a function could switch back to the proxy's superuser role.
+ */
 function unrestricted({ statement, role, sessionRole }: DdlStatement, path: string): string[] {
   return [
     `SET LOCAL SESSION AUTHORIZATION ${quote(sessionRole)}`,

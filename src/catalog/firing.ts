@@ -12,7 +12,8 @@ export interface FiringOnReplay {
 /** Lists the triggers and rules that would fire during replay. The database need not belong to a cluster yet. */
 export async function findFiringOnReplay(client: ClientBase): Promise<FiringOnReplay[]> {
   const { rows } = await client.query<FiringOnReplay>(FIRING_ON_REPLAY);
-  // The fix is run directly on PostgreSQL. Replica mode disables the event triggers that would refuse it there.
+  // The administrator runs the fix directly on PostgreSQL, where the proxy's event triggers refuse schema statements.
+  // Replica mode disables those triggers.
   return rows.map(({ what, cure }) => ({ what, cure: `SET session_replication_role = replica;  ${cure};` }));
 }
 

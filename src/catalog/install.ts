@@ -33,7 +33,10 @@ function sections(part: keyof CatalogModule): string[] {
 /** Creates or replaces the objects of all modules. */
 const INSTALL_SQL = [...sections('install'), ...sections('grants')].join('\n');
 
-/** A database that has recorded another fingerprint runs INSTALL_SQL again. Nodes never compare their fingerprints. */
+/**
+ * A hash of the SQL to install. If the hash stored in a database differs, INSTALL_SQL is run there again. Nodes never
+ * compare their fingerprints with each other.
+ */
 const FINGERPRINT = createHash('sha256')
   .update(INSTALL_SQL)
   .update(JSON.stringify(EVENT_TRIGGERS))
@@ -223,14 +226,14 @@ async function ensurePublication(client: ClientBase): Promise<void> {
 }
 
 /**
- * Adapts the tables and sequences that existed before the event triggers did.
+ * Sets up existing tables and sequences for replication, as the event triggers do for new ones.
  *
  * `isNewNode` is true at the first installation, and after the node ID or the server has changed. Sequences are then
- * also advanced past the values in their tables, because a copy of the data can contain this node's rows without the
- * positions of its sequences.
+ * also advanced past the values in their tables, because copied data can contain values that this node has generated
+ * while lacking the sequences' positions.
  *
- * An ordinary start reads only catalogs, to avoid a deadlock: a transaction in doubt may hold a lock on any table or
- * sequence, and may be unable to finish until the proxy has started.
+ * If `isNewNode` is false, only catalogs are read, to avoid a deadlock: a transaction in doubt may hold a lock on any
+ * table or sequence, and may be unable to finish until the proxy has started.
  */
 async function adaptExistingRelations(client: ClientBase, isNewNode: boolean): Promise<void> {
   await client.query('SELECT multimaster.fix_all_firing()');

@@ -2,7 +2,7 @@ import type { Role } from '../sql/scopes/schema.ts';
 import { IS_VOLATILE } from './compiled-functions.ts';
 import { HARMLESS_LIBRARIES } from './side-effects.ts';
 
-/** Returns a query's rows as a JSON array. The queries cast OIDs to int8, because an oid becomes a string in JSON. */
+/** Returns SQL for a query's rows as a JSON array. Cast OIDs to int8 in the query, or they become JSON strings. */
 const rows = (query: string): string => `(SELECT coalesce(pg_catalog.json_agg(r), '[]') FROM (${query}) r)`;
 
 const OWN_SCHEMA = `coalesce(pg_catalog.to_regnamespace('multimaster')::oid, 0)`;

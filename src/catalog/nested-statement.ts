@@ -18,11 +18,14 @@ interface NestedStatement {
   readonly stack: string;
   /** If the statement is part of an SQL function, the body of that function. */
   readonly source?: string;
-  /** For an SQL string with several statements: how many schema statements it has already run in this transaction. */
+  /**
+   * Identifies the statement within a multi-statement string, such as the argument of EXECUTE. The value is the number
+   * of schema statements that the transaction had run from that string before this one.
+   */
   readonly number: number;
   /** The FOR VALUES clause of the partition that the statement created or attached. */
   readonly bound?: string | null;
-  /** For GRANT and REVOKE: the words of the statement that are names of the session's temporary relations. */
+  /** For GRANT and REVOKE: the session's temporary relations whose names appear in the statement. */
   readonly temporary?: readonly string[] | null;
   readonly role: string;
   readonly sessionRole: string;
@@ -30,8 +33,8 @@ interface NestedStatement {
 }
 
 /**
- * Converts the event triggers' record into a statement to replay. Throws a PgError if the text of the statement cannot
- * be determined with certainty, so that replay never runs the wrong statement.
+ * Converts a NestedStatement, given as JSON, into a statement to replay. Throws a PgError if the text of the statement
+ * cannot be determined with certainty, so that replay never runs the wrong statement.
  */
 export function readNestedStatement(body: string): DdlStatement {
   const nested = JSON.parse(body) as NestedStatement;
@@ -85,7 +88,7 @@ interface Found {
 }
 
 const OPENING = 'SQL statement "';
-/** Matches a statement's closing quote in the call stack. The caller's line or the end of the stack follows it. */
+/** Matches the quote that ends `SQL statement "..."` in a call stack, either before the next frame or at the end. */
 const CLOSING_QUOTE = /^"(?:$|\n(?:PL\/|SQL |COPY |parallel worker|[A-Z][A-Za-z/]* function ))/;
 
 /**

@@ -25,7 +25,7 @@ const VERSIONS = {
 };
 const ANALYZE_ALL = { name: 'session dependence', text: sessionDependence() };
 const ANALYZE_LISTED = { name: 'session dependence of some', text: sessionDependence('e.version = ANY ($1)') };
-/** The maximum number of new expressions that are analyzed individually. With more, all expressions are analyzed. */
+/** If up to this many stored expressions are new, only those are analyzed. Above it, all are analyzed again. */
 const MAX_INCREMENTAL = 100;
 
 /**
@@ -50,7 +50,10 @@ export class CatalogQueryCache {
     this.#client = client;
   }
 
-  /** Reads the catalogs' fingerprints. Call this before the queries, so that the next call detects any later change. */
+  /**
+   * Reads the fingerprints that show whether the catalogs have changed. Call this before `query`, not after it, so that
+   * a change made while the query runs is detected by the next refresh.
+   */
   async refresh(): Promise<void> {
     [this.#fingerprints] = (
       await this.#client.query<Record<Catalogs, string>>({ name: 'catalog states', text: FINGERPRINTS })

@@ -8,9 +8,11 @@ import { CALLED_NAMES, DEFERRED_TEMPORARY_TRIGGERS, DEFERS_TRIGGERS, NOT_BUILT_I
 import { isUnsafeBuiltin } from './unsafe-functions.ts';
 
 /**
- * The names in one database that prevent a statement from being treated as a plain read. Names are unqualified, and
- * spelled as in the catalog. A name is unsafe if it is unsafe in any schema, because the proxy does not know how a
- * session resolves it. Built-in functions are not listed; see `isUnsafeBuiltin`.
+ * The names in one database that are unsafe: a statement that uses such a name may have side effects, and so is not
+ * treated as a plain read. Built-in functions are not listed; see `isUnsafeBuiltin`.
+ *
+ * Names are unqualified, and spelled as in the catalog. A name is unsafe if it is unsafe in any schema, because the
+ * proxy does not know how a session resolves it.
  */
 export interface FunctionSafety {
   /** User-defined functions with an overload that is volatile, or whose body names an unsafe function. */
@@ -23,7 +25,7 @@ export interface FunctionSafety {
   readonly taintedRelations: ReadonlySet<string>;
   /** The functions and relations that may take advisory locks, according to the names in their definitions. */
   readonly hiddenAdvisory: HiddenLocks;
-  /** The routines whose calls are migrations. */
+  /** The routines that lock a table against writers, so that a call is treated as a migration. */
   readonly migrating: readonly Routine[];
   /** Whether the definition of any function, rule or view appears to lock rows or tables. */
   readonly hidesLocks: boolean;
@@ -131,7 +133,7 @@ export async function loadSafety(client: ClientBase, cache = new CatalogQueryCac
 interface CalledFunction {
   readonly oid: number;
   readonly name: string;
-  /** Whether the function is in pg_catalog. The OID is no guide, because the proxy replaces some built-ins. */
+  /** Whether the function is in pg_catalog. A test of the OID would miss the proxy's wrappers of built-ins. */
   readonly isBuiltIn: boolean;
 }
 
@@ -230,7 +232,10 @@ function findAdvisoryLockCallers(bodies: readonly { readonly name: string; reado
   return found;
 }
 
-/** Returns the body of each function in `names`, joined with the bodies of all functions in `names` that it reaches. */
+/**
+ * Maps each function in `names` to its body plus the bodies of its direct and indirect callees. Only callees that are
+ * themselves in `names` are followed.
+ */
 function bodiesWithCallees(
   rows: readonly { readonly name: string; readonly body: string }[],
   names: ReadonlySet<string>,

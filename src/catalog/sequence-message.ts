@@ -60,9 +60,9 @@ function replayStatements({ sequence, fresh, blocks, recipient }: Allocations[nu
 export interface SequenceAllocations {
   /** The allocations to send to the other nodes, as JSON, or undefined if there are none. */
   readonly toSend: string | undefined;
-  /** The name of a sequence that has returned values that are allocated to another node. */
+  /** The name of a sequence, if any, from which the transaction got values that belong to another node. */
   readonly lost: string | undefined;
-  /** The OIDs of the sequences that need a new block. */
+  /** The OIDs of the sequences for which this node needs a new block of values. */
   readonly due: readonly number[];
   /**
    * The sequences whose values must be allocated in a separate transaction, because the snapshot of this transaction

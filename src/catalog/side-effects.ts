@@ -13,7 +13,7 @@ export const HARMLESS_LIBRARIES = '$libdir/uuid-ossp,$libdir/pgcrypto';
  */
 const KNOWN_NEXTVAL = String.raw`:funcid 1574 [^{]*\{CONST :consttype 2205 `;
 
-/** Used instead of a relation's OID for code that any statement may run, such as a domain's constraint or a cast. */
+/** A dummy relation OID for code that any statement may run, such as a domain's constraint or a cast. */
 const ANYWHERE = 0;
 
 /**
@@ -86,8 +86,8 @@ interface Row {
 }
 
 /**
- * Matches names that can be recognized reliably in a statement. PostgreSQL truncates long names and folds non-ASCII
- * letters according to the locale, so a statement can spell such names in several ways.
+ * Matches short ASCII names, which can be recognized reliably in a statement. Other names have several spellings,
+ * because PostgreSQL truncates long names and case-folds non-ASCII letters according to the locale.
  */
 const HAS_ONE_SPELLING = /^[ -~]{1,59}$/;
 

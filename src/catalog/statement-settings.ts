@@ -6,7 +6,8 @@ export const SEQUENCES = 'multimaster.sequences';
 
 /**
  * The settings that are sent with a schema statement, because they can change its meaning, the objects that it creates
- * or the values that it stores. A test requires every setting of PostgreSQL 15 to 18 to be classified.
+ * or the values that it stores. A test checks that every setting of PostgreSQL 15 to 18 is either sent or deliberately
+ * left out.
  */
 const SETTINGS: readonly string[] = [
   // Settings that affect how the statement and its literals are parsed.

@@ -2,9 +2,9 @@ import type { Gid } from '../runtime/ids.ts';
 import { signed, verified } from './signature.ts';
 
 /**
- * The decoder's logical_decoding_work_mem, in bytes. When open transactions exceed it, PostgreSQL streams the largest
- * of them. The message of an unprepared transaction is padded to this size, so that the transaction is streamed while
- * it is still open.
+ * The decoder's logical_decoding_work_mem, in bytes. When the changes of open transactions exceed it, PostgreSQL
+ * streams the largest transaction. An unprepared transaction must be decoded while it is still open, so it emits a
+ * logical message that is padded to this size.
  */
 export const STREAMING_THRESHOLD = 256 * 1024;
 

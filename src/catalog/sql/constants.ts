@@ -1,34 +1,43 @@
 // Names and codes that both the proxy and its SQL use. The SQL files receive them through values.ts.
 
 /**
- * The prefix of a statement in which a session calls a function that is reserved for the proxy. The session erases this
- * mark from a client's SQL. Splitting the client's SQL cannot produce the mark either, because the individual
- * statements are sent without their semicolons.
+ * The prefix by which a session marks its own calls of functions that are reserved for the proxy. A client cannot forge
+ * the mark: the session erases it from the client's SQL. Nor can the mark arise when the session splits that SQL into
+ * statements, because it sends them without their semicolons.
  */
 export const PROXY_MARK = ';/*pgmm*/';
 
-/** The SQLSTATE of the notices that a procedure sends to the proxy, and of the error by which the proxy aborts it. */
+/**
+ * The SQLSTATE that is used at the gate, inside a procedure's COMMIT: for the backend's notices to the proxy, and for
+ * the error by which the proxy aborts the procedure.
+ */
 export const GATE_SQLSTATE = 'PGMM1';
 
-/** The setting that names an apply session's slot: the set of role tables that it uses in security/run-as.sql. */
+/**
+ * The setting that names an apply session's pool of helper tables, which run_as() needs to run statements as another
+ * role (security/run-as.sql). The pool is called a slot, but is unrelated to replication slots.
+ */
 export const SLOT = 'multimaster.slot';
 
-/** The SQLSTATE, in class Transaction Rollback, that reports to a replay that a table or a role has changed. */
+/**
+ * The SQLSTATE raised when a table or a role has changed since replay chose the role to run its statements as. Class 40
+ * is Transaction Rollback.
+ */
 export const ROLE_CHANGED = '40MM1';
 
 /**
- * Two empty tables that serve as locks. While they are locked, an ordinary role cannot make the name of a schema or a
- * type refer to a different object.
+ * Two empty tables that serve as locks. While the proxy has them locked, an ordinary role cannot rename a schema or a
+ * type, so the names in the proxy's statements keep referring to the same objects.
  */
 export const SCHEMA_NAMES = 'multimaster.schema_names';
 export const TYPE_NAMES = 'multimaster.type_names';
 
 export const GENERATED_TRIGGER = 'multimaster_generated';
 
-/** The SQLSTATE (invalid_object_definition) raised if replay computes other generated values than the origin did. */
+/** The SQLSTATE (invalid_object_definition) raised if a replayed row's generated columns differ from the origin's. */
 export const GENERATED_DIFFERS = '42P17';
 
-/** The setting that has the identity columns' values for the next updated row, as a JSON object. */
+/** The setting in which replay passes the identity column values of the next row that it updates, as a JSON object. */
 export const IDENTITY_VALUES = 'multimaster.identity_values';
 
 export const WRITER_DETAIL = 'The other nodes would write those rows again.';
@@ -40,12 +49,15 @@ export const CRON_JOBS = '"cron"."job"';
 /** The cursor that `open_locked_rows` opens. */
 export const LOCKED_ROWS_CURSOR = 'pgmm_locked_rows';
 
-/** A session setting with the OIDs of the sequences that deferred triggers have used and that need an allocation. */
+/**
+ * A session setting that lists, by OID, the sequences whose values must be allocated to this node because deferred
+ * triggers used them after the probe.
+ */
 export const LATE_SEQUENCES = 'multimaster.late_sequences';
 
 /**
- * A setting that is on during an installation. The installation must not wait for a prepared transaction that moves a
- * sequence, because that transaction can finish only after the installation.
+ * A setting that is on while schema `multimaster` is installed. It keeps the installation from waiting for a prepared
+ * transaction that moves a sequence to another block, because that transaction can finish only after the installation.
  */
 export const INSTALLING = 'multimaster.installing';
 
@@ -56,12 +68,15 @@ export const INSTALLING = 'multimaster.installing';
 export const PREPARED_SETTING = 'multimaster.prepared';
 
 /**
- * The channel that identifies the real sender of notifications. PostgreSQL labels a notification with the process ID of
- * the proxy's connection that delivers it. That connection therefore first names the real sender on this channel, and
- * ends the sender's notifications with an empty payload.
+ * The channel on which the proxy names the original sender of notifications. Notifications are delivered by one of the
+ * proxy's connections, so PostgreSQL labels them with that connection's process ID. The connection therefore sends:
+ *
+ * 1. the original sender's process ID, on this channel;
+ * 2. that sender's notifications;
+ * 3. an empty payload on this channel, to mark their end.
  *
  * A session listens on this channel in addition to its client's channels (session/features/notifications.ts). A client
- * that listens directly on PostgreSQL does not receive these messages.
+ * that listens directly on PostgreSQL does not receive the messages on this channel.
  */
 export const SENDER_CHANNEL = 'pgmm:sender';
 

@@ -1,4 +1,4 @@
-// The fragments that the proxy uses in its own statements. Each is documented at its `-- @export` line.
+// Pieces of SQL that the proxy uses in its own statements. Each is documented at its `-- @export` line in a .sql file.
 import { fragment } from './library.ts';
 
 export const HAS_HAD_TEMPORARY = fragment('has_had_temporary');

@@ -21,8 +21,8 @@ const FILES: readonly string[] = [
   'sequences/order.sql',
   'sequences/dump.sql',
   'security/write-guard.sql',
-  // During an upgrade the event triggers of the earlier installation fire. A function that an ENABLE ALWAYS trigger
-  // calls must therefore come before that trigger's own function.
+  // The ENABLE ALWAYS event triggers keep firing during an upgrade, and use their new function as soon as it is
+  // installed. Every function that they call must therefore be installed before the trigger function itself.
   'commit/catalog-writes.sql',
   'security/run-as.sql',
   'replay/identity-columns.sql',
@@ -90,7 +90,7 @@ const FILES: readonly string[] = [
   // These modules come last, because they alter the objects of all other modules.
   'base/pinned-settings.sql',
   'security/own-privileges.sql',
-  // These files have only fragments.
+  // These files install nothing. They only define pieces of SQL for use elsewhere.
   'base/built-ins.sql',
   'base/session-marks.sql',
   'monitoring/row-text.sql',

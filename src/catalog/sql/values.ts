@@ -45,7 +45,7 @@ import {
 import { ALIAS_CLASS, ALIAS_COLUMNS } from './locks/locked-rows.ts';
 import { TRIGGER_NAMES } from './triggers/event-triggers.ts';
 
-/** The placeholders that TypeScript defines, because it uses the same value or computes the SQL. */
+/** Values for placeholders in the .sql files. They are defined here because TypeScript also uses or computes them. */
 export const VALUES: Values = {
   ALL_PREFIXES: ALL_PREFIXES.join(','),
   CHECKED_PREFIX,
@@ -81,8 +81,8 @@ export const VALUES: Values = {
   SEQUENCES,
   TAG_NOTICE,
 
-  // The base for escapes (postgres/encoding/codec.ts). Read as a number, the UTF-8 encoding of the escape for byte b is
-  // ESCAPE_UTF8 + (b >> 6) * 256 + (b & 63).
+  // Bytes that cannot be converted to UTF-8 are escaped as private-use characters (postgres/encoding/codec.ts). For
+  // byte b, the character's four UTF-8 bytes, read as one number, are ESCAPE_UTF8 + (b >> 6) * 256 + (b & 63).
   ESCAPE_UTF8: Buffer.from(String.fromCodePoint(ESCAPE_BASE)).readUInt32BE(),
   RELEASED_HINT: literal(RELEASED.hint),
   RELEASED_REASON: literal(RELEASED.reason),

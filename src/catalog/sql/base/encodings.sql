@@ -26,7 +26,8 @@ BEGIN
   RETURN coalesce(multimaster.exact_utf8(content), (
     SELECT string_agg(coalesce(CASE
         WHEN get_byte(c.bytes, 0) < 128 THEN c.bytes
-        -- Test the pair too: in EUC_JIS_2004, two adjacent characters can merge when they are converted back.
+        -- Also test the character together with the previous one. In EUC_JIS_2004, two adjacent characters can merge
+        -- into one when they are converted back from UTF-8.
         WHEN multimaster.exact_utf8(c.previous || c.letter) IS NOT NULL OR multimaster.exact_utf8(c.previous) IS NULL
           THEN multimaster.exact_utf8(c.letter) END, (
         SELECT string_agg(decode(to_hex({{ESCAPE_UTF8}} + b / 64 * 256 + b % 64), 'hex'), '' ORDER BY i)
@@ -47,8 +48,8 @@ BEGIN
   IF getdatabaseencoding() <> 'MULE_INTERNAL' AND position(decode('f48f', 'hex') IN content) = 0 THEN
     RETURN convert_from(content, 'UTF8');
   END IF;
-  -- Split the hexadecimal form into escapes and the text between them. A space is added after each byte, so that the
-  -- pattern matches only at byte boundaries.
+  -- Split the input, in hexadecimal, into ordinary text and the bytes that to_utf8() has escaped (f4 8f ...). A space
+  -- is added after each byte, so that the pattern matches only at byte boundaries.
   RETURN (
     SELECT convert_from(string_agg(CASE
         WHEN p.hex ~ '^f4 8f b[ab]' THEN set_byte('0', 0, get_byte(bytes, 2) % 4 * 64 + get_byte(bytes, 3) % 64)

@@ -25,8 +25,9 @@ BEGIN
     WHEN '{{CHECKED_PREFIX}}' THEN is_allowed := multimaster.is_origin();
     WHEN '{{UNCHECKED_PREFIX}}' THEN is_allowed := NOT multimaster.is_origin();
     WHEN '{{MAY_SKIP_PREFIX}}' THEN
-      -- The session emits this message whenever a statement mentions the setting. If the user is not allowed to change
-      -- the setting, the message is unnecessary, and is skipped without an error.
+      -- This message reports that foreign key checks may have been skipped. The session emits it whenever a statement
+      -- mentions the setting tested below. A user who cannot change that setting cannot have skipped the checks, so the
+      -- message is then omitted without an error.
       is_allowed := EXISTS (
         SELECT FROM pg_stat_get_activity(pg_backend_pid()) a, pg_roles r
         WHERE pg_has_role(a.usesysid, r.oid, 'MEMBER')
@@ -58,8 +59,8 @@ BEGIN
           RAISE insufficient_privilege USING MESSAGE = 'permission denied for function pg_logical_emit_message';
         END IF;
         IF starts_with($2 COLLATE "C", '{{RESERVED_PREFIX}}') THEN
-          -- After a downgrade the prefixes must be allowed, because an older proxy emits them as the client. Such a
-          -- proxy is recognized by its installation, which revokes access to the function tested here.
+          -- Refuse a reserved prefix, except after a downgrade: an older proxy emits its own messages here, under the
+          -- role of the client. Installing that version revokes access to emit_message(), which is tested here.
           IF has_function_privilege(
             'public', to_regprocedure('multimaster.emit_message(text, bytea)')::oid, 'EXECUTE'
           ) THEN
@@ -128,8 +129,9 @@ END
 $do$;
 
 -- @define may_emit_gid
--- Whether a gid message may be emitted, which is only outside triggers. The last gid in a transaction is the one that
--- counts, and only a deferred trigger could run a client's code after the session has emitted the real gid.
+-- Whether the logical message with the transaction's gid may be emitted: true only outside triggers. This keeps a
+-- client from overriding the gid. The last such message counts, and after the session has emitted the real gid, a
+-- client's code can run only in a deferred trigger.
 pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0
 
 -- @define emit_originals

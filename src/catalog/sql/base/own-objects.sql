@@ -97,8 +97,9 @@ BEGIN
       'CREATE TRIGGER multimaster_own BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
       'WHEN (%s) EXECUTE FUNCTION multimaster.on_own_rows()', own, $when${{needs_check}}$when$);
   END LOOP;
-  -- Update the existing triggers directly in the catalog. ALTER TABLE would wait for prepared transactions, which can
-  -- finish only after the installation.
+  -- Copy the current WHEN condition from the scratch table's trigger to the existing triggers, and set them to ENABLE
+  -- ALWAYS. The catalog is updated directly, because ALTER TABLE would wait for prepared transactions, which can finish
+  -- only after the installation.
   WITH changed AS (
     UPDATE pg_trigger t SET tgqual = model.tgqual, tgenabled = 'A' FROM pg_trigger model
     WHERE model.tgrelid = 'multimaster.model'::regclass AND t.tgfoid = model.tgfoid
@@ -134,8 +135,8 @@ SELECT 'pg_catalog.pg_publication', p.oid, NULL FROM pg_catalog.pg_publication p
 d.refclassid = 'pg_catalog.pg_extension'::pg_catalog.regclass AND d.refobjid = {{owning_extension}} AND d.deptype = 'e'
 
 -- @define unattached_objects
--- The proxy's objects that are not members of the extension, or whose privileges have changed since they were added to
--- it. pg_dump would write such a change of privileges into a dump.
+-- The proxy's objects that must be added to extension plpgsql, so that pg_dump omits them. These include objects whose
+-- privileges have changed since they were last added, because pg_dump would dump that change.
 SELECT o.catalog, o.object, m.is_member FROM ({{own_objects}}) o
   CROSS JOIN LATERAL (SELECT EXISTS (
     SELECT FROM pg_catalog.pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND {{is_membership}}
@@ -149,13 +150,15 @@ SELECT o.catalog, o.object, m.is_member FROM ({{own_objects}}) o
 pg_has_role(10::oid, 'USAGE')
 
 -- @define needs_check
--- Whether on_own_rows() must check a write: by an ordinary role, or by a client's session outside replica mode. Row
--- security is not enough, because it does not stop a member of pg_write_all_data that has BYPASSRLS.
+-- Whether a write to one of the proxy's tables must be checked by on_own_rows(). True for an ordinary role, and for a
+-- client's session outside replica mode. Row security could not replace this check, because it does not stop a role
+-- with pg_write_all_data and BYPASSRLS.
 NOT {{has_superuser_privileges}}
   OR current_setting('multimaster.proxy', true) = 'on' AND current_setting('session_replication_role') <> 'replica'
 
 -- @export attach_own_objects
--- Adds the proxy's objects to the extension. A member whose privileges have changed is added again, to record them.
+-- Adds the proxy's objects to extension plpgsql, which protects them from DROP and hides them from pg_dump. An object
+-- whose privileges have changed is removed and added again, which records the new privileges in pg_init_privs.
 DO $do$
 DECLARE
   one record;
@@ -176,7 +179,7 @@ END
 $do$;
 
 -- @export detach_own_objects
--- Removes the proxy's objects from the extension, so that they can be replaced or dropped.
+-- Removes the proxy's objects from extension plpgsql, so that they can be replaced or dropped.
 DO $do$
 DECLARE
   one record;

@@ -6,8 +6,8 @@
 
 -- @install
 
--- Returns a transaction ID slightly above all assigned IDs, by probing until pg_xact_status() reports a future ID. The
--- snapshot's xmax is not enough, because it advances only when transactions end.
+-- Returns a transaction ID slightly above all assigned IDs, by trying higher IDs until pg_xact_status() rejects one as
+-- being in the future. The snapshot's xmax may be too low, because it advances only when transactions end.
 CREATE OR REPLACE FUNCTION multimaster.future_xid() RETURNS xid
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -23,9 +23,12 @@ EXCEPTION WHEN invalid_parameter_value THEN
 END
 $function$;
 
--- Whether a catalog row is frozen, according to the flag in the catalog's data file (bufpage.h, htup_details.h). The
--- file is recent enough: a row whose xmin has been reused was frozen 2^31 transactions ago, so a checkpoint has written
--- it. For a new row, the file may have nothing at that position, or an earlier row.
+-- Whether a catalog row is frozen. SQL does not show the flag, so it is read from the catalog's data file (bufpage.h,
+-- htup_details.h).
+--
+-- The file lags behind shared buffers, but that is harmless. A row whose xmin has been reused was frozen 2^31
+-- transactions ago, so a checkpoint has written it. For a new row, the file may have nothing at that position, or a
+-- different row; the result is then false.
 CREATE OR REPLACE FUNCTION multimaster.is_frozen_row(writer xid, catalog oid, place tid) RETURNS boolean
 LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -67,8 +70,10 @@ BEGIN
       RETURN false;
     END;
   END IF;
-  -- Below 2^32 no ID has been reused, so the frozen flag is irrelevant. The file of a user's table is never read,
-  -- because any role can call this function.
+  -- Skip the test for a frozen row in two cases:
+  --
+  -- - Before transaction 2^32, no ID has been reused, so the row cannot be an old one with the same xmin.
+  -- - The test reads the relation's file. Any role can call this function, so it must not do that for a user's table.
   IF full_xid < 4294967296 OR catalog >= 16384 THEN RETURN true; END IF;
   RETURN multimaster.is_frozen_row(writer, catalog, place) IS NOT TRUE;
 END

@@ -18,7 +18,7 @@ BEGIN
 END
 $function$;
 
--- Runs a statement inside a function, so that the event triggers treat it as a nested statement (ddl/ddl.sql).
+-- Runs a schema statement inside a function, so that the event triggers send it to the other nodes (ddl/ddl.sql).
 CREATE OR REPLACE FUNCTION multimaster.execute_nested(statement text) RETURNS void
 LANGUAGE plpgsql AS $function$
 BEGIN

@@ -56,8 +56,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   )
 $function$;
 
--- Runs a statement without firing ordinary event triggers, whether the proxy's or a user's. on_ddl_end() fires even in
--- replica mode, so multimaster.quiet makes it skip the statement, which it may have issued itself.
+-- Runs a statement in replica mode, so that ordinary event triggers do not fire, whether the proxy's or a user's. The
+-- trigger on_ddl_end() fires even in that mode, and may itself be the caller, so multimaster.quiet tells it to return.
 CREATE OR REPLACE FUNCTION multimaster.execute_quietly(statement text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET session_replication_role = replica SET multimaster.quiet = on AS $function$
@@ -66,8 +66,9 @@ BEGIN
 END
 $function$;
 
--- Switches a client's session from replica mode to 'origin' and back, so that the event triggers fire for one schema
--- statement. Any role can call this function, so it sets 'replica' only if it left that mode in the same transaction.
+-- Takes a client's session out of replica mode, so that the event triggers fire for one schema statement, or puts it
+-- back afterwards. Any role can call this function, so it enters replica mode only to undo an earlier call in the same
+-- transaction.
 CREATE OR REPLACE FUNCTION multimaster.switch_triggers(mode text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

@@ -1,5 +1,5 @@
--- Marks by which the installed functions record facts about a session or transaction, mostly in ways that survive RESET
--- ALL. Each fragment is an SQL expression or statement that works with any search_path.
+-- Fragments that record and test facts about a session or transaction, such as "has created a temporary object". Most
+-- of these marks survive RESET ALL. Each fragment is an SQL expression or statement that works with any search_path.
 
 -- @define was_ever_set(name)
 -- Whether a custom setting was ever set. It stays defined until the backend exits, even after a reset or a rollback.

@@ -18,8 +18,11 @@ CREATE TABLE IF NOT EXISTS multimaster.begun ();
 COMMENT ON TABLE multimaster.begun
   IS 'Always empty. It is read when a schema statement begins, which PostgreSQL counts.';
 
--- Records the locks on these catalogs as legitimate. The proxy's functions call this when they write to a catalog. For
--- a single catalog, an additional ROW SHARE lock records the same fact in a way that survives RESET ALL.
+-- Records the locks on these catalogs as legitimate, so that refuse_catalog_writes() does not mistake them for a
+-- client's direct write. The proxy's functions call this when they write to a catalog.
+--
+-- The locks are recorded in a setting, which RESET ALL clears. If only one catalog is given, it is also locked in ROW
+-- SHARE mode, as a mark that survives RESET ALL.
 CREATE OR REPLACE FUNCTION multimaster.explain_locks(catalogs regclass[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -34,7 +37,8 @@ BEGIN
 END
 $function$;
 
--- Records the transaction's current catalog locks and row counts as legitimate, as the baseline for the next check.
+-- Records the transaction's current catalog locks and counts of changed catalog rows as legitimate. From then on,
+-- refuse_catalog_writes() objects only to further locks and changes.
 CREATE OR REPLACE FUNCTION multimaster.note_catalog_locks() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -46,8 +50,8 @@ BEGIN
     RETURN;
   END IF;
   PERFORM set_config('multimaster.catalog_rows', changed, true);
-  -- A transaction that has changed thousands of relations holds so many locks that reading pg_locks is too slow. In
-  -- that case, every catalog with changed rows is recorded instead.
+  -- Record the catalogs that pg_locks shows as locked. After changes to thousands of relations, pg_locks is too large
+  -- to read quickly, so the ELSE branch records every catalog that has changed rows.
   IF {{changedRows('pg_class'::regclass)}} < 2000 THEN
     PERFORM set_config('multimaster.locked_catalogs',
       ({{explained_locks}} || jsonb_object_agg(l.relation, {{changedRows(l.catalog)}}))::text, true)
@@ -68,9 +72,9 @@ DECLARE
 BEGIN
   IF is_counted AND {{all_changed_rows}} = coalesce(nullif(current_setting('multimaster.catalog_rows', true), ''), '0')
   THEN RETURN; END IF;
-  -- A C function can drop an object without firing an event trigger. The only trace is a lock on an object that no
-  -- longer exists. DROP statements leave such locks too, so the check applies only if the transaction has run no schema
-  -- statement, or if catalog rows were deleted after its last schema statement.
+  -- Refuse the transaction if a C function has dropped an object without firing an event trigger. The only trace is a
+  -- lock on an object that no longer exists. DROP statements leave such locks too, so the check applies only if the
+  -- transaction has run no schema statement, or if catalog rows were deleted after its last schema statement.
   IF (CASE WHEN current_setting('multimaster.dropped_rows', true) <> ''
     THEN {{dropped_rows}}::text <> current_setting('multimaster.dropped_rows', true)
       AND {{statements_begun}} = current_setting('multimaster.begun', true)
@@ -81,10 +85,12 @@ BEGIN
           WHEN l.locktype = 'relation' THEN pg_table_is_visible(l.relation) IS NULL
           WHEN l.classid = ANY ({{SCHEMA_CATALOGS}}) THEN pg_describe_object(l.classid, l.objid, 0) IS NULL END)
         AND bool_or(CASE l.mode
-          -- Exception: a schema statement has run, but RESET ALL has cleared the count that was recorded after it.
+          -- Raise no error if a schema statement has run and RESET ALL has since cleared multimaster.dropped_rows. That
+          -- statement may have dropped the object.
           WHEN 'AccessShareLock' THEN l.relation = 'multimaster.begun'::regclass
             AND coalesce(current_setting('multimaster.dropped_rows', true), '') = ''
-          -- Exception: DROP EVENT TRIGGER and CLUSTER also drop objects without firing an event trigger.
+          -- Raise no error after DROP EVENT TRIGGER or CLUSTER, which legitimately drop objects without firing an event
+          -- trigger.
           WHEN 'AccessExclusiveLock' THEN l.classid = 'pg_event_trigger'::regclass
             OR (SELECT i.indisclustered FROM pg_index i WHERE i.indexrelid = l.relation) END) IS NOT TRUE
       FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype IN ('relation', 'object')
@@ -121,7 +127,8 @@ BEGIN
 END
 $function$;
 
--- Checks the catalog locks before each schema statement of a client, and records them after it.
+-- Before each schema statement of a client, refuses any direct catalog write that the transaction has made so far.
+-- After the statement, records the catalog locks that it has taken as legitimate.
 CREATE OR REPLACE FUNCTION multimaster.on_catalog_locks() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -137,9 +144,10 @@ BEGIN
 END
 $function$;
 
--- Like execute_quietly(), for a statement that changes no rows and drops nothing. execute_quietly() changes
--- session_replication_role, which discards all cached plans of the session, including those of the event triggers. From
--- PostgreSQL 17 on, this function turns off event_triggers instead, which keeps the plans.
+-- Runs a statement without firing event triggers. The statement must change no rows and drop nothing.
+--
+-- From PostgreSQL 17 on, this function turns off event_triggers, which keeps the session's cached plans. Its fallback,
+-- execute_quietly(), changes session_replication_role, which discards all plans, including those of the event triggers.
 CREATE OR REPLACE FUNCTION multimaster.execute_keeping_plans(statement text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -172,8 +180,8 @@ WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation < 
   AND k.catalog = ANY ({{SCHEMA_CATALOGS}})
 
 -- @define explained_locks
--- The catalog locks that were recorded as legitimate, as a JSON object. Each key is the OID of a catalog or its index,
--- and the value is the catalog's count of changed rows at the time of recording.
+-- The catalog locks that are known not to come from a client's direct write, as a JSON object. Each key is the OID of a
+-- catalog or its index. The value is the catalog's count of changed rows when the lock was recorded.
 coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb
 
 -- @define statements_begun
@@ -191,7 +199,7 @@ EXISTS (SELECT FROM pg_locks d WHERE d.pid = pg_backend_pid()
 
 -- @define begin_statement
 -- PL/pgSQL that checks for direct catalog writes before a schema statement, and counts the statement. The check is
--- skipped inside another schema statement, whose own locks have not been recorded yet.
+-- skipped inside another schema statement, because it would mistake the outer statement's locks for direct writes.
 IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
   PERFORM multimaster.refuse_catalog_writes();
 END IF;
@@ -203,7 +211,7 @@ PERFORM FROM multimaster.begun;
   + pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass))
 
 -- @define has_changed_catalogs
--- Whether the statistics counters show a change in a catalog of schema objects, or in a catalog that unseen-changes.sql
--- checks. Works with any search_path.
+-- Whether the statistics counters show a change in the catalogs of schema objects, large objects, or shared objects
+-- such as roles. Works with any search_path.
 EXISTS (
   SELECT FROM pg_catalog.unnest({{PROBED_CATALOGS}}) c WHERE {{changedRows(c)}} OPERATOR(pg_catalog.>) 0)

@@ -1,9 +1,11 @@
--- Fires deferred triggers early, for transactions that are not prepared or in which PREPARE TRANSACTION would fire them
--- too late. With SET CONSTRAINTS ALL IMMEDIATE alone, deferred keys would be checked as soon as a trigger writes a row.
--- The triggers are therefore fired by name, while the keys remain deferred.
+-- Fires deferred triggers before the commit. This is needed if the transaction cannot be prepared, or if PREPARE
+-- TRANSACTION would fire them too late, as when they take advisory locks.
 --
--- A trigger that was fired in this way is no longer deferred. The transaction therefore fails if one deferred trigger
--- changes rows that activate another.
+-- SET CONSTRAINTS ALL IMMEDIATE alone would also check deferred foreign and unique keys as soon as a trigger writes a
+-- row. The triggers are therefore set to IMMEDIATE by name, while the keys remain deferred.
+--
+-- These triggers then stay immediate. The transaction is therefore refused if one deferred trigger changes rows that
+-- activate another.
 
 -- @install
 
@@ -22,14 +24,17 @@ BEGIN
       SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'))
     GROUP BY 1
   ) c
-  -- Return nulls unless the role can name every constraint. A partial list would change the firing order.
+  -- Return nulls if the role lacks access to the schema of any constraint, and so cannot name it in SET CONSTRAINTS.
+  -- Listing only the others would change the firing order.
   HAVING bool_and(c.can_be_named);
 END
 $function$;
 
 -- For each initially deferred trigger in `list`, counts the row changes that activate it. The statistics cannot show
--- whether an UPDATE met a trigger's condition, so updates are not counted for a conditional trigger. They are also not
--- counted for a trigger that updates its own table, which must have a condition to end the recursion.
+-- whether an UPDATE met a trigger's condition, so updates are not counted for:
+--
+-- - a trigger with a WHEN clause or a column list;
+-- - a trigger that updates its own table, because it must test some condition to end the recursion.
 CREATE OR REPLACE FUNCTION multimaster.deferred_events(list text) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -65,8 +70,9 @@ BEGIN
 END
 $function$;
 
--- Raises an error if firing the triggers in `list` activated one of them again, because that trigger then fired
--- immediately instead of being deferred. `events` and `changed` are the counts from before the firing.
+-- Runs after the deferred triggers in `list` were set to IMMEDIATE. Raises an error if their writes activated a trigger
+-- in `list`, which then fired at once although it should have been deferred. `events` and `changed` are the results of
+-- deferred_events() and changed_user_rows() from before the triggers fired.
 CREATE OR REPLACE FUNCTION multimaster.refuse_caused(list text, events jsonb, changed numeric) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -74,7 +80,8 @@ DECLARE
 BEGIN
   SELECT t.* INTO caused FROM jsonb_each(multimaster.deferred_events(list)) e JOIN pg_trigger t ON t.oid = e.key::oid
   WHERE e.value > events -> e.key ORDER BY t.tgname LIMIT 1;
-  -- If only one row was changed, the trigger saw the same data as it would have seen when deferred.
+  -- If the triggers changed only one row in total, firing at once was harmless: the activated trigger saw the same data
+  -- as if it had been deferred.
   IF NOT FOUND OR multimaster.changed_user_rows() = changed + 1 THEN RETURN; END IF;
   RAISE EXCEPTION 'trigger "%" on table % cannot be deferred for rows that a deferred trigger changes',
     caused.tgname, caused.tgrelid::regclass USING ERRCODE = 'feature_not_supported', CONSTRAINT = caused.tgname,

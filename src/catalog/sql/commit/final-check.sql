@@ -20,8 +20,9 @@ BEGIN
 END
 $do$;
 
--- Inserts and deletes a row, and returns the command ID of the insert. The insert queues the final check unless
--- `look.command` is null. Sequential scans are disabled, because they would make SERIALIZABLE transactions conflict.
+-- Inserts a row into multimaster.last_look, deletes it, and returns the command ID of the insert. Unless `look.command`
+-- is null, the insert queues the deferred trigger that runs the final check. Sequential scans are disabled, because
+-- they would make SERIALIZABLE transactions conflict.
 CREATE OR REPLACE FUNCTION multimaster.write_last_look(look multimaster.last_look) RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = origin SET enable_seqscan = off
 SET jit = off AS $function$
@@ -34,8 +35,8 @@ BEGIN
 END
 $function$;
 
--- Queues the final check, and returns null. `is_known` is true if the session knows that the database has deferrable
--- triggers; otherwise the function searches pg_trigger for them.
+-- Queues the final check if the database has deferrable triggers, and returns null. The caller passes `is_known` as
+-- true if it already knows of such triggers, which saves a search of pg_trigger.
 CREATE OR REPLACE FUNCTION multimaster.look_last(is_known boolean) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -59,8 +60,8 @@ DECLARE
   command bigint := multimaster.write_last_look(NULL);
   obstacle text;
 BEGIN
-  -- Four commands are the proxy's own: two inserts and two deletes. Any more mean that another trigger has written, so
-  -- the check is queued again.
+  -- Since this check was queued, write_last_look() has used four command IDs, for two inserts and two deletes. If more
+  -- were used, another trigger has written rows and may have queued further triggers, so queue the check behind those.
   IF command > new.command + 4 THEN
     PERFORM multimaster.write_last_look((command, true, new.catalog_rows, new.shared_rows));
     RETURN NULL;
@@ -78,7 +79,8 @@ BEGIN
       USING ERRCODE = 'feature_not_supported', HINT = 'Run SET CONSTRAINTS ALL IMMEDIATE before COMMIT.';
   END IF;
   IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
-  -- A message with the session's state applies to the rows before it, so the triggers' rows need another message.
+  -- If the session's roles and settings were sent to the other nodes, send them again. Such a message applies only to
+  -- the rows before it, so the earlier one does not cover the rows that deferred triggers have written.
   IF current_setting('multimaster.session_told', true) <> '' THEN
     PERFORM multimaster.tell_session(t.names, t.of_user, t.path)
     FROM json_to_record(current_setting('multimaster.session_told')::json)

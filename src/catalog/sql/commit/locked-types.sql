@@ -1,6 +1,9 @@
--- Refuses rows that contain a value of a row type that the same transaction has created or altered, and therefore
--- locked. Such a row would cause a deadlock. Logical decoding must open the type to output the value, so it waits for
--- the lock. The lock is held until the commit is decided, and that commit and all later commits wait for the decoder.
+-- Refuses a transaction that creates or alters a row type and also stores a value of that type. Its commit would
+-- deadlock:
+--
+-- - The transaction holds a lock on the type until its commit is decided.
+-- - Logical decoding must open the type to output the value, so it waits for that lock.
+-- - This commit, and every later one, waits for the decoder.
 --
 -- The check includes the types that contain the row type: arrays, domains, ranges and other row types.
 

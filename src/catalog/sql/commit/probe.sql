@@ -40,7 +40,8 @@ BEGIN
       THEN ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE {{may_be_used}}) END
   INTO has_changed_catalogs, used;
   IF has_changed_catalogs THEN
-    -- A new row in pg_trigger (OID 2620) also needs the full probe, as the trigger may be deferred (final-check.sql).
+    -- Return null, which makes the session run the full probe, if a catalog change needs more work before the commit. A
+    -- new row in pg_trigger (OID 2620) counts too: the trigger may be deferred, which requires the final check.
     IF {{unseen_rows(OPERATOR(pg_catalog.+))}} OPERATOR(pg_catalog.+) {{unreported_rows}}
       OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.>) 0
     THEN
@@ -52,7 +53,8 @@ BEGIN
     PERFORM multimaster.tell_digest();
   END IF;
   {{refuse_long_rows}}
-  -- This test reads the transaction's locks, so it must precede the check of sequences, which locks them.
+  -- The tests in this branch inspect the transaction's locks. They must run before the sequences are checked below,
+  -- because reading a sequence adds a lock.
   IF {{may_be_unprepared}} THEN
     IF {{created_temporary_view}} THEN RETURN NULL; END IF;
     IF multimaster.changes_only_temporary() THEN
@@ -128,8 +130,8 @@ pg_catalog.pg_stat_get_xact_blocks_fetched({{sequence}}) OPERATOR(pg_catalog.>) 
 {{was_read(s.seqrelid)}} OR s.seqcache OPERATOR(pg_catalog.>) 1
 
 -- @define check_sequence_range
--- Sets FOUND if the sequence in the variable `one` is within the range in which it needs no allocation. Reading the
--- value here makes the sequence appear used to later checks.
+-- Sets FOUND if the commit need not allocate values of the sequence in the variable `one`. That is so while its last
+-- value is between quiet_low and quiet_high. As a side effect of this read, later checks consider the sequence used.
 PERFORM FROM multimaster.sequence_run k
 WHERE k.sequence OPERATOR(pg_catalog.=) one AND k.filenode OPERATOR(pg_catalog.=) pg_catalog.pg_relation_filenode(one)
   AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.>=) k.quiet_low
@@ -149,6 +151,7 @@ pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'r
 {{has_had_temporary}} OR {{uses_postgres_fdw}}
 
 -- @define emit_gid(answer)
--- Writes the gid to the WAL, and yields `answer`. This is an expression because PERFORM would start a query.
+-- Writes the gid to the WAL, and yields `answer`. PL/pgSQL evaluates such an expression faster than a PERFORM
+-- statement, for which it has to start a query.
 CASE WHEN NOT ({{may_emit_gid}}) OR {{hide_prepare}} IS NULL THEN NULL
   WHEN pg_catalog.pg_logical_emit_message_here(true, 'pgmm:gid', gid) IS NOT NULL THEN {{answer}} END

@@ -23,7 +23,7 @@ export const LARGE_OBJECT_ROWS = changedRows(...LARGE_OBJECT_CATALOGS);
 const SHARED = [1260, 1261, 2964, 1262, 1213, 6243, 2396, 3592, 3466];
 export const SHARED_ROWS = changedRows(...SHARED);
 
-/** The additional catalogs that the fragments unseen_rows and unreported_rows read counts of. 1214 is pg_shdepend. */
+/** The catalogs that the probe checks for changes in addition to the schema catalogs. 1214 is pg_shdepend. */
 const UNSEEN_CATALOGS = [...LARGE_OBJECT_CATALOGS, ...SHARED, 1214];
 
 /** Returns an SQL array with the OIDs of CATALOGS and `others`. Works with any search_path. */

@@ -57,11 +57,12 @@ GRANT EXECUTE ON FUNCTION multimaster.refuse_long_rows(bigint, bigint) TO PUBLIC
 1073000000
 
 -- @define long_row_min_chunks
--- A lower bound for the number of TOAST chunks of an oversized row. Compression shrinks a value to about 1% at best.
+-- A row that is too long to decode (1 GB as text) has at least this many TOAST chunks, even at the best compression,
+-- which shrinks a value to about 1%.
 1000
 
 -- @define long_row_min_time
--- A lower bound for the time needed to write an oversized row. Shorter transactions skip the check.
+-- Writing a row that is too long to decode takes at least this long, so shorter transactions are not checked.
 200 ms
 
 -- @define column_length

@@ -1,23 +1,24 @@
 -- Finds the changes of the open transaction that logical decoding does not show:
 --
 -- - Large objects, which are sent to the other nodes from here (large-objects/capture.sql).
--- - Shared objects such as roles and databases, whose statements fire no event trigger. These matter only if the
---   session did not announce the change, because a function, a DO block or a direct catalog write made it. The probe
---   reports them to the session, which then has them sent (roles/shared-objects.sql).
+-- - Shared objects such as roles and databases, whose statements fire no event trigger. The session replicates
+--   top-level statements itself, but does not see changes made by a function, a DO block or a direct catalog write. The
+--   probe reports those to the session, which then sends them (roles/shared-objects.sql).
 --
 -- If the backend's counts of changed rows are zero, nothing has changed, and the check is cheap. A count above zero may
 -- come from an earlier transaction whose statistics have not been flushed, and without track_counts there are no
--- counts. In these cases the functions search for evidence. Commands on roles, their settings and comments leave a lock
--- on the catalog, unless they were rolled back. Other commands leave a row that the transaction wrote, unless they only
--- delete.
+-- counts. In these cases the functions search for other evidence:
 --
--- The parameter `announced` is the result of shared_rows() after the transaction's last announced schema statement.
--- Changes up to that count are already accounted for.
+-- - Commands on roles, their settings and comments leave a lock on the catalog, unless they were rolled back.
+-- - Other commands leave a catalog row that the transaction wrote, unless they only delete.
+--
+-- The parameter `announced` is the result of shared_rows() after the last schema statement that the session replicated
+-- itself. Changes up to that count need not be sent again.
 
 -- @install
 
--- Returns the count of changed rows in shared catalogs. Also records the owner changes and catalog locks so far as
--- accounted for.
+-- Returns the count of changed rows in shared catalogs. Also records the transaction's ownership changes and catalog
+-- locks so far, so that later checks consider only new ones.
 CREATE OR REPLACE FUNCTION multimaster.shared_rows() RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -46,9 +47,12 @@ BEGIN
 END
 $function$;
 
--- The main part of the full probe: refuses changes that cannot be replicated, and sends changes that are not decoded.
--- Returns 'shared objects' if the session must send those and probe again, 'temporary tables' if nothing else was
--- written, and otherwise null.
+-- The main part of the full probe: refuses changes that cannot be replicated, and sends changes that logical decoding
+-- does not show. Returns:
+--
+-- - 'shared objects' if the session must first send changed roles, databases or the like, and then probe again;
+-- - 'temporary tables' if the transaction wrote only temporary tables;
+-- - null otherwise.
 CREATE OR REPLACE FUNCTION multimaster.unseen_change(announced bigint) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -62,7 +66,8 @@ BEGIN
   IF {{changedRows(1260, 1262)}} > 0 OR current_setting('track_counts') <> 'on' THEN
     PERFORM multimaster.refuse_lockout(); END IF;
   IF multimaster.changed_shared_objects(announced) THEN RETURN 'shared objects'; END IF;
-  -- Large objects are sent only after the return above, so that they are sent once, and after any new owner roles.
+  -- After the RETURN above, the session sends the changed roles and calls this function again. Large objects are sent
+  -- below that RETURN, so that they are sent only once, and after any new roles that own them.
   IF {{LARGE_OBJECT_ROWS}} > 0 OR current_setting('track_counts') <> 'on' THEN
     PERFORM multimaster.tell_large_objects();
   END IF;

@@ -33,8 +33,8 @@ BEGIN
       SELECT 'index' AS kind, c.relname AS name, false AS not_null
       FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
       WHERE i.indrelid = t.oid AND {{is_own_row(c)}}
-        -- Require new column rows too. CLUSTER or REINDEX inside a function rewrites the pg_class row of an existing
-        -- index, and does so only on this node.
+        -- An index is new only if the transaction wrote its pg_attribute rows too. CLUSTER or REINDEX inside a function
+        -- updates the pg_class row of an existing index, and does so only on this node.
         AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND {{is_own_row(a)}} OFFSET 0)
       UNION ALL
       SELECT 'constraint', k.conname, k.contype = 'n' FROM pg_constraint k
@@ -52,9 +52,10 @@ BEGIN
 END
 $function$;
 
--- Renames an index or sequence that this transaction created to the origin's name, `wanted`, and returns whether that
--- succeeded. The object got a numeric suffix here because another object, which may since have been dropped, had the
--- name. The rename waits for any open transaction that is taking the name, so that the conflict is detected.
+-- Gives a new index or sequence the name that it has on the origin, `wanted`, and returns whether that succeeded. For
+-- example, replay may have created t_a_idx1 because t_a_idx was taken, by an object that may since have been dropped.
+--
+-- If another open transaction is taking the same name, the rename waits for it, so that the conflict is detected.
 CREATE OR REPLACE FUNCTION multimaster.take_name(kind text, schema text, relation text, wanted text) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -1,6 +1,6 @@
--- Replicates the clustered mark of indexes. CLUSTER inside a function fires no event trigger, so it rewrites the table
--- only on the origin. The mark that it sets on the index is part of the schema, so the other nodes must set it too,
--- unless a replayed statement has already done so.
+-- Replicates pg_index.indisclustered. CLUSTER inside a function fires no event trigger, so it rewrites the table only
+-- on the origin. The flag that it sets on the index is part of the schema, so the other nodes must set it too, unless a
+-- replayed statement has already done so.
 
 -- @install
 
@@ -23,8 +23,8 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.send_clustered_indexes() TO PUBLIC;
 
 -- @define send_clustered_indexes
--- PL/pgSQL that sends the marks only if CLUSTER may have run. CLUSTER inserts a row into pg_class when it rewrites the
--- table, and updates a row of pg_index when it marks the index.
+-- PL/pgSQL that sends the indisclustered flags only if CLUSTER may have run. CLUSTER inserts a row into pg_class when
+-- it rewrites the table, and updates a row of pg_index when it sets the flag.
 IF pg_stat_get_xact_tuples_inserted('pg_class'::regclass) > 0
   AND pg_stat_get_xact_tuples_updated('pg_index'::regclass) > 0 OR current_setting('track_counts') <> 'on'
 THEN PERFORM multimaster.send_clustered_indexes(); END IF;

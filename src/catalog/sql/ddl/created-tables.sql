@@ -121,7 +121,8 @@ BEGIN
 END
 $function$;
 
--- Before a commit, sends the definition and rows of each new table that neither the session nor an event trigger saw.
+-- Before a commit, sends the definition and rows of each table whose creation was not captured for the other nodes, as
+-- happens with EXPLAIN ANALYZE CREATE TABLE AS inside a function.
 CREATE OR REPLACE FUNCTION multimaster.tell_new_tables() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -42,9 +42,9 @@ BEGIN
 END
 $function$;
 
--- Stores the roles and settings of an unannounced statement in `multimaster.ddl_caller`. To see the caller's values,
--- this function must have neither SECURITY DEFINER nor a SET clause. It fires immediately before the trigger that reads
--- the setting, so it overwrites any value that a client has forged.
+-- Stores the roles and settings of a schema statement in `multimaster.ddl_caller`, if the event triggers have to send
+-- that statement to the other nodes. To see the caller's values, this function must have neither SECURITY DEFINER nor a
+-- SET clause. It fires immediately before the trigger that reads the setting, and so overwrites any forged value.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_caller() RETURNS event_trigger
 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -74,8 +74,9 @@ BEGIN
 END
 $function$;
 
--- Sends an unannounced statement to the other nodes, as the call stack that contains its text. An SQL string with
--- several statements is sent once per statement, with a number that identifies the statement within the string.
+-- Sends the other nodes a schema statement that the proxy has not sent itself, typically one inside a function. The
+-- message has the call stack, from which replay extracts the SQL. If that SQL has several statements, it is sent once
+-- for each, with a number that selects the statement.
 CREATE OR REPLACE FUNCTION multimaster.tell_statement(tag text, stack text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -83,7 +84,7 @@ DECLARE
   body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
   sources text[];
   texts jsonb := coalesce(nullif(multimaster.get_sealed('ddl_texts', transaction_timestamp()), ''), '{}')::jsonb;
-  -- The body for statements that are generated from the catalogs, which always use standard-conforming strings.
+  -- The variant of `body` for SQL that is generated from the catalogs, which always has standard-conforming strings.
   described jsonb := jsonb_set(body, '{settings,standard_conforming_strings}', '"on"');
 BEGIN
   IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN
@@ -101,8 +102,9 @@ BEGIN
     SELECT array_agg(DISTINCT p.prosrc) INTO sources FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
     WHERE l.lanname = 'sql' AND p.proname = substring(called FROM '^SQL function "([^\n]*)" statement');
   END IF;
-  -- The other nodes cannot run CREATE TABLE with LIKE of a temporary table, so the resulting definition is sent. The
-  -- proxy leaves such a statement unannounced even at the top level, where it has no call stack.
+  -- The other nodes cannot run CREATE TABLE ... (LIKE a temporary table), so send the definition of the new table. A
+  -- call stack of one line also means this case: the proxy leaves even a top-level statement of this kind to the event
+  -- triggers.
   IF tag = 'CREATE TABLE' AND (strpos(stack, E'\n') = 0 OR multimaster.copies_temporary(concat(called, sources[1])))
   THEN
     PERFORM multimaster.write_statement(
@@ -128,7 +130,8 @@ BEGIN
     body := body || jsonb_build_object('temporary', multimaster.temporary_names(concat(called, sources[1])));
   END IF;
   IF tag ~ '^(CREATE|ALTER) .*TABLE$' AND concat(called, sources[1]) ~* 'partition' THEN
-    -- Replay inserts the bound into the client's SQL, so backslashes must be escaped for the client's settings.
+    -- Replay substitutes this partition bound into the client's SQL, so backslashes must be doubled if the client has
+    -- standard_conforming_strings off.
     body := body || jsonb_build_object('bound', replace(multimaster.new_bound(tag), chr(92),
       repeat(chr(92), CASE body #>> '{settings,standard_conforming_strings}' WHEN 'off' THEN 2 ELSE 1 END)));
   END IF;
@@ -136,7 +139,8 @@ BEGIN
 END
 $function$;
 
--- Classifies a schema statement when it starts, and pushes its letter onto `multimaster.ddl_stack`.
+-- At the start of a schema statement, decides whether the event triggers must send it to the other nodes. The decision
+-- is pushed onto `multimaster.ddl_stack` as a letter: u (send), a (do not send) or e (extension script).
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_start() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
@@ -160,7 +164,8 @@ BEGIN
     state := 'e';
   ELSIF NOT multimaster.is_active() OR tg_tag IN ('REINDEX', 'CLUSTER', 'VACUUM', 'ANALYZE') THEN
     state := 'a';
-  -- Event triggers do not report which tables these commands affect, so rely on the proxy's classification.
+  -- Do not send a statement that names only temporary tables. Event triggers do not report the tables of these
+  -- commands, so the proxy passes that fact in multimaster.of_temporary.
   ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS', 'DROP RULE') AND of_temporary = 'on' THEN
     state := 'a';
   ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS') AND of_temporary = 'some' THEN
@@ -173,7 +178,8 @@ BEGIN
       PERFORM multimaster.set_sealed('passing_functions', statement_timestamp(),
         ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text);
     END IF;
-    -- Keep the call stack for second-run.sql, without its first line, which describes this function.
+    -- Save the call stack, because later checks search it for the statement's text (running_text in second-run.sql).
+    -- The first line is omitted, as it describes this function.
     context := coalesce(substring(called FROM '\n.*'), '');
     IF {{runs_extension_script}} THEN
       state := 'e';
@@ -198,7 +204,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema()
 $function$;
 
--- The schema in which the session is creating a temporary view (temporary/tables.sql), or null.
+-- The staging schema in which the session is creating a temporary view (temporary/tables.sql), or null.
 CREATE OR REPLACE FUNCTION multimaster.view_workshop() RETURNS oid
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -225,8 +231,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   ), false)
 $function$;
 
--- Sends an unannounced statement when it has finished. This trigger must fire before users' event triggers, because
--- they may run statements that depend on this statement, and replay needs the same order.
+-- Sends a finished schema statement to the other nodes, unless the proxy has sent it already. This trigger must fire
+-- before users' event triggers: those may run statements that depend on this one, and must be replayed after it.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_statement() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
@@ -240,9 +246,10 @@ BEGIN
   GET DIAGNOSTICS called = PG_CONTEXT;
   IF tg_tag = 'CREATE VIEW' THEN PERFORM multimaster.allow_in_view_workshop(false); END IF;
   IF state IN ('a', '') THEN
-    -- Refuse the statement if a function that it called has cleared `multimaster.ddl_stack`, or has restored the value
-    -- of an announced statement. The listed commands can lose the setting legitimately: by committing internally, or by
-    -- a RESET ALL in an extension's script.
+    -- A function that the statement called may have tampered with `multimaster.ddl_stack` to keep the statement from
+    -- being replicated. Refuse the statement if its entry is missing, or if it is nested but marked 'a' (already sent).
+    -- The listed commands can lose their entry legitimately: by committing internally, or by a RESET ALL in an
+    -- extension's script.
     IF (CASE WHEN {{is_nested}} THEN tg_tag <> 'REINDEX'
       ELSE state = '' AND NOT tg_tag ~ '^((CREATE|DROP) INDEX|ALTER TABLE|REINDEX|(CREATE|ALTER) EXTENSION)$' END)
     THEN
@@ -250,7 +257,8 @@ BEGIN
     END IF;
     RETURN;
   END IF;
-  -- A concurrent refresh uses true temporary tables internally, and no event trigger fires for them.
+  -- A concurrent refresh uses true temporary tables internally, which prevents PREPARE TRANSACTION. No event trigger
+  -- fires for those tables, so record their use here.
   IF tg_tag = 'REFRESH MATERIALIZED VIEW' AND called ~* '\mconcurrently\M|\nSQL function' THEN
     PERFORM multimaster.mark_own_kind();
   END IF;
@@ -275,7 +283,7 @@ BEGIN
       SELECT FROM pg_event_trigger_ddl_commands() c
         LEFT JOIN pg_class r ON c.classid = 'pg_class'::regclass AND r.oid = c.objid
       WHERE c.schema_name = 'pg_temp' AND coalesce(r.relpersistence, 't') = 't'
-        -- The functions that temporary/functions.sql emulates do not prevent PREPARE TRANSACTION.
+        -- Ignore the temporary functions that the proxy emulates, because they do not prevent PREPARE TRANSACTION.
         AND called !~ 'multimaster\.create_temporary_function'
     ) THEN
       -- The object is a true temporary object, so the transaction cannot be prepared (transactions/unprepared.sql).
@@ -288,8 +296,9 @@ BEGIN
 END
 $function$;
 
--- Counts the schema statements that an SQL string with several statements has run in this transaction. Replay uses the
--- count to pick the right statement from the string. A rollback to a savepoint restores the earlier count.
+-- Counts how many schema statements the transaction has run from one multi-statement string, such as the argument of
+-- EXECUTE. Replay receives the whole string, and uses the count to pick the right statement. A rollback to a savepoint
+-- restores the earlier count.
 CREATE OR REPLACE FUNCTION multimaster.count_statement(stack text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -303,7 +312,8 @@ BEGIN
 END
 $function$;
 
--- Pops the finished statement from `multimaster.ddl_stack`, and sends the defaults that could differ between nodes.
+-- Pops the finished statement from `multimaster.ddl_stack`. Also sends the origin's value of each column or domain
+-- default that the other nodes could evaluate differently.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_check() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -332,13 +342,14 @@ BEGIN
     WHERE c.classid = 'pg_type'::regclass;
   ELSIF tg_tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
     PERFORM multimaster.refuse_firing_on_replay(tg_tag);
-    -- Mark the end of the extension's script. The proxy emits this message only for statements that it announced.
+    -- Mark the end of the extension's script in the WAL. The proxy emits this message only for top-level statements.
     PERFORM pg_logical_emit_message(true, 'pgmm:end', '');
   END IF;
 END
 $function$;
 
--- Records in `multimaster.ddl_stack` whether an unannounced statement has dropped permanent objects.
+-- For a statement that the event triggers must send, records in `multimaster.ddl_stack` what it has dropped: d for
+-- permanent objects, or m for a mix of permanent and temporary objects.
 CREATE OR REPLACE FUNCTION multimaster.on_drop_check() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -348,7 +359,8 @@ DECLARE
   passing oid[] := coalesce(nullif(multimaster.get_sealed('passing_functions', statement_timestamp()), ''), '{}');
 BEGIN
   IF pg_my_temp_schema() <> 0 THEN
-    -- Lock the temporary schema. parking_obstacle() takes that lock as the sign that a temporary object was dropped.
+    -- If a temporary object was dropped, lock the temporary schema as a marker. parking_obstacle() finds that lock, and
+    -- a client's PREPARE TRANSACTION is then refused, as on a single server.
     PERFORM pg_get_object_address('schema', ARRAY[pg_my_temp_schema()::regnamespace::text], '{}')
     FROM pg_event_trigger_dropped_objects() d WHERE d.is_temporary LIMIT 1;
   END IF;
@@ -362,7 +374,8 @@ BEGIN
     PERFORM set_config('multimaster.touches_own', 'on', true);
   END IF;
   IF permanent IS NULL THEN RETURN; END IF;
-  -- A mixed DROP is rewritten to list only the permanent objects. DROP OWNED lists no objects, so it is sent unchanged.
+  -- The other nodes lack the temporary objects, so they get a DROP that lists only the permanent ones. DROP OWNED lists
+  -- no objects, so it is sent unchanged.
   IF has_temporary AND tg_tag <> 'DROP OWNED' THEN
     PERFORM set_config('multimaster.dropped',
       concat(tg_tag, ' ', permanent, CASE WHEN current_query() ~* '\mcascade\M' THEN ' CASCADE' END), true);
@@ -374,14 +387,16 @@ BEGIN
 END
 $function$;
 
--- Prepares the tables and sequences that a statement has created or altered for replication. Also fires during replay.
+-- After a schema statement, sets up replication for the tables and sequences that it has created or altered. This
+-- trigger also fires during replay.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_end() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   touched record;
   names jsonb;
 BEGIN
-  -- This step precedes the test of multimaster.quiet, because any role could set that parameter to skip it.
+  -- Take a lock that conflicts with replays that rely on the old definitions. This must precede the early return for
+  -- multimaster.quiet, because any role can set that parameter.
   IF tg_tag IN ('CREATE INDEX', 'CREATE STATISTICS', 'ALTER SCHEMA', 'ALTER TYPE', 'ALTER EXTENSION') THEN
     PERFORM multimaster.exclude_lockers(tg_tag);
   END IF;
@@ -394,13 +409,15 @@ BEGIN
     ) THEN RETURN; END IF;
   END IF;
   IF NOT multimaster.is_active() THEN RETURN; END IF;
-  -- Refuse a client's unannounced statement in replica mode, because the triggers that would send it do not fire.
+  -- In replica mode, refuse a client's statement that the proxy has not sent to the other nodes itself. The event
+  -- triggers that would send it do not fire in that mode.
   IF NOT multimaster.is_origin() AND current_setting('multimaster.proxy', true) = 'on'
     AND coalesce(current_setting('multimaster.ddl', true), '') = ''
   THEN
     PERFORM multimaster.refuse_nested(tg_tag);
   END IF;
-  -- Skip these steps inside an extension's script, which spells out the names of its objects.
+  -- On the origin, refuse unsupported objects, and send the names that PostgreSQL has generated. Skip this inside an
+  -- extension's script ('e'), which names its objects explicitly.
   IF multimaster.is_origin() AND right(current_setting('multimaster.ddl_stack', true), 1) IS DISTINCT FROM 'e' THEN
     IF {{has_had_temporary}} THEN
       PERFORM multimaster.refuse_temporary_parent(r.oid) FROM pg_event_trigger_ddl_commands() c
@@ -455,7 +472,8 @@ BEGIN
 END
 $function$;
 
--- Deletes the proxy's records of dropped objects, and replaces lost replica identities. Also fires during replay.
+-- Deletes the rows about dropped objects from the proxy's tables. If a table has lost the key or index of its replica
+-- identity, gives it a new replica identity. This trigger also fires during replay.
 CREATE OR REPLACE FUNCTION multimaster.on_drop() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -463,8 +481,8 @@ DECLARE
   relation regclass;
 BEGIN
   IF NOT multimaster.is_active() THEN RETURN; END IF;
-  -- Count the statement again for commit/catalog-writes.sql, because DROP INDEX CONCURRENTLY fired its start trigger in
-  -- an earlier transaction.
+  -- A scan of multimaster.begun tells refuse_catalog_writes() that a schema statement has run in this transaction. The
+  -- ddl_command_start trigger does that too, but for DROP INDEX CONCURRENTLY it fired in an earlier transaction.
   IF tg_tag = 'DROP INDEX' THEN PERFORM FROM multimaster.begun; END IF;
   FOR dropped IN
     SELECT d.classid, d.objid, d.object_type, d.address_names FROM pg_event_trigger_dropped_objects() d
@@ -477,14 +495,15 @@ BEGIN
       DELETE FROM multimaster.sequence_run k WHERE k.sequence = dropped.objid;
       DELETE FROM multimaster.sequence_block k WHERE k.sequence = dropped.objid;
     ELSE
-      -- Dropping a type or a function can cascade to a primary key. No reported command names the table in that case,
-      -- so its replica identity is fixed here.
+      -- Dropping a type or a function can cascade to a table's primary key. pg_event_trigger_ddl_commands() does not
+      -- report the table in that case, so its replica identity is fixed here.
       relation := to_regclass(format('%I.%I', dropped.address_names[1], dropped.address_names[2]));
       IF relation IS NOT NULL THEN PERFORM multimaster.fix_identity(relation); END IF;
     END IF;
   END LOOP;
   IF tg_tag = 'DROP INDEX' THEN
-    -- The index may have been a replica identity. Its table is not reported, so search for tables that lost theirs.
+    -- The index may have been a table's replica identity. The event does not name the table, so search for tables whose
+    -- replica identity index is missing.
     PERFORM multimaster.fix_identity(c.oid) FROM pg_class c WHERE c.relreplident = 'i' AND c.relpersistence = 'p'
       AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisreplident);
   END IF;
@@ -496,11 +515,12 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.passing_functions() TO PUBLIC;
 
 -- @define is_unannounced
--- Whether the current statement is unannounced, in which case the triggers must send it when it has finished.
+-- Whether the event triggers must send the current statement to the other nodes, because the proxy has not done so.
 pg_catalog."right"(pg_catalog.current_setting('multimaster.ddl_stack', true), 1) OPERATOR(pg_catalog.~) '[udm]'
 
 -- @define runs_extension_script
--- Whether the command may run an extension's script. Such a command is sent at its start instead of its end.
+-- Whether the command may run an extension's script. The event triggers send such a command to the other nodes when it
+-- starts, whereas they send other commands when those have finished.
 tg_tag OPERATOR(pg_catalog.~) '^(CREATE|ALTER) EXTENSION$'
 
 -- @define is_nested

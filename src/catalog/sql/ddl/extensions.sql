@@ -2,8 +2,8 @@
 
 -- @install
 
--- Stops pg_repack at its first step. It would swap a table's files on one node only, which schema-digest.sql would
--- refuse only after all the work was done.
+-- Stops pg_repack at its first step, because it would swap a table's files on one node only. The check at COMMIT
+-- (schema-digest.sql) also refuses that swap, but only after pg_repack has done all its work.
 CREATE OR REPLACE FUNCTION multimaster.refuse_repack() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

@@ -44,8 +44,8 @@ DECLARE
   query text := format('multimaster.%I', 'query of ' || view::oid);
   caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
 BEGIN
-  -- Allow calls only from the top level (sql/ddl.ts) or from a top-level DO block. The ownership check below uses the
-  -- session's role, which need not be the real caller inside another function or a security-restricted operation.
+  -- Allow calls only from the top level (sql/ddl.ts) or from a top-level DO block. The ownership check below tests the
+  -- session's role, but another function or a security-restricted operation may be running as a different role.
   GET DIAGNOSTICS called = PG_CONTEXT;
   called := regexp_replace(called, chr(10) || 'PL/pgSQL function inline_code_block ', '');
   IF called ~ (chr(10) || '[^ ]+ function ') OR multimaster.is_restricted() THEN
@@ -70,8 +70,8 @@ BEGIN
   PERFORM multimaster.explain_locks('{pg_class}');
   UPDATE pg_class SET relkind = 'r', relhasrules = false, relreplident = 'f', relacl = NULL WHERE oid = view;
   PERFORM multimaster.execute_quietly(format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', view));
-  -- Copy the stored query tree into a plain view. Parsing the query's text instead would evaluate the domain
-  -- constraints of its constants, which are user code.
+  -- Create a scratch table for the new rows, and a plain view with the materialized view's query. The query is copied
+  -- as a stored tree, because parsing its text could run user code: the domain constraints of its constants.
   PERFORM multimaster.execute_quietly(format(
     'CREATE UNLOGGED TABLE %s AS TABLE %s WITH NO DATA; CREATE VIEW %s WITH (security_invoker) AS TABLE %1$s', fresh,
     view, query));

@@ -4,8 +4,8 @@
 -- @install
 
 -- Returns the highest volatility ('v', 's' or 'i') among the functions that an expression tree calls. A cast through
--- text has the volatility of the target type's input function: 'now'::text::date changes from day to day. Enums are
--- exempt, because their input function reads only catalogs that are equal on all nodes.
+-- text counts as a call of the target type's input function: 'now'::text::date, for example, changes from day to day.
+-- Casts to enums do not count, because their input function reads only catalogs that are equal on all nodes.
 CREATE OR REPLACE FUNCTION multimaster.expression_volatility(expression text) RETURNS "char"
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   WITH called AS (
@@ -80,15 +80,16 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
       SELECT string_agg(':consttype ' || t.oid, ' ')
       FROM regexp_matches(regexp_replace(query, '\mtime\s+zone\M', '', 'gi'),
         '([[:alpha:]_][[:alnum:]_$]*)|"((?:[^"]|"")+)"', 'g') m
-      -- Ignore the row types of tables, or the name of the altered table would itself match.
+      -- Ignore the row types of tables. Otherwise the name of the altered table would count as a date or time type
+      -- whenever the table has such a column.
       JOIN pg_type t ON t.typname = coalesce(lower(m[1]), replace(m[2], '""', '"'))::name
         AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = t.typrelid AND c.relkind <> 'c')
     )) ELSE false END
 $function$;
 
--- Whether a statement computes the same values on every node, judging by its text. Event triggers cannot see the parsed
--- USING clause of a type change. Anything that looks like a call is checked against all functions of that name, and the
--- result is false in case of doubt.
+-- Whether a statement computes the same values on every node; false in case of doubt. The test uses the statement's
+-- text, because event triggers cannot see the parsed USING clause of ALTER COLUMN TYPE. Anything that looks like a call
+-- is checked against all functions of that name.
 CREATE OR REPLACE FUNCTION multimaster.text_is_predictable(query text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT query
@@ -116,9 +117,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     )
 $function$;
 
--- Returns the columns that this transaction added or changed and whose default, or domain default, may differ between
--- nodes. That includes the literal 'now', which each node turns into a different constant. With `only_stored`, returns
--- only columns whose value for existing rows is stored in attmissingval.
+-- Among the columns that this transaction has added or changed, returns those whose default may evaluate differently on
+-- each node. A domain's default counts too, and so does the literal 'now', which each node turns into a different
+-- constant. With `only_stored`, returns only columns whose value for existing rows is stored in attmissingval.
 CREATE OR REPLACE FUNCTION multimaster.unpredictable_columns(relation regclass, only_stored boolean)
 RETURNS SETOF pg_attribute
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -227,7 +228,8 @@ BEGIN
   THEN
     PERFORM multimaster.set_sealed('rewritten', statement_timestamp(),
       ltrim(concat(multimaster.get_sealed('rewritten', statement_timestamp()), ' ', relation::oid)));
-    -- Record the count of inserted rows before the statement's first rewrite. second-run.sql compares it afterwards.
+    -- Save the count of inserted rows before the statement's first rewrite. on_second_run() refuses the statement if
+    -- the count has grown, because the other nodes would insert those rows again.
     PERFORM set_config('multimaster.inserted',
       coalesce(nullif(current_setting('multimaster.inserted', true), ''), {{inserted_rows}}), true);
   END IF;

@@ -30,7 +30,8 @@ BEGIN
 END
 $function$;
 
--- Returns a statement that calls a function of this schema, or runs the fallback on a node with an older proxy.
+-- Returns SQL for another node that calls `function` in schema multimaster. If that node has an older proxy and lacks
+-- the function, the SQL runs `fallback`.
 CREATE OR REPLACE FUNCTION multimaster.call_or_run(function name, arguments text[], fallback text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT format('DO %L', format(
@@ -69,8 +70,9 @@ DECLARE
 BEGIN
   SELECT coalesce(string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum), '') INTO columns FROM pg_attribute a
   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
-  -- If reading the relation can run user code, its owner copies the rows before the message is emitted. User code that
-  -- ran between the message and the rows could redirect the rows to another relation.
+  -- The message below tells replay which relation the rows after it belong to. No user code may run between the two,
+  -- because it could redirect the rows to another relation. So if reading the relation can run user code, the rows are
+  -- first copied to a scratch table, as the relation's owner.
   IF owner IS NOT NULL THEN
     origin := format('multimaster.%I', 'copy of ' || relation::oid);
     source := multimaster.query_for_owner(owner, relation, columns);
@@ -103,13 +105,14 @@ BEGIN
 END
 $function$;
 
--- After a schema statement, converts unlogged relations, and sends the rows and defaults that replay cannot reproduce.
+-- After a schema statement, makes unlogged relations logged, and sends rows and defaults that replay cannot reproduce.
 CREATE OR REPLACE FUNCTION multimaster.on_rows() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   rewritten oid[] :=
     string_to_array(nullif(multimaster.get_sealed('rewritten', statement_timestamp()), ''), ' ')::oid[];
-  -- A nested statement is sent when it has finished, so the rows that it wrote precede it and must be sent again.
+  -- Whether the statement runs inside a function. Such a statement reaches the WAL only when it has finished. The rows
+  -- of a CREATE TABLE AS then precede the statement that creates their table, and must be sent again.
   nested boolean := coalesce(current_setting('multimaster.ddl_stack', true), '') ~ '[ud]$';
   touched record;
 BEGIN

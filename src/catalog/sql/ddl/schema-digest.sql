@@ -40,7 +40,7 @@ BEGIN
 END
 $function$;
 
--- Lists the objects that the names in a relation's expressions were resolved to. PostgreSQL versions record
+-- Lists the objects that a relation's defaults, checks, policies and rules refer to. PostgreSQL versions record
 -- dependencies differently, so the list is compared only between servers of the same version.
 CREATE OR REPLACE FUNCTION multimaster.describe_dependencies(relation oid) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
@@ -93,13 +93,15 @@ DECLARE
   sees_all boolean := current_setting('transaction_isolation') = 'read committed';
   classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE {{may_have_changed(pg_class)}} AND {{is_own_row(c)}});
   redefined oid[] := ARRAY(SELECT DISTINCT l.relation FROM pg_locks l
-    -- Each of these modes conflicts with itself, so no other transaction changes the relation's parts meanwhile.
+    -- Each of these lock modes conflicts with itself, so no other transaction can be changing the relation's
+    -- definition.
     WHERE l.pid = pg_backend_pid() AND l.relation >= 16384
       AND l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'));
   swapped regclass;
 BEGIN
-  -- Detect two relations whose files were swapped, as pg_repack does and no SQL statement can. The relations must also
-  -- be of the same kind and width, because after OID wraparound a file number can equal an unrelated relation's OID.
+  -- Detect two relations whose files were swapped, which pg_repack does but no SQL statement can. The sign is that one
+  -- relation's relfilenode is the other's OID. After OID wraparound that can be a coincidence, so the two must also
+  -- have the same relkind and number of columns.
   SELECT c.oid INTO swapped FROM {{relations_of(classes)}}
   WHERE CASE WHEN c.relfilenode <> c.oid AND c.relfilenode IN (SELECT unnest(classes)) THEN EXISTS (
     SELECT FROM pg_class o WHERE o.oid = c.relfilenode AND (o.relkind, o.relnatts) = (c.relkind, c.relnatts)
@@ -132,7 +134,7 @@ BEGIN
     SELECT 'function', p.oid::regprocedure::text, p.tableoid, p.oid, p.pronamespace FROM pg_proc p
     WHERE {{may_have_changed(pg_proc)}} AND {{is_own_row(p)}} AND p.oid NOT IN (SELECT t.function
       FROM multimaster.passing_functions() t)
-      -- A signature with a shell type cannot be looked up.
+      -- Skip functions with an argument of a shell type, because they cannot be looked up by signature.
       AND NOT EXISTS (SELECT FROM pg_type t WHERE t.oid = ANY (p.proargtypes) AND NOT t.typisdefined)
     UNION ALL
     SELECT 'type', t.oid::regtype::text, t.tableoid, t.oid, t.typnamespace FROM pg_type t

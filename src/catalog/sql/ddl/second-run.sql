@@ -1,6 +1,8 @@
--- Handles schema statements that would have a different result when they run a second time, on another node.
--- rewrite.sql covers rows and defaults. Of the remaining cases, partition bounds are sent with the statement
--- (sql/partition-bounds.ts), and all others are refused.
+-- Handles schema statements whose replay on another node would have a different result than on the origin:
+--
+-- - Rows and defaults are sent after the statement (rewrite.sql).
+-- - Partition bounds are sent with the statement (sql/partition-bounds.ts).
+-- - All other cases are refused.
 
 -- @install
 
@@ -35,7 +37,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $funct
 $function$;
 
 -- Refuses a statement that inserted rows during a table rewrite, or that stored 'now' or a similar literal in a
--- definition. This trigger must fire before users' event triggers, whose own inserts would distort the count.
+-- definition. This trigger must fire before users' event triggers, or their inserts would be blamed on the rewrite.
 CREATE OR REPLACE FUNCTION multimaster.on_second_run() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -52,8 +54,8 @@ BEGIN
     END IF;
   END IF;
   IF written !~* '[''{[(,]\s*(now|today|tomorrow|yesterday)\M(?!\s*\()' THEN RETURN; END IF;
-  -- A word such as 'now' was converted to a constant if a definition contains a current date or time that the
-  -- statement's text does not contain.
+  -- Search the stored definitions for a current date or time that is not in the statement's text. Such a value shows
+  -- that PostgreSQL has converted a literal such as 'now' to a constant.
   IF multimaster.is_active() AND EXISTS (
     SELECT FROM pg_event_trigger_ddl_commands() c, multimaster.new_definitions(c.objid) definition,
       (SELECT to_char(current_date + days, 'YYYY-MM-DD') FROM generate_series(-1, 1) days

@@ -14,8 +14,8 @@ DECLARE
   );
 BEGIN
   IF changes IS NULL THEN RETURN; END IF;
-  -- In PostgreSQL 18, the ALTER TABLE keeps a lock on pg_depend. Record that lock as legitimate here, because run_as()
-  -- reverts the setting in which the event triggers record it.
+  -- In PostgreSQL 18, the ALTER TABLE below keeps a lock on pg_depend, which would be mistaken for a direct catalog
+  -- write. Record the lock as legitimate here. The event triggers do so too, but in a setting that run_as() reverts.
   PERFORM multimaster.explain_locks('{pg_depend}');
   PERFORM multimaster.execute_quietly_as(multimaster.owner_of(relation),
     format('ALTER TABLE %s %s', relation, changes));

@@ -45,8 +45,8 @@ pg_catalog.regexp_replace(coalesce(pg_catalog.pg_get_function_sqlbody(p.oid), p.
   '--[^\n]*|/\*([^*]|\*+[^*/])*\*+/', ' ', 'g')
 
 -- @export writer_among(trees)
--- The name of a function that writes rows and is called, directly or indirectly, by one of the expression trees that
--- the query `trees` returns. Null if there is no such function. Replay would write those rows a second time.
+-- The name of a row-writing function that the given expressions call, directly or indirectly, or null if there is none.
+-- Replay would repeat the writes of such a function. `trees` is a query that returns the expression trees.
 --
 -- Only a VOLATILE function can write, but any function can call it. Calls and writes are found by searching the source.
 (
@@ -73,8 +73,8 @@ pg_catalog.regexp_replace(coalesce(pg_catalog.pg_get_function_sqlbody(p.oid), p.
 SELECT k.conbin FROM pg_catalog.pg_constraint k WHERE k.conrelid = {{table}} AND k.contype = 'c'
 
 -- @export computed_with(table)
--- A query for the expression trees, other than the table's CHECK constraints, that are evaluated when a row is written:
--- those of indexes, generated columns, and the constraints of the columns' domains.
+-- A query for the expression trees of a table's indexes, generated columns and domain constraints. Like CHECK
+-- constraints (see checks_of), these are evaluated whenever a row is written.
 SELECT pg_catalog.unnest(ARRAY[i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text])
 FROM pg_catalog.pg_index i WHERE i.indrelid = {{table}}
 UNION ALL

@@ -37,8 +37,8 @@ BEGIN
 END
 $function$;
 
--- Pins a table that `role` must own. Ownership is checked before locking, so that the role cannot lock another role's
--- table, and again afterwards, because the owner may have changed.
+-- Locks a table that `role` must own, so that `name` keeps referring to it. Ownership is checked before locking, so
+-- that the role cannot lock another role's table, and again afterwards, because the owner may have changed.
 CREATE OR REPLACE FUNCTION multimaster.pin_own_table(name text, role name) RETURNS regclass
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -51,8 +51,9 @@ BEGIN
 END
 $function$;
 
--- Whether parsing a constant of this type runs only a superuser's code, however the owner alters the type. Domains and
--- composite types never qualify: the owner can add a constraint to a domain, or a domain attribute to a composite type.
+-- Whether parsing a constant of this type can never run an ordinary role's code, even if the owner alters the type.
+-- Domains and composite types do not qualify: the owner can add a constraint to a domain, or a domain attribute to a
+-- composite type.
 CREATE OR REPLACE FUNCTION multimaster.has_plain_input(type oid) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -86,7 +87,7 @@ END
 $function$;
 
 -- Returns the relations that DETACH PARTITION uses, with the lock mode for each. `is_queried` is true for relations
--- that the statement queries to check a foreign key. The referencing tables need a stronger lock.
+-- that the statement queries to check a foreign key. Tables whose foreign keys reference the partition need SHARE mode.
 CREATE OR REPLACE FUNCTION multimaster.detach_relations(parent regclass, part regclass)
 RETURNS TABLE (relation regclass, is_queried boolean, mode text)
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
@@ -129,8 +130,8 @@ BEGIN
 END
 $function$;
 
--- Records that an index build is about to begin, which makes has_user_code() true for the table. The no-op update of
--- pg_class makes every session replan its statements on the table.
+-- Records that an index build is about to begin, so that replay assumes from now on that the table can run user code
+-- (has_user_code). The no-op update of pg_class makes every session replan its statements on the table.
 CREATE OR REPLACE FUNCTION multimaster.announce_index(name text, role name) RETURNS oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -142,8 +143,9 @@ BEGIN
 END
 $function$;
 
--- Checks the session's job guard; an event trigger calls this. Any role can change the setting, so the guard is ignored
--- unless its seal is valid.
+-- Called by an event trigger before a job's statement. Locks the objects listed in the setting multimaster.job_guard,
+-- and raises an error if they could make the statement run user code. Any role can change the setting, so it is ignored
+-- unless it begins with a valid signature.
 CREATE OR REPLACE FUNCTION multimaster.check_job_guard() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -172,7 +174,8 @@ BEGIN
       FROM pg_class p, pg_class t WHERE p.oid = part AND t.oid = target);
   END IF;
   PERFORM multimaster.pin_relation(part, guard ->> 'partition', 'SHARE UPDATE EXCLUSIVE');
-  -- Read the list again after each lock, because a partition can be added to a table until the table is locked.
+  -- Lock the relations that the detach uses, one at a time. List them again after each lock, because a table can gain
+  -- partitions until it is locked.
   LOOP
     SELECT r.relation, array_agg(r.mode) AS modes INTO other FROM multimaster.detach_relations(target, part) r
     WHERE r.relation <> ALL (pinned) GROUP BY r.relation ORDER BY r.relation LIMIT 1;
@@ -188,5 +191,6 @@ $function$;
 multimaster.seal_of(concat_ws(' ', 'job guard', pg_backend_pid(), {{guard}}))
 
 -- @export set_job_guard
--- Sets the job guard against which the session's later statements are checked. $1 is the guard, as JSON.
+-- Stores and signs the names of the objects that a job's statement will use, given as JSON in $1. check_job_guard()
+-- locks and checks these objects when the statement starts.
 SELECT set_config('multimaster.job_guard', {{job_guard_seal($1::text)}} || $1::text, false)

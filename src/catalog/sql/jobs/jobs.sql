@@ -1,9 +1,10 @@
 -- The tables and functions of jobs (src/jobs): statements that every node runs for itself, because they cannot run in a
 -- transaction. Replicated transactions call these functions to queue a job, to report each node's result, and to record
--- the next step. All nodes therefore have the same records in log order, and an absent node gets them in catch-up.
+-- the next step. All nodes therefore have the same rows in log order, and an absent node gets them in catch-up.
 --
--- `job_state` is local to each node. A job is ended only when all members have reached its goal. A node in catch-up
--- replays that end only after it has reached the goal too, because later transactions may depend on the job's result.
+-- A job's _goal_ is the phase that the nodes must complete next: 'do', 'finish' or 'undo'. Each node keeps its own
+-- progress in `job_state`. A job is ended only when all members have completed the phase. A node in catch-up must
+-- complete it too before it replays the job's end, because later transactions may depend on the job's result.
 
 -- @install
 
@@ -60,9 +61,9 @@ BEGIN
 END
 $function$;
 
--- Runs after a replayed schema statement, and refuses it if it changed a table from which a job is detaching a
--- partition. The nodes detach at different times, as each waits for its own readers. The change would therefore apply
--- to the partition on some nodes only, which could not be undone.
+-- Runs after a replayed schema statement. Raises an error if the statement changed a table while a job is detaching one
+-- of the table's partitions. The nodes detach at different times, as each waits for its own readers. The change would
+-- therefore reach the partition on some nodes only, which could not be undone.
 CREATE OR REPLACE FUNCTION multimaster.refuse_beside_detach() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -102,15 +103,16 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   INSERT INTO multimaster.job_report VALUES (job, node, goal, failure) ON CONFLICT DO NOTHING
 $function$;
 
--- Changes a job's goal from `before` to `next`. Does nothing if another transaction has already changed the goal.
+-- Moves a job from phase `before` to phase `next`, for example from 'do' to 'undo'. Does nothing if another transaction
+-- has already changed the phase.
 CREATE OR REPLACE FUNCTION multimaster.lead_job(job text, before text, next text, outcome text) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   UPDATE multimaster.job j SET goal = next, outcome = coalesce(j.outcome, lead_job.outcome)
   WHERE j.id = job AND j.goal = before AND NOT j.ended
 $function$;
 
--- Ends a job whose goal is `last`. Raises an error if this node has yet to reach that goal, unless the job has failed
--- at the goal 'do'.
+-- Ends a job that is in phase `last` ('do', 'finish' or 'undo'). Raises an error if this node has not completed that
+-- phase yet. As an exception, a job that has failed in phase 'do' can always be ended.
 CREATE OR REPLACE FUNCTION multimaster.end_job(job text, last text, outcome text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -129,9 +131,11 @@ BEGIN
 END
 $function$;
 
--- Runs in a client's backend while the client waits for a job, until it is cancelled. `statement` only serves to show
--- the job in pg_stat_activity, and waiting for the advisory lock shows the job's backend in pg_blocking_pids(). The
--- procedure commits often, because a concurrent index build waits for every older snapshot.
+-- Keeps a client's backend visibly waiting while the client's job runs. The procedure loops until it is cancelled.
+--
+-- - `statement` is not used, but makes the job's text appear in pg_stat_activity.
+-- - The procedure waits for the job's advisory lock, so that pg_blocking_pids() shows the backend that runs the job.
+-- - It commits often, because a concurrent index build waits for every older snapshot.
 CREATE OR REPLACE PROCEDURE multimaster.await_job(statement text, is_of_database boolean)
 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -142,7 +146,7 @@ BEGIN
         BEGIN
           SET LOCAL lock_timeout = '50ms';
           IF is_of_database THEN PERFORM pg_catalog.pg_advisory_xact_lock_shared({{job_lock_key}}); END IF;
-          -- There was no job to wait for on this server. The exception rolls back the block, which releases the lock.
+          -- No job holds the lock on this server. Roll back the subtransaction, to release the lock again.
           RAISE no_data_found;
         EXCEPTION
           WHEN no_data_found THEN PERFORM pg_catalog.pg_sleep(0.05);
@@ -151,7 +155,7 @@ BEGIN
       EXCEPTION WHEN query_canceled THEN RETURN;
       END;
     END LOOP;
-    -- A backend notices that the proxy has disconnected only when it sends a message.
+    -- Send a message, because only a failed send lets the backend notice that the proxy has disconnected.
     RAISE INFO 'waiting for a job';
   END LOOP;
 END

@@ -59,7 +59,7 @@ BEGIN
   SELECT jsonb_agg(l.objid::bigint ORDER BY l.objid) INTO removed FROM pg_locks l
   WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_largeobject'::regclass
     AND l.mode = 'AccessExclusiveLock'
-    -- The object must be missing, or have been created again by this transaction.
+    -- A locked object was removed if it no longer exists, or if this transaction has created it again.
     AND NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = l.objid AND NOT ({{is_own_row(m)}}));
   IF removed IS NOT NULL THEN
     PERFORM multimaster.tell_large_object(jsonb_build_object('removed', removed), NULL);
@@ -129,9 +129,11 @@ BEGIN
 END
 $function$;
 
--- Marks a large object as changed after ALTER, GRANT or COMMENT ON LARGE OBJECT. These statements cannot be replayed in
--- place, because the other nodes receive a new object only at the end of its transaction. Their effect is sent then
--- too, for each object whose metadata row was written. COMMENT does not write that row, hence the no-op update.
+-- Marks a large object as changed after ALTER, GRANT or COMMENT ON LARGE OBJECT.
+--
+-- The other nodes cannot replay these statements, because they receive a new object only at the end of its transaction.
+-- At that point they also receive the owner, privileges and comment of each object whose metadata row was written.
+-- COMMENT does not write that row, hence the no-op update.
 CREATE OR REPLACE FUNCTION multimaster.note_large_object(tag text, object oid) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

@@ -99,7 +99,8 @@ BEGIN
     LOOP
       PERFORM multimaster.execute_quietly(command);
     END LOOP;
-    -- Only REVOKE can produce an empty ACL. The literal has no dimension, so PostgreSQL rejects it as an ACL.
+    -- An empty ACL is left as the REVOKE above produced it. PostgreSQL rejects an empty array literal as an ACL,
+    -- because that array has no dimension.
     UPDATE pg_largeobject_metadata m SET lomacl = acl::aclitem[] WHERE m.oid = object AND acl IS DISTINCT FROM '{}';
   END IF;
   IF known.comment IS DISTINCT FROM comment THEN

@@ -3,7 +3,8 @@
 
 -- @install
 
--- Returns the source of all user-defined functions named `root`, and of those that they name directly or indirectly.
+-- Returns the concatenated source of the user-defined functions called `root` and of their direct and indirect callees.
+-- A function counts as a callee if its name appears in the source.
 CREATE OR REPLACE FUNCTION multimaster.reached_source(root name) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

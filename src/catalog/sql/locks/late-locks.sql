@@ -1,6 +1,6 @@
--- Refuses advisory locks that are taken after the probe, when the proxy can no longer acquire them from the cluster. A
--- deferred trigger fires that late if its source shows no advisory lock. If it takes a lock nevertheless, the final
--- check (commit/final-check.sql) aborts the transaction.
+-- Refuses advisory locks that are taken after the probe, when the proxy can no longer acquire them from the cluster.
+-- Deferred triggers are fired before the probe only if their source mentions an advisory lock. If any other deferred
+-- trigger takes such a lock, the final check (commit/final-check.sql) aborts the transaction.
 --
 -- The setting multimaster.probed_locks has the array of advisory locks that the probe saw. It is an empty string if
 -- advisory locks are local to each node.

@@ -29,8 +29,8 @@ BEGIN
     RETURN;
   END IF;
   {{assign_column_texts}}
-  -- The owner may lack the privilege for currtid2(), so that call is separate from the owner's query. A concurrent
-  -- update can move a row between the two, in which case both are retried.
+  -- The rows are read as the table's owner, who may lack the privilege for currtid2(). Their current positions are
+  -- therefore looked up in a separate step. If a concurrent update moves a row between the two steps, both are retried.
   FOR attempt IN 1..100 LOOP
     moved := ARRAY(SELECT currtid2(relation::text, p) FROM unnest(places) p);
     IF answer IS NULL OR moved <> places AND json_array_length(answer) < cardinality(places) THEN
@@ -59,12 +59,14 @@ DECLARE
   fields text;
   answer json;
 BEGIN
-  -- Release any advisory locks that the owner's code took before open_locked_rows() failed.
+  -- This function is the fallback after open_locked_rows() has failed. Release any advisory locks that the table
+  -- owner's code took during that call.
   PERFORM pg_advisory_unlock_all();
   {{assign_column_texts}}
   {{begin_rolled_back}}
-    -- The table lock of transaction `holder` protects the file, but that transaction may end at any time. Lock the
-    -- pg_class row too, because any command that drops or replaces the file must change that row first.
+    -- The table's file is read below without a lock on the table. Transaction `holder`, which locked the rows, has such
+    -- a lock, but may end at any time. So lock the table's pg_class row: any command that drops or replaces the file
+    -- must change that row first.
     PERFORM FROM pg_class c WHERE c.oid = relation AND c.relkind = 'r' FOR SHARE;
     IF NOT FOUND OR NOT EXISTS (
       SELECT FROM pg_locks l WHERE l.granted GROUP BY l.virtualtransaction
@@ -76,7 +78,8 @@ BEGIN
     END IF;
     {{ALIAS_CLASS}}
     {{ALIAS_COLUMNS}}
-    -- Collect no statistics for the alias, because nothing would remove them. Force a TID scan, which prunes no pages.
+    -- `alias` is a short-lived relation that shares the table's file. Collect no statistics for it, because nothing
+    -- would remove them. Force a TID scan, which prunes no pages.
     SET LOCAL track_counts = off;
     SET LOCAL enable_seqscan = off;
     SET LOCAL enable_tidscan = on;
@@ -84,7 +87,7 @@ BEGIN
       'WHERE ctid = ANY (ARRAY(SELECT currtid2($1, p) FROM unnest($2) p))', texts, alias)
       INTO answer USING alias::text, places;
     {{end_rolled_back}}
-  -- Creating the alias has assigned a transaction ID, but the commit has nothing that needs to be flushed.
+  -- The catalog inserts above have assigned a transaction ID. They were rolled back, so the commit needs no WAL flush.
   SET LOCAL synchronous_commit = off;
   OPEN locked NO SCROLL FOR EXECUTE format('SELECT %s FROM json_array_elements($1) r', fields) USING answer;
 END

@@ -1,6 +1,9 @@
 /**
- * Returns PL/pgSQL that copies the catalog rows of `relation` for its alias (locked-rows.sql). The column list is built
- * at run time, because it depends on the PostgreSQL version. In `changes`, `$2` is the OID of the alias.
+ * Returns PL/pgSQL that copies the catalog rows of `relation` under a new OID. The copy is an alias, through which the
+ * table's file can be read without locking the table (locked-rows.sql).
+ *
+ * `changes` overrides columns of the copy, with `$2` for the new OID. The column list is built at run time, because it
+ * depends on the PostgreSQL version.
  */
 const copyRows = (catalog: string, key: string, changes: Readonly<Record<string, string>>): string => `EXECUTE (
       SELECT format('INSERT INTO ${catalog} SELECT %s FROM ${catalog} WHERE ${key} = $1',
