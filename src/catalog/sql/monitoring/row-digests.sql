@@ -14,8 +14,10 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   ORDER BY 1
 $function$;
 
--- Returns the digests of a chunk, or null if there is no such table. Reading as the table's owner may write catalog
--- rows, so the caller must roll back the transaction.
+-- Returns the digests of a chunk, which is the rows with after < key <= through. Returns null if there is no such
+-- table.
+--
+-- The caller must roll back the transaction, because reading as the table's owner may write catalog rows.
 CREATE OR REPLACE FUNCTION multimaster.digest_rows(name text, after text[], through text[], most int) RETURNS json
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET row_security = off SET constraint_exclusion = off
 SET max_parallel_workers_per_gather = 0 AS $function$
@@ -27,8 +29,8 @@ DECLARE
 BEGIN
   IF relation IS NULL THEN RETURN NULL; END IF;
   owner := multimaster.role_to_read(relation);
-  -- Only a primary key of built-in types divides the table into chunks, because parsing a bound of another type could
-  -- run a user's code.
+  -- A table is compared in key ranges only if its primary key consists of built-in types. With any other type, parsing
+  -- the bounds of a range could run a user's code.
   SELECT string_agg(format('t.%I AS k%s, ', a.attname, u.n), '' ORDER BY u.n) AS columns,
     string_agg('k' || u.n, ', ' ORDER BY u.n) AS names,
     string_agg(format('k%s::text', u.n), ', ' ORDER BY u.n) AS texts,
@@ -46,7 +48,7 @@ BEGIN
   END IF;
   RETURN json_build_object('through', through, 'buckets', multimaster.ask_owner(owner, relation, columns, format($query$
     SELECT coalesce(json_object_agg(b.number, json_build_array(b.content, b.version)), '{}') FROM (
-      -- There are 64 buckets. A change of one row leaves the digests of the other buckets as they are.
+      -- Rows are hashed into 64 buckets, each with its own digest, so a changed row does not affect all digests.
       SELECT hashtextextended(r.content, 0) & 63, sum(hashtextextended(r.content, 1))::text,
         sum(hashtextextended(r.version, 0))::text
       FROM (SELECT content, version FROM source WHERE %s AND %s OFFSET 0) r GROUP BY 1
@@ -64,8 +66,9 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
   FROM unnest(bound, types) WITH ORDINALITY b (value, type, n) WHERE bound IS NOT NULL
 $function$;
 
--- Like digest_rows(), but for the definitions of relations and functions. Each object is a bucket of its own,
--- identified by its name. Returns null while a job runs, because the nodes finish a job at different times.
+-- Returns a digest for the definition of each relation and function whose name is in the given range. The result has
+-- the format of digest_rows(), with one entry of "buckets" for each object. It is null while a job runs, because the
+-- nodes finish a job at different times.
 CREATE OR REPLACE FUNCTION multimaster.digest_schema(after text[], through text[], most int) RETURNS json
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
 BEGIN

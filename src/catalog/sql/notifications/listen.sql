@@ -1,7 +1,9 @@
 -- Stores a transaction's LISTEN and UNLISTEN statements until COMMIT (sql/listening.ts). They are kept in a setting, so
--- a rollback to a savepoint undoes them. RESET ALL clears the setting too, which must not go unnoticed. Each statement
--- therefore also takes a lock, which the same rollback releases but RESET ALL does not. A lock without the setting
--- means that statements were lost.
+-- a rollback to a savepoint undoes them.
+--
+-- RESET ALL also clears the setting, and would lose the statements silently. To detect that, each statement takes a
+-- lock, which a rollback releases but RESET ALL does not. If the lock is held and the setting is empty, statements were
+-- lost.
 
 -- @install
 

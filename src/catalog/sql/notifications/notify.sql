@@ -26,7 +26,7 @@ BEGIN
     PERFORM pg_catalog.pg_notify_here(channel, payload);
     RETURN;
   END IF;
-  -- These are the checks of the built-in function. At delivery, an error could no longer be reported to the sender.
+  -- The checks of the built-in function are repeated here, while an error can still reach the sender.
   IF channel OPERATOR(pg_catalog.=) '' THEN
     RAISE EXCEPTION 'channel name cannot be empty' USING ERRCODE = 'invalid_parameter_value';
   ELSIF pg_catalog.octet_length(channel) OPERATOR(pg_catalog.>=) 64 THEN
@@ -55,7 +55,7 @@ $function$;
 {{restore_built_in(pg_listening_channels, ())}}
 
 -- @define to_utf8(text)
--- Converts a text to UTF-8 bytes. A UTF8 database avoids the cost of calling multimaster.to_utf8(), because a trigger
--- may notify for each row.
+-- Converts a text to UTF-8 bytes. In a UTF8 database, the slower multimaster.to_utf8() is not called. Speed matters
+-- because a trigger may notify for each row.
 CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'UTF8'
   THEN pg_catalog.convert_to({{text}}, 'UTF8') ELSE multimaster.to_utf8({{text}}) END

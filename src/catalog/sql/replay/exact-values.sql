@@ -60,8 +60,8 @@ $function$;
 '{LWGEOM_out,geography_out,RASTER_out,vector_out,halfvec_out,sparsevec_out,hstore_out,textout,ltree_out,cube_out}'
 
 -- @define binary_form(type, value)
--- Builds an expression that returns the binary form of a value. The result is null if the value's text form is
--- sufficient. `type` evaluates to the OID of the type, and `value` to the SQL text that refers to the value.
+-- Builds the SQL text of an expression that returns a value's binary form. Yields null for a type whose text form is
+-- trusted to be exact. `type` evaluates to the OID of the type, and `value` to the SQL text that refers to the value.
 --
 -- A type without a binary form, such as box2d, is first cast to a type that has one, if there is such a cast. The
 -- expression calls only C functions, and uses nothing in schema multimaster.
@@ -85,7 +85,7 @@ CASE WHEN {{type}} >= 16384 THEN (
   ORDER BY f.form COLLATE "C" LIMIT 1) END
 
 -- @export has_inexact_column(relation)
--- Whether the table has a column whose text may be less exact than its value.
+-- Whether the table has a column whose values may lose precision when they are converted to text.
 EXISTS (
   SELECT FROM pg_attribute a WHERE a.attrelid = {{relation}} AND a.attnum > 0 AND NOT a.attisdropped
     AND {{binary_form(a.atttypid, 'v')}} IS NOT NULL)

@@ -31,8 +31,8 @@ BEGIN
 END
 $function$;
 
--- Adds the checksums of all rows of a table whose whole contents are being sent. A replay inserts those rows, so its
--- trigger adds the same checksums.
+-- Adds every row of a table to the transaction's checksums. The origin calls this when it sends the whole table. The
+-- other nodes insert those rows, so their checksum triggers arrive at the same sum.
 CREATE OR REPLACE FUNCTION multimaster.add_all_checksums(relation regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{checksum_settings}} AS $function$
 DECLARE
@@ -48,7 +48,7 @@ BEGIN
 END
 $function$;
 
--- Sends the sums to the other nodes in a logical message, and resets them.
+-- Sends the transaction's per-table checksums to the other nodes in a logical message, and resets the checksums.
 CREATE OR REPLACE FUNCTION multimaster.tell_checksums() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -57,8 +57,8 @@ BEGIN
 END
 $function$;
 
--- During replay, fails if this node's sums differ from the origin's, which are in "told". A table is compared only if
--- both nodes have a sum for it, because one node may not have created the trigger yet.
+-- During replay, fails if this node's per-table checksums differ from the origin's, which are in "told". A table is
+-- compared only if both nodes have a checksum for it, because one node may not have its checksum trigger yet.
 CREATE OR REPLACE FUNCTION multimaster.compare_checksums(told bytea) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -99,8 +99,8 @@ BEGIN
 END
 $function$;
 
--- Updates a table's checksum and exactness triggers when a proxy starts. Returns false if the table is locked, for
--- example by a transaction in doubt. The next start then tries again.
+-- At the start of a proxy, creates or drops a table's on_generated() and on_inexact() triggers as needed. Returns false
+-- if the table is locked, for example by a transaction in doubt. The next start then tries again.
 CREATE OR REPLACE FUNCTION multimaster.fix_generated_unless_locked(relation regclass) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $function$
 BEGIN

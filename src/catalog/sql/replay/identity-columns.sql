@@ -13,8 +13,9 @@ DECLARE
   wanted text := coalesce(current_setting('{{IDENTITY_VALUES}}', true), '');
 BEGIN
   IF wanted = '' OR pg_trigger_depth() > 1 THEN RETURN new; END IF;
-  -- During a replay, the code of any role can change the setting read above. So the current role must have the
-  -- privileges to delete and reinsert the row anyway, and must not have got them from a SECURITY DEFINER function.
+  -- Any role's code that runs during a replay can change the setting read above, and so overwrite an identity column.
+  -- That is allowed only for a role that could get the same result by DELETE and INSERT. Privileges that come from a
+  -- SECURITY DEFINER function do not count.
   IF NOT pg_has_role(session_user, current_user, 'MEMBER') OR NOT EXISTS (
     SELECT FROM pg_class c WHERE c.oid = ANY (tg_relid || ARRAY(SELECT pg_partition_ancestors(tg_relid)::oid))
       AND (pg_has_role(c.relowner, 'USAGE')
@@ -70,9 +71,11 @@ $function$;
 
 DROP FUNCTION IF EXISTS multimaster.close_identity(regclass);
 
--- Removes the triggers that open_identity() has added. It scans all of pg_trigger, because a partition may have been
--- detached or dropped since. It fails unless each trigger was in effect the whole time: a concurrent VACUUM cannot see
--- the uncommitted trigger, and may have cleared relhastriggers.
+-- Removes the triggers that open_identity() has added. All of pg_trigger is scanned, because a partition may have been
+-- detached or dropped in the meantime.
+--
+-- Fails if a trigger may have stopped firing. A concurrent VACUUM can cause that: it does not see the uncommitted
+-- trigger, and so clears the table's relhastriggers.
 CREATE OR REPLACE FUNCTION multimaster.close_identity() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = on AS $function$
 DECLARE

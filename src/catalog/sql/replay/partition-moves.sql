@@ -13,7 +13,8 @@ DECLARE
   ancestor oid := above[level];
   owner oid := (SELECT c.relowner FROM pg_class c WHERE c.oid = ancestor);
 BEGIN
-  -- The UPDATE can run the code of every partition, so each must belong to the same owner or to a superuser.
+  -- An UPDATE of the ancestor can run the code of any partition. So every partition must belong to the ancestor's owner
+  -- or to a superuser.
   IF EXISTS (
     WITH RECURSIVE below (relation) AS (
       SELECT ancestor UNION ALL SELECT i.inhrelid FROM below b JOIN pg_inherits i ON i.inhparent = b.relation)
@@ -45,9 +46,11 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   JOIN pg_operator o ON o.oid = m.amopopr
 $function$;
 
--- Locks the partitions from which rows may have moved to "target", if a trigger or CHECK constraint of the target can
--- write. Such writes are decoded between the DELETE and the INSERT of a move, so replay cannot combine the two into an
--- UPDATE. "check_writes" is true if a CHECK constraint can write.
+-- Locks the partitions from which rows may have moved to "target", if replay cannot recognize such moves.
+--
+-- A move is decoded as a DELETE and an INSERT, which replay normally combines into one UPDATE. That is impossible if a
+-- trigger or CHECK constraint of the target writes something between the two. "check_writes" says whether a CHECK
+-- constraint can write.
 CREATE OR REPLACE FUNCTION multimaster.lock_move_sources(sources oid[], target oid, check_writes boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -71,7 +74,7 @@ ARRAY(
   SELECT a.attname FROM pg_attribute a WHERE a.attrelid = {{relation}} AND a.attgenerated <> '' ORDER BY 1)
 
 -- @define may_write_pattern
--- Matches the source of a function that may make changes that logical decoding shows.
+-- Matches the source of a function that may write, run a schema statement or emit a logical message.
 '[[:<:]]((insert|update|delete|merge|truncate|execute|create|alter|drop)[[:space:]("]'
 '|lo_|lowrite|pg_logical_emit_message)'
 

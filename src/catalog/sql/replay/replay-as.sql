@@ -3,8 +3,8 @@
 
 -- @install
 
--- Reduces a search path to the schemas that the role can trust. In those, objects can be created only by the role
--- itself and by roles that have all its privileges.
+-- Removes the schemas that "role" cannot trust from a search path. A schema is trusted if every role that can create
+-- objects in it already has the privileges of "role".
 CREATE OR REPLACE FUNCTION multimaster.trusted_path(role name, path text) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 BEGIN
@@ -35,15 +35,15 @@ $function$;
 
 DROP FUNCTION IF EXISTS multimaster.replay_as(name, text[], text, name, name, regclass, text[]);
 
--- Runs statements on the tables of "owner", and returns their row counts. If the query "question" is given instead,
--- returns its result, which is an array of numbers.
+-- Runs statements on the tables of "owner", and returns their row counts. If the query "question" is given, returns its
+-- result instead, which is an array of numbers.
 --
--- "writer" is the role of the client on the origin, and "path" is its search path. The owner searches a schema of that
--- path only if doing so cannot give the writer the owner's privileges.
+-- "writer" is the role of the client on the origin, and "path" is its search path. The role is chosen as follows:
 --
--- "relation" is given only if a superuser owns the table, so that the table's code is safe for the writer. The
--- statements then run as the writer, provided that it has "privileges". A writer without them wrote through a function
--- or view, and the statements run as the owner.
+-- - The statements run as the writer if it has "privileges" on "relation". The caller passes "relation" only if a
+--   superuser owns the table, because only then can the writer trust the table's code.
+-- - Otherwise they run as the owner, for example if the client wrote through a function or view. Schemas through which
+--   the writer could gain the owner's privileges are then removed from the path.
 CREATE OR REPLACE FUNCTION multimaster.replay_as(owner name, statements text[], path text, writer name,
   session_role name, relation regclass, privileges text[], question text) RETURNS bigint[]
 LANGUAGE plpgsql AS $function$
@@ -81,9 +81,11 @@ BEGIN
 END
 $function$;
 
--- Disables the checks of a table's deferrable keys during replay, until fix_deferrable() is called. A
--- security-restricted operation cannot defer such a check. Skipping it is safe: the origin has checked the keys against
--- all transactions except concurrent ones on other nodes, and the table lock conflicts with those.
+-- Disables the checks of a table's deferrable keys during replay, until fix_deferrable() is called. A replay as the
+-- table's owner runs in a security-restricted operation, where PostgreSQL cannot defer a check.
+--
+-- Skipping the checks is safe. The origin's checks can only have missed concurrent transactions of other nodes, and the
+-- table lock below conflicts with those transactions.
 CREATE OR REPLACE FUNCTION multimaster.waive_keys(relation regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

@@ -66,7 +66,8 @@ BEGIN
   IF has_key AND current IN ('f', 'i') THEN
     SELECT EXISTS (SELECT FROM multimaster.identity k WHERE k.relation = fix_identity.relation) INTO ours;
   END IF;
-  -- If the proxy only changed NOTHING to DEFAULT, then the user has chosen the current FULL or USING INDEX.
+  -- An original of 'n' means that the proxy changed NOTHING to DEFAULT. The current FULL or USING INDEX is then the
+  -- user's choice.
   IF has_key AND current IN ('f', 'i') AND ours THEN
     DELETE FROM multimaster.identity k WHERE k.relation = fix_identity.relation AND k.original = 'n';
     ours := NOT FOUND;

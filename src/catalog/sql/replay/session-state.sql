@@ -6,17 +6,22 @@
 
 -- @install
 
--- Sends the session's state in a logical message, which applies to the rows written before it. "names" and "of_user"
--- are the result of session_dependence, or null if that query has not run since the last schema change. "path" is the
--- caller's search path, which this function's SET clause hides. A client can pass any arguments, so the function reads
--- the roles and the values of the settings itself.
+-- Sends the session's settings, search path and role in a logical message. The other nodes use them to replay the rows
+-- written before the message.
+--
+-- - "names" lists the settings that constraints, generated columns and indexes read, and "of_user" says whether those
+--   read the current role. Both are null if the proxy has not run the query session_dependence since the last schema
+--   change.
+-- - "path" is the caller's search path, which this function's SET clause hides.
+--
+-- A client can pass any arguments, so the function itself reads the roles and the values of the settings.
 CREATE OR REPLACE FUNCTION multimaster.tell_session(names text[], of_user boolean, path name[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
   IF names IS NULL THEN
-    -- The analysis below is skipped if no user table was written. In a series of schema changes the proxy's cached
-    -- analysis is always out of date, and most of those transactions write no rows.
+    -- The proxy has no up-to-date result of the query session_dependence, so the query must run here. It is skipped if
+    -- no user table was written, which is true of most transactions in a series of schema changes.
     IF NOT EXISTS (
       SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation >= 16384
         AND NOT EXISTS (SELECT FROM pg_class c
@@ -39,7 +44,7 @@ BEGIN
     ),
     'path', (SELECT coalesce(string_agg(quote_ident(p.schema), ', ' ORDER BY p.n), '')
       FROM unnest(path) WITH ORDINALITY p (schema, n)
-      -- An unlisted pg_catalog is searched first, so no user object can hide a name that replay relies on.
+      -- Leaving pg_catalog out makes PostgreSQL search it first, so no user object can hide a built-in name.
       WHERE p.schema <> 'pg_catalog' AND p.schema NOT LIKE 'pg\_temp%'),
     'writer', {{outer_role}},
     'role', CASE WHEN of_user THEN {{outer_role}} END,
@@ -127,7 +132,7 @@ WITH expression (content, is_generated) AS MATERIALIZED (
       OR l.lanname NOT IN ('c', 'internal') AND p.oid >= 16384
   )
   UNION ALL
-  -- A generated column with a checksum counts in any language, because tell_session() also sends the checksums.
+  -- tell_session() also sends the checksums of generated columns, so every column that has a checksum counts.
   SELECT g.content FROM expression g WHERE CASE WHEN g.is_generated THEN {{calls_user_function(g.content)}} END
 ), body (content, tree) AS MATERIALIZED (
   SELECT p.prosrc, p.prosqlbody::pg_catalog.text FROM pg_catalog.pg_proc p

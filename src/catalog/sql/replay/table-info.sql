@@ -4,8 +4,8 @@
 
 -- @install
 
--- Returns the description as JSON, or null if there is no such table. "inserted" lists the columns that an INSERT will
--- name, or is null.
+-- Returns what replay must know about a table as JSON, or null if there is no such table. "inserted" lists the columns
+-- that an INSERT will name, or is null.
 CREATE OR REPLACE FUNCTION multimaster.table_info(schema_name name, table_name name, inserted name[]) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
@@ -111,7 +111,8 @@ multimaster.may_write({{role}}, {{table}}, '{SELECT,INSERT,UPDATE,DELETE}')
 '"' || replace({{name}}, '"', '""') || '"'
 
 -- @define table_access(table, columns)
--- The TableAccess of `pg_class` row `table`, as JSON.
+-- The facts from which replay chooses the role for a table, as JSON (TypeScript type TableAccess). `table` is the
+-- table's `pg_class` row.
 (
   SELECT json_build_object(
     'name', {{quoted(s.nspname)}} || '.' || {{quoted({{table}}.relname)}},

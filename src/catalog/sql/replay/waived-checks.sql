@@ -1,11 +1,16 @@
 -- Lets replay write rows that passed their CHECK constraints on the origin but fail them on this node. An example is
 -- `CHECK (expires > now())` on a node that catches up a day later.
 --
--- Updating the constraints would lock them until the commit, and block replays that have to commit first. Instead, the
--- transaction inserts a substitute for each constraint and deletes it again, so that no other transaction sees it.
--- PostgreSQL loads only as many constraints as pg_class.relchecks says, in name order (CheckConstraintFetch in
--- relcache.c), and the substitutes sort first. Each substitute is briefly marked as a foreign key, because only a
--- change of a foreign key's row invalidates the table's relcache entry (inval.c).
+-- Updating a constraint's row in pg_constraint would lock the row until the commit, and block replays that have to
+-- commit first. So the constraints are hidden behind copies:
+--
+-- - waive_checks() inserts a copy of each CHECK constraint. If the original might fail, the copy is `CHECK (true)`.
+-- - PostgreSQL then loads only the copies. Their names sort first, and it stops after pg_class.relchecks constraints
+--   (CheckConstraintFetch in relcache.c).
+-- - restore_checks() deletes the copies in the same transaction, so no other transaction sees them.
+--
+-- Each copy is briefly marked as a foreign key. Only then does writing its row invalidate the table's relcache entry
+-- (inval.c).
 
 -- @install
 
@@ -18,7 +23,8 @@ DECLARE
   one pg_constraint;
 BEGIN
   EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', relation);
-  -- PostgreSQL would log a warning about the original constraints, which it finds but does not load.
+  -- The copies inserted below give the table more constraints than pg_class.relchecks says. This setting keeps
+  -- PostgreSQL from logging a warning about that.
   PERFORM set_config('log_min_messages', 'error', true);
   FOR one IN SELECT * FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'c' LOOP
     IF (SELECT {{may_be_violated}} FROM pg_constraint k WHERE k.oid = one.oid) THEN one.conbin := always_true; END IF;
@@ -28,8 +34,8 @@ BEGIN
     INSERT INTO pg_constraint VALUES (one.*);
   END LOOP;
   UPDATE pg_constraint k SET contype = 'c' WHERE {{is_substitute_constraint}};
-  -- A NOT NULL constraint that is NOT VALID can have existing nulls. They arrive only when all rows of a rewritten
-  -- table are sent. That replay holds ACCESS EXCLUSIVE, so updating pg_attribute blocks no further replays.
+  -- A column whose NOT NULL constraint is NOT VALID can contain old nulls. Replay meets them only when it receives all
+  -- rows of a rewritten table. It then already holds ACCESS EXCLUSIVE, so this update causes no additional waits.
   UPDATE pg_attribute a SET attnotnull = false WHERE {{may_be_null}} AND EXISTS (
     SELECT FROM pg_locks l
     WHERE l.pid = pg_backend_pid() AND l.relation = waive_checks.relation AND l.mode = 'AccessExclusiveLock');
@@ -45,9 +51,9 @@ BEGIN
 END
 $function$;
 
--- Disables the CHECK constraints of domains that existing values may violate. PostgreSQL loads all constraints of a
--- domain, so substitutes cannot hide them. They get another contype until restore_domain_checks() instead, and their
--- catalog rows stay locked until the commit.
+-- Disables the domain constraints that existing values may violate, by changing their contype until
+-- restore_domain_checks(). Their catalog rows stay locked until the commit. The method of waive_checks() would avoid
+-- those locks, but does not work for domains, because PostgreSQL always loads all of a domain's constraints.
 CREATE OR REPLACE FUNCTION multimaster.waive_domain_checks() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   UPDATE pg_constraint k SET contype = 't' WHERE k.contypid >= 16384 AND k.contype = 'c' AND {{may_be_violated}}

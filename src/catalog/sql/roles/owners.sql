@@ -31,8 +31,9 @@ DECLARE
   catalog record;
   one record;
 BEGIN
-  -- The counters may include an earlier transaction or a subtransaction that was rolled back. A change of owner that is
-  -- still in effect leaves one of these locks, so without them the catalogs need not be searched.
+  -- owners_changed() reads statistics counters, which may include an earlier transaction or a subtransaction that was
+  -- rolled back. A change of owner that is still in effect also leaves one of the locks below. Without such a lock, the
+  -- catalogs need not be searched.
   IF pg_current_xact_id_if_assigned() IS NULL OR NOT multimaster.owners_changed()
     OR NOT EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.database <> 0
       AND (l.mode = 'AccessExclusiveLock' OR l.mode = 'RowExclusiveLock' AND l.relation < 16384))

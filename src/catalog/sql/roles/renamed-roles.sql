@@ -40,7 +40,8 @@ GRANT EXECUTE ON FUNCTION multimaster.refuse_renamed_roles() TO PUBLIC;
 coalesce(nullif(current_setting('multimaster.named_roles', true), ''), '{}')::jsonb
 
 -- @define refuse_renamed_roles
--- A PL/pgSQL statement for the probe at COMMIT. It works under any search_path.
+-- A PL/pgSQL statement for the probe at COMMIT. It fails if a role that the transaction's schema statements name was
+-- renamed concurrently. It works under any search_path.
 IF pg_catalog.current_setting('multimaster.named_roles', true) OPERATOR(pg_catalog.<>) '' THEN
   PERFORM multimaster.refuse_renamed_roles();
 END IF;

@@ -40,8 +40,11 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS
     'PASSWORD ' || quote_nullable(role.rolpassword), 'VALID UNTIL ' || quote_literal(role.rolvaliduntil))
 $function$;
 
--- Sends the dropped, renamed, created and altered roles to the other nodes. The sealed setting "told_roles" maps each
--- role's OID to the name under which this transaction last sent it.
+-- Sends the dropped, renamed, created and altered roles to the other nodes. "known" is the result of shared_objects()
+-- without this transaction's changes, or null.
+--
+-- The setting "told_roles", which a client cannot forge, maps each role's OID to the name under which this transaction
+-- last sent the role.
 CREATE OR REPLACE FUNCTION multimaster.tell_roles(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -67,7 +70,7 @@ BEGIN
     ORDER BY coalesce(told -> a.oid::text, known -> 'roles' -> a.oid::text) IS NULL, a.oid
   LOOP
     before := known -> 'roles' ->> role.oid::text;
-    -- An earlier call without "known" could not detect the rename, and has sent this role as a new one.
+    -- The role was renamed, but an earlier call did not have the old names ("known"), and sent it as a new role.
     IF before <> told ->> ('first ' || role.oid) THEN
       RAISE EXCEPTION 'role "%" cannot be renamed before a schema statement of the same function', before
         USING ERRCODE = '0A000', HINT = 'Send ALTER ROLE ... RENAME as a separate statement.';
@@ -204,8 +207,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     ELSE (SELECT quote_ident(a.rolname) FROM pg_authid a WHERE a.oid = grantee) END
 $function$;
 
--- Sends all changes of shared objects to the other nodes. Any role may call this function, and the other nodes run the
--- resulting statements as a superuser. So "objects", the result of shared_objects(), must come with a valid seal.
+-- Sends all changes of shared objects to the other nodes. "objects" is the result of shared_objects(), and "seal" is a
+-- signature that proves that it comes from the proxy. The proof is needed because any role may call this function, and
+-- the other nodes run the resulting statements as a superuser.
 CREATE OR REPLACE FUNCTION multimaster.tell_shared_objects(objects text DEFAULT NULL, seal text DEFAULT NULL)
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -216,8 +220,9 @@ BEGIN
     RAISE EXCEPTION 'the changes of roles or databases differ from those that the proxy has found'
       USING ERRCODE = 'insufficient_privilege';
   END IF;
-  -- These changes cannot be replicated. Deletions are among them above READ COMMITTED: a row of "known" that the
-  -- snapshot lacks may have been deleted by this transaction, or inserted by a concurrent one.
+  -- The changes tested here cannot be replicated. Under REPEATABLE READ and SERIALIZABLE, that includes deletions. A
+  -- row counts as deleted if another connection sees it ("known") and this transaction does not. With an old snapshot,
+  -- a row that was inserted concurrently would look the same.
   IF current_setting('transaction_isolation') <> 'read committed'
     AND pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass)
       + pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass)

@@ -1,10 +1,10 @@
 -- Restricts a function to calls by the proxy. The proxy adds its statements to a session under the client's role, so
--- privileges cannot distinguish them from the client's. Instead, they begin with PROXY_MARK, which the proxy erases
--- from the client's statements. A call is accepted if a marked statement makes it directly, not through another
--- function.
+-- privileges cannot distinguish them from the client's. The proxy therefore begins its statements with PROXY_MARK, and
+-- erases that mark from the client's statements. A call is accepted if a marked statement makes it directly, not
+-- through another function.
 --
--- At a gate (transactions/gate.sql), a procedure executes the proxy's statements, so current_query() does not show the
--- mark. There ask_proxy() records in a sealed setting that the statement was marked.
+-- During a COMMIT inside a procedure, the proxy's statements run through EXECUTE (transactions/gate.sql), so
+-- current_query() does not show the mark. There ask_proxy() records the mark in a setting that a client cannot forge.
 
 -- @install
 

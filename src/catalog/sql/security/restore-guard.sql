@@ -7,8 +7,9 @@ WHERE p.oid >= 16384 AND starts_with(p.proconfig[cardinality(p.proconfig)], 'sta
   AND {{condition}}
 
 -- @export install_restore_guard(trusts_roles)
--- Creates the guard's functions and event triggers. A restored function is blocked after ALTER FUNCTION, by which a
--- dump sets its owner right after creating it. If `trusts_roles` is true, no function is blocked.
+-- Creates the functions and event triggers that protect the restore. They block each function of an ordinary role by
+-- giving it an invalid SET clause, which makes every call fail. That happens at ALTER FUNCTION, because a dump sets a
+-- function's owner right after creating it. If `trusts_roles` is true, no function is blocked.
 CREATE FUNCTION multimaster.copy_block(function oid DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -20,7 +21,8 @@ BEGIN
     AND NOT (SELECT r.rolsuper FROM pg_roles r WHERE r.oid = p.proowner);
 END
 $function$;
--- The canonical functions of range types stay blocked, because parsing a range constant runs them.
+-- Makes the functions of ordinary roles callable again. The canonical functions of range types stay blocked, because
+-- merely parsing a range constant runs them.
 CREATE FUNCTION multimaster.copy_unblock() RETURNS void LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   {{unblock_functions(p.oid NOT IN (SELECT r.rngcanonical::oid FROM pg_range r))}}
 $function$;

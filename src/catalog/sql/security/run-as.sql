@@ -4,19 +4,20 @@
 -- SET ROLE is not enough, because a function can reset it. SECURITY DEFINER is not enough either, because a function
 -- can leave a setting, a prepared statement or a deferred trigger behind for its caller. PostgreSQL prevents all of
 -- that in a _security-restricted operation_, and the cheapest one is `brin_summarize_range()`: it evaluates the index
--- expression as the table's owner, restores all settings, and releases its locks at once. A _role table_ is therefore a
--- one-row table that the role owns, with a BRIN index whose expression runs the statements. PostgreSQL's manual does
--- not promise this behavior, so `check_run_as` tests it at each start.
+-- expression as the table's owner, restores all settings, and releases its locks at once. PostgreSQL's manual does not
+-- promise this behavior, so `check_run_as` tests it at each start.
 --
--- A role table has the relkind of a TOAST table and no entry in `pg_shdepend`. It thus appears in no dump or list of
--- tables, its owner cannot alter or lock it, and it does not prevent DROP ROLE.
+-- The role therefore gets a helper table, called "role table" in names. The role owns this one-row table, which has a
+-- BRIN index whose expression runs the statements. The table has the relkind of a TOAST table and no entry in
+-- `pg_shdepend`. It thus appears in no dump or list of tables, its owner cannot alter or lock it, and it does not
+-- prevent DROP ROLE.
 --
--- Two connections must not use a role table at the same time. A _slot_ is a named pool of role tables that are kept for
--- reuse; it is unrelated to replication slots. If connections share a slot, a transaction reserves a free table or adds
--- one. Without a slot, a table is created for one call, which takes some milliseconds.
+-- Two connections must not use a helper table at the same time. The parameter `slot` names a pool of helper tables that
+-- are kept for reuse; it is unrelated to replication slots. If connections share a pool, a transaction reserves a free
+-- table or adds one. Without a pool, a table is created for one call, which takes some milliseconds.
 --
--- The functions whose names begin with `run_as` do not pin settings (base/pinned-settings.sql), because the statements
--- need the caller's settings.
+-- The functions whose names begin with `run_as` do not get the fixed settings of base/pinned-settings.sql, because the
+-- statements need the caller's settings.
 --
 -- `ask_as` raises and catches SQLSTATE PGMM3 to roll back its subtransaction.
 
@@ -29,8 +30,9 @@ BEGIN
 END
 $function$;
 
--- Executes the statements inside the security-restricted operation. The statements arrive in one cursor and the results
--- are returned in another. A setting could not carry the results, because the operation restores all settings.
+-- Executes the statements given to run_as(), inside PostgreSQL's security-restricted operation. The statements arrive
+-- in one cursor and the results are returned in another. A setting could not carry the results, because the operation
+-- restores all settings when it ends.
 CREATE OR REPLACE FUNCTION multimaster.run_as_inside() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -44,7 +46,8 @@ DECLARE
   counts bigint[] := '{}';
   answer text;
 BEGIN
-  -- CREATE INDEX, VACUUM and REINDEX also evaluate the index expression. They have no seal, and must run nothing.
+  -- An index expression calls this function, so CREATE INDEX, VACUUM and REINDEX also get here. Only a call that
+  -- run_as() has authorized may continue.
   IF NOT multimaster.run_as_is_sealed(current_user) THEN RETURN; END IF;
   FETCH work INTO statements, question, path;
   CLOSE work;
@@ -55,13 +58,14 @@ BEGIN
     counts := pg_catalog.array_append(counts, affected);
   END LOOP;
   IF question IS NOT NULL THEN EXECUTE question INTO answer; END IF;
-  -- OPEN fails if the role's code has already opened a cursor of that name. Otherwise the caller would run that
-  -- cursor's query with its own privileges.
+  -- If the role's code has opened its own cursor of this name, OPEN fails, as it must. Fetching from that cursor would
+  -- run the role's query with the caller's privileges.
   OPEN results FOR SELECT counts, answer;
 END
 $function$;
 
--- The index expression of a role table. It is declared IMMUTABLE only because an index requires that.
+-- The function in the index expression of run_as()'s helper tables. PostgreSQL calls it as the table's owner. It is
+-- declared IMMUTABLE only because an index requires that.
 CREATE OR REPLACE FUNCTION multimaster.run_as_key(key integer) RETURNS integer
 LANGUAGE plpgsql IMMUTABLE AS $function$
 BEGIN
@@ -70,8 +74,8 @@ BEGIN
 END
 $function$;
 
--- Starts the security-restricted operation on the index of a role table. Returns false if nothing ran because the table
--- is empty, as an unlogged table is after a crash.
+-- Runs the statements of run_as() as the role, by making PostgreSQL evaluate the expression of a BRIN index on the
+-- role's helper table. Returns false if nothing ran because the table is empty, as an unlogged table is after a crash.
 CREATE OR REPLACE FUNCTION multimaster.run_as_enter(role name, index oid) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -105,8 +109,10 @@ BEGIN
 END
 $function$;
 
--- Creates a role table and returns its index. The name has a random part, because a prepared transaction may have
--- created a table for the same slot and role. Also drops the slot's tables whose roles no longer exist.
+-- Creates the helper table through which run_as() runs statements as the role, and returns the table's index. "slot"
+-- names the pool in which the table is kept for reuse. That pool's tables of roles that no longer exist are dropped.
+--
+-- The table's name has a random part, because a prepared transaction may have created one for the same pool and role.
 CREATE OR REPLACE FUNCTION multimaster.create_role_table(role oid, slot text) RETURNS oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET default_tablespace = '' AS $function$
 DECLARE
@@ -127,7 +133,8 @@ BEGIN
 END
 $function$;
 
--- Returns the index of a role table in the slot that no other transaction is using. Creates a table if none is free.
+-- Finds a helper table for run_as() that no other transaction is using, and returns its index. "slot" names the pool of
+-- tables to search. Creates a table if none is free.
 CREATE OR REPLACE FUNCTION multimaster.run_as_index(role oid, slot text) RETURNS oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
@@ -137,7 +144,7 @@ DECLARE
 BEGIN
   FOR relation IN SELECT c.oid FROM {{role_tables(prefix, prefix || '~')}}
   LOOP
-    -- An apply or subscription slot belongs to a single connection, so its tables need no lock.
+    -- Apply sessions and subscriptions have a pool of tables ("slot") for each connection, so they need no lock.
     IF slot !~ '^(apply|subscription)' THEN
       -- An advisory lock reserves the table for this transaction. The first key is "pgmm" in ASCII.
       CONTINUE WHEN NOT pg_try_advisory_xact_lock(1885826413, relation::integer);
@@ -151,7 +158,9 @@ END
 $function$;
 
 -- Runs the statements and then the query "question" as the role. Returns the row count of each statement, and the first
--- value of the query. The role's code can falsify both. A superuser needs no role table.
+-- value of the query. The role's code can falsify both.
+--
+-- "slot" names a pool of reusable helper tables. Every role but a superuser needs such a table.
 --
 -- "session_role", if given, is the session user during the call. PostgreSQL does not allow that change inside a
 -- SECURITY DEFINER function.
@@ -207,7 +216,7 @@ DECLARE
   is_answered boolean := false;
   answer text;
 BEGIN
-  -- This empty call creates the slot's role table outside the subtransaction, so that the table survives the rollback.
+  -- This empty call makes run_as() create its reusable helper table now, so that the table survives the rollback below.
   IF slot IS NOT NULL THEN PERFORM multimaster.run_as(role, '{}', slot => slot); END IF;
   BEGIN
     answer := (multimaster.run_as(role, '{}', question, slot, session_role)).answer;
@@ -251,12 +260,12 @@ GRANT EXECUTE ON FUNCTION multimaster.run_as_key(integer) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.run_as_enter(name, oid) TO PUBLIC;
 
 -- @define run_as_seal(role)
--- The seal (seal.sql) by which run_as() authorizes a call for `role` in this transaction. Any role may execute the
--- helper functions of run_as(), so they run no statements without this seal.
+-- A token that proves that run_as() has authorized a call as `role` in this transaction. It is a hash with a secret, so
+-- a client cannot forge it. Any role may execute the helper functions of run_as(), so they require this token.
 multimaster.seal_of(concat_ws(' ', 'run_as', {{role}}, pg_backend_pid(), extract(epoch FROM now())))
 
 -- @define role_tables(from, to)
--- FROM and WHERE clauses for the role tables `c` whose names sort between `from` and `to`.
+-- FROM and WHERE clauses that select run_as()'s helper tables, as `c`, with names between `from` and `to`.
 pg_class c
   WHERE c.relname > ({{from}})::name AND c.relname < ({{to}})::name
     AND c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 't'

@@ -1,10 +1,10 @@
--- A _seal_ is a hash of a text and of a secret that only superusers can read. It proves that the proxy or one of its
--- functions wrote the text.
+-- A _seal_ is a signature: a hash of a text and of a secret that only superusers can read. It proves that the proxy or
+-- one of its functions wrote the text.
 --
 -- Any role can change any setting `multimaster.*`. So a setting that a function must trust has a seal in a second
 -- setting. The seal is valid for one backend and one statement or transaction. A client can still clear a sealed
--- setting, or restore a value that the setting had earlier in that period. Neither action may gain the client a
--- privilege.
+-- setting, or restore a value that the setting had earlier in that period. Code that uses a sealed setting must be safe
+-- against both.
 --
 -- The secret is in the file pgmm_secret in the data directory. A table would not be safe, because a role with BYPASSRLS
 -- and pg_read_all_data can read every table.
@@ -12,7 +12,7 @@
 -- Only the proxy's functions may call set_sealed(), which sets a value until the end of the transaction. get_sealed()
 -- returns the value, or an empty string if its seal is not valid. `since` is statement_timestamp() or
 -- transaction_timestamp(), and limits the seal to that statement or transaction. All calls for one setting must use the
--- same of the two.
+-- same timestamp function.
 
 -- @install
 

@@ -10,8 +10,10 @@ pg_catalog.has_table_privilege({{role}}, 'pg_catalog.pg_authid'::pg_catalog.regc
 coalesce(nullif(current_setting('role'), 'none')::name, session_user)
 
 -- @define is_superuser_session
--- Whether outer_role is a superuser. The setting `is_superuser` alone is not enough, because it keeps its value after
--- ALTER ROLE. After SET ROLE the name alone is not enough either, because a rename can give it to another role. The
--- name that session_user returns is always current.
+-- Whether the role of SET ROLE, or else the session user, is a superuser.
+--
+-- The role is looked up by name, because the setting `is_superuser` does not follow ALTER ROLE. After SET ROLE, that
+-- setting must be on as well, because a rename may have given the stored name to another role. The name that
+-- session_user returns is always current.
 ({{is_superuser(to_regrole(quote_ident({{outer_role}})))}}
   AND (current_setting('role') = 'none' OR current_setting('is_superuser') = 'on')) IS TRUE

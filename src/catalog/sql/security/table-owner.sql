@@ -32,12 +32,13 @@ BEGIN
 END
 $function$;
 
--- Locks a relation and its name, and returns the role that must plan a query of it (null for the proxy's role). The
--- query must not cast a value of a user-defined type.
+-- Returns the role as which a query of the relation must be planned: its owner, or null if the proxy's role is safe.
+-- The query must not cast a value of a user-defined type. Also locks the relation, and protects its name against
+-- renames.
 --
--- Using the proxy's role requires ROW SHARE locks. If these are not available at once, the function returns the owner
--- rather than wait: the session ahead in the lock queue may itself be waiting for the transaction that needs this
--- query.
+-- The proxy's role is safe only under ROW SHARE locks. If these are not available at once, the function returns the
+-- owner. Waiting could deadlock, because the session ahead in the lock queue may be waiting for the transaction that
+-- needs this query.
 CREATE OR REPLACE FUNCTION multimaster.role_to_read(relation regclass) RETURNS name
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -49,8 +50,9 @@ BEGIN
     LOCK TABLE multimaster.schema_names IN ROW SHARE MODE NOWAIT;
   EXCEPTION WHEN lock_not_available THEN
     may_be_proxy := false;
-    -- Without this lock, the schema's owner could rename the schema and make the relation's name refer to its own view.
-    -- That is harmless only if it already has the privileges of the relation's owner.
+    -- Without the lock on schema_names, the schema's owner could rename the schema, and put a view under the relation's
+    -- old name. So the function waits for the lock, unless the schema's owner already has the privileges of the
+    -- relation's owner.
     IF NOT is_current OR NOT EXISTS (
       SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
       WHERE c.oid = relation AND pg_has_role(multimaster.true_owner(n.nspowner), c.relowner, 'USAGE'))
@@ -126,9 +128,11 @@ BEGIN
 END
 $function$;
 
--- Like ask_owner(), but for use in a client's transaction: it chooses the role itself, and keeps no lock. "types" maps
--- column names to the type OIDs that the caller has seen. If a type changed before the lock was taken, the query could
--- call a user-defined cast, so it then runs as the owner.
+-- Runs the SELECT "question" on a relation through ask_owner(), in a client's transaction. Chooses a safe role, and
+-- keeps no lock.
+--
+-- "types" maps column names to the type OIDs that the caller expects. If a type has changed meanwhile, the query could
+-- call a user-defined cast, so it runs as the owner.
 CREATE OR REPLACE FUNCTION multimaster.ask_table(relation regclass, types jsonb, columns text, question text)
 RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -147,9 +151,9 @@ BEGIN
 END
 $function$;
 
--- Returns the state of a sequence. Only a SELECT from the sequence shows these values, and it must use the sequence's
--- name. The owner could give that name to a view, so the name is locked first, or else the query goes through
--- ask_table().
+-- Returns the state of a sequence. That requires a SELECT by name, and the owner could make the name refer to a view
+-- with code of its own. So the function first locks out renames. If that lock is not available at once, ask_table()
+-- runs the query under a safe role.
 CREATE OR REPLACE FUNCTION multimaster.read_sequence(
   relation regclass, OUT last_value bigint, OUT log_cnt bigint, OUT is_called boolean
 ) LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$

@@ -1,9 +1,9 @@
--- Decides whether a statement about a relation needs run-as.sql. Most tables cannot run any code that an ordinary role
--- has written, and the proxy then uses its own role, which is faster.
+-- Decides whether a statement about a relation must run as the relation's owner (run-as.sql). Most tables cannot run
+-- any code that an ordinary role has written, and the proxy then uses its own role, which is faster.
 --
--- The decision is valid only while the relation is locked. Writes need ROW EXCLUSIVE. ROW SHARE suffices for queries,
--- because `exclude_lockers` takes a conflicting lock for the statements that would add an expression under a weaker
--- one.
+-- The decision is valid only while the relation is locked: in ROW EXCLUSIVE mode for writes, and in ROW SHARE mode for
+-- queries. ROW SHARE alone would not keep CREATE INDEX or CREATE STATISTICS from adding a user's expression, so
+-- `exclude_lockers` makes those statements take EXCLUSIVE.
 --
 -- The names in a statement must also keep their meaning, but PostgreSQL renames schemas and types without a lock. Locks
 -- on the empty tables `schema_names` and `type_names` fill that gap.
@@ -113,8 +113,9 @@ BEGIN
 END
 $function$;
 
--- Confirms a cached choice of role, where null means the proxy's role. Fails if the relation now needs a different
--- role, or if the names of its column types differ from "types".
+-- Confirms that "role", which replay has cached, is still the right role for statements about the relation. Null means
+-- the proxy's role. Fails if the relation needs a different role, or if the names of its column types differ from
+-- "types".
 --
 -- The function is declared IMMUTABLE so that a prepared statement calls it only during planning. PostgreSQL plans the
 -- statement again after a schema is renamed, and after any change of the relation or of the table "watched".
@@ -148,7 +149,8 @@ $function$;
 -- Called by an event trigger after a statement that may have renamed a schema or type, or added a user's expression to
 -- a table. Takes a lock that conflicts with the replays that rely on the old state.
 --
--- CREATE INDEX CONCURRENTLY is left to its job. It is recognized by no longer holding the lock on the new index.
+-- CREATE INDEX CONCURRENTLY is skipped, because the job that runs it takes care of that. Unlike plain CREATE INDEX, it
+-- holds no ACCESS EXCLUSIVE lock on the new index at this point, which is how it is recognized.
 CREATE OR REPLACE FUNCTION multimaster.exclude_lockers(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -42,7 +42,7 @@ BEGIN
 END
 $function$;
 
--- The guard's trigger function. It is SECURITY DEFINER because the role that changes the table may not execute
+-- The guard's trigger function. It is SECURITY DEFINER because ordinary roles lack the privilege to execute
 -- refuse_bypass().
 CREATE OR REPLACE FUNCTION multimaster.on_bypass() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -52,8 +52,8 @@ BEGIN
 END
 $function$;
 
--- Returns the tables whose guard trigger must be created or dropped. Every schema statement checks its own tables
--- through "only_this". That case has a separate query, so that its cost does not grow with the number of tables.
+-- Returns the tables whose guard trigger must be created or dropped. "only_this" limits the check to one table. Every
+-- schema statement uses that form, so it has a separate query whose cost does not grow with the number of tables.
 CREATE OR REPLACE FUNCTION multimaster.unguarded(only_this regclass DEFAULT NULL) RETURNS SETOF regclass
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT c.oid::regclass FROM pg_class c WHERE c.oid = only_this AND {{needs_guard_change}}

@@ -88,8 +88,10 @@ BEGIN
 END
 $function$;
 
--- Records in sequence_run that this server's gapless run of values begins at "first". It must be called after a change
--- of the node's blocks or of the sequence's definition. The quiet range, in which COMMIT has nothing to do, ends before
+-- Records in sequence_run that this server returns consecutive values from position "first" on. Must be called after a
+-- change of the node's blocks or of the sequence's definition.
+--
+-- Also computes quiet_low and quiet_high, between which a value needs no allocation at COMMIT. That range ends before
 -- the last quarter of the block, so that the next block is allocated in time.
 CREATE OR REPLACE FUNCTION multimaster.note_run(relation regclass, first numeric) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -159,7 +161,7 @@ BEGIN
 END
 $function$;
 
--- Fails with 40001 if "wanted" overlaps the used block of a node that is not listed in "nodes".
+-- Fails with 40001 if "wanted" overlaps a block that a node has begun to use. The blocks of "nodes" are ignored.
 CREATE OR REPLACE FUNCTION multimaster.refuse_used(relation regclass, wanted nummultirange, nodes integer[])
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -181,7 +183,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   told integer[] := ARRAY(SELECT (b ->> 0)::integer FROM jsonb_array_elements(blocks) b);
 BEGIN
-  -- The nodes' ranges overlap by design while a sequence is still interleaved (steps.sql).
+  -- A sequence listed in this table still uses the older scheme, in which each node takes every n-th value (steps.sql).
+  -- The nodes' ranges then overlap by design.
   IF EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) THEN RETURN; END IF;
   PERFORM multimaster.refuse_used(relation, (t ->> 1)::nummultirange - coalesce(b.held, '{}'), told || 0)
   FROM jsonb_array_elements(blocks) t
@@ -192,7 +195,8 @@ $function$;
 
 -- Allocates the range "taken" to this node, and returns the allocation message for the other nodes. Each other node
 -- gets a new block if it has none, or if its unused block overlaps the range. "is_fresh" discards all earlier blocks.
--- The row of node 0 is always written, so that two concurrent allocations conflict.
+--
+-- Every allocation writes the row of the pseudo-node 0, so that two concurrent allocations conflict.
 CREATE OR REPLACE FUNCTION multimaster.take_values(relation regclass, taken numrange, is_used boolean, nodes integer[],
   is_fresh boolean) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -207,7 +211,7 @@ BEGIN
   INSERT INTO multimaster.sequence_block AS b
   VALUES (relation, 0, nummultirange(numrange(least(low, lower(taken)), lower(taken))), true)
   ON CONFLICT (sequence, node) DO UPDATE SET used = true;
-  -- The caller may have chosen the values before another node's allocation or first use committed.
+  -- Since the caller chose these values, another node may have allocated them or begun to use them.
   PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.held && taken FOR UPDATE;
   PERFORM multimaster.refuse_used(relation, nummultirange(taken), ARRAY[own]);
   INSERT INTO multimaster.sequence_block AS b VALUES (relation, own, nummultirange(taken), is_used)
@@ -266,8 +270,8 @@ BEGIN
   END IF;
   -- This call locks the sequence, so that no other transaction can move it with ALTER SEQUENCE from here on.
   PERFORM pg_sequence_last_value(relation);
-  -- The transaction's snapshot may be older than the node's block, so the proxy must allocate the values in a separate
-  -- transaction. That also applies after setval(), which no rollback undoes.
+  -- At these isolation levels, the snapshot may not show the node's current block. So the proxy must allocate the
+  -- values in a separate transaction. That is also correct after setval(), because a rollback does not undo setval().
   IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
     IF NOT EXISTS (
       SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = claim.relation
@@ -285,8 +289,8 @@ BEGIN
         CASE WHEN now.called THEN least(now.start, now.next) ELSE now.next END, nodes);
     END IF;
   END IF;
-  -- Other transactions wait for the lock on the node's row. If there is nothing to write, raising MM000 rolls back this
-  -- subtransaction and so releases the lock.
+  -- Locking this node's row of sequence_block makes other transactions wait. If there turns out to be nothing to write,
+  -- raising MM000 rolls back this subtransaction, which releases the lock early.
   BEGIN
     SELECT * INTO own FROM multimaster.sequence_block b
     WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
@@ -333,8 +337,8 @@ BEGIN
 END
 $function$;
 
--- After setval(), takes away the blocks of other nodes that begin before "next", or whose distance from "next" is not a
--- multiple of the increment. Returns whether there was such a block.
+-- After setval() has moved the sequence to position "next", takes away the other nodes' blocks that no longer fit. A
+-- block fits if it begins at "next" or a whole number of increments after it. Returns whether any block was taken away.
 CREATE OR REPLACE FUNCTION multimaster.retire_blocks(relation regclass, next numeric) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -365,8 +369,8 @@ BEGIN
 END
 $function$;
 
--- Allocates the positions from "first" to "next", followed by a block of the initial size. The sequence may have jumped
--- over those positions, so they do not count as use, which would enlarge this block and the next.
+-- Allocates the positions from "first" to "next", followed by a block of the initial size. Blocks normally grow with
+-- the number of values consumed. These positions are not counted, because the sequence may have jumped over them.
 CREATE OR REPLACE FUNCTION multimaster.begin_run(
   relation regclass, first numeric, next numeric, nodes integer[], is_fresh boolean
 ) RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -380,8 +384,8 @@ BEGIN
 END
 $function$;
 
--- Returns the range to allocate for a run that began at "first": the positions consumed up to "next", plus a new block.
--- The range ends early at the sequence's limit or at another node's used block.
+-- Returns the range that this node should allocate: the positions that it has consumed from "first" to "next", plus
+-- room for further values. The range ends early at the sequence's limit, or at a block that another node uses.
 CREATE OR REPLACE FUNCTION multimaster.room_after(relation regclass, first numeric, next numeric) RETURNS numrange
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -399,12 +403,14 @@ $function$;
 
 DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[]);
 DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[], oid[]);
--- Calls claim() for each sequence that the transaction may have used, before the transaction is prepared. Returns the
--- results as a JSON array, or null if there are none. The backend's statistics counters show which sequences it has
--- read recently. They miss cached values, so sequences with a cache are also found by their locks.
+-- Before PREPARE TRANSACTION, calls claim() to check and allocate the values of each sequence that the transaction may
+-- have used. Returns the results as a JSON array, or null if there are none.
 --
--- "nodes" lists all data nodes. "claimed" lists the sequences that claim_apart() has already handled, whose allocations
--- the transaction's snapshot may not show.
+-- The sequences are found by the backend's statistics counters. Taking a cached value changes no counter, so sequences
+-- with a cache are also found by their locks.
+--
+-- "nodes" lists all data nodes. "claimed" lists sequences to skip: the proxy has allocated their values in a separate
+-- transaction, which this transaction's snapshot may not show.
 CREATE OR REPLACE FUNCTION multimaster.claim_values(nodes integer[], claimed oid[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -421,9 +427,9 @@ DECLARE
 BEGIN
   IF touched IS NULL OR current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
   {{require_proxy(claim_values)}}
-  -- The counters can include up to a second of earlier transactions, so this one may have used none of the sequences.
-  -- Checking a sequence locks it. A transaction that changed only temporary objects would then have to be prepared,
-  -- which PostgreSQL refuses for true temporary objects.
+  -- "touched" can include sequences of earlier transactions, because statistics counters linger for up to a second. A
+  -- transaction that changed only temporary objects must not check those sequences. The check locks them, which would
+  -- force a PREPARE TRANSACTION, and PostgreSQL refuses that after the use of true temporary objects.
   IF multimaster.changes_only_temporary() THEN RETURN NULL; END IF;
   FOREACH relation IN ARRAY touched LOOP
     CONTINUE WHEN relation::oid = ANY (claimed);
@@ -459,20 +465,21 @@ BEGIN
   FROM jsonb_array_elements(blocks) b
   ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
-  -- This node may be moving to another block concurrently (order.sql), so only the rows that this message has written
-  -- are checked.
+  -- This node's block is checked only if the message has changed it, or if sequence_run has no row yet. In other cases
+  -- the node may be moving to another block at this moment (order.sql).
   IF own.used AND NOT is_fresh
     AND (own.node = ANY (told) OR NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation))
   THEN PERFORM multimaster.keep_used(relation, before.held, own.held); END IF;
-  -- A node that keeps its block returns without reading the sequence, which a concurrent move may have locked.
+  -- If this node keeps its block, the function returns before it reads the sequence. Another transaction may have
+  -- locked the sequence to move it.
   IF NOT is_fresh AND (own.used OR own.node <> ALL (told) AND NOT isempty(own.held)) THEN RETURN; END IF;
   now := multimaster.sequence_now(relation);
   IF is_fresh OR lower(own.held) <> lower(before.held) OR EXISTS (
     SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (told)
       AND CASE WHEN b.node = own.node THEN NOT isempty(b.held) AND NOT b.held @> now.next ELSE b.held @> now.next END
   ) THEN
-    -- The sequence continues exactly at the start of the new block. That position is aligned with the origin's values,
-    -- which setval() may have shifted by a fraction of the increment.
+    -- The sequence continues exactly at the start of the new block, which is in step with the origin's values. This
+    -- node's old position may be out of step, because setval() can shift a sequence by a fraction of its increment.
     PERFORM multimaster.vacate_block(relation, CASE WHEN before.used THEN before.held END,
       coalesce(CASE WHEN NOT own.used THEN lower(own.held) END, multimaster.own_place(relation)));
   END IF;
@@ -514,9 +521,9 @@ BEGIN
 END
 $function$;
 
--- Whether a sequence is divided into blocks. Sequences that were created before all nodes supported blocks are
--- interleaved instead (steps.sql). For a new sequence, the creating session's setting multimaster.sequences decides on
--- all nodes.
+-- Whether a sequence is divided into blocks. A sequence that was created before all nodes supported blocks is
+-- interleaved: each node takes every n-th value (steps.sql). For a new sequence, all nodes follow the setting
+-- multimaster.sequences of the session that creates it.
 CREATE OR REPLACE FUNCTION multimaster.is_in_blocks(relation regclass) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) AND (

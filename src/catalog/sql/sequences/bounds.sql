@@ -16,7 +16,8 @@ DECLARE
   run multimaster.sequence_run;
   s pg_sequence;
 BEGIN
-  -- Replay is exempt from this check: it calls the function together with the statement, under the client's role.
+  -- The caller is checked only on the origin. Replay calls this function under the client's role, together with the
+  -- schema statement.
   IF multimaster.is_origin() THEN
     {{require_proxy(ready_for_bounds)}}
   END IF;
@@ -90,7 +91,8 @@ BEGIN
   IF is_ready THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation));
   ELSE PERFORM multimaster.note_run(relation, run.first);
   END IF;
-  -- If a node has lost its block, clearing the quiet range makes the next use of the sequence call share_anew().
+  -- If a node has lost its block, the next use of the sequence must call share_anew() to give it another. Clearing
+  -- these columns ensures that, because COMMIT skips its checks for values between quiet_low and quiet_high.
   IF EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND NOT b.used AND isempty(b.held))
   THEN
     UPDATE multimaster.sequence_run k SET (quiet_low, quiet_high) = (NULL, NULL) WHERE k.sequence = relation;
@@ -99,7 +101,7 @@ END
 $function$;
 
 -- Gives blocks to the nodes that have no values left, and returns the allocation message. Returns null if no node needs
--- a block, or if no values can be spared. This node must have a row in sequence_run, whose start is "first".
+-- a block, or if no values can be spared. "first" comes from the sequence's row in sequence_run, which must exist.
 CREATE OR REPLACE FUNCTION multimaster.share_anew(relation regclass, first numeric, nodes integer[]) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -143,9 +145,9 @@ END
 $function$;
 
 DROP FUNCTION IF EXISTS multimaster.keep_used(regclass, nummultirange);
--- During replay, fails if this node has already returned values that another node is taking from its block. "before"
--- and "held" are its old and new ranges. Values beyond the old block do not matter, because the transactions that took
--- them fail at COMMIT.
+-- During replay, fails if another node takes a part of this node's block from which nextval() has already returned
+-- values. "before" and "held" are this node's old and new ranges. Values beyond the old block do not matter, because
+-- the transactions that took them fail at COMMIT.
 CREATE OR REPLACE FUNCTION multimaster.keep_used(relation regclass, before nummultirange, held nummultirange)
 RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -158,8 +160,8 @@ BEGIN
       USING ERRCODE = 'object_not_in_prerequisite_state',
       HINT = 'Run the statement on the node that has used most of them.';
   END IF;
-  -- The row of sequence_run can be missing for a sequence that is still interleaved (steps.sql). That happens if this
-  -- server's data are a copy, and it replays a limit that this same node reported earlier.
+  -- run.first can be null while a sequence is being converted to blocks (conversion.sql). That happens if this node's
+  -- data were copied from a donor, and the node then replays one of its own earlier allocations.
   PERFORM multimaster.note_run(relation, coalesce(run.first, lower(held)));
 END
 $function$;

@@ -1,4 +1,4 @@
--- Converts interleaved sequences (steps.sql) to blocks (blocks.sql).
+-- Converts interleaved sequences, of which each node takes every n-th value (steps.sql), to blocks (blocks.sql).
 
 -- @install
 
@@ -17,9 +17,12 @@ BEGIN
 END
 $function$;
 
--- Performs the next part of the conversion. Each node first reports a limit for its interleaved values, a little beyond
--- its position. When all nodes have done so, any node restarts the sequence in blocks beyond the highest limit. Returns
--- the allocation messages for the other nodes, or null if there is nothing to do.
+-- Advances the conversion of sequences from interleaved values to blocks. There are two phases:
+--
+-- - Each node announces a limit for the values that it takes, a little beyond its current value.
+-- - When all nodes have done so, any one of them allocates the first blocks beyond the highest limit.
+--
+-- Returns the allocation messages for the other nodes, or null if there is nothing to do.
 CREATE OR REPLACE FUNCTION multimaster.take_over_steps(nodes integer[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '5s' AS $function$
 DECLARE
@@ -51,7 +54,8 @@ BEGIN
 END
 $function$;
 
--- Records a limit for this node's values of an interleaved sequence, 64 values ahead. Returns the allocation message.
+-- For a sequence that is being converted to blocks, records how far this node may take values: up to 64 values beyond
+-- its current one. Returns the message that announces this limit to the other nodes.
 CREATE OR REPLACE FUNCTION multimaster.claim_steps(relation regclass) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -20,7 +20,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   FROM pg_sequence s WHERE s.seqrelid = relation
 $function$;
 
--- Like lock_sequence(), and also excludes readers and changes of privileges. Returns false after lock_timeout.
+-- Locks a sequence against nextval(), SELECT and changes of privileges. Returns false after lock_timeout. As with
+-- lock_sequence(), the sequence gets a new file.
 CREATE OR REPLACE FUNCTION multimaster.try_lock_sequence(relation regclass) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -30,7 +31,7 @@ BEGIN
   PERFORM multimaster.execute_quietly(
     format('ALTER SEQUENCE %s SET %s', relation, CASE c.relpersistence WHEN 'u' THEN 'UNLOGGED' ELSE 'LOGGED' END))
   FROM pg_class c WHERE c.oid = relation;
-  -- The sequence was altered or dropped during the wait.
+  -- A different filenode means that the sequence was altered or dropped while the statement above waited for its lock.
   IF (file = pg_relation_filenode(relation)) IS NOT TRUE THEN RAISE lock_not_available; END IF;
   LOCK TABLE multimaster.sequence_move IN SHARE MODE NOWAIT;
   PERFORM multimaster.lock_sequence(relation);
@@ -49,11 +50,11 @@ BEGIN
 END
 $function$;
 
--- Moves a sequence that is in use from "block" to "place" with setval(). Returns false if the sequence is too near the
--- end of the block.
+-- Moves a sequence out of "block" to position "place" with setval(), while other sessions keep using it. Returns false
+-- if the sequence is too near the end of the block.
 --
--- Other sessions take values until setval() returns, so the node must keep the whole block. If they may have passed its
--- end meanwhile, this function fails, and so do their transactions at COMMIT.
+-- Those sessions take values from the block until setval() returns, so the node must keep the whole block. If they may
+-- have run past its end, this function raises an error, and their transactions fail at COMMIT.
 CREATE OR REPLACE FUNCTION multimaster.skip_to(relation regclass, block numrange, place numeric) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -63,8 +64,8 @@ DECLARE
   seen record;
   most numeric;
 BEGIN
-  -- Other transactions see the new position at once, but the new row of sequence_run only after the commit. This row
-  -- lock makes their claim() wait until then.
+  -- Other transactions see the effect of setval() at once, but the matching row of sequence_run only after this
+  -- transaction commits. This row lock makes their check at COMMIT, claim(), wait until then.
   PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
   now := multimaster.sequence_now(relation);
   IF (place > now.next AND block @> now.next AND {{has_margin(block, cache)}}) IS NOT TRUE THEN
@@ -80,7 +81,8 @@ BEGIN
     RAISE EXCEPTION 'sequence % may have passed the end of its block', relation USING ERRCODE = '55P03';
   END IF;
   RETURN true;
--- The rollback releases the row lock, because the caller may next wait for transactions that need it.
+-- Leaving through an exception releases the row lock on sequence_block. That matters because the caller may next wait
+-- for transactions that need the lock.
 EXCEPTION WHEN SQLSTATE 'MM000' THEN
   RETURN false;
 END
@@ -105,10 +107,11 @@ BEGIN
     pg_sequence_last_value(sequence_oid) AS last, setval_here(sequence_oid, target),
     pg_current_wal_insert_lsn() AS wal_ended INTO seen;
   IF seen.last IS DISTINCT FROM last THEN RETURN false; END IF;
-  -- A concurrent nextval() just before setval() would have written a second WAL record.
+  -- The WAL has grown only by the record of setval(). A concurrent nextval() would have written a second record.
   IF must_log AND seen.wal_ended - seen.wal_began < {{two_wal_records}} THEN RETURN true; END IF;
-  -- A transaction that called nextval() just before setval() cannot have committed, because it needs the locked row of
-  -- sequence_block. So pg_locks shows it. With a cache that is no proof, because cached values survive a rollback.
+  -- A transaction that called nextval() just before setval() cannot have committed, because its COMMIT needs a row of
+  -- sequence_block that this transaction has locked. So it either appears in pg_locks or has rolled back. A rollback is
+  -- harmless only with CACHE 1, because a session keeps its cached values.
   PERFORM pg_stat_clear_snapshot();
   RETURN (SELECT s.seqcache = 1 FROM pg_sequence s WHERE s.seqrelid = sequence_oid) AND NOT EXISTS (
     SELECT FROM {{other_transaction_locks}} AND l.mode <> 'AccessShareLock' AND NOT EXISTS (
@@ -125,8 +128,9 @@ DECLARE
   first numeric := (
     SELECT k.first FROM multimaster.sequence_run k
     WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation));
-  -- skip_to() is used only if "place" lies beyond the old block. After a move within that block, a transaction that
-  -- still sees the old row of sequence_run would not allocate its values.
+  -- "block" is null unless "place" lies beyond the old block, which keeps skip_to() from moving within that block.
+  -- After such a move, a transaction that still sees the old row of sequence_run would wrongly treat its values as
+  -- allocated.
   block numrange := (SELECT r FROM unnest(spent) r WHERE r @> first AND upper(r) <= place);
   is_locked boolean := false;
   has_skipped boolean := false;
@@ -136,8 +140,8 @@ BEGIN
   IF first IS NOT NULL AND NOT is_locked THEN
     BEGIN
       has_skipped := multimaster.skip_to(relation, block, place) OR multimaster.skip_unused(relation, first, place);
-    -- Open transactions may have taken another node's values. put_sequence_to() below waits for them, and a replay that
-    -- waits aborts them.
+    -- The sequence may have run past its block, so open transactions may have taken another node's values.
+    -- put_sequence_to() below waits for those transactions, and the proxy aborts them because they block a replay.
     EXCEPTION WHEN lock_not_available THEN has_skipped := false;
     END;
   END IF;
@@ -165,7 +169,8 @@ $function$;
 2000
 
 -- @define min_margin_values
--- The minimum number of values in the margin. It applies if the increment is large, when blocks have fewer values too.
+-- The fewest values that must be left in a block for a sequence to be moved while in use. This limit exceeds min_margin
+-- only if the increment is large. It is low because blocks then have few values.
 250
 
 -- @define has_margin(block, cache)
@@ -180,8 +185,8 @@ pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend
   AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
 
 -- @define await_moves
--- PL/pgSQL for an event trigger, which makes GRANT, REVOKE and DROP OWNED wait for rewrites of sequences. These
--- statements update pg_class without locking the relation, so a concurrent rewrite would make them fail.
+-- PL/pgSQL for an event trigger. It makes GRANT, REVOKE and DROP OWNED wait while the proxy moves a sequence with ALTER
+-- SEQUENCE. Those three update pg_class without locking the relation, so a concurrent move would make them fail.
 IF tg_tag IN ('GRANT', 'REVOKE', 'DROP OWNED') AND tg_event = 'ddl_command_start'
   AND current_setting('{{INSTALLING}}', true) IS DISTINCT FROM 'on'
 THEN LOCK TABLE multimaster.sequence_move IN ROW EXCLUSIVE MODE; END IF;

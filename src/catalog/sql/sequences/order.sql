@@ -1,10 +1,11 @@
 -- Keeps the values of a sequence in time order across nodes, by moving the blocks of blocks.sql. Uniqueness does not
--- depend on this file. The _front_ is the node with the highest used block, and a _reserve_ is another node's unused
+-- depend on this file. In names, the "front" is the node with the highest used block, and a "reserve" is an unused
 -- block.
 --
--- Before a node takes a value, it asks the front to hand over the rest of its block in exchange for the reserve. That
--- skips no value. Without a handover, the node uses its own block. A node below the front is _overtaken_. It moves to a
--- new block once it has taken enough values to justify abandoning the rest (docs/internals/sequences.md).
+-- Before a node takes a value, it asks for a handover: it gets the rest of the highest used block, and gives its own
+-- unused block in exchange. That skips no value. Without a handover, the node uses its own block. A node whose block
+-- lies below another node's used block eventually moves to a new one. It first takes enough values to justify
+-- abandoning the rest (docs/internals/sequences.md).
 --
 -- The proxy calls these functions in transactions of its own (sequences/sequence-order.ts).
 
@@ -27,8 +28,8 @@ BEGIN
 END
 $function$;
 
--- Returns the sequences of "target" that another node could hand over, each with that node. "target" is the name of a
--- table or sequence as a client's statement has it.
+-- Finds the sequences for which this node could request a handover, and returns each with the node to ask. "target" is
+-- the name of a sequence, or of a table that uses sequences, as written in a client's statement.
 CREATE OR REPLACE FUNCTION multimaster.find_fronts(target text) RETURNS TABLE (sequence text, node integer)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
@@ -63,8 +64,10 @@ BEGIN
 END
 $function$;
 
--- Returns the values that remain in this node's block, or null if the sequence is not in the node's highest range. The
--- caller must have locked the sequence, which gives it a new file. "file" is the filenode from before that.
+-- Returns the values that remain in this node's block. Returns null if the sequence's position is outside the highest
+-- of the node's ranges.
+--
+-- The caller must have locked the sequence. That changes its filenode, so the caller passes the old one in "file".
 CREATE OR REPLACE FUNCTION multimaster.rest_of_block(relation regclass, file oid) RETURNS nummultirange
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multirange(numrange(now.next, upper(b.held)))
@@ -134,8 +137,8 @@ BEGIN
 END
 $function$;
 
--- Replays hand_over() on the recipient, before divide_values(). If the sequence is in use, the handover fails, so that
--- it does not abort a client's transaction.
+-- Moves the recipient's sequence into the block that it gets in a handover. Replay calls this before divide_values()
+-- stores the blocks. If the sequence is in use, the handover fails, because waiting would abort a client's transaction.
 CREATE OR REPLACE FUNCTION multimaster.receive_values(sequence_oid regclass, recipient integer, blocks jsonb)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -150,8 +153,10 @@ END
 $function$;
 
 DROP FUNCTION IF EXISTS multimaster.overtaken_sequences();
--- Returns the sequences for move_ahead(). For each, this node either has no block, or is behind another node's used
--- block and is allowed to abandon its own.
+-- Returns the sequences for which move_ahead() should give this node a new block. That is the case if:
+--
+-- - the node has no block, or
+-- - another node uses a higher block, and this node is very far behind or has taken enough values from its own.
 CREATE OR REPLACE FUNCTION multimaster.lagging_sequences() RETURNS SETOF oid
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
   SELECT k.sequence::oid
@@ -243,13 +248,14 @@ END
 $function$;
 
 -- @define values_per_taken
--- The most values that a node may allocate for each value that it takes. With 3, it abandons a block only after taking
--- a third of the values of an initial block.
+-- Limits the waste of values: a node may allocate at most this many values for each one that it uses. With 3, it
+-- abandons a block only after using a third of the size of an initial block.
 3
 
 -- @define max_lag
--- The lag at which a node moves ahead even if it has taken no values, in initial blocks times the number of nodes. The
--- abandoned values are few compared with those that the other nodes have allocated meanwhile.
+-- How far a node's block may fall behind the highest used block before the node abandons it, even if it is unused. The
+-- unit is the size of an initial block times the number of nodes. The abandoned values are few compared with those that
+-- the other nodes have allocated meanwhile.
 32
 
 -- @define is_ordered(sequence)

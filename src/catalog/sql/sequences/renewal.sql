@@ -19,8 +19,8 @@ BEGIN
   WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation) AND {{has_unallocated_values(k)}}
   FOR UPDATE SKIP LOCKED;
   IF NOT FOUND THEN RETURN NULL; END IF;
-  -- Every allocation writes the row of node 0. This lock keeps other nodes from allocating the chosen values while the
-  -- sequence moves there.
+  -- Every allocation writes the row of the pseudo-node 0. Locking that row keeps other nodes from allocating the values
+  -- chosen below while the sequence moves to them.
   PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = 0 FOR UPDATE;
   now := multimaster.sequence_now(relation);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
@@ -30,8 +30,8 @@ BEGIN
     SELECT FROM multimaster.sequence_block b
     WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND b.held && room
   ) THEN
-    -- Only the values within the old block count toward the size of the new one. After a skip_to() that was rolled
-    -- back, the position is far beyond the block.
+    -- The size of the new block depends on the number of values consumed, counted only up to the end of the old block.
+    -- The sequence can be far beyond that end if an earlier move with setval() was in a transaction that rolled back.
     room := multimaster.free_values(relation, multimaster.block_length(relation,
       div(least(now.next, upper(own.held)) - run.first, now.step)));
     IF room IS NULL THEN RETURN NULL; END IF;
@@ -111,8 +111,8 @@ END
 $function$;
 
 -- @define has_unallocated_values(run)
--- Whether a sequence has returned values beyond its quiet range, so that an allocation may be needed. `run` is its row
--- of multimaster.sequence_run.
+-- Whether a sequence has returned values that may need an allocation, because they lie outside quiet_low to quiet_high.
+-- `run` is the sequence's row in multimaster.sequence_run.
 (
   SELECT CASE WHEN {{run}}.ascending THEN v ELSE -v::numeric END >= {{run}}.first
     AND (v BETWEEN {{run}}.quiet_low AND {{run}}.quiet_high) IS NOT TRUE

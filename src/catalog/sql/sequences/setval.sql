@@ -25,8 +25,9 @@ BEGIN
   END IF;
   PERFORM setval_here(relation, value, is_called);
   IF latest IS NULL THEN RETURN value; END IF;
-  -- Only another setval() can restore currval(). ALTER SEQUENCE first gives the sequence a new file, so the rollback
-  -- undoes the change of position, while currval() keeps the value.
+  -- The setval() above may have changed the session's currval(), and only a second setval() can restore it. That call
+  -- must not move the sequence, so it runs on the new file that ALTER SEQUENCE creates. The rollback then discards the
+  -- file, while currval() keeps the restored value.
   BEGIN
     PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s AS bigint MINVALUE %s MAXVALUE %s RESTART',
       relation, least(s.seqmin, latest), greatest(s.seqmax, latest)))

@@ -11,7 +11,7 @@
 
 -- @install
 
--- The first value at or beyond "value", in the direction of "step", that is "origin" plus a multiple of "step".
+-- Rounds "value" to a number of the form origin + k * step: up if "step" is positive, and down if it is negative.
 CREATE OR REPLACE FUNCTION multimaster.next_in_class(value numeric, origin numeric, step numeric) RETURNS numeric
 LANGUAGE sql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
   SELECT origin
@@ -45,8 +45,9 @@ BEGIN
 END
 $function$;
 
--- Returns the user's definition of a sequence in the base_* fields. A parameter that still has the value that this node
--- set keeps its recorded original. Any other value was set by the user, and becomes the new original.
+-- Returns a sequence's definition as the user gave it, in the base_* fields. The proxy alters the increment, start and
+-- bounds on each node, and records the originals. If a parameter no longer has the value that the proxy set, the user
+-- has changed it, so its current value is returned.
 CREATE OR REPLACE FUNCTION multimaster.sequence_definition(relation regclass) RETURNS multimaster.sequence
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -90,8 +91,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
   )
 $function$;
 
--- Adapts a new or altered sequence to this node. With "look_at_table", an interleaved sequence also moves beyond the
--- values in the column that owns it.
+-- Adapts a new or altered sequence so that this node returns other values than its peers. With "look_at_table", a
+-- sequence that is not divided into blocks also moves beyond the values in the column that owns it.
 CREATE OR REPLACE FUNCTION multimaster.align_sequence(relation regclass, look_at_table boolean DEFAULT false)
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -142,8 +143,8 @@ BEGIN
 END
 $function$;
 
--- Alters a sequence so that it returns this node's residue class, and records the original and altered definitions. If
--- "moved" is true, the sequence continues at "next".
+-- Alters a sequence so that it returns only this node's values, which are class + k * step. Records the original and
+-- altered definitions. If "moved" is true, the sequence continues at "next".
 CREATE OR REPLACE FUNCTION multimaster.put_sequence(
   def multimaster.sequence, class numeric, step numeric, cycles boolean, next numeric, moved boolean
 ) RETURNS void

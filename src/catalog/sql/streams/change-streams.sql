@@ -15,7 +15,8 @@ DECLARE
     SELECT coalesce(jsonb_object_agg(options[i], coalesce(options[i + 1], 'on')), '{}')
       FROM generate_series(1, cardinality(options), 2) i);
   -- Whether the consumer wants only changes without a replication origin. The plugin would then send nothing, because
-  -- every commit has one of the proxy's origins. So the option is turned off, and the filter emulates it.
+  -- the proxy commits every transaction under a replication origin. So the plugin's option is turned off, and the proxy
+  -- drops the changes that subscriptions have applied.
   is_local boolean := coalesce(lower(asked ->> 'origin') = 'none'
     AND current_setting('server_version_num')::int >= 160000
     OR asked ->> 'only-local' ~* {{true_pattern}}, false);

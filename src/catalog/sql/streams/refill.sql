@@ -1,16 +1,17 @@
--- Replays a _refill_, which replaces all rows of a relation (ddl/rows.sql).
+-- Replays a _refill_: the replacement of all rows of a relation after a table rewrite or a refresh of a materialized
+-- view (ddl/rows.sql).
 --
--- On a single server, logical decoding shows nothing for a table rewrite or a refresh of a materialized view. A refill
--- must likewise be hidden if an outside consumer has a slot. The relation is then marked as the target of a rewrite
--- (relrewrite), whose changes no output plugin sees, and is emptied by DELETE. Nodes that catch up from this node still
--- need the rows, so end_refill() logs them in the form in which the origin sent them.
+-- On a single server, logical decoding shows no rows for those operations. So if a consumer other than the proxy has a
+-- slot, the refill must be hidden too. The relation is then emptied by DELETE and filled while pg_class.relrewrite is
+-- set, which hides its changes from all output plugins. Nodes that catch up from this node still need the rows, so
+-- end_refill() logs them in the form in which the origin sent them.
 --
 -- A slot that is created concurrently waits for this transaction, and so never decodes it.
 
 -- @install
 
--- Empties a relation, and hides its changes from logical decoding until end_refill(). Returns false if there is no
--- outside consumer. The caller should then use TRUNCATE, which is faster.
+-- Empties a relation, and hides its changes from logical decoding until end_refill(). Does nothing and returns false if
+-- only the proxy has slots in this database. The caller should then use TRUNCATE, which is faster.
 CREATE OR REPLACE FUNCTION multimaster.begin_refill(relation regclass, is_view boolean) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

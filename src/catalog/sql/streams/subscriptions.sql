@@ -104,8 +104,10 @@ END
 $function$;
 
 -- Updates the subscriptions' lists of tables after renames and drops. As in PostgreSQL, the state of a subscribed table
--- follows a rename, and is dropped with the table. The function runs before and after a schema statement. The sealed
--- setting "subscribed" has the OIDs that the names referred to at the previous call.
+-- follows a rename, and is dropped with the table.
+--
+-- The function runs before and after a schema statement. Each call saves the tables' OIDs in a setting that a client
+-- cannot forge, and the next call looks up their current names.
 CREATE OR REPLACE FUNCTION multimaster.follow_subscribed_tables() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -127,9 +129,9 @@ BEGIN
 END
 $function$;
 
--- Sets pg_subscription.subenabled to the real state for the duration of ALTER SUBSCRIPTION, so that PostgreSQL
--- validates the statement as on a single server. The flag is cleared again before the commit, so the logical
--- replication launcher never sees it.
+-- Lets PostgreSQL validate ALTER SUBSCRIPTION as on a single server. A subscription that a proxy runs is normally
+-- disabled in pg_subscription. If the user has enabled it, this trigger sets subenabled during the statement. The flag
+-- is cleared again before the commit, so the logical replication launcher never sees it.
 CREATE OR REPLACE FUNCTION multimaster.on_subscription() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

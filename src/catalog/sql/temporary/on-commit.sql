@@ -52,9 +52,13 @@ BEGIN
 END
 $function$;
 
--- Performs the ON COMMIT actions, which must follow the deferred triggers. If such triggers may be pending, a cursor
--- uses a table, or the transaction is read-only, the function only validates the clauses and returns false. The session
--- then calls it again after the commit.
+-- Performs ON COMMIT DROP and ON COMMIT DELETE ROWS. Returns false, after only validating the clauses, if:
+--
+-- - deferred triggers may be pending, which must fire first,
+-- - a cursor uses one of the tables, or
+-- - the transaction is read-only.
+--
+-- The session then calls the function again after the commit.
 CREATE OR REPLACE FUNCTION multimaster.apply_on_commit(triggers_have_run boolean) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $function$
 DECLARE

@@ -41,8 +41,8 @@ BEGIN
       HINT = 'Retry the transaction: the temporary schema now exists.';
   END IF;
   PERFORM set_config('multimaster.has_temporary', 'on', false);
-  -- Unlike execute_quietly(), this leaves triggers enabled. Any role may call this function, and must not be able to
-  -- disable them.
+  -- Unlike execute_quietly(), this function does not also switch to replica mode. Any role may call it, and could then
+  -- disable triggers.
   PERFORM set_config('multimaster.quiet', 'on', true);
   RETURN entered;
 END
@@ -60,9 +60,10 @@ BEGIN
 END
 $function$;
 
--- Fails if an emulated temporary table is linked to a permanent table by inheritance, partitioning or a foreign key.
--- PostgreSQL keeps the two apart only for true temporary tables. Without this check, a permanent child would be dropped
--- with the session on this node only, and a permanent parent would show the temporary rows to all sessions.
+-- Fails if an emulated temporary table, which is really an unlogged table, is linked to a permanent table by
+-- inheritance, partitioning or a foreign key. PostgreSQL makes such checks only for true temporary tables. Without this
+-- one, a permanent child would be dropped with the session on this node only, and a permanent parent would show the
+-- temporary rows to all sessions.
 CREATE OR REPLACE FUNCTION multimaster.refuse_mixed(relation oid) RETURNS void
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -137,7 +138,8 @@ BEGIN
   END IF;
   place := multimaster.enter_temporary_schema();
   IF current_query() ~* '\mor\s+replace\M' THEN
-    -- The DROP runs as a superuser. The new view's owner is the role that ran the statement.
+    -- The DROP below runs as a superuser, so the client's right to replace the old view is checked here. The client's
+    -- role is the owner of the new view.
     IF EXISTS (
       SELECT FROM pg_class c WHERE c.oid = to_regclass(format('%I.%I', place, found_view.relname))
         AND NOT pg_has_role(found_view.relowner, c.relowner, 'USAGE')
@@ -319,9 +321,11 @@ $function$;
 
 -- Whether the transaction has changed only temporary objects, emulated or true, as far as its locks show.
 --
--- Locks on dropped relations are ignored. Dropping a permanent relation emits a message for the other nodes, which
--- leaves the lock on message_mark. The snapshot may show an old state of pg_class, so pg_table_is_visible(), which uses
--- the catalog cache, decides whether a relation was dropped.
+-- Locks on dropped relations are ignored. The drop of a permanent relation is still detected, because it emits a
+-- logical message, which locks the catalog that message_mark names.
+--
+-- pg_table_is_visible() returns null for a dropped relation. Unlike a query of pg_class, it does not depend on the
+-- transaction's snapshot.
 CREATE OR REPLACE FUNCTION multimaster.changes_only_temporary() RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT {{has_had_temporary}} AND {{LARGE_OBJECT_ROWS}} = 0 AND NOT EXISTS (
@@ -370,8 +374,9 @@ GRANT EXECUTE ON FUNCTION multimaster.has_pending_triggers() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.changes_only_temporary() TO PUBLIC;
 
 -- @define refuse_entered_schema
--- A PL/pgSQL statement for the probe at COMMIT, which works under any search_path. It fails if the temporary schema is
--- still renamed, because the schema would then outlive its session, on this node only.
+-- A PL/pgSQL statement for the probe at COMMIT, which works under any search_path. It fails if the temporary schema
+-- still has the name that enter_temporary_schema() gave it. Under that name the schema would outlive its session, on
+-- this node only.
 IF EXISTS (
     SELECT FROM pg_catalog.pg_namespace n
     WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()
@@ -381,7 +386,7 @@ IF EXISTS (
   END IF;
 
 -- @define has_temporary_schema
--- Whether the transaction's snapshot shows the session's temporary schema. If not, the schema cannot be renamed, and a
--- true temporary object is created instead of an emulated one.
+-- Whether the transaction's snapshot shows the session's temporary schema. Emulating a temporary object requires an
+-- update of the schema's pg_namespace row. If the row is not visible, a true temporary object is created.
 EXISTS (
   SELECT FROM pg_catalog.pg_namespace n WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema())

@@ -48,7 +48,8 @@ BEGIN
       -- something. A cancel request may also have interrupted the first notice.
       RAISE INFO '% % %', event, token, encode(multimaster.to_utf8(answer), 'hex') USING ERRCODE = '{{GATE_SQLSTATE}}';
     EXCEPTION WHEN query_canceled THEN
-      -- The cancellation is only reported, because only the proxy knows whether the transaction can still be aborted.
+      -- The backend reports the cancel request to the proxy and keeps waiting. Only the proxy knows whether the
+      -- transaction can still be aborted.
       RAISE INFO 'canceled - %', encode(multimaster.to_utf8(SQLERRM), 'hex') USING ERRCODE = '{{GATE_SQLSTATE}}';
     END;
   END LOOP;
@@ -80,8 +81,8 @@ BEGIN
 END
 $function$;
 
--- Sets default_transaction_read_only back to "before" if the procedure has reset it. RESET ALL restores the backend's
--- default, which is read-only, and not the default that the client expects.
+-- Sets default_transaction_read_only back to "before" if the procedure has reset it. The proxy starts backends with
+-- this setting on, so RESET ALL would make the procedure's later transactions read-only.
 CREATE OR REPLACE FUNCTION multimaster.keep_default_mode(before text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -91,8 +92,8 @@ BEGIN
 END
 $function$;
 
--- Declares the gate's cursor for the current transaction. A procedure calls this at its beginning, and with "is_new"
--- after each COMMIT and ROLLBACK.
+-- Declares the cursor WITH HOLD whose query lets the proxy run statements during the next COMMIT. A procedure calls
+-- this at its beginning, and with "is_new" after each COMMIT and ROLLBACK.
 CREATE OR REPLACE FUNCTION multimaster.set_gate(mailbox int, is_new boolean) RETURNS boolean
 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -119,8 +120,8 @@ BEGIN
 END
 $function$;
 
--- Returns the procedures that a name can refer to for the client, with their names and sources in hexadecimal. Returns
--- no rows unless all of them can be copied.
+-- Returns the procedures that the name in a client's CALL can refer to, with their names and sources in hexadecimal.
+-- The proxy runs modified copies of them to coordinate their COMMITs. Returns no rows if any of them cannot be copied.
 CREATE OR REPLACE FUNCTION multimaster.procedures_named(written text) RETURNS TABLE (id oid, name text, source text)
 LANGUAGE plpgsql STABLE AS $function$
 DECLARE
@@ -186,5 +187,6 @@ GRANT EXECUTE ON FUNCTION multimaster.copy_procedure(oid, text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.drop_copied_procedures() TO PUBLIC;
 
 -- @define mailbox_file
--- The path of a mailbox file in the data directory. PostgreSQL leaves the contents of pg_stat_tmp out of backups.
+-- The file through which the proxy passes statements to a backend that is inside a procedure. The path is relative to
+-- the data directory. PostgreSQL leaves the contents of pg_stat_tmp out of backups.
 'pg_stat_tmp/pgmm_mailbox_' || mailbox

@@ -5,7 +5,8 @@
 -- @install
 
 -- Returns the statements that declared this transaction's cursors WITH HOLD, in hexadecimal and separated by commas.
--- Returns null unless the probe may make the transaction read-only before COMMIT runs their queries.
+-- They matter only if the probe may make the transaction read-only, because COMMIT then runs their queries in that
+-- mode. In any other transaction the result is null.
 CREATE OR REPLACE FUNCTION multimaster.pending_cursors() RETURNS text
 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -89,6 +90,6 @@ GRANT EXECUTE ON FUNCTION multimaster.fetch_all(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, text) TO PUBLIC;
 
 -- @define may_become_read_only
--- Whether the probe may make the transaction read-only.
+-- Whether the probe may switch the transaction to read-only, as it does if nothing but temporary objects was written.
 (pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR {{has_had_temporary}})
   AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off'

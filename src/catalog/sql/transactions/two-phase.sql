@@ -69,7 +69,8 @@ BEGIN
       DETAIL = 'Clients may use half of max_prepared_transactions: every COMMIT needs one of the others.',
       HINT = format('Increase max_prepared_transactions (currently %s).', most);
   END IF;
-  -- This setting makes the final check call parking_obstacle() again, after the deferred triggers.
+  -- Deferred triggers may still notify or use temporary objects. This setting makes the final check test for that with
+  -- parking_obstacle().
   PERFORM set_config('multimaster.parks', 'on', true);
   -- This lock identifies the transaction as client-prepared in a physical copy of the server, where the decision log is
   -- not available.
@@ -79,8 +80,8 @@ BEGIN
 END
 $function$;
 
--- Returns the comma-separated OIDs of the sequences for which claim_values() may have to write an allocation. Sequences
--- that the transaction has altered or set are left out.
+-- Returns the comma-separated OIDs of the sequences from which the transaction may have taken values that still need an
+-- allocation. Sequences that it has altered or passed to setval() are left out.
 CREATE OR REPLACE FUNCTION multimaster.unclaimed_sequences() RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT string_agg(l.relation::text, ',')
@@ -94,7 +95,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function
 $function$;
 
 DROP FUNCTION IF EXISTS multimaster.claim_apart(regclass, integer[]);
--- Runs claim() in a separate transaction of the proxy. Returns an array like that of claim_values().
+-- Allocates the values that a client's transaction has taken from a sequence. The proxy calls this in a separate
+-- transaction. Returns the result of claim() in a JSON array, or null.
 CREATE OR REPLACE FUNCTION multimaster.claim_apart(relation regclass, was_set boolean, nodes integer[]) RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
   SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, was_set, nodes) c WHERE c IS NOT NULL

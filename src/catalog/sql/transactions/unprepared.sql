@@ -16,7 +16,8 @@ COMMENT ON TABLE multimaster.own_kind IS
   'Always empty. Its scan count shows that a transaction may have created a true temporary object.';
 
 -- Records that a statement may create a true temporary object. PostgreSQL refuses to prepare the transaction even if
--- that statement fails or the object already exists. So the marks are of kinds that survive a rollback to a savepoint.
+-- that statement fails or the object already exists. So the evidence must survive a rollback to a savepoint, as the
+-- existence of a setting and the scan count of a table do.
 CREATE OR REPLACE FUNCTION multimaster.mark_own_kind() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -68,7 +69,8 @@ END
 $function$;
 
 -- Returns 'held ' if the transaction should be committed unprepared, because it may have used true temporary objects or
--- tables of postgres_fdw. Otherwise returns ''. The probe puts the result before the value of synchronous_commit.
+-- tables of postgres_fdw. Otherwise returns ''. The trailing space is a separator, because the probe appends other
+-- values in the same column.
 CREATE OR REPLACE FUNCTION multimaster.held_mark(savepoints boolean) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -132,7 +134,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function
 $function$;
 
 -- Releases the committer's replication origin, so that a client's session can commit under it. PostgreSQL lets only one
--- session use an origin at a time. Returns the seal that take_origin() requires.
+-- session use a replication origin at a time. Returns a signed token that authorizes the client's session to call
+-- take_origin().
 CREATE OR REPLACE FUNCTION multimaster.lend_origin(origin text, xid xid8, place pg_lsn) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -160,8 +163,9 @@ $function$;
 
 -- Releases the replication origin after take_origin(), and returns the commit status of the transaction.
 --
--- Only a client's session may release its origin. set_config() with null returns the startup value of
--- multimaster.proxy, which is "on" only in such sessions, whatever a user's code has set since.
+-- User code that runs on one of the proxy's own connections must not release that connection's replication origin. So
+-- the function tests the startup value of multimaster.proxy, which is "on" only in client sessions. set_config() with
+-- null returns that value, whatever has been set since.
 CREATE OR REPLACE FUNCTION multimaster.release_origin(xid xid8) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

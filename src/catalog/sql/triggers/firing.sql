@@ -19,9 +19,12 @@ SET extra_float_digits = 1 AS $function$
     starts_with(whole, '(' || ours || ' AND ') is_joined
 $function$;
 
--- Adds not_replayed to a trigger's WHEN condition, or removes it if "wanted" is false. No SQL statement can change the
--- condition of a partition's trigger or of a constraint trigger. So the function creates a model trigger with the new
--- condition, rolls that back, and copies the model's expression tree into pg_trigger.
+-- Extends a trigger's WHEN condition so that the trigger does not fire during replay, or undoes that if "wanted" is
+-- false.
+--
+-- No SQL statement can change the condition of a partition's trigger or of a constraint trigger. So the function
+-- creates a throwaway trigger with the new condition, rolls that back, and copies its expression tree to the real
+-- trigger.
 CREATE OR REPLACE FUNCTION multimaster.keep_from_replay(trigger oid, wanted boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = postgres AS $function$
@@ -104,8 +107,8 @@ BEGIN
 END
 $function$;
 
--- Adds not_replayed to every user trigger that needs it. Only the tables of those triggers are locked; see
--- adaptExistingRelations in catalog/install.ts.
+-- Gives each user trigger that would fire during replay a WHEN condition that prevents it. Only the tables of those
+-- triggers are locked. This runs at every start of a proxy, when transactions in doubt may hold locks on any table.
 CREATE OR REPLACE FUNCTION multimaster.fix_all_firing() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -141,7 +144,7 @@ EXISTS (
 -- statement that makes it fire on the origin only.
 --
 -- The checks of deferrable keys and generated columns must fire, and are left out, as are the proxy's event triggers.
--- Users' table triggers are left out because they get the condition not_replayed instead.
+-- Users' table triggers are left out because an added WHEN condition keeps them from firing.
 SELECT pg_catalog.format('trigger %I of table %s', t.tgname, c.oid::pg_catalog.regclass) AS what,
   pg_catalog.format('ALTER TABLE %s ENABLE TRIGGER %I', c.oid::pg_catalog.regclass, t.tgname) AS cure
 FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid
@@ -169,13 +172,14 @@ ORDER BY 1
 ' OR (to_regnamespace(''multimaster''::text) IS NULL))'
 
 -- @define has_replay_condition
--- Whether trigger `t` has the condition not_replayed. The test searches the expression tree for the bytes of the
--- constant 'multimaster.quiet'. pg_get_triggerdef() would show the condition too, but waits for a lock on the table.
+-- Whether trigger `t` has the WHEN condition that keeps it from firing during replay. The test searches the expression
+-- tree for the bytes of 'multimaster.quiet', a constant in that condition. pg_get_triggerdef() would show the condition
+-- too, but waits for a lock on the table.
 coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false)
 
 -- @define user_triggers
--- A FROM item for the user triggers `t` that may need the condition not_replayed. Views and foreign tables are left
--- out, because no rows are replayed into them.
+-- A FROM item for the user triggers `t` that may have to be kept from firing during replay. Views and foreign tables
+-- are left out, because no rows are replayed into them.
 pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
   AND NOT t.tgisinternal AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't'
 

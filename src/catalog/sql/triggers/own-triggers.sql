@@ -51,8 +51,8 @@ BEGIN
 END
 $function$;
 
--- Marks the triggers of show_own_triggers() as internal again, and enables them. The checksum trigger of generated
--- columns is enabled by fix_generated() instead.
+-- Undoes show_own_triggers(): marks the proxy's triggers as internal again, and enables them. Enabling the checksum
+-- trigger of generated columns is left to fix_generated().
 CREATE OR REPLACE FUNCTION multimaster.hide_own_triggers() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

@@ -1,6 +1,7 @@
 -- Replicates the changes that a function or DO block makes to users' event triggers. Statements about event triggers
--- fire no event trigger. So the resulting definitions are sent to the other nodes, together with the changes of roles.
--- roles/shared-objects.sql describes that, and the parameter `known`.
+-- fire no event trigger, so the proxy cannot capture them. It sends the resulting definitions to the other nodes,
+-- together with the changes of roles (roles/shared-objects.sql). The parameter `known` lists the objects as they are
+-- without the transaction's changes.
 
 -- @install
 
@@ -87,9 +88,9 @@ EXISTS (
 -- A PL/pgSQL block by which the other nodes drop the event triggers that the origin no longer has. It is a format()
 -- string with two arguments: the origin's current names, and the former names of the triggers that it has changed.
 --
--- A trigger that the transaction both created and dropped is in neither list, so the other nodes find it by its `xmin`.
--- They cannot use is_own_row(), which an older release lacks. The status of `xmin` is enough here, because a trigger
--- that the origin does not have is too recent to be frozen.
+-- A trigger that the transaction both created and dropped is in neither list. It is recognized by an `xmin` that is
+-- still in progress. That test would be unreliable for a frozen row, but a trigger that the origin lacks is too recent
+-- to be frozen. The exact test, is_own_row(), is missing on nodes with an older release.
 DECLARE
   gone name;
 BEGIN
