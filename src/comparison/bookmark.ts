@@ -5,10 +5,13 @@ import type { Logger } from '../runtime/log.ts';
 import { readStateFile } from '../runtime/state-file.ts';
 import type { Range } from './chunk.ts';
 
-/** The start of a chunk. */
+/** The start of a chunk, which is a range of rows or schema objects that is compared in one step. */
 export type ChunkStart = Omit<Range, 'through'>;
 
-/** During a pass, the chunk that it has reached. Between passes, the start of the pause, in milliseconds since 1970. */
+/**
+ * How far the comparison of the nodes has come: the chunk that it is comparing, or the time at which it began to wait
+ * for its next pass over the databases. `pausedAt` is in milliseconds since 1970.
+ */
 export type Progress = ChunkStart | { readonly pausedAt: number };
 
 const PROGRESS: z.ZodType<Progress> = z.union([

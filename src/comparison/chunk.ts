@@ -2,7 +2,7 @@
  * A range of a table's rows by primary key, or of schema objects by name; see catalog/sql/monitoring/row-digests.sql.
  */
 export interface Range {
-  /** The key of the database. */
+  /** The database's permanent key in the decision log. */
   readonly database: string;
   /** Null for a range of schema objects. */
   readonly table: string | null;

@@ -8,15 +8,16 @@ export interface RangeReaders {
 }
 
 /**
- * How many times in a row a bucket must differ to be reported. A row that is inserted and deleted between the two local
- * reads causes a false difference, but that is unlikely to hit the same bucket in every attempt.
+ * How many times in a row a hash bucket must differ before it is reported. A single difference can be false: a row may
+ * be inserted just before the peer's read and deleted just after it, so that this node's reads never see it. That is
+ * unlikely to happen in the same bucket at every attempt.
  */
 const ATTEMPTS = 4;
 
 /**
- * Returns the buckets in which another node differs from this one, without stopping any writer. This node reads the
- * range before and after the other node does. If a bucket was not written between those two reads, both nodes should
- * have had the same rows in it. A bucket that was written is left for the next pass.
+ * Returns the hash buckets whose rows differ between this node and `node`, without stopping any writer. This node reads
+ * the range twice: before and after `node` reads it. If a bucket was not written between those two reads, both nodes
+ * should have had the same rows in it. A bucket that was written is skipped until the table is next compared.
  */
 export async function compareChunk(readers: RangeReaders, node: NodeId, range: Range, first: Chunk): Promise<string[]> {
   let before = first;

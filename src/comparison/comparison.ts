@@ -21,7 +21,7 @@ export interface Difference {
 
 export interface ComparisonStatus {
   readonly differences: readonly Difference[];
-  /** The objects that the last pass could not read, with the reasons. */
+  /** The objects that could not be read during the last pass over all databases, with the reasons. */
   readonly skipped: readonly { readonly database: string; readonly object: string; readonly reason: string }[];
   /** When the last pass over all databases ended; null before the first. */
   readonly completedAt: string | null;
@@ -39,7 +39,7 @@ export interface ComparisonOptions {
   readonly log: Logger;
 }
 
-/** The size of a chunk in rows or in schema definitions, and the factor by which it shrinks after a failed read. */
+/** A read covers up to ROWS rows or DEFINITIONS schema objects. After a failure, that limit is divided by DIVISOR. */
 const [ROWS, DEFINITIONS, DIVISOR] = [5000, 500, 16];
 /** Milliseconds between two checks of the settings while nothing is compared. */
 const POLL_INTERVAL = 1000;
@@ -54,7 +54,7 @@ export class Comparison {
   /** The known differences, by database and table. */
   readonly #found = new Map<string, readonly Difference[]>();
   #last: Omit<ComparisonStatus, 'differences'> = { skipped: [], completedAt: null };
-  /** When the last pause ended, as `performance.now()`. */
+  /** When the comparison last woke from a pause, as `performance.now()`. */
   #resumedAt = 0;
 
   constructor(options: ComparisonOptions) {
@@ -82,7 +82,8 @@ export class Comparison {
   async #run(): Promise<never> {
     const progress = this.#options.bookmark.read() ?? { pausedAt: Date.now() };
     await this.#waitUntil(() => true);
-    // The differences that were found before a restart are lost, so a whole pass follows the resumed one at once.
+    // A pass over the databases that a restart interrupted is completed first. The differences that it had found before
+    // the restart are lost, so the loop below then begins a full pass without waiting.
     await ('pausedAt' in progress ? this.#awaitPass(progress.pausedAt) : this.#pass(progress));
     for (;;) {
       this.#last = await this.#pass();

@@ -4,18 +4,21 @@ import type { WorkSession } from './work-session.ts';
 
 /** The local implementation of one kind of job. Every step must be safe to interrupt at any point and to run again. */
 export interface Action {
-  /** Reads the state before the first attempt. The result is persisted, and passed to the other methods. */
+  /**
+   * Reads the state from before the job, such as whether the object already exists. The result is persisted, and passed
+   * to the other methods as `note`.
+   */
   note(session: WorkSession, command: JobCommand): Promise<JobNote>;
   /** Does the job, or its first phase. `isRetry` is true if an earlier attempt failed or was interrupted. */
   run(session: WorkSession, command: JobCommand, note: JobNote, isRetry: boolean): Promise<void>;
   /**
-   * Runs the second phase of a command with `finishes`, after every member has completed `run`. It may be called
-   * repeatedly, and on a node that never called `run`.
+   * Runs the job's second phase, if `command.finishes` is true. It is called after every member has completed `run`. It
+   * may be called repeatedly, and on a node that never called `run`.
    */
   finish?(session: WorkSession, command: JobCommand, note: JobNote): Promise<void>;
   /** Reverts a complete or partial attempt. The indexes named in `kept` are not dropped. */
   undo(session: WorkSession, command: JobCommand, note: JobNote, kept: readonly string[]): Promise<void>;
-  /** Returns the invalid indexes that the attempt that just failed would leave on a standalone server. */
+  /** Called after a failed attempt. Returns the invalid indexes that standalone PostgreSQL would leave behind. */
   invalidIndexesLeft?(session: WorkSession, note: JobNote): Promise<InvalidIndex[]>;
   /** Returns the table to lock against schema changes until all nodes have done the job. */
   readonly tableToLock?: (note: JobNote) => string | undefined;

@@ -17,7 +17,7 @@ interface QuotedRelation {
   readonly name: string;
 }
 
-/** Resolves a relation name under the client's search_path, which is why the query qualifies its operators. */
+/** Resolves a relation name. The query runs under the client's search_path, so it schema-qualifies its operators. */
 async function find(session: WorkSession, name: string): Promise<QuotedRelation | undefined> {
   const rows = await session.runAsClient<QuotedRelation>(
     `SELECT pg_catalog.quote_ident(n.nspname) AS schema, pg_catalog.quote_ident(c.relname) AS name
@@ -148,7 +148,7 @@ FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid
 JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE NOT i.indisvalid AND c.relname ~ '_cc(new|old)[0-9]*$' AND c.relkind = 'i'`;
 
-/** Returns the names of the leftover indexes that did not exist before this job. */
+/** Returns the names of the invalid indexes that this job's REINDEX CONCURRENTLY has left behind. */
 async function leftovers(session: WorkSession, note: JobNote): Promise<string[]> {
   const rows = await session.run<{ oid: string; name: string }>(LEFTOVERS);
   return rows.filter(({ oid }) => !listIn(note, 'before').includes(oid)).map(({ name }) => name);

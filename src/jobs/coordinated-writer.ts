@@ -78,7 +78,7 @@ export class CoordinatedWriter {
     try {
       await connection.query(`BEGIN; ${emit}; ${sql}; ${name}`);
     } catch (error) {
-      await connection.query('ROLLBACK').catch(() => undefined); // the next attempt detects a lost connection
+      await connection.query('ROLLBACK').catch(() => undefined); // if disconnected, the next attempt reconnects
       return error as PgError;
     }
     return await prepareAndCommit(connection, commits, gid, this.#database);

@@ -9,10 +9,12 @@ import type { JobCommand, JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
 /**
- * A job that copies, drops, renames or moves a database has two phases, because clients may be connected to it. In
- * `run`, every node closes the database to clients, so that its contents correspond to the same log index everywhere.
- * In `finish`, each node executes the statement. `ServerObjects.blockClients` makes new clients wait from the first
- * phase until the job ends.
+ * A job that copies, drops, renames or moves a database has two phases, because the database may have clients:
+ *
+ * - `run`: each node waits until its clients have left, so that the database stops at the same log index everywhere.
+ * - `finish`: each node executes the statement.
+ *
+ * `ServerObjects.blockClients` makes new clients wait from the first phase until the job ends.
  */
 export const sharedOf = ({ job }: JobCommand): SharedObject => {
   if (job.shared === undefined) throw new Error(`a job of type "${job.action}" does not name its object`);
@@ -95,7 +97,10 @@ export const dropDatabase: Action = {
   undo: () => Promise.resolve(),
 };
 
-/** Reconnects to a database in case an earlier attempt lost its connection to PostgreSQL after `vacate`. */
+/**
+ * Reconnects the proxy to a database, after registering its new name if it was renamed. An earlier attempt of the job
+ * may have disconnected the proxy from the database, and then lost its own connection before it could reconnect.
+ */
 async function resume(session: WorkSession, formerName: string | undefined, name: string): Promise<void> {
   if (formerName !== undefined) await session.server.renamed(formerName, name);
   await session.server.reconnectTo(name);
@@ -132,8 +137,9 @@ export const changeDatabase: Action = {
     }
     await vacate(session, name);
     try {
-      // A recorded key makes a database part of the cluster regardless of the setting `databases`. So do not record the
-      // key if the new name is taken and the rename is going to fail.
+      // Store the database's permanent key under its OID, so that it is found after the rename. Skip this if the new
+      // name is taken and the rename will fail: a stored key makes a database part of the cluster, even if the setting
+      // `databases` does not list it.
       if (newName !== undefined && !(await exists(session, newName))) await session.server.recordKey(name);
       await session.runAsClient(command.statement);
       faultPoint('job.database-altered');

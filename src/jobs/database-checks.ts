@@ -4,8 +4,8 @@ import { rolesIn } from './database-sessions.ts';
 import type { WorkSession } from './work-session.ts';
 
 /**
- * These checks repeat PostgreSQL's own, so that a statement that PostgreSQL would refuse fails before the proxy closes
- * a database or terminates its sessions.
+ * This file repeats PostgreSQL's checks for copying, altering and dropping a database. An invalid statement thus fails
+ * before the proxy has closed the database or terminated its sessions.
  */
 
 interface Rights {

@@ -17,10 +17,12 @@ export async function checkDetach(run: Run, job: JobStatement, client: JobClient
 }
 
 /**
- * Detaches the partition under a job guard (catalog/sql/jobs/job-guard.sql), which refuses to run user code. The job
- * cannot be undone, and other nodes may have completed it. So if the guard finds user code that `checkDetach` did not,
- * this node omits CONCURRENTLY and runs the statement safely through `run_as`. It does the same if a table is missing,
- * to get PostgreSQL's own error.
+ * Runs DETACH PARTITION CONCURRENTLY. Unless the client is a superuser, an event trigger refuses the statement if it
+ * would run a user's function (catalog/sql/jobs/job-guard.sql).
+ *
+ * That refusal must not fail the job, which cannot be undone and may be complete on other nodes. This node then runs
+ * the statement without CONCURRENTLY in a security-restricted operation, where a user's function is safe. It does the
+ * same if a table is missing, to get PostgreSQL's own error.
  */
 export async function detach(
   session: WorkSession,

@@ -7,13 +7,13 @@ import type { JobCommand } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
 /**
- * Runs CREATE INDEX CONCURRENTLY without giving a user's function the proxy's privileges
- * (catalog/sql/jobs/job-guard.sql).
+ * Runs CREATE INDEX CONCURRENTLY without giving a user's function the proxy's privileges.
  *
- * PostgreSQL builds the index in a security-restricted operation. Only parse analysis runs outside that operation, and
- * it calls a user's function only to read a string constant whose type contains a domain. A statement with string
- * constants is therefore replaced by the output of pg_get_indexdef(), which names the type of each constant so that the
- * guard can check it.
+ * PostgreSQL builds the index in a security-restricted operation, which is safe, but parses the statement outside it.
+ * Parsing calls a user's function in only one case: to read a string constant whose type contains a domain.
+ *
+ * A statement with string constants is therefore replaced by the output of pg_get_indexdef(), which names the type of
+ * each constant. An event trigger then checks those types (catalog/sql/jobs/job-guard.sql).
  */
 
 const POLL_INTERVAL = 20;
@@ -95,9 +95,10 @@ async function hasOrdinaryOwner(session: WorkSession, table: Relation | undefine
 }
 
 /**
- * Runs `build` after announcing the index, which marks the table as having user code. A transaction of the proxy that
- * found no user code in the table continues under the proxy's role, and would evaluate the new index's expressions with
- * that role. The build therefore waits for the transactions that locked the table before the announcement.
+ * Marks the table as having user code, waits for the table's current writers, and then runs `build`.
+ *
+ * The proxy writes to a table as a superuser if the table has no user code. A transaction that checked this before the
+ * mark was set would evaluate the new index's expressions as a superuser, so it must end before the build begins.
  */
 async function withAnnouncement(session: WorkSession, guard: IndexGuard, build: () => Promise<unknown>): Promise<void> {
   try {
@@ -115,8 +116,8 @@ async function withAnnouncement(session: WorkSession, guard: IndexGuard, build: 
 }
 
 /**
- * Removes the mark that `withAnnouncement` set. The jobs of a database run one at a time, so no other mark exists. If
- * the new index contains user code, that is now visible in the catalogs.
+ * Removes the mark by which a table counts as having user code during an index build. After the build, the catalogs
+ * show whether the index has such code. The DELETE needs no condition, because a database runs one job at a time.
  */
 export async function endAnnouncement(session: WorkSession): Promise<void> {
   await session.run('DELETE FROM multimaster.index_build');
@@ -124,7 +125,8 @@ export async function endAnnouncement(session: WorkSession): Promise<void> {
 
 /**
  * Finds the transactions that write or lock rows of table $1, optionally only among $2. Prepared transactions are
- * ignored, because they run no more statements. The announcement has already waited for holders of stronger locks.
+ * ignored, because they run no more statements. Stronger lock modes are ignored, because multimaster.announce_index()
+ * has already waited for them.
  */
 const LOCKERS = `
 SELECT DISTINCT l.virtualtransaction AS id FROM pg_locks l
@@ -149,8 +151,8 @@ async function waitForLockers(session: WorkSession, relation: number): Promise<v
 }
 
 /**
- * Maps an error's position back to the client's text. The executed statement differs only in the table's name, and
- * errors point behind that name, so a constant offset is enough.
+ * Maps an error's position from the executed statement back to the client's text. The two differ only in how the
+ * table's name is written. Errors point at text after that name, so a constant offset is enough.
  */
 function shiftErrorPosition(error: unknown, by: number): unknown {
   if (!(error instanceof PgError) || error.position === undefined) return error;

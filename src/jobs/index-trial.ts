@@ -23,21 +23,25 @@ export const noSuchRelation = (name: string): PgError =>
   new PgError('42P01', `relation "${name.replaceAll('"', '')}" does not exist`);
 
 /**
- * Whether the client's role or session user is a superuser. Such a client needs no guard, because its statements can
- * run any function as a superuser on a standalone server too.
+ * Whether the client's role or session user is a superuser. The jobs of such a client need no protection against
+ * privilege escalation: its statements can run any function as a superuser on a standalone server too.
  */
 export async function isSuperuser(run: Run, { role, sessionRole }: JobClient): Promise<boolean> {
   return (await run('SELECT FROM pg_roles WHERE rolsuper AND rolname IN ($1, $2)', [role, sessionRole])).length > 0;
 }
 
 /**
- * Whether a client's setting is applied inside `run_as`. The exceptions are search_path, which is a separate argument,
- * the timeouts, the proxy's own setting for sequences, and the `allow_` settings, which only a superuser may change.
+ * Whether `runRestricted` applies a client's setting with set_config(). It applies all except:
+ *
+ * - search_path, which it passes as a separate argument;
+ * - the timeouts;
+ * - the proxy's own setting for sequences;
+ * - the `allow_` settings, which only a superuser may change.
  */
 const isSetInside = (name: string): boolean =>
   !(name in NO_TIMEOUTS) && !name.startsWith('allow_') && name !== 'search_path' && name !== SEQUENCES;
 
-/** Runs a statement through `run_as`, with the client's roles and settings. */
+/** Runs a statement in a security-restricted operation, with the client's roles and settings. */
 export async function runRestricted(run: Run, client: JobClient, statement: string): Promise<void> {
   const { search_path: path = OWN_SEARCH_PATH } = client.settings;
   const settings = Object.entries(client.settings)
@@ -60,7 +64,7 @@ export async function runRestricted(run: Run, client: JobClient, statement: stri
 
 export interface TriedIndex {
   readonly name: string;
-  /** The output of pg_get_indexdef(). It names the copy of the table, not the original. */
+  /** The output of pg_get_indexdef(). The table that it names is the empty copy on which the index was tried. */
   readonly definition: string;
   /** Empty for the database's default. */
   readonly tablespace: string;
@@ -72,8 +76,9 @@ SELECT c.relname AS name, pg_get_indexdef(c.oid) AS definition,
 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid WHERE i.indrelid = to_regclass($1)`;
 
 /**
- * Creates the index of a CREATE INDEX CONCURRENTLY on an empty copy of its table, as the client and through `run_as`,
- * and rolls it back. The client's functions run meanwhile, so the result is as untrusted as the statement.
+ * Tries out a CREATE INDEX CONCURRENTLY on an empty copy of its table, and rolls it back. The statement runs as the
+ * client, in a security-restricted operation. The result must not be trusted, because the client's functions can run
+ * during the trial.
  */
 export async function tryIndex(run: Run, client: JobClient, table: Relation, statement: string): Promise<TriedIndex> {
   const schema = `pgmm trial ${randomUUID()}`;
@@ -88,7 +93,7 @@ export async function tryIndex(run: Run, client: JobClient, table: Relation, sta
     ]);
     await runRestricted(run, client, onOtherTable(statement, copy));
     const tried = (await run<TriedIndex>(TRIED, [copy])).at(0);
-    // IF NOT EXISTS skipped the index, because its name is that of the table's copy.
+    // No index was created: the statement has IF NOT EXISTS, and gives the index the same name as the table.
     if (tried === undefined) throw new PgError('42P07', `relation "${table.name}" already exists`);
     return tried;
   } finally {

@@ -30,8 +30,8 @@ export async function ensureInvalidIndex(session: WorkSession, index: InvalidInd
 }
 
 /**
- * Returns a job note that lists the currently invalid indexes. REINDEX makes them valid but may succeed on only some
- * nodes, so undoing the job has to invalidate them again.
+ * Lists the indexes that are invalid before a job begins. REINDEX makes them valid but may succeed on only some nodes,
+ * so undoing the job has to invalidate them again.
  */
 export async function invalidIndexNote(session: WorkSession): Promise<JobNote> {
   return { invalid: (await invalidIndexes(session)).map(({ name }) => name) };
@@ -63,11 +63,11 @@ export async function invalidate(session: WorkSession, name: string): Promise<vo
 }
 
 /**
- * SQLSTATEs that mean that the index's table, column or function was dropped after the build failed. The nodes that had
- * the index have then dropped it too.
+ * SQLSTATEs that mean that an index's table, column or function has been dropped. The index need not be created here
+ * then, because that DROP has also removed it from the other nodes.
  */
 const OBJECT_DROPPED = /^(?:42P01|3F000|42703|42883|42704)$/;
-/** SQLSTATEs that mean that the job guard refuses the index definition, or that the client does not own the table. */
+/** SQLSTATEs that mean that the proxy refuses an index definition as unsafe, or the client does not own the table. */
 const REFUSED = /^(?:0A000|42501)$/;
 
 /**

@@ -139,8 +139,8 @@ export class JobCenter implements ClusterJobs {
   }
 
   /**
-   * Determines the properties of a job that are fixed at submission. If a job on a database or tablespace is refused,
-   * `wait` is finished with the error.
+   * Determines how a new job will run, such as whether it has a second phase and whether it can be undone. It also
+   * validates a job on a database or tablespace, and passes any error to the client through `wait`.
    */
   #prepare(
     database: string,

@@ -34,11 +34,11 @@ const POLL_INTERVAL = 1000;
 /** Milliseconds for which the connection stays open when there is no job. */
 const IDLE_TIMEOUT = 2000;
 /**
- * Milliseconds before retrying a job that was interrupted, or that failed while this node was not a member. A
- * non-member's data is not up to date, which may have caused the failure.
+ * Milliseconds before retrying a job that was interrupted, or that failed while this node was not a member. Such a
+ * failure is not final, because the node's outdated data may have caused it.
  */
 const RETRY_DELAY = 1000;
-/** Milliseconds after which a member retries a job that failed locally and has still not ended. */
+/** Milliseconds after which a member retries a job that failed locally, unless the job has ended by then. */
 const FAILURE_RETRY_DELAY = 30_000;
 
 /**
@@ -97,7 +97,7 @@ export class JobQueue {
     else this.#idle = setTimeout(() => void this.#disconnect(), IDLE_TIMEOUT);
   }
 
-  /** A getter, because TypeScript would keep its narrowing of the field across an `await`. */
+  /** Hides `#stopped` from TypeScript's narrowing, which assumes that a field cannot change during an `await`. */
   get #isStopped(): boolean {
     return this.#stopped;
   }
@@ -137,10 +137,11 @@ export class JobQueue {
   }
 
   /**
-   * Whether this node has completed the job's current goal. A failure counts as completion only on a member, which can
-   * report it. If the other nodes ended the job without this node, it must succeed here before later commits can be
-   * replayed. A member cannot tell that case from a failure that is still to be evaluated, so it also retries
-   * periodically.
+   * Whether this node has completed the job's current phase, and so need not run it again.
+   *
+   * A failed attempt counts as complete only on a member, because only a member can report the failure. Even there it
+   * counts only for FAILURE_RETRY_DELAY. The other nodes may have ended the job without this node's knowledge, and then
+   * the job must succeed here before later commits can be replayed.
    */
   #hasReached({ state, goal }: Job): boolean {
     if (state.goal !== goal) return false;
@@ -209,8 +210,8 @@ export class JobQueue {
   }
 
   /**
-   * Records this node's result for the job's current goal. The connection may have been lost while the job ran, so this
-   * reconnects once rather than repeat work that may have taken hours.
+   * Stores this node's result for the job's current phase. If that fails, it reconnects and tries once more. The
+   * connection may have been lost while the job ran, and losing the result would repeat work that may have taken hours.
    */
   async #recordResult({ id, goal }: Job, failure: JobFailure | undefined): Promise<void> {
     try {
@@ -237,8 +238,10 @@ export class JobQueue {
   }
 
   /**
-   * Reports this node's result to all nodes. If that is done and this node drives the job, records the job's next step
-   * instead. Returns whether it committed anything.
+   * Takes the first of these steps that is due, and returns whether it took one:
+   *
+   * - Reports this node's result to all nodes.
+   * - Advances or ends the job, if all members have reported and this node is responsible for the job.
    */
   async #reportOrAdvance(job: Job): Promise<boolean> {
     const { members, self, writer } = this.#options;

@@ -64,7 +64,7 @@ export class JobTable {
     }));
   }
 
-  /** Persists the job's note before any work begins, so that the job can be resumed or undone after a crash. */
+  /** Persists `note`, the state from before the job, so that the job can be resumed or undone after a crash. */
   async saveNote(id: string, note: JobNote): Promise<void> {
     await this.#client.ask(
       `INSERT INTO multimaster.job_state (job, note) VALUES ($1, $2)

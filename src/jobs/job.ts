@@ -13,7 +13,7 @@ export interface JobCommand {
   readonly settings: Readonly<Record<string, string>>;
   readonly finishes: boolean;
   readonly undoable: boolean;
-  /** Whether a failed build leaves an invalid index, as in PostgreSQL. Set only if all nodes support that. */
+  /** Whether a failed index build leaves an invalid index, as in PostgreSQL. True only if all nodes support that. */
   readonly keepsInvalid?: boolean;
 }
 
@@ -35,14 +35,14 @@ export interface Job {
 interface JobState {
   /** The state before the first attempt; undefined if the job has not begun on this node. */
   readonly note: JobNote | undefined;
-  /** The last goal that this node has completed. `failure` is its error, if any. */
+  /** The last phase of the job that this node has completed. If the phase failed, `failure` has the error. */
   readonly goal: JobGoal | undefined;
   readonly failure: JobFailure | undefined;
 }
 
 /**
- * The state that an action persists before its first attempt, such as whether the object already existed. The action
- * needs it to resume after a crash, and to undo the job.
+ * The state that a node persists before it first attempts a job, such as whether the object already existed. The node
+ * needs it to resume the job after a crash, and to undo the job.
  */
 export type JobNote = Readonly<Record<string, string | boolean | readonly string[] | null>>;
 

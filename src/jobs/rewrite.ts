@@ -4,8 +4,8 @@ import { invalidateAgain, invalidIndexNote } from './invalid-indexes.ts';
 import { impliedTables } from './sweep.ts';
 
 /**
- * Bounds in milliseconds for the random lock_timeout of each attempt. The timeout releases the sessions that are queued
- * behind the lock request.
+ * Bounds in milliseconds for the random lock_timeout of each attempt to rewrite a table. When the attempt times out,
+ * the sessions that are queued behind its lock request can proceed.
  */
 const SHORTEST_WAIT = 200;
 const LONGEST_WAIT = 1000;
@@ -14,9 +14,11 @@ const between = (from: number, to: number): number => Math.round(from + Math.ran
 const pause = (milliseconds: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, milliseconds));
 
 /**
- * Runs VACUUM FULL, CLUSTER or REINDEX one table at a time. A queued lock request blocks the replays behind it, and
- * another node's rewrite may be waiting for the commit of those transactions. To avoid that deadlock, each attempt
- * waits only briefly and is retried after a random delay.
+ * Runs VACUUM FULL, CLUSTER or REINDEX one table at a time.
+ *
+ * Waiting for the table's lock can deadlock across nodes. The lock request here blocks the replay of a transaction,
+ * while the same job on another node waits for that transaction to commit. Each attempt therefore waits only briefly,
+ * and is retried after a random delay.
  */
 export const rewrite: Action = {
   note: invalidIndexNote,

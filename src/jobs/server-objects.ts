@@ -1,7 +1,8 @@
 /**
- * The proxy's part of a job on a database. The proxy has its own connections, slots and sessions in each database,
- * which a job must close and reopen. `name` is always a database's current name, and `key` is its permanent identifier
- * in the decision log.
+ * The operations that a job needs from the proxy in order to create, alter or drop a database. The proxy has its own
+ * connections, slots and sessions in each database, which the job must close and reopen.
+ *
+ * In all methods, `name` is a database's current name, and `key` is its permanent identifier in the decision log.
  */
 export interface ServerObjects {
   /** This node's ID, as it appears in gids. */
@@ -13,8 +14,9 @@ export interface ServerObjects {
   /** Whether this is the first database, which stores the server-wide state, including jobs on databases. */
   isFirstDatabase(name: string): boolean;
   /**
-   * Whether a local copy of `template` would lack changes that the other nodes' copies have. `key` identifies the copy.
-   * Returns false if the other nodes have since dropped the copy, because its contents then no longer matter.
+   * Whether this node's database `template` lacks changes that it had on the other nodes when they ran CREATE DATABASE
+   * from it. `key` identifies the new database. Returns false if the other nodes have since dropped the new database,
+   * because its contents then no longer matter.
    */
   isIncomplete(template: string, key: string): Promise<boolean>;
   /**
@@ -38,9 +40,9 @@ export interface ServerObjects {
   /** Makes new clients of these databases wait. Each call replaces the previous list. */
   blockClients(names: readonly string[]): void;
   /**
-   * Runs one of the proxy's own transactions in a database. Like a new client, it waits while `blockClients` lists the
-   * database. It rejects if the database was dropped or disconnected meanwhile, because a disconnected node could not
-   * finish the transaction.
+   * Runs `write`, one of the proxy's own transactions in a database. It first waits while new clients of the database
+   * are blocked. It rejects if the database was dropped meanwhile or the proxy has disconnected from it, because the
+   * proxy could then not finish the transaction.
    */
   ownWrite<T>(key: string, write: () => Promise<T>): Promise<T>;
   /** Returns the number of `ownWrite` calls in progress in a database. */

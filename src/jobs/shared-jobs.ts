@@ -4,9 +4,8 @@ import type { Job } from './job.ts';
 import type { ServerObjects } from './server-objects.ts';
 
 /**
- * Validates a job on a database or tablespace before it is submitted. Returns the error if the job is refused, and
- * whether the job has a `finish` phase (database-actions.ts). `current` is the database that the client is connected
- * to.
+ * Validates a job on a database or tablespace before it is submitted. `current` is the client's database. In the
+ * result, `finishes` means that the job has two phases: all nodes first close a database, and then run the statement.
  */
 export function prepareSharedJob(
   { action, shared }: JobStatement,

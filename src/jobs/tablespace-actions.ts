@@ -64,7 +64,7 @@ export const dropTablespace: Action = {
     await session.run(
       `CREATE TABLESPACE ${quote(name)} OWNER ${quote(owner)} LOCATION ${literal(location)}${settings}`,
     );
-    // Only REVOKE can produce an empty ACL. The literal has no dimension, so PostgreSQL rejects it as an ACL.
+    // Restore an empty ACL with REVOKE. Assigning '{}' would store a zero-dimensional array, which is not a valid ACL.
     if (acl === '{}') {
       await session.run(`REVOKE ALL ON TABLESPACE ${quote(name)} FROM ${quote(owner)}`);
       return;

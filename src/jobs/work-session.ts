@@ -24,7 +24,7 @@ export interface Timeouts {
   readonly statement?: string;
 }
 
-/** The qualified names that a statement depends on: the types of an index's constants, or the partition to detach. */
+/** The objects to check for user code: a table, with the types of an index's constants or the partition to detach. */
 type Guard = { readonly table: string } & ({ readonly types: readonly string[] } | { readonly partition: string });
 
 const CANCELED = '57014';
@@ -35,9 +35,13 @@ FROM pg_catalog.jsonb_each_text($1::pg_catalog.jsonb) s (name, value)`;
 const RESET_TO_PROXY_ROLE = 'SET statement_timeout = 0; SET lock_timeout = 0; RESET SESSION AUTHORIZATION';
 
 /**
- * Splits the client's settings by when they apply. `ofClient` has those that would affect the proxy's own statements,
- * such as search_path, and applies only to statements under the client's role. `ofSession` applies to the whole
- * connection. Timeouts are in neither, because they are passed with each statement.
+ * Splits the client's settings into two sets:
+ *
+ * - `ofClient` applies only to statements under the client's role. These settings, such as search_path, would disturb
+ *   the proxy's own statements.
+ * - `ofSession` has the rest, and applies to the whole connection.
+ *
+ * Timeouts are in neither set, because they are passed with each statement.
  */
 function splitSettings(settings: JobCommand['settings']): Record<'ofSession' | 'ofClient', JobCommand['settings']> {
   const entries = Object.entries(settings).filter(([name]) => !(name in NO_TIMEOUTS));
@@ -60,7 +64,7 @@ export class WorkSession implements ConflictVictim {
   readonly #options: WorkSessionOptions;
   /** Whether the statement was cancelled because it blocked a replay. */
   lostConflict = false;
-  /** Whether the work was stopped. Polling loops must check this, because a cancel request does not end them. */
+  /** Whether the job must stop. Loops that poll must check this, because cancelling a statement does not end them. */
   isStopped = false;
   #isClient = false;
 
@@ -118,7 +122,10 @@ export class WorkSession implements ConflictVictim {
     }
   }
 
-  /** Runs a statement with `guard` set, so that an event trigger checks it (catalog/sql/jobs/job-guard.sql). */
+  /**
+   * Runs a statement while an event trigger checks the objects in `guard`. The trigger refuses the statement if it
+   * could run a user's function with the proxy's privileges (catalog/sql/jobs/job-guard.sql).
+   */
   async guarded(guard: Guard, statement: () => Promise<unknown>): Promise<void> {
     try {
       await this.run(SET_JOB_GUARD_SQL, [JSON.stringify({ ...guard, role: this.role })]);
@@ -128,7 +135,6 @@ export class WorkSession implements ConflictVictim {
     }
   }
 
-  /** Whether there is a relation of this name. */
   async hasRelation(relation: string): Promise<boolean> {
     return (await this.run('SELECT WHERE pg_catalog.to_regclass($1) IS NOT NULL', [relation])).length === 1;
   }
@@ -193,7 +199,8 @@ export class WorkSession implements ConflictVictim {
       await client.connect();
       await client.ask('SELECT pg_catalog.pg_cancel_backend($1)', [this.pid]);
     } catch {
-      // PostgreSQL is unreachable, so the statement will not run much longer. A blocked replay cancels it again.
+      // PostgreSQL is unreachable, so the statement will probably end by itself. If it keeps blocking a replay, this
+      // method is called again.
     } finally {
       await end(client);
     }

@@ -22,7 +22,7 @@ export interface WorkOptions {
 
 /** Milliseconds between attempts, for example after a conflict with a replay or a deadlock. */
 const RETRY_DELAY = 100;
-/** How many deadlocks with local clients are retried before the job fails. */
+/** How many times a job is retried after a deadlock with local clients, before it fails. */
 const MAX_DEADLOCKS = 20;
 
 const DUPLICATE = '42P07';
@@ -39,7 +39,7 @@ const isConnectionLost = ({ sqlstate }: PgError): boolean => /^(?:08|57P)/.test(
 
 const namesOf = (indexes: readonly InvalidIndex[]): string[] => indexes.map(({ name }) => name);
 
-/** Executes one goal of a job on this node, and retries until the goal is reached or has failed for good. */
+/** Executes one phase of a job on this node, and retries until the phase succeeds or fails permanently. */
 export class Work {
   readonly job: string;
   readonly goal: JobGoal;
@@ -67,7 +67,7 @@ export class Work {
     return this.#session?.pid;
   }
 
-  /** Cancels the work, because the job's goal has changed or the queue is stopping. */
+  /** Cancels the work, because the job has moved to another phase or the job queue is stopping. */
   stop(): void {
     this.#stopped = true;
     if (this.#session !== undefined) this.#session.isStopped = true;
@@ -82,7 +82,7 @@ export class Work {
       if (isConnectionLost(error)) throw error;
       if (error.sqlstate === '40P01') deadlocks += 1;
       const mustBeDone = job.goal === 'undo' || (!job.command.undoable && TRANSIENT_ERRORS.test(error.sqlstate));
-      // An error that `stop` has caused is not reported as a failure. The loop condition then ends the work.
+      // After `stop`, the error is not reported, because the cancellation may have caused it. The loop just ends.
       if (
         !this.#stopped &&
         !mustBeDone &&
@@ -98,7 +98,7 @@ export class Work {
     return undefined;
   }
 
-  /** A getter, because TypeScript would keep its narrowing of the field across an `await`. */
+  /** Hides `#stopped` from TypeScript's narrowing, which assumes that a field cannot change during an `await`. */
   get #isStopped(): boolean {
     return this.#stopped;
   }
@@ -117,7 +117,7 @@ export class Work {
     try {
       if (job.goal !== 'undo') return await this.#do(session, job, isRetry);
       const left = job.outcome?.left ?? [];
-      // Without a note, the job never began on this node and there is nothing to undo.
+      // `#note` is saved before the first attempt. Without it, the job never began here and there is nothing to undo.
       if (this.#note !== undefined) await actionOf(command).undo(session, command, this.#note, namesOf(left));
       for (const index of left) await ensureInvalidIndex(session, index);
       return undefined;
@@ -145,13 +145,14 @@ export class Work {
     } catch (error) {
       const failure = asPgError(error);
       if (isConnectionLost(failure)) return failure;
-      // Another session took the name first. Remove it from the note, so that `undo` does not drop that index.
+      // Another session took the index's name first. Forget the name, so that `undo` does not drop that session's
+      // index.
       if (failure.sqlstate === DUPLICATE) await table.saveNote(id, (this.#note = { ...this.#note, index: null }));
-      // Keep no invalid index after a transient error, because it would make a retry of the statement fail.
+      // After a transient error, drop the invalid index, because it would make a retry of the statement fail.
       const keeps = command.keepsInvalid === true && !TRANSIENT_ERRORS.test(failure.sqlstate);
       const left = (keeps ? await action.invalidIndexesLeft?.(session, this.#note) : undefined) ?? [];
       await action.undo(session, command, this.#note, namesOf(left));
-      // Invalidate immediately, because a unique index could still reject rows that the other nodes accept.
+      // Stop maintaining these indexes at once. A unique one could otherwise reject rows that the other nodes accept.
       for (const name of namesOf(left)) await invalidate(session, name);
       this.#invalidIndexes = left;
       return failure;

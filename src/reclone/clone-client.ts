@@ -24,7 +24,7 @@ interface Pending {
 
 /** Bytes to request at a time. */
 const PIECE_BYTES = 1024 * 1024;
-/** Milliseconds to wait for a piece. The timeout is long because the first piece waits for a checkpoint. */
+/** Milliseconds to wait for a piece of the copy. It is long because the donor may first have to run a checkpoint. */
 const TIMEOUT = 120_000;
 
 /** Fetches a copy of a donor's data over the peer link, one piece at a time. */

@@ -45,9 +45,11 @@ export interface Choice {
 }
 
 /**
- * Chooses the method and donor for the next attempt. It takes the first method that has a donor not known to be
- * incompatible, and the first such donor that is not in `failed`. If all of them have failed, they are removed from
- * `failed` and tried again. Returns undefined if every donor is incompatible with every method.
+ * Chooses the method and donor for the next attempt to copy. `methods` and `donors` are in order of preference.
+ *
+ * 1. It takes the first method for which some donor may be compatible, and returns undefined if there is none.
+ * 2. Among those donors, it takes the first that is not in `failed`.
+ * 3. If they are all in `failed`, it removes them from that set and takes the first.
  */
 export function chooseCopy(
   methods: readonly CopyMethod[],

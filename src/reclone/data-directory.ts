@@ -24,13 +24,14 @@ export interface Commands {
 }
 
 /**
- * A data directory, and the copy in `<path>.pgmm-copy` that is to replace it. The marker file
- * `<path>.pgmm-copy.complete` is created when the copy is verified and flushed, and is removed as the last step of the
- * installation. After a crash at any point, the next run therefore either discards an unfinished copy or resumes
- * installing a complete copy.
+ * A data directory, and the copy in `<path>.pgmm-copy` that is to replace it.
  *
- * Tablespaces are staged in their own locations in the same way (tablespace-files.ts). The symbolic links in the copy's
- * pg_tblspc record those locations.
+ * The marker file `<path>.pgmm-copy.complete` is created when the copy is verified and flushed, and is removed as the
+ * last step of the installation. After a crash, the proxy therefore resumes the installation if the marker exists, and
+ * discards the copy otherwise.
+ *
+ * The copy of each tablespace is staged in that tablespace's location (tablespace-files.ts). The symbolic links in the
+ * copy's pg_tblspc point to those locations.
  */
 export class DataDirectory {
   readonly path: string;
@@ -66,9 +67,12 @@ export class DataDirectory {
   }
 
   /**
-   * Verifies each file on disk against the manifest, and throws if a file is missing or differs. Then gives the copy
-   * this node's configuration files, certificates and file owner, flushes it, and marks it as complete. `amend` may
-   * change the copy after the verification.
+   * Makes the received copy ready to install:
+   *
+   * 1. Verifies each file against the manifest, and throws if a file is missing or differs.
+   * 2. Replaces the donor's configuration files and certificates with this node's.
+   * 3. Calls `amend`, which may change the copy.
+   * 4. Sets the files' owner, flushes them, and marks the copy as complete.
    */
   async completeCopy(manifest: Manifest, amend?: () => Promise<void>): Promise<void> {
     const expected = new Set(manifest.map(({ path }) => path));
@@ -136,8 +140,8 @@ export class DataDirectory {
   }
 
   /**
-   * Returns the timestamp that is appended to the names of the old directories. The first attempt stores it in the
-   * marker file, so that later attempts use the same names.
+   * Returns the timestamp that is appended to the names of the replaced directories. The first call stores it in the
+   * file that marks the copy as complete, so that a resumed installation uses the same names.
    */
   async #suffix(now: Date): Promise<string> {
     const stored = await readFile(this.#complete, 'utf8');
@@ -152,7 +156,7 @@ export class DataDirectory {
     return suffix;
   }
 
-  /** Ends the installation by removing the marker file. */
+  /** Ends the installation by removing the file that marks the copy as complete. */
   async finishInstall(): Promise<void> {
     await rm(this.#complete);
     await sync(dirname(this.path));
@@ -188,9 +192,11 @@ export class DataDirectory {
 }
 
 /**
- * Whether postmaster.pid was left by a power failure and another program now has its process ID. That requires both a
- * file from before the last boot and a process with another name. Neither is enough alone: the clock may have jumped,
- * and the server may run in a container with its own process IDs.
+ * Whether postmaster.pid was left by a power failure and another program now has its process ID. Two tests must agree,
+ * because each can be wrong:
+ *
+ * - The process is not named like PostgreSQL. But the server may run in a container with its own process IDs.
+ * - The file is older than the last boot. But the clock may have jumped.
  */
 async function isReused(pid: number, file: string): Promise<boolean> {
   const program = readProc(`${pid}/comm`);

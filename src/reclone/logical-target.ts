@@ -54,7 +54,7 @@ export class LogicalTarget implements CopyTarget {
     return note !== undefined && note.state !== 'loading';
   }
 
-  /** Whether PostgreSQL is reachable, because a logical copy is installed through SQL. */
+  /** Whether PostgreSQL is reachable. Installing a logical copy needs a running server. */
   async canInstall(): Promise<boolean> {
     return this.request().then(
       () => true,
@@ -101,7 +101,7 @@ export class LogicalTarget implements CopyTarget {
     };
   }
 
-  /** Records that the databases have been replaced. They have yet to be given this node's identity. */
+  /** Records that the copied databases have replaced the old ones. They still carry the donor's node identity. */
   markPlaced(note: Extract<LogicalCopyState, { header: CopyHeader }>): Promise<void> {
     return this.#write({ ...note, state: 'placed' });
   }

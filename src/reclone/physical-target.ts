@@ -37,7 +37,7 @@ export class PhysicalTarget implements CopyTarget {
     return Promise.resolve(true);
   }
 
-  /** Reads the major version from the data directory, because PostgreSQL may be down. */
+  /** Builds the request for the donor. The major version is read from a file, because PostgreSQL may be down. */
   async request(): Promise<CopyRequest> {
     const version = await readFile(join(this.#data.path, 'PG_VERSION'), 'utf8');
     const major = Number.parseInt(version, 10);

@@ -11,8 +11,8 @@ import { commandText } from '../runtime/command-text.ts';
 
 /**
  * The file in `data_dir` by which `pgmm reclone` requests a copy. It is empty, or contains the ID of the required
- * donor. It stays until the copy is installed, because it also keeps an empty server from being used
- * (proxy/admission.ts).
+ * donor. The file stays until the copy is installed, because its presence also keeps clients and commits away from a
+ * new node's empty server (proxy/admission.ts).
  */
 export const REQUEST_FILE = 'reclone-request';
 
@@ -47,14 +47,14 @@ interface Need {
 
 export interface RecloneOptions {
   readonly automatic: boolean;
-  /** One target for each available copy method, in order of preference. */
+  /** A staging area for each available copy method, in order of preference. */
   readonly targets: readonly CopyTarget[];
   /** The explanation to log if `targets` is empty. */
   readonly unusable: string;
   readonly wait: number;
   /** The proxy's `data_dir`. */
   readonly directory: string;
-  /** The other nodes with data. */
+  /** The other nodes, without witnesses. */
   readonly others: readonly NodeId[];
   readonly client: CloneClient;
   readonly hopeless: () => LostHistory | undefined;
@@ -62,7 +62,7 @@ export interface RecloneOptions {
   readonly donors: () => readonly Donor[];
   /** Returns the reason why only an operator may discard this node's data, or undefined if nothing would be lost. */
   readonly dataLossRisk: () => string | undefined;
-  /** Lists the replication slots that a copy would drop (foreign-slots.ts). Any such slot blocks an automatic copy. */
+  /** Lists other programs' replication slots, which a reclone would lose. Any such slot prevents an automatic copy. */
   readonly slots?: () => Promise<readonly string[] | Error>;
   readonly isMember: () => boolean;
   /** Called when a copy is complete. The proxy must then stop, so that the copy can be installed. */
@@ -107,8 +107,9 @@ export class Recloner {
   }
 
   /**
-   * A lower bound for the log index of the copy in progress; undefined if there is no copy. Until the copy is
-   * installed, the other nodes must retain their history after this index, even if this node has already committed it.
+   * A lower bound for the log index of the copy in progress; undefined if there is no copy. Installing the copy can set
+   * this node back as far as this index. The other nodes must therefore retain all later transactions, even those that
+   * this node has already committed.
    */
   get copyIndex(): LogIndex | undefined {
     return this.#copyIndex;
@@ -119,7 +120,7 @@ export class Recloner {
     this.#stopPolling = periodically(INTERVAL, () => this.#poll());
   }
 
-  /** Schedules another attempt to install a complete copy that an earlier run could not install. */
+  /** If a complete copy is still not installed when the proxy starts, schedules another attempt to install it. */
   async #resume(): Promise<void> {
     const { targets, log } = this.#options;
     for (const target of targets) {

@@ -121,8 +121,12 @@ export async function swapTablespaces(copy: string, suffix: string): Promise<voi
 }
 
 /**
- * Removes the tablespace files of the replaced data directory `former`, which may already be partly deleted. These are
- * the `pgmm-old-<suffix>` directories, and this major version's files in locations that `present` does not use.
+ * Removes the old tablespace files after the data directory `former` has been replaced by `present`:
+ *
+ * - the `pgmm-old-<suffix>` directories;
+ * - this major version's files in the locations that only `former` used.
+ *
+ * `former` may already be partly deleted.
  */
 export async function removeFormer(former: string, present: string, suffix: string): Promise<void> {
   const inUse = new Set((await linksOf(present)).values());

@@ -11,7 +11,7 @@ import { withAllocationScope } from './allocation-scope.ts';
 
 /** Milliseconds for which `keepOpen` keeps a connection open. */
 const KEEP_OPEN_TIME = 60_000;
-/** Attempts of an allocation, which conflicts if another node allocates from the same sequence at the same time. */
+/** Maximum attempts to allocate sequence values. Two nodes conflict if they allocate from one sequence at once. */
 const ATTEMPTS = 5;
 
 /** SQLSTATEs of expected errors: conflicts, lock timeouts, a dropped sequence, and loss of the server or cluster. */
@@ -27,7 +27,7 @@ export interface AllocationWriterOptions {
   readonly log: Logger;
 }
 
-/** A call of an SQL function that returns allocations in the format of multimaster.claim_values(). */
+/** A call of an SQL function that allocates sequence values. Its result is like that of multimaster.claim_values(). */
 export interface AllocationCall {
   readonly sql: string;
   readonly values: unknown[];
@@ -89,7 +89,8 @@ export class AllocationWriter {
   }
 
   /**
-   * Commits the call's allocations on all nodes, and retries after a failure. Returns undefined if all attempts fail.
+   * Runs `call`, and commits the sequence values that it allocates on all nodes. Retries after a failure, and returns
+   * undefined if all attempts fail.
    */
   async write(database: string, call: AllocationCall): Promise<SequenceAllocations | undefined> {
     for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
@@ -99,7 +100,7 @@ export class AllocationWriter {
     return undefined;
   }
 
-  /** Makes one attempt to commit the call's allocations, and rejects if it fails. Call it from a task of `run`. */
+  /** Like `write`, but makes only one attempt and rejects if that fails. Call it inside a callback of `run`. */
   commit(client: ControlClient, database: string, call: AllocationCall): Promise<SequenceAllocations> {
     return withAllocationScope(this.#options, database, () => this.#commit(client, database, call));
   }
@@ -119,10 +120,11 @@ export class AllocationWriter {
       const emit = 'SELECT pg_catalog.pg_logical_emit_message(true, $1, $2::pg_catalog.bytea)';
       await client.ask(emit, [SEQUENCES_PREFIX, Buffer.from(carry(gid, claims.toSend))]);
       await client.ask(emit, [GID_PREFIX, Buffer.from(gid)]);
-      // The outcome can be known before the server has replied to PREPARE. `ask` queues the next statement behind that
-      // reply.
+      // `prepareAndCommit` can return before the server has replied to PREPARE TRANSACTION. Going through `ask` makes
+      // the ROLLBACK below wait for that reply.
       const connection = { query: (text: string) => client.ask(text) };
-      // Wait for all members to commit: a request for the block may follow at once, and they must know its owner.
+      // Wait until all members have committed, so that they know the sequence block's new owner. A request to hand the
+      // block over may follow at once.
       const error = await prepareAndCommit(connection, commits, gid, database, 'remote_apply');
       if (error !== undefined) throw error;
       return claims;

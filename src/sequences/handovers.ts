@@ -5,15 +5,15 @@ import type { NodeId } from '../runtime/ids.ts';
 import { TokenBucket } from '../runtime/token-bucket.ts';
 import type { AllocationWriter } from './allocation-writer.ts';
 
-/** Milliseconds that a statement waits for a handover. It then takes values from the node's reserve block instead. */
+/** Milliseconds that a statement waits for a handover. After that, it uses this node's own sequence block. */
 export const HANDOVER_TIMEOUT = 2000;
-/** Attempts to obtain a block. The node that is asked may already have handed the block to a third node. */
+/** Maximum attempts to obtain a sequence block. The node that is asked may already have handed it to a third node. */
 const ATTEMPTS = 3;
 /** Milliseconds by which a handover is delayed, so that a statement that has just started can reach nextval(). */
 const HEAD_START = 3;
 /**
- * Milliseconds after a failed handover during which a node keeps the block that it is using and does not ask again.
- * Concurrent attempts of several nodes conflict.
+ * Milliseconds after a failed handover during which this node does not ask again, if it is already using a sequence
+ * block of its own. The pause is needed because simultaneous attempts of several nodes conflict.
  */
 const BACKOFF = 2000;
 /** The rate limit for a node's handover requests, each of which costs a commit. */
@@ -23,14 +23,14 @@ export interface HandoversOptions {
   readonly writer: Pick<AllocationWriter, 'run' | 'commit' | 'keepOpen'>;
   readonly isMember: (node: NodeId) => boolean;
   readonly send: (to: NodeId, message: HandoverMessage) => void;
-  /** Called before this node hands a block to another node. */
+  /** Called before this node hands a sequence block to another node. */
   readonly beforeHandover: () => void;
 }
 
 interface Front {
   readonly sequence: string;
   readonly node: NodeId;
-  /** Whether this node has taken values from its own block, and so has no unused block to give in exchange. */
+  /** Whether the local node has taken values from its sequence block. It then has no unused block to give `node`. */
   readonly used: boolean;
 }
 
@@ -38,18 +38,20 @@ const FRONTS = `SELECT f.sequence, f.node, b.used FROM multimaster.find_fronts($
   ON b.sequence = pg_catalog.to_regclass(f.sequence) AND b.node = multimaster.own_node()`;
 
 /**
- * Hands sequence blocks between nodes, so that values stay in time order (catalog/sql/sequences/order.sql). The _front_
- * of a sequence is the node with the highest used block. This class asks the front for the rest of that block, in
- * exchange for an unused _reserve_ block, and answers such requests.
+ * Hands sequence blocks between nodes, so that a later nextval() returns a later value even on another node
+ * (catalog/sql/sequences/order.sql).
+ *
+ * A sequence's _front_ is the node that has the highest block in use. This class asks the front for the rest of that
+ * block, and gives it an unused block, a _reserve_, in exchange. It also answers such requests from other nodes.
  */
 export class Handovers {
   readonly #options: HandoversOptions;
   readonly #requests = new TokenBucket(BURST, PER_SECOND);
-  /** The `fetch` calls in progress, by database and target. */
+  /** The `fetch` calls in progress, by database and by sequence or table. */
   readonly #fetching = new Map<string, Promise<boolean>>();
   /**
-   * This node's recent requests, by database and sequence. Each promise resolves when the requesting statement has had
-   * time to call nextval(). The block is not handed on before that.
+   * This node's recent requests for sequence blocks, by database and sequence. Each promise resolves when the statement
+   * that needs the block has had time to call nextval(). Until then, other nodes' requests for the block wait.
    */
   readonly #awaited = new Map<string, Promise<unknown>>();
   readonly #answers = new Map<number, (isDone: boolean) => void>();
@@ -62,8 +64,8 @@ export class Handovers {
   }
 
   /**
-   * Tries to obtain the highest used block of `target`, which is a sequence or a table with sequences. Returns whether
-   * it succeeded.
+   * Tries to take over the highest sequence block in use from the node that has it, and returns whether it succeeded.
+   * `target` names a sequence, or a table to do this for all of its sequences.
    */
   fetch(database: string, target: string): Promise<boolean> {
     const key = JSON.stringify([database, target]);

@@ -16,7 +16,7 @@ export class SavedSequencePositions {
   readonly #node: number;
   readonly #connect: (database: string) => Promise<ControlClient>;
 
-  /** `connect` connects to this node's server, which has either the old data or the copy at the time. */
+  /** `connect` connects to this node's server, both before and after a reclone has replaced its data. */
   constructor(
     { dataDir, databases, node }: { dataDir: string; databases: readonly KnownDatabase[]; node: number },
     connect: (database: string) => Promise<ControlClient>,
@@ -28,8 +28,8 @@ export class SavedSequencePositions {
   }
 
   /**
-   * Saves the current positions. The proxy must not be running. They are merged with any positions saved earlier,
-   * because this may be a retry after the copy was installed.
+   * Saves the current positions of the sequences. The proxy must not be running. A saved position is never moved back,
+   * because this call may be a retry that already sees the donor's data.
    */
   async save(): Promise<void> {
     const saved = this.#read();
@@ -54,7 +54,8 @@ export class SavedSequencePositions {
       await this.#withClient(database, async (client) => {
         await client.ask('SET session_replication_role = replica');
         await client.ask('SET synchronous_commit = on');
-        // If the database still has the donor's node ID, the proxy aligns all its sequences at startup instead.
+        // After setval(), a sequence that interleaves the nodes' values must be aligned to this node's values. Skip
+        // that if the database still has the donor's node ID, because the proxy then aligns all sequences at startup.
         const isAligned = await this.#isOwn(client);
         const { rows } = await client.ask<{ found: boolean }>(
           `SELECT pg_catalog.to_regclass('multimaster.sequence_block') IS NOT NULL AS found`,
@@ -68,8 +69,10 @@ export class SavedSequencePositions {
   }
 
   /**
-   * Restores the position of a sequence that is allocated in blocks, if the copy shows that the position is in this
-   * node's used block. Returns false for a sequence that counts in steps (interleaved values) instead.
+   * Restores the position of a sequence that uses sequence blocks. The position is set only if it lies in a block that
+   * the copied data shows as used by this node.
+   *
+   * Returns whether the sequence uses blocks. Sequences from older versions may still interleave the nodes' values.
    */
   async #restoreInBlock(client: ControlClient, name: string, { last, ascending }: Position): Promise<boolean> {
     const { rows } = await client.ask<{ own: boolean }>(
@@ -87,7 +90,7 @@ export class SavedSequencePositions {
     await removeDurably(this.#file);
   }
 
-  /** Whether the database's catalog was installed for this node. False if it has never been part of a cluster. */
+  /** Whether schema multimaster in the database has this node's ID. False if the database was never in a cluster. */
   async #isOwn(client: ControlClient): Promise<boolean> {
     const found = await client.ask(`SELECT WHERE pg_catalog.to_regclass('multimaster.installation') IS NOT NULL`);
     if (found.rowCount === 0) return false;

@@ -6,8 +6,9 @@ import { literal } from '../runtime/sql-text.ts';
 import { AllocationWriter, type AllocationWriterOptions } from './allocation-writer.ts';
 
 /**
- * Milliseconds between scans for sequences that must be converted from steps to blocks, and after a scan that found
- * none. Only sessions that began before the upgrade to blocks can create more such sequences.
+ * Milliseconds between scans for old-style sequences, which interleave the nodes' values and must be converted to
+ * sequence blocks. IDLE_INTERVAL applies after a scan that found none. The scans continue because a session that began
+ * before the upgrade can still create such sequences.
  */
 const INTERVAL = 1000;
 const IDLE_INTERVAL = 60_000;
@@ -23,12 +24,13 @@ export interface SequenceKeeperOptions extends AllocationWriterOptions {
 }
 
 /**
- * Allocates new blocks for this node's sequences (catalog/sql/sequences/blocks.sql) before their values run out, in
- * transactions that commit on all nodes.
+ * Allocates new sequence blocks for this node before its values run out, in transactions that commit on all nodes
+ * (catalog/sql/sequences/blocks.sql).
  *
- * Older versions made sequences count in _steps_: a larger increment interleaves the nodes' values
- * (catalog/sql/sequences/steps.sql). Once all nodes are upgraded, this class converts such sequences. Each node records
- * how far its steps go, and one node restarts the sequence beyond that, with its declared increment.
+ * Older versions made sequences count in _steps_: a larger increment interleaves the nodes' values, as in 1, 4, 7 on
+ * one node and 2, 5, 8 on the next (catalog/sql/sequences/steps.sql). Once all nodes are upgraded, this class converts
+ * such sequences to blocks. Each node records a limit for its interleaved values. One node then restarts the sequence
+ * beyond all those limits, with its declared increment.
  */
 export class SequenceKeeper implements Sequences {
   readonly writer: AllocationWriter;
@@ -80,8 +82,9 @@ export class SequenceKeeper implements Sequences {
   }
 
   /**
-   * Allocates the values that this node has already taken from a sequence, and returns whether it could. Unlike
-   * `extend`, it never joins a call in progress, which may have read the sequence before the caller took its values.
+   * Allocates to this node the values that nextval() has already returned here, and returns whether it could. Unlike
+   * `extend`, it never shares the result of a concurrent call, which may have read the sequence too early to see the
+   * caller's values.
    */
   async allocateUsed(database: string, relation: number, wasSet: boolean): Promise<boolean> {
     const sql = `multimaster.claim_apart(${relation}::pg_catalog.oid, ${wasSet}, ${NODES})`;
@@ -90,13 +93,16 @@ export class SequenceKeeper implements Sequences {
     return allocations !== undefined && allocations.lost === undefined;
   }
 
-  /** Checks after a duplicate key whether a sequence of the table has run into another node's values. */
+  /** Called after a duplicate key error. Checks whether a sequence of the table has run into another node's values. */
   extendAfterDuplicate(database: string, schema: string, table: string): Promise<boolean> {
     const name = `${literal(schema)}, ${literal(table)}`;
     return this.#allocateShared(database, `multimaster.extend_owned(${name}, ${NODES})`);
   }
 
-  /** Runs an allocation, or joins an identical call in progress. Returns whether any allocation was committed. */
+  /**
+   * Runs `sql`, which allocates sequence values, and returns whether any allocation was committed. Concurrent calls
+   * with the same arguments share one execution.
+   */
   #allocateShared(database: string, sql: string): Promise<boolean> {
     const key = `${database} ${sql}`;
     const known = this.#extending.get(key);
@@ -112,8 +118,8 @@ export class SequenceKeeper implements Sequences {
   #scan(): void {
     const now = performance.now();
     for (const database of this.#options.databases()) {
-      // Delay the first scan of a database that was created through a proxy. Its sequences already use blocks, unless
-      // those of its template did not.
+      // A database that was created through a proxy rarely has sequences to convert to sequence blocks: they can only
+      // come from its template. So delay its first scan.
       const first = isCreated(database) ? now + IDLE_INTERVAL : 0;
       if (!this.#nextScan.has(database)) this.#nextScan.set(database, first);
       if (!this.#options.supportsBlocks() || now < (this.#nextScan.get(database) ?? 0)) continue;
@@ -129,7 +135,8 @@ export class SequenceKeeper implements Sequences {
     if (allocations?.toSend !== undefined)
       this.#options.log.info({ database }, 'converting sequences from steps to blocks');
     const isDone = allocations !== undefined && allocations.toSend === undefined;
-    // A database that was created after the upgrade has no sessions from before it, so it needs no more scans.
+    // Only sessions from before the upgrade to sequence blocks can create more sequences to convert. A database that
+    // was created after the upgrade has no such sessions, so it needs no more scans.
     const idle = isCreated(database) ? Infinity : IDLE_INTERVAL;
     this.#nextScan.set(database, performance.now() + (isDone ? idle : INTERVAL));
     if (isDone) writer.release(database);

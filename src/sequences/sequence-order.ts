@@ -5,11 +5,14 @@ import type { NodeId } from '../runtime/ids.ts';
 import type { AllocationWriter } from './allocation-writer.ts';
 import { Handovers, HANDOVER_TIMEOUT, type HandoversOptions } from './handovers.ts';
 
-/** Milliseconds from another node's change of blocks until this node checks whether to move to a higher block. */
+/**
+ * When another node has changed the sequence blocks, this node waits this many milliseconds. It then checks whether its
+ * own blocks have fallen behind, and must be replaced by higher ones.
+ */
 const DELAY = 350;
-/** Milliseconds by which the nodes' checks are staggered, because simultaneous moves to new blocks conflict. */
+/** The difference between the nodes' delays, in milliseconds. Nodes conflict if they allocate blocks at once. */
 const STAGGER = 80;
-/** Maximum milliseconds between checks for lagging sequences while this node cannot write. */
+/** Maximum milliseconds before a failed check of the sequence blocks is retried, as when this node cannot write. */
 const LONGEST_DELAY = 10_000;
 /** Milliseconds after a failed handover until statements may request a handover again. */
 const RETRY_DELAY = 1000;
@@ -24,13 +27,16 @@ export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' 
   readonly editionChanged: () => void;
 }
 
-/** Keeps the values of sequences in time order (catalog/sql/sequences/order.sql). */
+/**
+ * Keeps sequences in time order, so that a later nextval() returns a later value even on another node
+ * (catalog/sql/sequences/order.sql).
+ */
 export class SequenceOrder implements SequenceMover {
   readonly handovers: Handovers;
   edition = 0;
   readonly #options: SequenceOrderOptions;
   readonly #timers = new Map<string, { readonly at: number; readonly timer: NodeJS.Timeout }>();
-  /** The databases whose last check for lagging sequences succeeded. */
+  /** The databases in which the last `#checkLagging` succeeded, so that a handover need not run it first. */
   readonly #current = new Set<string>();
   #retry: NodeJS.Timeout | undefined;
 
@@ -55,12 +61,12 @@ export class SequenceOrder implements SequenceMover {
   async #fetch(database: string, targets: readonly string[]): Promise<void> {
     if (!this.#options.isAvailable()) return;
     this.#options.writer.keepOpen(database);
-    // Move lagging sequences first, because a node that was absent still uses its old, low blocks.
+    // First advance the sequences that lag behind other nodes: after an absence, this node still has old, low blocks.
     if (!this.#current.has(database)) await this.#checkLagging(database, 0);
     const fetched = await Promise.all(targets.map((target) => this.handovers.fetch(database, target)));
     if (fetched.every(Boolean)) return;
-    // A session requests a handover only once for each value of `edition`. The blocks may not change again by
-    // themselves, so increase the counter later to make the sessions retry.
+    // A handover failed. Sessions ask again only after `edition`, the counter of changes to sequence blocks, has
+    // increased. No such change may come, so increase the counter after a delay.
     this.#retry ??= setTimeout(() => {
       this.#retry = undefined;
       this.#newEdition();

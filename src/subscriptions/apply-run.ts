@@ -25,7 +25,10 @@ export interface ApplyRunOptions {
   readonly log: Logger;
 }
 
-/** The `part` in multimaster.subscription_progress for the change stream. Each initial table copy has its own part. */
+/**
+ * The value of multimaster.subscription_progress.part in the row that tracks the stream of changes. The initial copy of
+ * each table has a row of its own.
+ */
 const ALL_TABLES = '';
 
 const slotOf = (name: string): string => createHash('sha256').update(name).digest('hex').slice(0, 8);
@@ -35,7 +38,10 @@ const slotOf = (name: string): string => createHash('sha256').update(name).diges
  * occurs. The progress is committed with the rows, so each change is applied exactly once, whichever node resumes.
  */
 export class ApplyRun {
-  /** The commit LSN of the latest publisher transaction in the open local transaction; undefined if none is open. */
+  /**
+   * The open local transaction can contain several of the publisher's transactions. This is the commit LSN of the
+   * latest, or undefined if no local transaction is open.
+   */
   uncommittedLsn: Lsn | undefined;
   readonly #options: ApplyRunOptions;
   readonly #rows: SubscribedRows;
@@ -83,8 +89,8 @@ export class ApplyRun {
   }
 
   /**
-   * Applies all messages received so far. Their transactions are committed together, so a subscription that lags
-   * further needs fewer commits.
+   * Applies all messages received so far. The publisher's transactions among them are combined into one local
+   * transaction, which saves commits when the subscription has fallen behind.
    */
   async #apply(changes: PublishedChanges): Promise<void> {
     const received = await changes.take();
@@ -157,8 +163,9 @@ export class ApplyRun {
   }
 
   /**
-   * Returns the relations among `ids` that need the current change: those that are subscribed to, and whose initial
-   * copy does not already contain it. If there are any, ensures that a local transaction is open.
+   * Returns the relations among `ids` to which the current change must be applied. A relation is skipped if it is not
+   * subscribed to, or if its initial copy already contains the change. If any relation remains, this also ensures that
+   * a local transaction is open.
    */
   async #open(ids: readonly number[]): Promise<Relation[]> {
     const at = this.#commitLsn;

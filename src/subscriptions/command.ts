@@ -107,7 +107,7 @@ export class SubscriptionCommand {
     this.#sendNotice('NOTICE', `dropped replication slot "${slot}" on publisher`);
   }
 
-  /** Runs `sql` under the client's role and rolls it back. Returns the definition that would have resulted. */
+  /** Runs `sql` under the client's role and rolls it back. Returns the subscription as `sql` would have left it. */
   async #dryRun(sql: string): Promise<Definition | null> {
     const { session } = this.#options;
     await session.run(`BEGIN; ${this.#takeOverSql('NULL')}`);

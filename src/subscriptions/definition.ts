@@ -18,8 +18,8 @@ export interface Definition {
   readonly key: string | null;
   readonly enabled: boolean;
   /**
-   * The subscribed tables by quoted name. Each value is the `part` under which multimaster.subscription_progress
-   * records the table's initial copy, or null without copy_data.
+   * The subscribed tables, by quoted name. Each value identifies the row of multimaster.subscription_progress that
+   * tracks the table's initial copy (column `part`). It is null if copy_data was false.
    */
   readonly tables: Readonly<Partial<Record<string, string | null>>>;
 }

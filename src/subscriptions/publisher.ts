@@ -16,9 +16,11 @@ export interface PublishedTable {
 }
 
 /**
- * Returns a query for the published tables. It reads column lists and row filters through JSON, because
- * pg_publication_tables lacks them before PostgreSQL 15. Generated columns are published from 18 on. A partition is
- * omitted if another of the publications has its ancestor, which includes its rows.
+ * Returns a query for the published tables.
+ *
+ * - Column lists and row filters are read through JSON, because pg_publication_tables lacks them before PostgreSQL 15.
+ * - Generated columns are included only from PostgreSQL 18 on.
+ * - A partition is omitted if one of its ancestors is published too, because the ancestor includes its rows.
  */
 const tablesSql = (publications: string, version: number): string => `
 WITH published AS MATERIALIZED (

@@ -98,7 +98,7 @@ export class SubscribedRows {
       SET CONSTRAINTS ALL DEFERRED`);
   }
 
-  /** Waits until all changes are written. Statements are prepared again afterwards, because column types may change. */
+  /** Waits until all changes are written. Also discards the prepared statements, because column types may change. */
   async settle(): Promise<void> {
     this.#inserts.flush();
     this.#identity.close();
@@ -127,8 +127,8 @@ export class SubscribedRows {
   }
 
   /**
-   * Returns the relation with the local table's key, if the publisher sends all columns of that key. PostgreSQL's apply
-   * worker finds rows in the same way.
+   * Chooses the columns by which UPDATE and DELETE find rows, as PostgreSQL's apply worker does. If the publisher's
+   * replica identity covers the local table's key, the result has the local key. Otherwise `relation` is unchanged.
    */
   async #withLocalKey(relation: Relation): Promise<Relation> {
     const key = (await this.#connection.query(keySql(tableName(relation)))).map(([name]) => name);

@@ -26,12 +26,12 @@ export interface SubscriberNode {
   readonly log: Logger;
 }
 
-/** The check interval lets a backend that waits for a lock notice that the proxy has closed its connection. */
+/** With client_connection_check_interval, a backend notices a closed connection even while it waits for a lock. */
 const SETTINGS = { ...APPLY_SETTINGS, client_connection_check_interval: '100ms' };
 
 /**
- * Sends the checksums of generated columns to the other nodes, if the transaction has written to a table whose
- * generated columns are compared (catalog/sql/replay/generated-columns.sql).
+ * Sends checksums of the generated columns that the transaction has written, if it has collected any. The other nodes
+ * compare them with the values that they compute themselves (catalog/sql/replay/generated-columns.sql).
  */
 const SEND_CHECKSUMS = `SELECT multimaster.tell_checksums() WHERE current_setting('multimaster.checksums', true) <> ''`;
 
@@ -59,8 +59,8 @@ export class SubscriberSession implements ConflictVictim {
   }
 
   /**
-   * Runs `work` in a new session. Aborting `end` interrupts the work, except during a commit. `end` is always aborted
-   * when the work has ended.
+   * Runs `work` in a new session. The caller can abort `end` to interrupt the work, except during a commit. This method
+   * itself aborts `end` when the work is over.
    */
   static async run<T>(
     node: SubscriberNode,
@@ -121,7 +121,8 @@ export class SubscriberSession implements ConflictVictim {
     const refusal = commits.refusal();
     if (refusal !== undefined) throw refusal;
     const gid = commits.allocate(this.#database);
-    // Columns that the publisher lacks may take their defaults from sequences.
+    // Also allocate the sequence values that the transaction has used. A column that the publisher lacks may have taken
+    // its default from a sequence.
     const [, [answer]] = await this.connection.query(`SELECT multimaster.run_for_origin(${plainLiteral(statement)});
       SELECT multimaster.claim_values('{${sequences.nodes.join(',')}}', '{}')`);
     const { toSend, lost, due = [] } = readAllocations(answer) ?? {};

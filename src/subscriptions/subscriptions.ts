@@ -17,7 +17,7 @@ import { SubscriptionWorker } from './worker.ts';
 /** A row of pg_subscription. */
 export interface FoundSubscription {
   readonly oid: number;
-  /** The key of the subscription's database. */
+  /** The subscription's database, by its permanent key in the decision log. */
   readonly database: string;
   readonly name: string;
   /** The row's xmin, which changes whenever the subscription is altered. */
@@ -31,8 +31,8 @@ export interface SubscriptionsOptions extends SubscriberNode {
   /** Lists the subscriptions in the databases that this node has open. */
   readonly find: () => Promise<readonly FoundSubscription[]>;
   /**
-   * Whether this node should run the subscriptions. It is harmless if two nodes do, because the progress is committed
-   * with the rows; see `ApplyRun`.
+   * Whether this node should run the subscriptions. Even if two nodes do, no change is applied twice, because a
+   * subscription's progress is committed together with its rows.
    */
   readonly isSubscriber: () => boolean;
   /** Returns the protocol version that all nodes support. */
@@ -46,7 +46,7 @@ const CANCELLED = new PgError('57014', 'canceling statement due to user request'
 
 /**
  * Makes the cluster a logical replication subscriber (docs/how-to/subscriptions.md). It executes clients' subscription
- * statements, and runs a worker for each enabled subscription.
+ * statements, and runs a `SubscriptionWorker` for each enabled subscription.
  */
 export class Subscriptions implements ClusterJobs {
   readonly #options: SubscriptionsOptions;
@@ -84,7 +84,7 @@ export class Subscriptions implements ClusterJobs {
       registry: node.registry,
       server: node.objects,
       connect: () => new ControlClient({ ...node.server, database, applicationName }),
-      // Suppress PostgreSQL's warning that the subscription is not connected: the proxy connects instead.
+      // Suppress PostgreSQL's warning that the subscription is not connected. The proxy connects to the publisher.
       notice: () => undefined,
     });
     try {
@@ -94,7 +94,7 @@ export class Subscriptions implements ClusterJobs {
     }
   }
 
-  /** Starts and stops workers to match the current subscriptions. Call it periodically. */
+  /** Starts, restarts and stops the running subscriptions to match their definitions. Call it periodically. */
   poll(): void {
     this.#polling ??= this.#poll()
       .catch((error: unknown) => this.#options.log.warn({ err: error }, 'could not read the subscriptions'))
@@ -126,7 +126,7 @@ export class Subscriptions implements ClusterJobs {
     }
   }
 
-  /** Stops the workers of a database, which closes their connections. `poll` restarts them once it is open again. */
+  /** Stops a database's subscriptions and closes their connections. `poll` restarts them when the database reopens. */
   async leave(database: string): Promise<void> {
     await this.#polling;
     await this.#forget((one) => one.database === database);

@@ -8,7 +8,9 @@ import type { Definition } from './definition.ts';
 import { Publisher } from './publisher.ts';
 import { SubscriberSession, type SubscriberNode } from './subscriber-session.ts';
 
-/** Milliseconds before a retry: after an error (the default of wal_retrieve_retry_interval), and after a conflict. */
+/**
+ * Milliseconds before a failed subscription restarts. RETRY_DELAY is PostgreSQL's default wal_retrieve_retry_interval.
+ */
 const RETRY_DELAY = 5000;
 const CONFLICT_RETRY_DELAY = 100;
 /**
@@ -17,7 +19,7 @@ const CONFLICT_RETRY_DELAY = 100;
  */
 const TRANSIENT_ERRORS = /^(08|53|55|57|58)/;
 
-/** Runs one subscription on this node, and restarts it after errors. A changed definition needs a new worker. */
+/** Runs one subscription on this node, and restarts it after errors. An altered subscription needs a new instance. */
 export class SubscriptionWorker {
   readonly definition: Definition;
   readonly #node: SubscriberNode;
@@ -71,7 +73,7 @@ export class SubscriptionWorker {
     }
   }
 
-  /** Handles a failed run, and returns the milliseconds to wait before the retry. */
+  /** Handles an error that has stopped the subscription, and returns the milliseconds to wait before restarting it. */
   async #onFailure(error: unknown, uncommittedLsn: Lsn | undefined): Promise<number> {
     const { sqlstate, message, detail } = asPgError(error);
     const mayBeBatched =

@@ -49,9 +49,13 @@ export type JobStep =
   | { readonly type: 'end'; readonly outcome: JobFailure | undefined };
 
 /**
- * Decides from the members' reports whether a job waits, advances to another goal (`lead`), or ends. An absent node is
- * not waited for: it does the job when it returns, before any commit that followed the job's end. Any node may evaluate
- * this at any time, and either gets the same step or waits. The first step to be recorded takes effect.
+ * Decides from the members' reports whether a job waits, advances to another phase (`lead`), or ends.
+ *
+ * The job does not wait for an absent node. That node does the job when it returns, before it commits any transaction
+ * that followed the job's end.
+ *
+ * Any node may call this function at any time: all nodes get the same step, or else `wait`. If several nodes record a
+ * step, only the first takes effect.
  */
 export function nextStep(job: JobProgress, members: ReadonlySet<NodeId>): JobStep {
   const reports = job.reports.filter(({ node, goal }) => goal === job.goal && members.has(node));
@@ -62,7 +66,7 @@ export function nextStep(job: JobProgress, members: ReadonlySet<NodeId>): JobSte
   return { type: 'end', outcome };
 }
 
-/** Chooses the failure to report to the client: the origin's if it failed, otherwise that of the lowest node ID. */
+/** Chooses the error for the client: the origin's, or else that of the failed node with the lowest ID. */
 function firstFailure(reports: readonly JobReport[], origin: NodeId): JobFailure | undefined {
   const failed = reports.filter(({ failure }) => failure !== undefined);
   const first = failed.find(({ node }) => node === origin) ?? failed.toSorted((a, b) => a.node - b.node).at(0);
@@ -75,8 +79,8 @@ function firstFailure(reports: readonly JobReport[], origin: NodeId): JobFailure
 }
 
 /**
- * Whether this node records the job's next step. The origin does while it is a member, because the client waits there.
- * Otherwise the member with the lowest ID does.
+ * Whether this node is responsible for advancing or ending a job. Normally the job's origin is, because the client
+ * waits there. If the origin is not a member, the member with the lowest ID takes over.
  */
 export function drivesJob(self: NodeId, origin: NodeId, members: ReadonlySet<NodeId>): boolean {
   return self === (members.has(origin) ? origin : Math.min(...members));

@@ -16,9 +16,9 @@ const TABLESPACE_LINK = /^pg_tblspc\/\d+\/?$/;
 export type PlaceTablespaces = (tablespaces: readonly Tablespace[]) => Promise<ReadonlyMap<string, string>>;
 
 /**
- * Unpacks the frames that `BaseBackup` produces into a directory. PostgreSQL's manual describes their contents under
- * "Streaming Replication Protocol". The directory must not be used until it has been verified against the manifest that
- * `finish` returns.
+ * Unpacks a donor's base backup into a directory. The input consists of BASE_BACKUP's CopyData messages, each preceded
+ * by its length; see "Streaming Replication Protocol" in PostgreSQL's manual. The directory must not be used until it
+ * has been verified against the manifest that `finish` returns.
  */
 export class BackupReceiver {
   readonly #directory: string;

@@ -10,17 +10,19 @@ import { TABLESPACES } from './tablespaces.ts';
 /** Bytes that are buffered before reading from the server pauses. */
 const READ_AHEAD = 4 * 1024 * 1024;
 const SLOT_PREFIX = 'pgmm_copy_';
-/** The column with the size in kB in BASE_BACKUP's second result set, which lists tablespaces and data directory. */
+/** BASE_BACKUP's second result set lists the tablespaces and the data directory. This column has their sizes in kB. */
 const SIZE_COLUMN = 2;
 
 /**
  * Streams the data directory of a running server through BASE_BACKUP ("Streaming Replication Protocol" in PostgreSQL's
  * manual), with the WAL that makes it consistent and a manifest with checksums. A slow consumer delays only the
- * walsender. The WAL is sent last, so a slot retains it until then. The slot is temporary, and is dropped however the
- * connection ends.
+ * walsender.
+ *
+ * The WAL is sent last, so a slot retains it until then. The slot is temporary, so it never outlives the connection.
  *
  * The stream consists of frames `[u32 length][CopyData of BASE_BACKUP]`. BASE_BACKUP does not send the names of
- * tablespaces. If there are any, an extra first frame has `t` and a JSON array of their OIDs, names and locations.
+ * tablespaces. If the server has tablespaces, an extra frame therefore comes first: the byte `t`, followed by a JSON
+ * array of their OIDs, names and locations.
  */
 export class BaseBackup implements CopySource {
   readonly #server: ServerConnection;
@@ -28,7 +30,10 @@ export class BaseBackup implements CopySource {
   #bytes = 0;
   #resultSets = 0;
   #total = 0;
-  /** The frame that lists the tablespaces. It is queued only with the first data, when the total size is known. */
+  /**
+   * The frame that lists the tablespaces. It is withheld until BASE_BACKUP sends data, because the receiver needs the
+   * total size together with the first frame.
+   */
   #tablespaceFrame: Buffer | undefined;
   #ended = false;
   #error: Error | undefined;

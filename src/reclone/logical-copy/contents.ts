@@ -31,7 +31,7 @@ export interface SourceTable extends CopiedTable {
   readonly size: number;
   /** The query that returns the rows to copy. */
   readonly query: string;
-  /** Set for a user's relation: its OID, and whether COPY can read the relation directly instead of using `query`. */
+  /** Set only for a user's relation. `isDirect` means that COPY can read the relation by name, without `query`. */
   readonly relation?: { readonly oid: number; readonly isDirect: boolean };
   /** Whether the relation can be locked with LOCK TABLE. */
   readonly isLockable: boolean;
@@ -86,9 +86,11 @@ export async function readEmptyTables(connection: ServerConnection): Promise<str
 }
 
 /**
- * Returns statements that recreate the invalid indexes left by failed concurrent builds. pg_dump omits them, but a
- * later DROP INDEX or REINDEX needs them on every node. They are created while their tables are empty, and attached
- * once the indexes of partitioned tables exist.
+ * Returns statements that recreate the invalid indexes left by failed concurrent builds. pg_dump omits such indexes,
+ * but a later DROP INDEX or REINDEX needs them on every node.
+ *
+ * - `before` creates the indexes while their tables are still empty.
+ * - `after` attaches the indexes of partitions to their parent indexes, which do not exist earlier.
  */
 export async function invalidIndexes(connection: ServerConnection): Promise<SchemaDump> {
   const rows = await ask<{ name: string; definition: string; parent: string | null }>(
@@ -112,8 +114,9 @@ export async function invalidIndexes(connection: ServerConnection): Promise<Sche
 }
 
 /**
- * Returns statements that turn the generated columns whose values are copied into ordinary columns before the rows are
- * loaded, and back afterwards.
+ * Returns statements that let COPY write to the generated columns that call a user's function. The values of such
+ * columns are copied rather than recomputed. `before` makes them ordinary columns, and `after` reverts that once the
+ * rows are loaded.
  */
 export async function sentGeneratedColumns(connection: ServerConnection): Promise<SchemaDump> {
   const rows = await ask<{ relation: string; name: string }>(
@@ -133,7 +136,7 @@ export async function sentGeneratedColumns(connection: ServerConnection): Promis
   return { before: mark(''), after: mark('s') };
 }
 
-/** The proxy's records of the original definitions of tables and sequences, which the receiving node needs too. */
+/** The tables in which the proxy saves the original definitions of the tables and sequences that it has altered. */
 const PROXY_TABLES: readonly SourceTable[] = [
   {
     schema: 'multimaster',
@@ -186,7 +189,8 @@ const SUBSCRIPTIONS = Object.entries({
 
 /**
  * Returns the proxy's own tables that must be copied. The tables for sequence blocks and subscriptions are omitted if
- * empty, because an older receiving proxy does not have them. They stay empty while the cluster has such a proxy.
+ * they are empty, because the receiver may run an older version that lacks them. They are always empty while any node
+ * runs such a version.
  */
 export async function readProxyTables(connection: ServerConnection): Promise<readonly SourceTable[]> {
   const proxyTables = [...PROXY_TABLES];
@@ -196,9 +200,11 @@ export async function readProxyTables(connection: ServerConnection): Promise<rea
 }
 
 /**
- * Returns setval() calls for the current positions of the sequences, which are never behind the copy's snapshot.
- * `writable` must be outside a transaction. It locks each sequence during the read, so that a user cannot substitute a
- * view of the same name.
+ * Returns setval() calls for the current positions of the sequences. Sequences ignore snapshots, so a position may be
+ * newer than the copied rows, but never older.
+ *
+ * Each sequence is locked while it is read, so that a user cannot replace it with a view of the same name. That happens
+ * on the connection `writable`, which must not be in a transaction.
  */
 export async function sequencePositions(connection: ServerConnection, writable: ServerConnection): Promise<string> {
   const rows = await ask<{ oid: string; schema: string; name: string }>(
@@ -236,7 +242,7 @@ export async function largeObjects(connection: ServerConnection): Promise<string
     .join('\n');
 }
 
-/** The pages of all large objects, sent as a table. The loader writes them into the objects (`PUT_PAGES`). */
+/** The pages of all large objects. They are sent as a table, from which the receiver writes them into the objects. */
 export const LARGE_OBJECT_PAGES: SourceTable = {
   schema: 'multimaster',
   name: 'copied_page',

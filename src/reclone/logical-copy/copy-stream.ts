@@ -3,7 +3,7 @@ import { Backend } from '../../wire/codes.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 
-/** The size of a chunk, and the bytes that are buffered before reading from the server pauses. */
+/** Rows are yielded in chunks of about CHUNK bytes. Reading from the server pauses at READ_AHEAD buffered bytes. */
 const CHUNK = 64 * 1024;
 const READ_AHEAD = 1024 * 1024;
 

@@ -27,7 +27,7 @@ export interface Cut {
   readonly databases: readonly CutDatabase[];
 }
 
-/** Milliseconds for which commits may be paused, and for which a lock may be awaited during that pause. */
+/** Limits in milliseconds: for the pause of commits while the snapshots are taken, and for each lock wait. */
 const COMMIT_PAUSE_LIMIT = 1000;
 const LOCK_TIMEOUT = 300;
 const ATTEMPTS = 20;
@@ -56,7 +56,7 @@ export async function takeCut(options: CutOptions): Promise<Cut> {
   }
 }
 
-/** Opens a connection that reads for a copy. Only its lock waits time out, because the receiver may be slow. */
+/** Opens a connection that reads data for a copy. It has no statement timeout, because the receiver may be slow. */
 export function connectReader(server: CutOptions['server'], database: string): Promise<ServerConnection> {
   return ServerConnection.connect({
     ...server,
@@ -75,9 +75,11 @@ async function begin(reader: ServerConnection, name: string): Promise<CutDatabas
 }
 
 /**
- * Returns statements that lock each table after its own savepoint, so that ROLLBACK TO can release the lock once the
- * table has been read. Savepoints nest, so the tables are locked in reverse reading order. Tables that are copied
- * without rows are locked last, because they are needed only until the schema is dumped.
+ * Returns statements that lock the tables so that they can be unlocked one by one. Each lock follows its own savepoint,
+ * and ROLLBACK TO releases it once the table has been read.
+ *
+ * ROLLBACK TO also releases all later locks, so the tables are locked in reverse reading order. The tables in `empty`
+ * come last: their rows are not copied, so they are needed only until the schema is dumped.
  */
 export function lockStatements(tables: readonly SourceTable[], empty: readonly string[]): string[] {
   const lock = (table: string) => `LOCK TABLE ONLY ${table} IN ACCESS SHARE MODE`;

@@ -7,7 +7,7 @@ const addConstraintSql = (k: string): string => `pg_catalog.format(E'ALTER TABLE
     ${k}.conrelid::pg_catalog.regclass,
     ${k}.conname, pg_catalog.pg_get_constraintdef(${k}.oid))`;
 
-/** Lists each validated foreign key once for every table that stores its rows: its own table or each leaf partition. */
+/** Lists the validated foreign keys. A key on a partitioned table is listed once for each leaf partition. */
 const VALID_KEYS = `
 WITH RECURSIVE part (root, id) AS (
   SELECT k.oid, k.oid FROM pg_catalog.pg_constraint k WHERE k.contype = 'f' AND k.convalidated AND k.conparentid = 0

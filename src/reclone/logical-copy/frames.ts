@@ -19,7 +19,7 @@ export type CopyFrame =
   | { readonly type: 'data'; readonly bytes: Buffer }
   /** `rows` is the row count that COPY reported on the donor. */
   | { readonly type: 'table-end'; readonly rows: number }
-  /** The post-data statements of a database, to run when all rows are loaded. */
+  /** The rest of a database's schema, such as indexes and constraints, to create when all rows are loaded. */
   | { readonly type: 'rest'; readonly database: string; readonly sql: string }
   | { readonly type: 'end' };
 

@@ -175,8 +175,9 @@ export class CopyLoader {
   }
 
   /**
-   * Completes the copy after the last `push`: runs the post-data statements, and installs this node's catalog in each
-   * database. Returns the header once everything is on disk. Rejects if the copy is incomplete.
+   * Completes the copy after the last `push`: creates indexes, constraints and triggers, and installs the proxy's own
+   * SQL objects in each database. Returns the copy's header once everything is on disk. Rejects if the copy is
+   * incomplete.
    */
   async finish(): Promise<CopyHeader> {
     this.#closeData();
@@ -207,8 +208,8 @@ export class CopyLoader {
       for (const statement of grantStatements(object, owner, acl)) await client.ask(statement);
       if (comment !== null) await client.ask(`COMMENT ON ${object} IS ${literal(comment)}`);
       await installCatalog(client, { nodeId: self, stride });
-      // Mark the first database with the donor's identity, as a physical copy would be. In each database, this
-      // synchronous commit also flushes all earlier commits.
+      // Store the donor's identity in the first database, where a physical copy would have it too. In other databases,
+      // only assign a transaction ID. Either way the commit is synchronous, so it flushes the whole load to disk.
       await client.ask('SET session_replication_role = replica');
       if (name === databases[0]) await markPostgres(client, { cluster, node, log: 'copy' });
       else await client.ask('SELECT pg_catalog.pg_current_xact_id()');
@@ -244,7 +245,7 @@ export class CopyLoader {
 }
 
 const PAGE_COLUMNS = 'loid pg_catalog.oid, pageno pg_catalog.int4, data pg_catalog.bytea';
-/** Writes the staged pages into their large objects. A large-object page is a quarter of a block. */
+/** Writes the received pages into their large objects. The size of such a page is a quarter of block_size. */
 const PUT_PAGES = `SELECT pg_catalog.count(pg_catalog.lo_put(loid,
   pageno * pg_catalog.current_setting('block_size')::pg_catalog.int8 / 4, data)) FROM multimaster.copied_page`;
 
@@ -252,23 +253,23 @@ const isPages = ({ schema, name }: CopiedTable): boolean =>
   schema === LARGE_OBJECT_PAGES.schema && name === LARGE_OBJECT_PAGES.name;
 
 /**
- * Returns a statement that disables or restores a table's CHECK constraints. The rows passed them when they were
- * written, and the result may depend on the session or the time.
+ * Returns a statement that disables or restores a table's CHECK constraints. Copied rows must not be checked again:
+ * they passed when they were written, but could fail in another session or at another time.
  */
 const checks = (how: 'waive' | 'restore', relation: string): string =>
   `SELECT multimaster.${how}_checks(${literal(relation)})`;
 
 /**
- * Returns a statement that clears or restores a partition's `relispartition`. COPY into a partition would otherwise
- * evaluate the partition key, which the rows have already satisfied on the donor.
+ * Returns a statement that clears or restores a partition's `relispartition`. While the flag is clear, COPY does not
+ * check the partition constraint, which the rows have already satisfied on the donor.
  */
 const markPartition = (relation: string, isPartition: boolean): string =>
   `UPDATE pg_catalog.pg_class SET relispartition = ${isPartition}
     WHERE oid = ${literal(relation)}::pg_catalog.regclass AND relpartbound IS NOT NULL`;
 
 /**
- * Returns a statement that changes `relkind`, so that COPY can fill a materialized view. A refresh would be wrong,
- * because the other nodes have the rows of the view's last refresh.
+ * Returns a statement that changes `relkind`, so that COPY can fill a materialized view as if it were a table. REFRESH
+ * is no alternative: it would compute current rows, while the other nodes have the rows of the last refresh.
  */
 function changeKind(relation: string, from: string, to: string): string {
   return `UPDATE pg_catalog.pg_class SET relkind = ${literal(to)}, relispopulated = true

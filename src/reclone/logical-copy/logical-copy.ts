@@ -34,7 +34,7 @@ import { findTools, toolPaths, type DumpTools } from './tools.ts';
 
 export interface LogicalCopyOptions extends CutOptions {
   readonly node: NodeId;
-  /** `keys` and `former` are sent unchanged in the `CopyHeader`. */
+  /** The databases' keys in the decision log. `former` lists the databases that have left the cluster. */
   readonly keys: readonly string[];
   readonly former: readonly string[];
   /** The directory of pg_dump and pg_restore, if it is configured. */
@@ -52,9 +52,11 @@ const WAITS = `SELECT EXISTS (SELECT FROM pg_catalog.pg_locks
   WHERE NOT granted AND pg_catalog.pg_blocking_pids(pid) && $1::pg_catalog.int4[]) AS waits`;
 
 /**
- * Streams the contents of a running server's databases as of one log index (frames.ts), for a server of the same or a
- * later major version. The donor's own work has priority: the copy fails as soon as its lock on an unread table blocks
- * another session.
+ * Streams the contents of a running server's databases as of one log index, in the format of frames.ts. The receiving
+ * server may have the same or a later major version.
+ *
+ * Each table stays locked until it has been read. The copy fails as soon as such a lock blocks another session, because
+ * the donor's own work has priority.
  */
 export class LogicalCopy implements CopySource {
   readonly #options: LogicalCopyOptions;
@@ -237,7 +239,7 @@ export class LogicalCopy implements CopySource {
     this.#sent += bytes.length;
     await this.#throttle();
     if (this.#error !== undefined) throw this.#error;
-    // If bytes are left over, the stream ends only with a later piece.
+    // Even after the last frame, bytes beyond `limit` may remain for the next call.
     const isLast = end && this.#rest.length === 0;
     if (isLast) this.#close();
     return { bytes, end: isLast, total: this.#total };

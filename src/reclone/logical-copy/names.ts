@@ -10,8 +10,8 @@ export function copyName(database: string): string {
 }
 
 /**
- * Returns the name under which a replaced database or role is kept. `time` comes from `timeOf`. If the result would be
- * too long, the original name is truncated and its hash is appended.
+ * Returns the name under which a replaced database or role is kept: `<name>_pgmm_old_<time>`. If that would be too
+ * long, `<name>` is truncated and followed by its hash.
  */
 export function oldName(database: string, time: string): string {
   const suffix = `_pgmm_old_${time}`;

@@ -35,10 +35,11 @@ END $do$`;
 const BATCH_TEXT = `SELECT encode(textsend(current_setting('multimaster.copied_rows')), 'base64')`;
 
 /**
- * Yields the rows of a relation that COPY cannot read directly, and returns their number. Planning a query can run the
- * functions of indexes and statistics, so the query runs as the relation's owner. It reads through a view that the
- * proxy creates, which does not depend on the owner's privileges and is unaffected by renames. The caller closes
- * `connection`, which rolls everything back.
+ * Yields the rows of a relation that COPY cannot read directly, such as a materialized view, and returns their number.
+ *
+ * Planning a query can run the functions of indexes and statistics, so the query runs as the relation's owner. It reads
+ * through a view that the proxy creates, so it works even if the owner lacks privileges or the relation is renamed. The
+ * caller must close `connection`, which rolls back the creation of the view.
  */
 export async function* queriedRows(
   connection: ServerConnection,

@@ -6,18 +6,20 @@ import { parseBytes, type RawStatement } from '../../sql/parser.ts';
 import { descendants, fieldsOf, stringsOf } from '../../sql/tree.ts';
 
 /**
- * A copy is restored under the proxy's role, so the code of ordinary roles must not run meanwhile. The exceptions are
- * index builds and ANALYZE, where PostgreSQL runs it as the table's owner in a security-restricted operation. No other
- * session uses the new database yet, so the guard can change its catalogs:
+ * Keeps the code of ordinary roles from running while a superuser restores a logical copy. Only index builds and
+ * ANALYZE may run such code, because PostgreSQL runs it there as the table's owner in a security-restricted operation.
  *
- * - Each function of an ordinary role has an invalid SET clause, which makes every call fail. It is taken off only
- *   for index builds and ANALYZE.
- * - The constraints of domains are waived (catalog/sql/replay/waived-checks.sql), because reading a constant can run
- *   them.
- * - An ordinary role cannot run schema statements, by which an index function could undo the other two.
+ * No other session uses the new database yet, so its catalogs can be changed for the duration of the restore:
+ *
+ * - Each function of an ordinary role gets an invalid SET clause, so that every call fails.
+ * - The constraints of domains are disabled, because parsing a constant can run them.
+ * - Ordinary roles cannot run schema statements. Otherwise a function in an index could revert the changes above.
  */
 
-/** With `trustsRoles`, functions are not blocked. See catalog/sql/security/restore-guard.sql. */
+/**
+ * Returns the SQL that sets up this protection (catalog/sql/security/restore-guard.sql). With `trustsRoles`, the
+ * functions of ordinary roles stay callable.
+ */
 export const installGuard = (trustsRoles: boolean): string => fragment('install_restore_guard', String(trustsRoles));
 
 export const UNBLOCK = 'SELECT multimaster.copy_unblock();';
@@ -25,7 +27,10 @@ const BLOCK = 'SELECT multimaster.copy_block();';
 
 export const REMOVE_GUARD = fragment('remove_restore_guard');
 
-/** Replaces the error of a blocked function with an error that names the operator's options. */
+/**
+ * If a restore failed because it may not call an ordinary role's function, returns an error that says what the operator
+ * can do. Returns other errors unchanged.
+ */
 export function explainBlockedFunction(error: unknown): unknown {
   const name = new RegExp(`"statement_timeout": "${COPY_BLOCKED}(.*)"$`, 's').exec((error as Error).message)?.[1];
   if (name === undefined) return error;
@@ -37,8 +42,8 @@ export function explainBlockedFunction(error: unknown): unknown {
 }
 
 /**
- * Rewrites a dump's post-data section so that functions are unblocked only for index builds, and CHECK constraints are
- * added without checking the rows.
+ * Rewrites a dump's post-data section so that the functions of ordinary roles can be called only during index builds.
+ * CHECK constraints are added without checking the rows.
  */
 export function guardPostData(script: string): string {
   const bytes = Buffer.from(script);
@@ -55,7 +60,7 @@ export function guardPostData(script: string): string {
   return [...parts, BLOCK].join('\n');
 }
 
-/** Whether users' functions must be blocked during a statement; undefined if the statement calls no function. */
+/** Whether calls of ordinary roles' functions must fail during a statement; undefined if it calls no function. */
 function mustBlock({ name, node }: RawStatement): boolean | undefined {
   if (name === 'CommentStmt' || name === 'VariableSetStmt') return undefined;
   if (name === 'IndexStmt') return false;
@@ -66,8 +71,8 @@ function mustBlock({ name, node }: RawStatement): boolean | undefined {
 const constraintOf = (node: RawStatement['node']): Constraint => [...descendants(node, 'Constraint')].at(0) ?? {};
 
 /**
- * If the statement adds a CHECK constraint, returns a suffix that marks the constraint as validated without checking
- * rows. pg_dump writes such a separate statement to break a dependency cycle.
+ * If the statement adds a CHECK constraint, returns SQL to append to it, which marks the constraint as validated
+ * without checking rows. pg_dump adds a valid CHECK constraint in a statement of its own to break a dependency cycle.
  */
 function withoutCheck(statement: RawStatement): string {
   const { name, node } = statement;

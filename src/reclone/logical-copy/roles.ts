@@ -33,7 +33,7 @@ export interface FoundRoles {
   readonly roles: readonly { readonly name: string; readonly isBootstrap: boolean }[];
   readonly memberships: readonly { readonly role: string; readonly member: string }[];
   readonly major: number;
-  /** The role that the proxy itself connects as: it keeps its attributes, and its password if it has one. */
+  /** The role that the proxy connects as. A copy changes neither its attributes nor an existing password. */
   readonly own: string;
 }
 
@@ -62,12 +62,12 @@ const NAME_LISTS = new Set([
   ...['shared_preload_libraries', 'unix_socket_directories'],
 ]);
 
-/** The comment that marks a role as created for an incomplete copy, so that the role is dropped with that copy. */
+/** The COMMENT on a role that was created for a copy in progress. Discarding the copy drops the roles that have it. */
 export const UNFINISHED = 'pgmm: made for a copy that is not complete';
 
 /**
- * Returns statements that create the missing roles, so that they can own the copied objects. The roles get no login,
- * privileges or members yet.
+ * Returns statements that create the donor's roles that this server lacks, so that they can own the copied objects. The
+ * roles get no login, privileges or role memberships yet.
  */
 export function missingRoles(wanted: readonly CopiedRole[], found: FoundRoles): string[] {
   const known = new Set(found.roles.map(({ name }) => name));

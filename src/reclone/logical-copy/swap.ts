@@ -73,8 +73,10 @@ export async function dropCopies(server: TargetServer): Promise<void> {
 
 /**
  * Replaces the local databases with those of a complete copy, and makes the roles match the donor's. The proxy must not
- * be running. After a failure or interruption at any point, another call resumes the work. The first database is
- * replaced first: it carries the donor's identity, which keeps a proxy from using a partly replaced server.
+ * be running. After a failure or interruption at any point, another call resumes the work.
+ *
+ * The first database is replaced before the others. Its copy identifies the server as the donor's, so this node's proxy
+ * refuses to use a server that is only partly replaced.
  */
 export async function swapDatabases(server: TargetServer, header: CopyHeader, time: string): Promise<void> {
   const { index, roles, memberships, settings, databases, keys = databases, former = [] } = header;
@@ -93,7 +95,8 @@ export async function swapDatabases(server: TargetServer, header: CopyHeader, ti
       faultPoint('copy.first-replaced');
     }
   });
-  // Swap the maintenance database in one transaction, because a later attempt must be able to connect to it.
+  // A retry of this function connects to the database `maintenance`, so a database of that name must always exist. Both
+  // of its renames therefore happen in one transaction.
   if (databases.includes(maintenance))
     await withClient(server, databases[0], async (client) => {
       await client.ask('BEGIN');
@@ -120,9 +123,11 @@ SELECT d.datname AS name FROM pg_catalog.pg_database d WHERE d.datname = ANY ($1
   WHERE pg_catalog.starts_with(o.roname, 'pgmm_commit_' || d.oid || '_'))`;
 
 /**
- * Returns the databases that the cluster has dropped or renamed while this node was absent. A database that is older
- * than the cluster has no recorded key. Its replication origin distinguishes it from an unreplicated local database
- * that has taken its name.
+ * Returns the local databases that the cluster has dropped or renamed while this node was absent.
+ *
+ * A database belonged to the cluster if this server has stored a permanent key for it. A database that predates the
+ * cluster has no stored key, and is recognized by its name and its replication origin. The name alone could also match
+ * an unreplicated local database.
  */
 async function findObsolete(
   client: ControlClient,
@@ -147,8 +152,8 @@ async function find(client: ControlClient, name: string): Promise<Database | und
 }
 
 /**
- * Records the copy's log index in the database's replication origin, so that the node catches up from there. The origin
- * is named after the database's OID, so it survives the rename.
+ * Stores the copy's log index in the database's replication origin, so that the node catches up from there. The
+ * replication origin is named after the database's OID, so it stays valid when the database gets its final name.
  */
 async function recordLogIndex(client: ControlClient, name: string, index: LogIndex): Promise<void> {
   const database = (await find(client, copyName(name))) ?? (await find(client, name));
@@ -167,7 +172,7 @@ async function replace(server: TargetServer, client: ControlClient, name: string
 
 const HAS_OBJECTS = `SELECT FROM pg_catalog.pg_depend WHERE objid >= 16384
   UNION ALL SELECT FROM pg_catalog.pg_largeobject_metadata LIMIT 1`;
-/** The comment that marks a replaced database as empty, so that it is dropped even if old data is to be kept. */
+/** The COMMENT on a replaced database that was empty. Such a database is dropped even if old data is to be kept. */
 const EMPTY = 'pgmm: was empty';
 const WAS_EMPTY = `SELECT FROM pg_catalog.pg_database
   WHERE datname = $1 AND pg_catalog.shobj_description(oid, 'pg_database') = ${literal(EMPTY)}`;
@@ -273,8 +278,8 @@ export async function dropFormer(
 }
 
 /**
- * Drops a role. If local objects still depend on the role, it loses its login and is renamed instead, because the
- * cluster may later create a role of that name. Returns the messages to log.
+ * Drops a role, and returns the messages to log. A role that local objects still depend on cannot be dropped, so it is
+ * set to NOLOGIN and renamed. That frees its name, which the cluster may later use for a new role.
  */
 async function dropRole(client: ControlClient, role: string, time: string): Promise<string[]> {
   if (role.includes('_pgmm_old_')) return [];

@@ -10,6 +10,6 @@ export interface TargetServer {
   readonly node: NodeId;
   readonly cluster: string;
   readonly stride: number;
-  /** Whether the functions of ordinary roles may run under the proxy's role; see restore-guard.ts. */
+  /** Whether the functions of ordinary roles may run as a superuser during the restore (`reclone.trust_roles`). */
   readonly trustsRoles?: boolean;
 }

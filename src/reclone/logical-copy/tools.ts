@@ -17,9 +17,9 @@ export interface Candidate {
 }
 
 /**
- * Returns the first candidate that can dump a server of version `from` for a server of version `to`. pg_dump reads
- * servers up to its own version, and its output needs at least its own version. If none fits, the error lists the
- * candidates.
+ * Returns the first candidate that can dump a server of version `from` for a server of version `to`. Its version must
+ * lie between the two: pg_dump cannot read a newer server, and its output may not load into an older one. If no
+ * candidate fits, the error lists them all.
  */
 export function chooseTools(candidates: readonly Candidate[], from: number, to: number): DumpTools {
   for (const { tools, major } of candidates)
@@ -32,8 +32,8 @@ export function chooseTools(candidates: readonly Candidate[], from: number, to: 
 }
 
 /**
- * Returns the paths at which to search for the tools. A configured directory is the only choice. Without one, the
- * server's own program directory comes first, and then the PATH.
+ * Returns the paths at which to search for pg_dump and pg_restore. If `setting` names a directory, only that is
+ * searched. Otherwise the server's own program directory comes first, and then the PATH.
  */
 export function toolPaths(setting: string | undefined, serverPrograms: string | null): Candidate['tools'][] {
   const inside = (directory: string) => ({ dump: join(directory, 'pg_dump'), restore: join(directory, 'pg_restore') });
