@@ -7,8 +7,8 @@ import { dataOf } from './description.ts';
 /** Field offsets in XLogLongPageHeaderData (access/xlog_internal.h), the header at the start of a WAL segment. */
 const HEADER = { flags: 2, address: 8, system: 24, segmentSize: 32, length: 40 } as const;
 /**
- * The page flag XLP_FIRST_IS_OVERWRITE_CONTRECORD: a crash truncated the record that should continue on this page, and
- * PostgreSQL discarded that record.
+ * The page flag XLP_FIRST_IS_OVERWRITE_CONTRECORD. It means that the previous page ends with a WAL record that a crash
+ * left incomplete. PostgreSQL discarded that record, so it does not continue on this page.
  */
 const AFTER_CRASH = 0x8;
 const SEGMENT_NAME = /^[0-9A-F]{24}$/;

@@ -3,7 +3,7 @@ import { z } from 'zod';
 import { replaceDurably } from '../runtime/durable-file.ts';
 import { count, readStateFile } from '../runtime/state-file.ts';
 
-/** This file is written last, so its presence proves that the backup is complete. */
+/** The file that describes a backup. It is written last, so its presence proves that the backup is complete. */
 const FILE = 'backup.json';
 
 const DESCRIPTION = z.object({
@@ -12,7 +12,7 @@ const DESCRIPTION = z.object({
   node: count,
   systemIdentifier: z.string(),
   takenAt: z.string(),
-  /** The highest log index that the node had committed before the backup began, and after the backup ended. */
+  /** The node's highest committed log index, read twice: before the backup began, and after it ended. */
   entries: z.object({ before: count, after: count }),
   tablespaces: z.array(z.object({ oid: z.string().regex(/^\d+$/), name: z.string(), location: z.string() })).readonly(),
   files: z.array(z.object({ path: z.string(), size: count, sha256: z.string() })).readonly(),

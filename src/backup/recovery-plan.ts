@@ -2,7 +2,7 @@ import { lsn, type Lsn } from '../runtime/ids.ts';
 import type { BackupDescription } from './description.ts';
 import type { WalCommit, WalEntry, WalEvent } from './wal-events.ts';
 
-/** The steps that recover a backup so that it contains exactly the log entries up to and including `index`. */
+/** How to recover a backup so that its data has exactly the commits up to and including the log index `index`. */
 export interface RecoveryPlan {
   readonly index: number;
   /** The recovery_target_lsn. Recovery stops after the first WAL record that begins at or after this LSN. */
@@ -14,8 +14,8 @@ export interface RecoveryPlan {
 }
 
 /**
- * With `commit.order: relaxed`, commits can reach the WAL out of log order. They are reordered by fewer entries than
- * this (docs/internals/commit-order.md).
+ * With `commit.order: relaxed`, commits can reach the WAL out of log order. The log indexes of two such swapped commits
+ * differ by less than this number (docs/internals/commit-order.md).
  */
 export const REORDER_WINDOW = 128;
 

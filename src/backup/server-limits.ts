@@ -8,8 +8,8 @@ import { dataOf } from './description.ts';
 export type ServerLimits = Readonly<Record<string, number>>;
 
 /**
- * The settings that recovery checks, in the order in which both ControlFileData (catalog/pg_control.h) and
- * xl_parameter_change store them. Each takes four bytes.
+ * The settings that must be at least as high during recovery as on the server that wrote the WAL. ControlFileData
+ * (catalog/pg_control.h) and xl_parameter_change both store them in this order, in four bytes each.
  */
 const NAMES = [
   'max_connections',
@@ -19,8 +19,8 @@ const NAMES = [
   'max_locks_per_transaction',
 ];
 /**
- * The constant FLOATFORMAT_VALUE in pg_control. The limits are located relative to this constant, because their offset
- * from the start of the file can differ between PostgreSQL versions.
+ * The bytes of FLOATFORMAT_VALUE, a constant in the file pg_control. The settings in `NAMES` lie at a fixed distance
+ * before this constant, whereas their offset in the file can differ between PostgreSQL versions.
  */
 const FLOAT_FORMAT = Buffer.from(Float64Array.of(1234567).buffer);
 const BYTES_BEFORE_FLOAT_FORMAT = 28;
@@ -28,8 +28,8 @@ const BYTES_BEFORE_FLOAT_FORMAT = 28;
 const PARAMETER_CHANGE = 0x60;
 
 /**
- * Returns the highest value that each limit had between the backup and `target`. Recovery fails or pauses if the
- * recovering server has a lower value.
+ * Returns the highest values that max_connections and similar limits had between the backup and the LSN `target`.
+ * Recovery fails or pauses if the recovering server has a lower value.
  */
 export function readLimits(backup: string, wal: ArchivedWal, target: Lsn): ServerLimits {
   const file = join(dataOf(backup), 'global', 'pg_control');

@@ -3,14 +3,14 @@ import type { WalEntry, WalEvent } from './wal-events.ts';
 
 /** Milliseconds by which two correct clocks may differ. */
 const MAX_SKEW = 1000;
-/** Milliseconds by which a busy member may commit an entry later than the entry's timestamp. */
+/** The longest plausible delay between a log entry's timestamp and its commit on a busy node, in milliseconds. */
 const MAX_DELAY = 10_000;
 
 type DatedEvent = Extract<WalEvent, { readonly time: Date }>;
 
 /**
- * Whether an entry's timestamp is later than its commit. No server can commit an entry before it exists, so either the
- * proxy's clock or the server's was wrong.
+ * Whether a log entry's timestamp, set by a proxy, is later than its commit time, set by PostgreSQL. An entry cannot be
+ * committed before it exists, so one of the two clocks was then wrong.
  */
 export const isPostdated = ({ time, committedAt }: WalEntry): boolean =>
   time.getTime() > committedAt.getTime() + MAX_SKEW;
@@ -19,8 +19,8 @@ const clocksAgree = (entry: WalEntry): boolean =>
   !isPostdated(entry) && entry.committedAt.getTime() <= entry.time.getTime() + MAX_DELAY;
 
 /**
- * Returns the time to compare with the recovery target. An entry's own timestamp is used only if it agrees with the
- * commit time in the WAL; otherwise the commit time is used.
+ * Returns the event's time, for comparison with --to-time. For a log entry, this is normally the timestamp that the
+ * proxy gave it. If that timestamp disagrees with PostgreSQL's commit time, the commit time is used.
  */
 const timeOf = (event: DatedEvent): number =>
   (event.kind === 'point' || clocksAgree(event) ? event.time : event.committedAt).getTime();
@@ -32,8 +32,9 @@ export function describeTime(event: DatedEvent): string {
 }
 
 /**
- * Returns the log index just before the first entry that is later than `time`. Throws if inconsistent clocks make that
- * index ambiguous. All events are read, because a clock may have been set back to `time` at any later entry.
+ * Returns the log index at which a restore to `time` ends: the index just before the first entry dated after `time`.
+ * Throws if inconsistent clocks make that index ambiguous. The scan continues to the end of the WAL, because a clock
+ * may have been set back, so that `time` occurs twice.
  */
 export function indexAtTime(events: Iterable<WalEvent>, time: Date): number {
   let lastKept: WalEntry | undefined;
@@ -45,7 +46,7 @@ export function indexAtTime(events: Iterable<WalEvent>, time: Date): number {
   let isCovered = false;
   for (const event of inLogOrder(events)) {
     const isLater = timeOf(event) > time.getTime();
-    // A later restore point also proves that the WAL covers `time`, even if nothing was committed after `time`.
+    // Any event after `time` proves that the WAL reaches far enough. A restore point suffices if no commit follows.
     isCovered ||= isLater;
     highest = event.index;
     if (event.kind === 'entry' && event.time <= time) lastDatedBefore = event;

@@ -14,8 +14,8 @@ export interface WalCommit {
   readonly gid: string;
   readonly previous: Lsn;
   /**
-   * True for the plain COMMIT of an unprepared transaction (docs/internals/unprepared.md). A recovery that stops before
-   * this record loses the transaction, so it cannot be committed afterwards.
+   * True if the record is the plain COMMIT of an unprepared transaction (docs/internals/unprepared.md). A recovery that
+   * stops before this record aborts the transaction, whereas a prepared transaction could still be committed.
    */
   readonly isUnprepared?: boolean;
 }
@@ -28,7 +28,10 @@ export interface WalEntry {
   readonly time: Date;
   /** The commit time, from the clock of the server that wrote this WAL. */
   readonly committedAt: Date;
-  /** The entry's commit records. A group has one for each transaction on its origin (docs/internals/groups.md). */
+  /**
+   * The entry's commit records. There are several for a group that originated on this node, because the origin commits
+   * each of the group's transactions separately (docs/internals/groups.md).
+   */
   readonly commits: readonly WalCommit[];
   readonly statements: readonly DdlStatement[];
 }
@@ -39,7 +42,7 @@ export type WalEvent =
   | { readonly kind: 'point'; readonly index: number; readonly time: Date; readonly name: string }
   /** The end-of-backup record, which follows the record at `previous`. Recovery is consistent from here on. */
   | { readonly kind: 'consistent'; readonly previous: Lsn }
-  /** The end of the WAL. `unfinished` lists the commits of groups whose last commit is missing from the WAL. */
+  /** The end of the WAL. If the WAL ends in the middle of a group, `unfinished` lists that group's commits so far. */
   | { readonly kind: 'end'; readonly previous: Lsn; readonly unfinished: readonly WalCommit[] };
 
 /**
@@ -101,13 +104,18 @@ class EntryCollector {
   readonly #gidPrefix: string;
   readonly #secret: string;
   /**
-   * The next three maps are keyed by gid, and keep the parts of an entry until its last commit arrives: the
-   * transaction's commit, all gids of its group, and its schema statements.
+   * The next three maps collect the parts of a log entry until its last commit record is read. Each maps a gid:
+   * - `#members` to the transaction's commit record
+   * - `#groups` to all gids of the transaction's group
+   * - `#statements` to the transaction's schema statements
    */
   readonly #members = new Map<string, WalCommit>();
   readonly #groups = new Map<string, readonly string[]>();
   readonly #statements = new Map<string, DdlStatement[]>();
-  /** The gids of unprepared transactions, by the XID of the (sub)transaction whose logical message gave the gid. */
+  /**
+   * The gids of unprepared transactions. A plain COMMIT record has no gid, so such a transaction writes its gid in a
+   * logical message. The key is the XID of the transaction or subtransaction that wrote the message.
+   */
   readonly #unpreparedGids = new Map<number, string>();
 
   constructor(cluster: string, secret: string) {

@@ -93,7 +93,7 @@ async function checkAccess(config: Config): Promise<CheckResult[]> {
     if (advice.length === 0) return [ok(name, 'clients are authenticated as by PostgreSQL itself')];
     return advice.map((one) => ({ name, ...one }));
   } catch (error) {
-    // `checkRole` already reports that the proxy's role lacks privileges.
+    // Ignore insufficient_privilege, because `checkRole` already reports that the proxy's role is not a superuser.
     if (error instanceof PgError && error.sqlstate === '42501') return [];
     throw error;
   }

@@ -14,7 +14,10 @@ export const dropSlotsOption = (): Option =>
     "do not ask before dropping the replication slots of this server's consumers and standbys",
   );
 
-/** Prints the replication slots that a copy of the data would drop. Throws unless the operator confirms. */
+/**
+ * Prints the replication slots of other programs that would be lost if this node's data were replaced with a copy. If
+ * there are any, throws unless the operator confirms.
+ */
 export async function confirmDroppedSlots(config: Config, options: SlotOptions, print: Print): Promise<void> {
   const slots = await foreignSlots(config);
   if (slots instanceof Error) {

@@ -32,7 +32,7 @@ interface Options {
   readonly dryRun?: true;
 }
 
-/** The printed list of transactions is cut at this length. The decision file contains the whole list. */
+/** The maximum number of transactions to print. The complete list is saved in force-quorum.json. */
 const MAX_PRINTED_LINES = 200;
 
 /** `pgmm force-quorum` starts a new cluster from this node's data, superseding the cluster that lost its majority. */
@@ -74,7 +74,8 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
       throw new Error('the transactions have changed meanwhile, and the proxy is stopped: run this command again');
     await recordDecision(dataDir, decision);
     await endPrepared(config, await findPrepared(config, former), decision.toCommit);
-    // Drop the slots, because the decoder would report the commits above as writes that bypassed the proxy.
+    // Drop the proxy's replication slots. Otherwise the decoder would read the commits that `endPrepared` has just
+    // made, and report them as writes that bypassed the proxy.
     await inDatabase(config, config.postgres.database, dropOwnSlots);
     await forgetLog(config, [node]);
     const aside = await putLogAside(dataDir);
@@ -90,7 +91,7 @@ async function forceQuorum(config: Config, options: Options, print: Print): Prom
   print(`take a new backup, and run this on each further machine, one after the other:\n  ${joinLine(alone)}`);
 }
 
-/** Plans the new cluster. Throws if the quorum is not lost, or if another node should continue instead. */
+/** Plans the new cluster. Throws if the old cluster still has a quorum, or if another node may have newer data. */
 async function decide(config: Config, { commit = [], pointInTime, force }: Options): Promise<Decision> {
   const running = lockHolder(config.dataDir) === undefined ? undefined : await tryAskOwnStatus(config);
   const others = await runningOthers(config);
@@ -107,8 +108,8 @@ async function decide(config: Config, { commit = [], pointInTime, force }: Optio
 }
 
 /**
- * Returns an objection if another surviving node may have newer data, and otherwise undefined. The survivor with the
- * newest data must be the one to continue, because the others will copy its data.
+ * Returns an error message if another surviving node may have newer data than this node. The new cluster must start
+ * from the node with the newest data, because all other nodes will copy from it.
  */
 async function checkOtherSurvivors(config: Config, others: Config['nodes'], own: Salvage): Promise<string | undefined> {
   for (const other of others.filter(({ witness }) => !witness)) {

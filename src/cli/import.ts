@@ -73,8 +73,8 @@ interface Names {
 }
 
 /**
- * Renames the database, and restores a dump of it through the proxy under its original name. The rows are dumped after
- * the rename, so that the dump misses no write by an application that uses the original name.
+ * Renames the database from `name` to `old`, dumps it, and restores the dump through the proxy as `name`. The rename
+ * locks applications out before the rows are dumped, so the dump misses none of their writes.
  */
 async function load(config: Config, { dump, restore }: DumpTools, { name, old, directory }: Names): Promise<void> {
   const [schema, list, data] = ['schema', 'list', 'data'].map((file) => join(directory, file));

@@ -50,15 +50,17 @@ function withOptions(command: Command): Command {
   return addMachineOptions(command);
 }
 
-/** Implements `join` and `replace`. A repeated run continues from the files that an earlier run has written. */
+/**
+ * Implements `join` and `replace`. If the command is repeated, it resumes from the files that it has already written.
+ */
 async function joinCluster(options: JoinOptions, replaces: boolean, print: Print): Promise<void> {
   const { config: file, node, dryRun = false, start = false } = options;
   const alterSystem = start || options.alterSystem === true;
   if (start) requireRoot();
   const hasCredentials = options.member !== undefined && (options.token ?? options.secretFile) !== undefined;
   const former = existsSync(file) ? loadConfig(file) : undefined;
-  // If the configuration file already exists, the join can continue while the member is unavailable. A refusal by the
-  // member is still an error.
+  // Fetch the cluster's settings from the node that --member names. If that node is unavailable, an existing
+  // configuration file is enough to continue. If the node refuses the request, the command always fails.
   const welcome =
     former === undefined || hasCredentials
       ? await fetchJoinInfo(options).catch((error: unknown) => {
@@ -136,8 +138,9 @@ async function joinCluster(options: JoinOptions, replaces: boolean, print: Print
 }
 
 /**
- * Abandons a join after the cluster's node list has changed, and returns the error to report. The files are removed
- * only if this run wrote them, because the operator may have edited an older configuration.
+ * Abandons a join because the cluster's node list has changed, and returns the error to report. If this invocation
+ * created the configuration file, that file and the request for a data copy are removed. A file that existed before is
+ * kept, because the operator may have edited it.
  */
 function abandonJoin(cause: NodeListChanged, { dataDir }: Config, file: string, isFirstCall: boolean): Error {
   if (isFirstCall) for (const path of [join(dataDir, REQUEST_FILE), file]) rmSync(path, { force: true });
@@ -148,8 +151,8 @@ function abandonJoin(cause: NodeListChanged, { dataDir }: Config, file: string, 
 }
 
 /**
- * Writes the request file that makes the proxy copy the data once the cluster has accepted the node. Does not repeat
- * the request if a copy is pending or in progress.
+ * Asks the proxy, through a file in `data_dir`, to copy a donor's data once the cluster has accepted this node. Does
+ * nothing if a copy is already requested or in progress.
  */
 function requestCopy(config: Config): void {
   mkdirSync(config.dataDir, { recursive: true, mode: 0o700 });
@@ -160,8 +163,9 @@ const isCopying = ({ dataDir }: Config): boolean =>
   [REQUEST_FILE, LOGICAL_COPY_FILE].some((name) => existsSync(join(dataDir, name)));
 
 /**
- * Asks the other nodes to add this node, and returns the step that the operator must still perform, if any. A
- * replacement always needs that step, because only the operator may change the entry of an existing node.
+ * Asks the other nodes to add this node to their configuration. Returns instructions for the operator if some nodes
+ * must be configured manually. With `pgmm replace` that is always so, because only the operator may change the
+ * addresses of an existing node.
  */
 async function registerWithOthers(config: Config, file: string, replaces: boolean, print: Print): Promise<string[]> {
   const { node, nodes, admin } = config;

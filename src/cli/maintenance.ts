@@ -121,7 +121,8 @@ async function untilDrained(config: Config, begun: ClusterStatus, print: (line: 
   };
   // There is no timeout. The operator can interrupt the command, and the node then stays in maintenance.
   while (!(await probe())) await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
-  // Check the quorum again: another node may have failed meanwhile, or --force may have skipped the first check.
+  // Repeat the quorum check from the start of the command. Another node may have failed while the clients were leaving,
+  // or --force may have skipped that check.
   const verdict = await refuseToBreakQuorum(config, {}).then(
     () => 'its PostgreSQL, its proxy and its machine may be stopped',
     () => 'but the other nodes are not a quorum, so all writes stop while it is down',
@@ -130,8 +131,8 @@ async function untilDrained(config: Config, begun: ClusterStatus, print: (line: 
 }
 
 /**
- * Waits until the node could accept writes. A restarted node must catch up first, and would refuse the writes of
- * clients that were admitted earlier.
+ * Waits until only maintenance mode keeps the node from accepting writes. If maintenance ended while a restarted node
+ * was still catching up, clients could connect, but their writes would fail.
  */
 async function untilReady(config: Config, print: (line: string) => void): Promise<void> {
   let lastPrinted: string | undefined;
@@ -152,7 +153,7 @@ function whyNotReady(status: ClusterStatus | undefined): string {
   return others === '' ? '' : others + timeLeft(status.catchUp?.secondsLeft ?? null);
 }
 
-/** Returns a message that names the members that can accept this node's clients during maintenance. */
+/** Returns a message that lists the members to which clients can switch while this node is in maintenance. */
 function describeAvailableMembers({ nodes, node }: ClusterStatus): string[] {
   const others = nodes
     .filter(({ id, state, reachable }) => id !== node && state === 'member' && reachable)

@@ -28,7 +28,7 @@ interface Entry {
 
 const POLL_INTERVAL_MS = 200;
 
-/** `pgmm nodes add|remove`: changes `nodes` in this node's file and in its running proxy. */
+/** `pgmm nodes add|remove` changes the `nodes` setting in this node's configuration file and in its running proxy. */
 export function nodesCommand(print: Print = console.log): Command {
   const add = new Command('add')
     .description('add a node to the configuration and reload it')
@@ -64,15 +64,16 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
   const differs = changesBetween(config, next).length > 0;
   const isMoved = differs && next.nodes.length === config.nodes.length;
   if (isMoved && !replace) throw new Error(`${file} has another entry for node ${id}: --replace overwrites it`);
-  // Get the proxy's approval before changing the file, because a proxy that restarts applies its file unchecked.
+  // Ask the running proxy whether the change is safe before writing it to the file. If the proxy restarted, it would
+  // use the file's node list without that check.
   if (differs && !isMoved) await untilAgreed(config, id, entry === undefined, options.wait, print);
   const ids = next.nodes.map((one) => one.id).join(', ');
   if (dryRun) {
     print(`node ${config.node} would continue with nodes ${ids}`);
     return;
   }
-  // Retry the reload. Another node may have applied the same change since the approval, and this proxy must first catch
-  // up with that change.
+  // The proxy can refuse the reload although it approved the change above, so retry. This happens if another node has
+  // applied the same change meanwhile, and this proxy has yet to catch up with it.
   const { applied, afterRestart } = await poll(
     `${file} is applied`,
     () => apply(config, file, before, differs ? text : undefined),

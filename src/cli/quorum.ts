@@ -24,8 +24,8 @@ export async function runningOthers({ node, nodes }: Config): Promise<NodeConfig
 }
 
 /**
- * How long to wait for missing votes. A peer that has just returned can report itself ready before this node has
- * noticed its return.
+ * How long to wait for absent voters before reporting that the quorum would be lost. A peer that has just restarted can
+ * report itself ready before this node has noticed its return.
  */
 const PEER_RETURN_GRACE_MS = 5000;
 const POLL_INTERVAL_MS = 200;

@@ -17,12 +17,12 @@ interface Answer {
 }
 
 const run = promisify(execFile);
-/** The environment variable that is set in the child process. */
+/** The environment variable by which the unprivileged child process knows that its parent runs as root. */
 const IS_CHILD = 'PGMM_HAS_ROOT_PARENT';
 
 /**
- * Loads and runs a command. If started by root, the process first switches to the user in PGMM_USER, which the Debian
- * package sets. With --start, that user defaults to postgres.
+ * Loads and runs a command. Under root, the command runs as the user that PGMM_USER names; the Debian package sets that
+ * variable. If it is not set, a command with --start runs as postgres, and any other command stays root.
  */
 export async function asServiceUser<T>(load: () => Promise<T>, work: (loaded: T) => Promise<unknown>): Promise<void> {
   const controlsServices = process.argv.includes('--start') && process.argv[2] !== 'restore';

@@ -12,7 +12,10 @@ interface Origin {
   readonly database: string | null;
 }
 
-/** A connection limit of -2 marks a database whose DROP DATABASE was interrupted. */
+/**
+ * Lists the committers' replication origins, each with its position and database. A `datconnlimit` of -2 marks a
+ * database that is unusable after an interrupted DROP DATABASE.
+ */
 const ORIGINS = `
 SELECT o.roname AS name, d.datname AS database,
   coalesce(pg_catalog.pg_replication_origin_progress(o.roname, true), '0/0') AS position
@@ -21,8 +24,11 @@ FROM pg_catalog.pg_replication_origin o LEFT JOIN pg_catalog.pg_database d
 WHERE pg_catalog.starts_with(o.roname, 'pgmm_commit_')`;
 
 /**
- * Reads which log entries this node's PostgreSQL has committed. Like `settleLentOrigins`, it disregards a position that
- * an abort has left. It changes nothing, so it is safe in a dry run and while the proxy is running.
+ * Reads which log entries this node's PostgreSQL has committed, from the positions of its replication origins.
+ *
+ * From PostgreSQL 16, an aborted transaction also advances its replication origin. In that case, the position from
+ * before the abort is used. Unlike `settleLentOrigins`, this function does not correct the position on the server, so
+ * it is safe in a dry run and while the proxy is running.
  */
 export async function readStoredProgress(config: Config): Promise<CommitProgress> {
   const { rows } = await inDatabase(config, firstDatabase(config), (client) => client.ask<Origin>(ORIGINS));

@@ -117,7 +117,7 @@ async function compareOnce(all: Targets, options: VerifyOptions, waitMs: number)
       differences.push(...order.differences.map((one) => ({ ...one, database: name })));
       notes.push(...order.notes.map((note) => `${name}: ${note}`));
       compared.push({ name, tables: data.tables, rows: data.rows, objects: schema.objects, commits: order.commits });
-      // Prepared transactions, slots and origins are visible server-wide, so check them only once.
+      // Prepared transactions, slots and replication origins are visible server-wide, so check them only once.
       if (index === databases.length - 1)
         differences.push(...(await checkState(snapshots, options.maxSlotLag, databases[0])));
     } catch (error) {

@@ -14,7 +14,7 @@ import { lockDirectory } from '../../runtime/directory-lock.ts';
 import { ByteProgress, megabytes, type Print } from '../progress.ts';
 import { examineSource } from './source.ts';
 
-/** This file marks the directory of an unfinished backup, which a second attempt may therefore clear. */
+/** A marker file that exists until the backup is complete. A retry may clear a directory that contains it. */
 const UNFINISHED = 'backup-unfinished';
 const CHUNK_BYTES = 1024 * 1024;
 

@@ -17,8 +17,8 @@ const UNARCHIVED_SEGMENTS = `SELECT FROM pg_catalog.pg_ls_archive_statusdir()
   WHERE name LIKE '%.ready' AND pg_catalog.left(name, 24) COLLATE "C" <= $1`;
 
 /**
- * Creates a restore point in this node's WAL that names the newest committed log index, and waits until the point is
- * archived. Writes need not be paused, because a log index identifies the same state on all nodes.
+ * Creates a restore point in this node's WAL, and waits until it is archived. The point's name includes the newest
+ * committed log index. That index identifies the same data on all nodes, so writes need not be paused.
  */
 export async function createRestorePoint(config: Config, name: string, dryRun: boolean, print: Print): Promise<void> {
   const { node } = config;
@@ -31,7 +31,7 @@ export async function createRestorePoint(config: Config, name: string, dryRun: b
     print(`would name entry ${index} "${name}"`);
     return;
   }
-  // With `commit.order: relaxed`, the commits of earlier entries may still be in progress.
+  // With `commit.order: relaxed`, entries before `index` may still be committing, so wait for them.
   await untilCommitted(config, index);
   await inDatabase(config, config.postgres.database, async (client) => {
     const [{ segment }] = (await client.ask<{ segment: string }>(CREATE_RESTORE_POINT, [pointLabel(name, index)])).rows;

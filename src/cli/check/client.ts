@@ -5,9 +5,9 @@ import { clientConfig } from '../../postgres/client-config.ts';
 import { OWN_SEARCH_PATH, startupOptions } from '../../postgres/own-session.ts';
 
 /**
- * Connects as the proxy does, with two exceptions. default_transaction_read_only is not overridden, because the check
- * must see the server's value. search_path is set only after login, because it could make a login event trigger fail
- * before the check can report that trigger.
+ * Opens a connection for `pgmm check`. It differs from the proxy's own connections in two ways:
+ * - default_transaction_read_only is not overridden, because the check must see the server's value.
+ * - search_path is set only after login. Otherwise a login event trigger could fail, and prevent its own detection.
  */
 export async function connectToCheck({ postgres }: Config, database?: string, isWalsender = false): Promise<pg.Client> {
   const client = new LosslessClient({

@@ -22,8 +22,8 @@ WHERE NOT s.seqcycle AND c.relnamespace::regnamespace::text !~ '^pg_temp_'
 ORDER BY 1`;
 
 /**
- * Finds the integer columns that have used half of their range, among those that own a sequence in $1 or use it in
- * their default. Types are matched by typoutput, so that domains over integers are included.
+ * Finds the integer columns that have used at least half of their range. A column is examined if it owns one of the
+ * sequences in $1, or uses one in its default. Types are matched by typoutput, to include domains over integers.
  */
 const HALF_USED = `
 SELECT a.attrelid::regclass::text AS table, quote_ident(a.attname) AS column, s.seqrelid::regclass::text AS sequence,

@@ -17,8 +17,10 @@ FROM pg_catalog.pg_rewrite r WHERE r.ev_action::pg_catalog.text LIKE '%{NOTIFY%'
 ORDER BY 1`;
 
 /**
- * Finds the functions and rules that contain a NOTIFY statement, which the proxy would have rewritten had they been
- * created through it. `again` is a query that returns the definition, and `instead` is the rewritten definition.
+ * Finds the functions and rules that contain a NOTIFY statement. They were created directly on PostgreSQL, since a
+ * proxy would have replaced NOTIFY with pg_notify(). In each result:
+ * - `again` is a query that returns the object's current definition, for the operator to run again through a proxy
+ * - `instead` is the definition with NOTIFY replaced
  */
 export async function findNotifying(client: pg.Client): Promise<{ name: string; again: string; instead: string }[]> {
   const { rows } = await client.query<{ name: string; definition: string; again: string }>(MAY_NOTIFY);

@@ -16,8 +16,8 @@ export interface RequiredResources {
 }
 
 /**
- * The proxy's own connections to each database: one each for control queries, the decoder, conflict checks and reading
- * the locks of transactions, and one spare.
+ * The number of connections that the proxy itself needs to each database. Four serve control queries, the decoder,
+ * conflict checks, and reading the locks of transactions. The fifth is a spare.
  */
 const CONTROL_CONNECTIONS = 5;
 /** The proxy's connections per server: one for access checks, and one that lists the databases. */
@@ -44,7 +44,7 @@ export function requiredResources(config: Config, created = 0, leftOrigins = 0):
     preparedTransactionsAtMost: session.maxConnections * nodes.length,
     walSenders: slots,
     replicationSlots: slots,
-    // Relaxed commit order needs one more origin per database, which records the combined progress of the committers.
+    // `commit.order: relaxed` needs one more replication origin per database, for the committers' combined progress.
     replicationOrigins:
       sessions + committers + (isStrict ? 0 : databases.length) + each.origins * created + leftOrigins,
     connections: session.maxConnections + sessions + committers + own + each.connections * created,

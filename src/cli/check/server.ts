@@ -13,7 +13,8 @@ const MIN_SERVER_VERSION = 150_000;
 const RESTART = 'then restart PostgreSQL.';
 const RELOAD = 'SELECT pg_reload_conf();';
 /**
- * Clock skew above this is only a warning: clocks decide conflict priority, which affects fairness, not correctness.
+ * The clock skew above which the check warns. Skew is never a failure: clocks determine which transaction wins a
+ * conflict, and that affects fairness but not correctness.
  */
 const CLOCK_TOLERANCE_MS = 1000;
 
@@ -45,14 +46,14 @@ async function readSettings(client: pg.Client): Promise<Settings> {
 }
 
 /**
- * Counts the replication origins that count toward the server's limit but are not used by this configuration. They
- * belong to subscriptions, or were left by an earlier configuration.
+ * Counts the replication origins that the proxy will not use, but that take up part of the server's limit. They belong
+ * to subscriptions, or were left by an earlier configuration.
  */
 async function countOtherOrigins(client: pg.Client, { commit }: Config): Promise<number> {
   const { rows: may } = await client.query<{ read: boolean }>(
     `SELECT pg_catalog.current_setting('is_superuser') = 'on' AS read`,
   );
-  // The view requires a superuser, and `checkRole` already reports a role that is not one.
+  // Only a superuser can read the view below. If the role is not a superuser, `checkRole` reports that.
   if (!may[0].read) return 0;
   const { rows } = await client.query<{ name: string }>(
     'SELECT external_id AS name FROM pg_catalog.pg_replication_origin_status WHERE external_id IS NOT NULL',
@@ -87,7 +88,7 @@ function checkLimits(
   ];
 }
 
-/** Reports how many more databases can be created before slots, walsenders, origins or connections run out. */
+/** Reports how many more databases fit into the limits on slots, walsenders, replication origins and connections. */
 function checkDatabaseCapacity(
   settings: Settings,
   need: RequiredResources,

@@ -24,13 +24,19 @@ const OLDEST_MAJOR = 15;
 export const FROM_NPM = 'npm';
 
 export interface FindOptions {
-  /** The directory of PostgreSQL's executables, or FROM_NPM. The default is an installed PostgreSQL, or else npm's. */
+  /**
+   * The directory of PostgreSQL's executables, or FROM_NPM. By default, the system's PostgreSQL is used if there is
+   * one, and otherwise the PostgreSQL from npm.
+   */
   readonly bin?: string | undefined;
   /** The major version that the existing data directories require. */
   readonly major?: number | undefined;
   readonly user: RunUser | undefined;
   readonly print: (line: string) => void;
-  /** Only tests set the next two: the directory of the npm package, and the parent directory for a copy of it. */
+  /**
+   * Overrides for tests. `packaged` is the directory of the npm package that contains PostgreSQL. `cacheParent` is the
+   * directory into which that package is copied if it cannot run in place.
+   */
   readonly packaged?: string;
   readonly cacheParent?: string;
   /** The directories to search for an installed PostgreSQL. Only tests set this. */
@@ -116,9 +122,10 @@ function embeddedDirectory(): string {
 }
 
 /**
- * Creates the symbolic links of the package's shared libraries. An npm package cannot contain links, so it lists them
- * for its install script, but install scripts may be disabled. Permission errors are ignored: PostgreSQL then fails to
- * run, and the caller falls back to a copy of the package.
+ * Creates the symbolic links to PostgreSQL's shared libraries. npm packages cannot contain links, so the package's
+ * install script normally creates them from pg-symlinks.json. But install scripts may be disabled.
+ *
+ * Permission errors are ignored: PostgreSQL then fails to run, and the caller falls back to a copy of the package.
  */
 function hydrateSymlinks(packaged: string): void {
   const list = JSON.parse(readFileSync(join(packaged, 'native', 'pg-symlinks.json'), 'utf8')) as {
@@ -135,8 +142,9 @@ function hydrateSymlinks(packaged: string): void {
 }
 
 /**
- * Returns a copy of the package that `user` can access. The copy is needed when pgmm is installed below a private
- * directory such as /root. It is created once per version, and reused only if no other user can have modified it.
+ * Copies the npm package of PostgreSQL to a directory that `user` can access, and returns that directory. This is
+ * needed when pgmm is installed below a private directory such as /root. An existing copy of the same version is
+ * reused, provided that no other user can have modified it.
  */
 async function copiedDirectory(packaged: string, { user, print, cacheParent }: FindOptions): Promise<string> {
   const { version } = JSON.parse(readFileSync(join(packaged, 'package.json'), 'utf8')) as { version: string };

@@ -6,7 +6,7 @@ import type { Service } from './service.ts';
 
 export type NodeCommand = 'kill' | 'start' | 'pause' | 'resume';
 
-/** For each command, the service states in which it is allowed, and the verb that reports its completion. */
+/** For each command, `from` lists the process states that allow it, and `past` is the verb of its success message. */
 const COMMANDS = {
   kill: { from: ['running', 'paused'], past: 'killed' },
   start: { from: ['stopped'], past: 'started' },
@@ -69,7 +69,7 @@ export class DevNode {
     }
     signal.throwIfAborted();
     if (command === 'start') for (const service of eligible) await service.start(START_TIMEOUT_MS, signal);
-    // Signal all services at once, as a failure of their machine would affect them.
+    // Signal the proxy and PostgreSQL at the same time, to imitate a failure of their whole machine.
     else await Promise.all(eligible.map((service) => service[command]()));
     return `${past} ${eligible.map((service) => service.name).join(' and ')}`;
   }

@@ -22,7 +22,7 @@ const settingsSchema = z.object({
 });
 export type PlaygroundSettings = z.output<typeof settingsSchema>;
 
-/** The settings from the command line. An undefined setting keeps its saved value, or else gets the default. */
+/** The settings from the command line. An omitted setting keeps its value from the last start, or gets the default. */
 export interface RequestedSettings {
   readonly nodes: number | undefined;
   readonly port: number | undefined;
@@ -88,9 +88,7 @@ export class PlaygroundDirectory {
     }
   }
 
-  /**
-   * Returns the settings to use. Each comes from the command line, or else from the last run, or else is the default.
-   */
+  /** Returns the settings to use. The order of precedence is: command line, saved settings, defaults. */
   decideSettings(asked: RequestedSettings): PlaygroundSettings {
     const before = this.settings();
     if (before !== undefined && asked.nodes !== undefined && asked.nodes !== before.nodes) {

@@ -20,8 +20,8 @@ const nodeSchema = z.object({ id: z.number(), pids: z.object({ proxy: z.number()
 const clusterSchema = z.object({ nodes: z.array(nodeSchema), witnesses: z.array(nodeSchema).default([]) });
 
 /**
- * Finds the orphaned processes of a playground. Process IDs are reused, so a process counts only if its command line
- * contains a path in this directory.
+ * Finds the processes that a killed playground left running. A saved process ID may since have been reused by another
+ * program, so the process must also have a path from `directory` on its command line.
  */
 export function findLeftovers(directory: PlaygroundDirectory, nodes: readonly number[]): Leftover[] {
   const proxies = proxyPids(directory);

@@ -27,7 +27,7 @@ export interface PlaygroundOptions {
   /** The URL of a Redis server that provides the third vote for two nodes. */
   readonly referee: string | undefined;
   readonly postgresBin: string | undefined;
-  /** Whether the nodes connect through relays. Direct connections are faster, but cannot be partitioned. */
+  /** Whether the nodes connect through TCP relays, which can simulate partitions. Direct connections are faster. */
   readonly relays: boolean;
   readonly proxyCommand: readonly string[];
   /** The command line that runs `pgmm`. The proxies use it to stop and start their servers during a reclone. */
@@ -88,13 +88,13 @@ export class Playground {
     }
   }
 
-  /** Shuts down cleanly: first the proxies, then the relays, then the servers. Idempotent. */
+  /** Shuts down cleanly: first the proxies, then the network between them, then the servers. Idempotent. */
   async down(): Promise<void> {
     await this.#servicesDown();
     await this.#ended;
   }
 
-  /** Speeds up a shutdown in progress, by shortening the waits between signals. */
+  /** Speeds up a shutdown in progress: each process gets less time to exit before it receives a stronger signal. */
   hurry(): void {
     this.#hurry.abort();
   }
@@ -311,13 +311,14 @@ export class Playground {
     await each(async ({ postgres }) => await postgres?.stop(this.#hurry.signal));
     if (this.#nodes.length > 0) this.#writeClusterFile();
     if (this.#socketDir !== undefined) rmSync(this.#socketDir, { recursive: true, force: true });
-    // Awaiting this would deadlock: close() waits for the reply to a `down` request, which waits for this method.
+    // Awaiting close() would deadlock. It waits until all requests are answered, and a `down` request is answered only
+    // after this method returns.
     void this.#control.close().then(this.#resolveEnded);
     if (failures.length > 0) throw new AggregateError(failures, 'could not stop all processes');
   }
 }
 
-/** Quotes a word for /bin/sh. */
+/** Quotes a command-line argument for /bin/sh. */
 const quoted = (word: string): string => `'${word.replaceAll("'", "'\\''")}'`;
 
 function describePartition({ groups, oneWay, reset }: Partition): string {

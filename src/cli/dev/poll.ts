@@ -5,13 +5,13 @@ export interface PollOptions {
   readonly timeoutMs: number;
   readonly everyMs?: number;
   readonly signal?: AbortSignal | undefined;
-  /** Returns the detail for the timeout error. The default is the last error that the probe threw. */
+  /** Returns the detail for the timeout error. The default is the last error that the polled function threw. */
   readonly describe?: () => string | undefined;
 }
 
 /**
- * Calls `probe` until it returns a value other than undefined or false, and returns that value. A probe that throws is
- * retried, and its last error is included in the timeout error.
+ * Calls `probe` until it returns a value other than undefined or false, and returns that value. If `probe` throws
+ * anything but a `FatalProbeError`, polling continues, and the last error is included in the timeout error.
  */
 export async function poll<T>(
   what: string,
@@ -40,5 +40,5 @@ export async function poll<T>(
   }
 }
 
-/** A probe throws this error to end `poll` at once, because its condition can no longer become true. */
+/** Thrown by a polled function to end `poll` at once, when the awaited condition can no longer become true. */
 export class FatalProbeError extends Error {}

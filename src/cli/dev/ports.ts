@@ -10,7 +10,7 @@ export type Service = 'peer' | 'client' | 'postgres';
 export const SERVICES: readonly Service[] = ['peer', 'client', 'postgres'];
 
 export interface RelayPlan {
-  /** Node `from` connects to this relay in order to reach node `to`. */
+  /** The relay is a TCP forwarder that carries the connections from node `from` to node `to`. */
   readonly from: number;
   readonly to: number;
   readonly service: Service;
@@ -59,7 +59,9 @@ export class PortPlan {
     return this[service](node);
   }
 
-  /** The port through which `from` reaches a service of `to`. */
+  /**
+   * Returns the port of the TCP relay that forwards connections from node `from` to the `service` port of node `to`.
+   */
   relay(from: number, to: number, service: Service): number {
     const others = this.ids.filter((id) => id !== from);
     const pair = (from - 1) * (this.nodes - 1) + others.indexOf(to);
@@ -100,8 +102,8 @@ export class PortPlan {
 }
 
 /**
- * Throws an error that names the first port that is in use. If another program binds a port after this check, startup
- * still fails, only later.
+ * Throws if any of the playground's ports is in use. Another program can still take a port after this check; startup
+ * then fails when it tries to bind that port.
  */
 export async function assertPortsFree(plan: PortPlan, withRelays: boolean): Promise<void> {
   for (const { port, purpose } of plan.purposes(withRelays)) {

@@ -38,7 +38,7 @@ const SETTINGS_FILE = 'pgmm-dev.conf';
 const SUPERUSER = 'postgres';
 const ORPHANS_TIMEOUT_MS = 10_000;
 
-/** Returns the PostgreSQL settings that a cluster node needs. Nothing is tuned to make it unrealistically fast. */
+/** Returns the PostgreSQL settings for a playground node. They include no tuning, so that its speed is realistic. */
 export function nodeSettings(major: number): Record<string, string> {
   return {
     wal_level: 'logical',
@@ -70,7 +70,7 @@ export class PostgresServer extends Service {
     this.port = options.port;
   }
 
-  /** The host for the node's own proxy. A Unix-domain socket is preferred, because it has less overhead than TCP. */
+  /** The host at which the node's proxy reaches this server. A Unix-domain socket is preferred, as TCP is slower. */
   get localHost(): string {
     return this.#options.socketDir ?? HOST;
   }

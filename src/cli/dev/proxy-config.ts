@@ -9,17 +9,20 @@ export interface ProxyConfigInput {
   readonly dataDir: string;
   /** The socket directory or host of this node's PostgreSQL server. */
   readonly postgresHost: string;
-  /** Whether the nodes connect to each other through relays instead of directly. */
+  /** Whether the nodes connect to each other through TCP relays, which can simulate partitions. */
   readonly relays: boolean;
   /** The node ID of the witness, if there is one. */
   readonly witness?: number | undefined;
   /** The URL of the Redis server that provides the third vote. */
   readonly referee?: string | undefined;
-  /** The directory and the commands that the proxy uses to replace its server's data when catch-up is impossible. */
+  /** The settings for a reclone: PostgreSQL's data directory, and the shell commands that stop and start the server. */
   readonly reclone: { readonly dataDirectory: string; readonly stop: string; readonly start: string };
 }
 
-/** Returns the configuration file of one proxy. With relays, the addresses of the other nodes are relay ports. */
+/**
+ * Returns the text of one proxy's configuration file. If `input.relays` is set, the other nodes are listed with the
+ * ports of the TCP relays that forward to them.
+ */
 export function proxyConfig(input: ProxyConfigInput): string {
   const { node, ports, secret, dataDir, postgresHost, relays, witness, referee, reclone } = input;
   const address = (to: number, service: Service): { host: string; port: number } => ({

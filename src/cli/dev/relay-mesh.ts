@@ -3,7 +3,7 @@ import { HOST } from './ports.ts';
 import type { PortPlan } from './ports.ts';
 import { OPEN, Relay } from './relay.ts';
 
-/** Groups of nodes that cannot reach each other. A node that is in no group reaches all, and is reached by all. */
+/** A network partition. Nodes in different `groups` cannot reach each other; unlisted nodes are unaffected. */
 export interface Partition {
   readonly groups: readonly (readonly number[])[];
   /** Whether only the traffic from the first group to the second is blocked. */

@@ -22,11 +22,12 @@ export interface Cut {
 export const OPEN: Cut = { forward: false, backward: false, reset: false };
 
 /**
- * Forwards TCP connections to one target, and can simulate a network partition. A blocked direction delivers no bytes,
- * close or reset until it is unblocked; the buffered traffic then arrives. A new connection succeeds during a
- * partition, because the kernel completes the handshake for any listening socket, but it receives nothing.
+ * Forwards TCP connections to one target, and can simulate a network partition. While a direction is blocked, neither
+ * data nor the closing or reset of a connection gets through. All of it is delivered when the direction is unblocked.
  *
- * Unlike in a real partition, the kernel acknowledges the buffered bytes, so TCP's own timeouts do not expire.
+ * The simulation differs from a real partition in two ways:
+ * - A new connection succeeds, because the kernel completes the handshake. It then receives nothing.
+ * - TCP's own timeouts do not expire, because the kernel acknowledges the buffered bytes.
  */
 export class Relay {
   readonly #target: Address;
@@ -106,7 +107,7 @@ class RelayedConnection {
       return;
     }
     if (this.#server === undefined) {
-      // A TCP handshake needs both directions, so do not connect while either is blocked.
+      // Do not connect to the target while either direction is blocked, because a real TCP handshake needs both.
       if (isBlocked) return;
       this.#dial();
     }
@@ -135,8 +136,8 @@ class RelayedConnection {
 }
 
 /**
- * Resets a connection as soon as that is safe. libuv refuses to reset a socket while its write side is being shut down.
- * Node.js would then never close the socket, and the process could not exit.
+ * Resets a connection, after waiting for any connect or half-close in progress. libuv refuses a reset during a
+ * half-close. After such a refusal, Node.js would never close the socket, and the process could not exit.
  */
 function reset(socket: Socket): void {
   if (socket.destroyed) return;
@@ -146,7 +147,7 @@ function reset(socket: Socket): void {
   else socket.resetAndDestroy();
 }
 
-/** One direction of one connection. */
+/** Forwards one direction of a TCP connection, and can block or delay it. */
 class Flow {
   readonly #from: Socket;
   readonly #to: Socket;

@@ -11,8 +11,9 @@ export interface RunUser {
 }
 
 /**
- * Returns the user to run PostgreSQL as, or undefined for the current user. PostgreSQL refuses to run as root, and
- * initdb requires a user with an entry in /etc/passwd. Root therefore uses `postgres`, or else `nobody`.
+ * Returns the user to run PostgreSQL as, or undefined for the current user. PostgreSQL refuses to run as root, so under
+ * root this returns the user `postgres`, or else `nobody`. An arbitrary UID would not do, because initdb requires an
+ * entry in /etc/passwd.
  */
 export function runUser(uid = process.getuid?.(), passwd = '/etc/passwd'): RunUser | undefined {
   if (uid !== 0) return undefined;

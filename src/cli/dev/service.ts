@@ -68,7 +68,7 @@ export abstract class Service {
     try {
       await poll(`${this.name} serves`, probe, { timeoutMs, signal });
     } finally {
-      // The probe no longer watches the process, so a later exit must be reported through the callback.
+      // The polling above detects an exit only during startup. From here on, `onUnexpectedEnd` reports an exit.
       if (child.running) {
         void child.ended.then((how) => {
           if (!this.#ending) this.onUnexpectedEnd(how, logTail());
@@ -137,8 +137,8 @@ export abstract class Service {
   }
 
   /**
-   * Waits until the descendants of an exited process have exited too. They do so by themselves unless they are
-   * suspended, hence the SIGCONT. PostgreSQL cannot restart until all have detached from its shared memory.
+   * Waits for the descendants of a dead process to exit, because PostgreSQL cannot restart while any of them is
+   * attached to its shared memory. A suspended descendant would never exit, so all receive SIGCONT first.
    */
   async #waitForDescendants(family: readonly ProcessRef[]): Promise<void> {
     for (const member of family) sendSignal(member, 'SIGCONT');

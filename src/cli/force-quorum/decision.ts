@@ -8,8 +8,8 @@ import { replaceDurably } from '../../runtime/durable-file.ts';
 import { readStateFile } from '../../runtime/state-file.ts';
 
 /**
- * This file is written to `data_dir` once the operator confirms, so that a second run after an interruption applies the
- * same decisions.
+ * The file in `data_dir` that stores the plan that the operator has confirmed. If `pgmm force-quorum` is interrupted
+ * and run again, it follows the same plan.
  */
 const FILE = 'force-quorum.json';
 
@@ -27,7 +27,7 @@ export const readDecision = (dataDir: string): Decision | undefined => readState
 export const recordDecision = (dataDir: string, decision: Decision): Promise<void> =>
   replaceDurably(join(dataDir, FILE), `${JSON.stringify(decision, null, 2)}\n`);
 
-/** Moves the decision file into `directory` after the command has finished, and returns its new path. */
+/** Moves the saved plan (force-quorum.json) into `directory` once it is carried out. Returns the file's new path. */
 export async function archiveDecision(dataDir: string, directory: string): Promise<string> {
   await rename(join(dataDir, FILE), join(directory, FILE));
   for (const one of [directory, dataDir]) await sync(one);

@@ -16,7 +16,7 @@ import { readStoredProgress } from '../stored-progress.ts';
 export interface Salvage {
   /** The highest entry that PostgreSQL has committed. */
   readonly committed: LogIndex;
-  /** The log index just before the first commit that PostgreSQL lacks. */
+  /** The log index up to which PostgreSQL has every commit, without gaps. */
   readonly committedThrough: LogIndex;
   readonly lastIndex: LogIndex;
   readonly isFenced: boolean;
@@ -36,9 +36,9 @@ SELECT p.gid, p.prepared, (
 FROM pg_catalog.pg_prepared_xacts p WHERE p.database = pg_catalog.current_database()`;
 
 /**
- * Plans the outcome of each unfinished transaction from this node's decision log and PostgreSQL, and changes neither.
- * `wanted` lists the in-doubt transactions that the operator chose to commit. `isAtTarget` means that the server was
- * restored to a point in time, so the log's later commits must not be applied.
+ * Plans whether to commit or roll back each unfinished transaction. Only reads this node's decision log and PostgreSQL.
+ * - `wanted` lists the in-doubt transactions that the operator chose to commit.
+ * - `isAtTarget` means that PostgreSQL was restored to a point in time. Commits after that point must not be applied.
  */
 export async function examineSurvivor(
   config: Config,
@@ -113,8 +113,8 @@ function describe({ gid, action, isInDoubt, index, name }: Resolution, details =
 }
 
 /**
- * Returns a warning about commits that this node's log cannot show. A node that was partitioned off cannot know whether
- * the others excluded it and kept committing.
+ * Returns a warning that the lost nodes may have commits that this node's log does not mention. During a network
+ * partition, they may have excluded this node and kept committing without its knowledge.
  */
 function describeUnknownCommits({ node }: Config, entries: readonly LogEntry[]): string {
   const commands = entries.flatMap(({ command }) => (command !== undefined && 'time' in command ? [command] : []));

@@ -13,7 +13,7 @@ export interface WrittenConfig {
   readonly own: NodeAddresses;
   /** The node's own PostgreSQL server. */
   readonly postgres: { readonly host: string; readonly port: number; readonly user: string };
-  /** The `postgres.session_*` settings, if client sessions connect to the server differently than the proxy does. */
+  /** The `postgres.session_*` settings, which override the host or SSL mode for clients' connections to PostgreSQL. */
   readonly sessions?: object;
   readonly maxConnections?: number | undefined;
   /** The value of `listen.tls`. */

@@ -6,8 +6,8 @@ import { findUnlogged } from '../check/unlogged.ts';
 import type { Print } from '../progress.ts';
 
 /**
- * Converts unlogged tables and NOTIFY statements to the form in which a proxy would have created them. The changes
- * bypass the proxy, so this may run only before the first start of a cluster.
+ * Makes unlogged tables logged, and replaces NOTIFY with pg_notify() in functions and rules, as a proxy does for new
+ * objects. These changes bypass the proxy, so this may run only before the first start of a cluster.
  */
 export async function convertObjects(config: Config, print: Print): Promise<void> {
   for (const database of namedDatabases(config)) {

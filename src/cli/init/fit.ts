@@ -7,8 +7,9 @@ import { adviseOnAccess } from '../../proxy/access-check.ts';
 import { configText, type WrittenConfig } from './config-text.ts';
 
 /**
- * Returns the text of the configuration, completed from the server's settings: the TLS certificate, the connection
- * limit, and the way of connecting client sessions that works best with pg_hba.conf.
+ * Returns the text of the configuration file, adapted to the PostgreSQL server. The TLS certificate and the connection
+ * limit come from the server's settings. Client sessions get the host and SSL mode that cause the fewest problems with
+ * pg_hba.conf.
  */
 export async function fitToServer(written: WrittenConfig, postgres: PostgresConfig): Promise<string> {
   const client = await connect({ postgres }, postgres.database, 'pgmm command');
@@ -20,8 +21,8 @@ export async function fitToServer(written: WrittenConfig, postgres: PostgresConf
   const clients = number('max_connections') - number('superuser_reserved_connections') - number('reserved_connections');
   const fitted = { ...written, tls: certificateOf(settings), maxConnections: written.maxConnections ?? clients };
 
-  // Debian's pg_hba.conf uses peer authentication on the Unix-domain socket, and accepts passwords on the loopback
-  // address.
+  // Also try the loopback address for client sessions. Debian's pg_hba.conf accepts passwords there, whereas it
+  // requires peer authentication on the Unix-domain socket.
   const loopback = { session_host: '127.0.0.1' };
   const hasLoopback =
     postgres.host.startsWith('/') &&

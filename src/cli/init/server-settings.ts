@@ -17,7 +17,7 @@ export interface ServerState {
   readonly others: readonly CheckResult[];
 }
 
-/** The limits are sized so that this many more databases can be created without a restart of PostgreSQL. */
+/** PostgreSQL's limits are set high enough that this many more databases can be created without a restart. */
 const SPARE_DATABASES = 5;
 
 const STATEMENT = /^(ALTER SYSTEM (?:SET|RESET) [^;]+;)/;
@@ -31,7 +31,7 @@ export async function examineServer(config: Config, planned: number): Promise<Se
     if (result.status === 'ok') continue;
     const { name, found, cure = '' } = result;
     const statement = STATEMENT.exec(cure)?.[1];
-    // Only the operator may give up the durability that a synchronous standby provides.
+    // Never clear synchronous_standby_names automatically: that reduces durability, so the operator must decide.
     if (statement === undefined || name === 'synchronous_standby_names') others.push(result);
     else settings.push({ name, found, statement, needsRestart: cure.includes('restart PostgreSQL') });
   }
@@ -39,8 +39,8 @@ export async function examineServer(config: Config, planned: number): Promise<Se
 }
 
 /**
- * Pads `nodes` to the planned number. The required limits depend on the number of nodes, and the configuration may list
- * only the first node so far.
+ * Pads `config.nodes` with dummy entries to the length `planned`. PostgreSQL's required limits are computed from the
+ * length of that list, which may contain only the first node so far.
  */
 function withNodes(config: Config, planned: number): Config {
   const missing = Math.max(0, planned - config.nodes.length);

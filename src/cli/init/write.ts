@@ -19,8 +19,8 @@ export interface WriteOptions {
 }
 
 /**
- * Writes the configuration that `create` returns. An existing file is loaded instead of overwritten, because the
- * operator may have edited it.
+ * Writes the text that `create` returns to the configuration file. If the file already exists, it is only loaded,
+ * because the operator may have edited it.
  */
 export async function writeConfig(
   { file, dryRun, print }: WriteOptions,
@@ -72,7 +72,7 @@ export async function prepareServer(
   const ports = start ? await checkPorts(config) : [];
   for (const { name, found, cure } of ports) print(`${name}: ${found}\n  ${cure ?? ''}`);
   for (const { name, found, cure } of others) print(`PostgreSQL: ${name}: ${found}\n  ${cure ?? ''}`);
-  // Ignore failed replication checks while settings are missing, because the new settings may fix them.
+  // Ignore a failed replication connection if server settings are still to be changed, because that may fix it.
   const obstacles = [...ports, ...others].filter(
     ({ name, status }) => status === 'failed' && (settings.length === 0 || !name.startsWith('replication from ')),
   );

@@ -37,8 +37,8 @@ export async function fetchJoinInfo({ member, secretFile, token, config }: JoinO
 }
 
 /**
- * Builds this machine's configuration from a member's information. If `replaces` is true, the machine takes the ID of
- * an existing node.
+ * Builds this machine's configuration from the settings that a running node has sent. If `replaces` is true, the
+ * machine takes the ID of an existing node.
  */
 export function joiningConfig(
   options: JoinOptions,

@@ -18,8 +18,8 @@ import { handoverQuery, unseal, type Handover, type SealedHandover } from '../..
 
 const TIMEOUT = 5000;
 /**
- * Requests to add this node are retried for a while. They fail until the node that joined last has become a voter,
- * which happens shortly after it becomes a member.
+ * How long to retry a request to add this node. If another node has just joined, the cluster refuses the request until
+ * that node has become a voter, which happens shortly after its admission.
  */
 const POLL_OPTIONS = { timeoutMs: 15_000, everyMs: 200 };
 
@@ -33,7 +33,10 @@ export class Unavailable extends Error {
   override readonly name = 'Unavailable';
 }
 
-/** The result of asking a node to add this node: true on success, or a text on why the operator must add it. */
+/**
+ * Another node's answer to the request to add this node. True means success. A string is the reason why the operator
+ * must configure that node manually.
+ */
 type Answer = true | string | NodeListChanged;
 
 async function get(member: string, path: string): Promise<Response> {
@@ -47,7 +50,10 @@ async function get(member: string, path: string): Promise<Response> {
   throw new Unavailable(`${member} answers ${response.status}: ${(await response.text()).trim()}`);
 }
 
-/** Fetches the cluster secret and the server setup from a member. Returns undefined if its version is too old. */
+/**
+ * Fetches the cluster secret, the PostgreSQL settings and the pg_hba.conf host lines from the node at the URL `member`.
+ * Returns undefined if that node's pgmm is too old for this request.
+ */
 export async function fetchHandover(member: string, token: string): Promise<Handover | undefined> {
   const response = await get(member, `/handover?${handoverQuery(token)}`);
   if (response.status === 404 || response.status === 401) return undefined;
@@ -68,9 +74,11 @@ export async function fetchInvitation(member: string, secret: string): Promise<I
 }
 
 /**
- * Asks the other nodes to add this node's entry to `nodes`, and returns the IDs of the nodes on which the operator must
- * add it. The nodes are asked in order of ID, stopping at the first failure, so that only one of two machines that join
- * concurrently succeeds.
+ * Asks each other node to add this node to its `nodes` setting. Returns the IDs of the nodes that the operator must
+ * still configure manually.
+ *
+ * The nodes are asked in order of ID, and the first failure ends the loop. If two machines join at once, they therefore
+ * ask the same node first, and only one of them gets further.
  */
 export async function introduce(config: Config, entry: object, print: Print): Promise<NodeId[]> {
   const left = config.nodes.filter(({ id }) => id !== config.node).sort((a, b) => a.id - b.id);
@@ -78,8 +86,8 @@ export async function introduce(config: Config, entry: object, print: Print): Pr
     const isAdded = (): Promise<Answer> => introduceTo(other, config, entry);
     const answer = await poll(`node ${other.id} admits this node`, isAdded, POLL_OPTIONS);
     if (answer instanceof NodeListChanged)
-      // The caller deletes the new configuration after a NodeListChanged. Throw a plain Error instead if an earlier
-      // node has already added this machine, because the configuration is then still needed.
+      // A NodeListChanged makes the caller delete this machine's new configuration file. If some node has already added
+      // this machine, the file is still needed, so throw a plain Error in that case.
       throw left.length === config.nodes.length - 1 ? answer : new Error(answer.message);
     print(
       answer === true ? `node ${other.id} knows this node` : `node ${other.id} must be configured manually: ${answer}`,
@@ -90,7 +98,9 @@ export async function introduce(config: Config, entry: object, print: Print): Pr
   return left.map(({ id }) => id);
 }
 
-/** Asks one node to add this node's entry. Throws if the node has a temporary objection, so that the caller retries. */
+/**
+ * Asks the node `other` to add this node to its configuration. Throws on a temporary refusal, so the caller retries.
+ */
 async function introduceTo(other: NodeConfig, config: Config, entry: object): Promise<Answer> {
   const { node, cluster } = config;
   const { id } = other;
@@ -105,7 +115,8 @@ async function introduceTo(other: NodeConfig, config: Config, entry: object): Pr
   const [theirs, ours] = [invitation, config].map(({ nodes }) =>
     formatNodeIds(nodes.map((one) => one.id).filter((one) => one !== node)),
   );
-  // With a different node list, this node would never become a voter, and would block all later changes of the list.
+  // Both nodes must list the same existing nodes. Otherwise this node would never become a voter, and its unfinished
+  // join would block all further changes to the node list.
   if (theirs !== ours) return new NodeListChanged(`node ${id} now has nodes ${theirs}, not ${ours}`);
   if (invitation.challenge === undefined) return 'its admin.join is "manual"';
   const url = `${admin}/nodes?${addNodeQuery(cluster.secret, invitation.challenge, entry)}`;

@@ -50,7 +50,8 @@ export async function alignServer(postgres: PostgresConfig, member: Handover, pe
       if (alters) await client.ask(statement);
     }
     const missing = member.hostLines.filter((line) => !own.hostLines.includes(line));
-    // Replace the host lines only if all are for loopback addresses. Any other line was written by the operator.
+    // Replace the host lines of the local pg_hba.conf only if all are for loopback addresses, as in a new installation.
+    // A line for any other address was written by the operator, and must be kept.
     if (missing.length > 0 && editsRules && own.hostLines.every(isLoopback))
       print(await replaceHostLines(client, member.hostLines, present.get('ssl') === 'on'));
     else if (missing.length > 0) print(`pg_hba.conf lacks these lines of the member's:\n  ${missing.join('\n  ')}`);

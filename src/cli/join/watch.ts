@@ -13,12 +13,12 @@ import { commandText } from '../../runtime/command-text.ts';
 
 const POLL_INTERVAL_MS = 1000;
 /**
- * The minimum time between two status messages, except for problems with the copy. A healthy node briefly passes
- * through several states that would look like faults if they were printed.
+ * The minimum time between two status messages. It hides the brief states of a normal start, which would look like
+ * faults. A problem with copying the data is printed at once.
  */
 const MIN_MESSAGE_INTERVAL_MS = 20_000;
 
-/** Starts the service, and waits until the node accepts writes. */
+/** Starts the proxy's systemd service, and waits until the node accepts writes. */
 export async function startProxy(config: Config, print: Print): Promise<void> {
   const isRunning = (): boolean => lockHolder(config.dataDir) !== undefined;
   if (!isRunning()) await controlService({ action: 'start' });
@@ -27,8 +27,8 @@ export async function startProxy(config: Config, print: Print): Promise<void> {
 }
 
 /**
- * Prints progress until the requested copy is installed and the node is a member. The proxy does not answer status
- * requests while it installs the copy.
+ * Prints progress until the node is a member, and has installed any requested copy of a donor's data. Unanswered status
+ * requests are expected, because the proxy does not answer while it installs the copy.
  */
 export async function watchCopy(config: Config, print: Print): Promise<void> {
   const progress = new ByteProgress('copy of the data', print);

@@ -16,7 +16,7 @@ import { readStoredLog, type StoredLog } from '../stored-log.ts';
 import { readStoredProgress } from '../stored-progress.ts';
 
 /**
- * Throws if this node's PostgreSQL may lack acknowledged commits. Prints a warning instead with `--force`, or if the
+ * Throws if this node's PostgreSQL may lack acknowledged commits. The error becomes a warning with `--force`, or if the
  * node was removed from a cluster that is still running.
  */
 export async function refuseMissingCommits(
@@ -46,7 +46,8 @@ async function findProblem(config: Config, isClusterRunning: boolean, print: Pri
     mark: (await readPostgresIdentity(client)).mark,
     databases: await findDatabases(client),
   }));
-  // An earlier `leave`, `restore` or `force-quorum` has removed the mark that ties the server to a decision log.
+  // `mark` is the row that ties the server to a decision log. If it is missing, an earlier `leave`, `restore` or
+  // `force-quorum` has deleted it, and there is no log to compare with.
   if (mark === undefined) return undefined;
   const identity = new IdentityFile(dataDir).current;
   if (identity?.log !== mark.log) return `node ${node} may be behind: ${dataDir} does not contain its decision log`;
@@ -73,7 +74,8 @@ async function findProblem(config: Config, isClusterRunning: boolean, print: Pri
         `and node ${others[at].id} entry ${position}`
       );
   }
-  // If the other voters are not a majority, as with two voters, they cannot decide an entry that this log lacks.
+  // Nodes that could not be checked matter only if the other voters form a majority without this node. Otherwise, as in
+  // a cluster of two voters, every decided entry is in this node's log.
   const otherVotes = config.nodes.length - 1 + Number(config.referee !== undefined);
   if (failures.length === 0 || otherVotes < majorityOf(config)) return undefined;
   const unchecked = `could not compare with PostgreSQL on ${failures.join(', ')}`;
@@ -99,12 +101,12 @@ async function committedOn(config: Config, { id, postgres }: NodeConfig): Promis
 }
 
 /**
- * Whether this node was a member at the end of its log, with so few members left that none could be excluded. This is
- * the case when the proxies are stopped one by one. Every commit then needs this node's vote, until another node
- * returns.
+ * Whether, at the end of this node's log, the cluster could not commit without this node. That is so if the node was a
+ * member, and the cluster was down to its minimum number of members, as when the proxies are stopped one by one. No
+ * member can then be excluded until another node returns.
  *
- * The condition must hold both with and without the undecided entries, because a partitioned leader appends exclusions
- * that never take effect.
+ * The condition must hold at the index `decided` and at every entry after it. Those entries may never take effect: a
+ * leader that is cut off from the majority still appends exclusions to its own log.
  */
 function wasRequiredMember(config: Config, { snapshot, entries }: StoredLog, decided: LogIndex): boolean {
   const state = snapshot === undefined ? new LogState() : LogState.restore(snapshot);

@@ -7,8 +7,9 @@ import type { Print } from '../progress.ts';
 const MARK = ' # until the end of the restore';
 
 /**
- * Returns the lines for postgresql.auto.conf that apply the backup's limits during recovery. The node's own limits are
- * compared with them only afterwards, because its server may be down at this point.
+ * Returns lines for postgresql.auto.conf that set max_connections and similar limits to the backup's values during
+ * recovery. The node's own values may be higher, but cannot be queried yet, because its server may be down.
+ * `keepHigherLimits` compares them after recovery.
  */
 export const limitLines = (limits: ServerLimits): string[] =>
   Object.entries(limits).map(([name, value]) => `${name} = ${value}${MARK}\n`);
@@ -19,7 +20,10 @@ SELECT s.name, coalesce(
    ORDER BY f.seqno DESC LIMIT 1), s.boot_val) AS own
 FROM pg_catalog.pg_settings s WHERE s.name = ANY ($1)`;
 
-/** Sets each limit to the node's value or the backup's, whichever is higher. Returns whether a restart is needed. */
+/**
+ * Sets max_connections and similar limits to the node's value or the backup's, whichever is higher. Returns whether
+ * PostgreSQL needs a restart.
+ */
 export async function keepHigherLimits(
   client: ControlClient,
   dataDirectory: string,

@@ -18,8 +18,9 @@ export function listEvents(backup: BackupDescription, events: Iterable<WalEvent>
   for (const event of events) {
     if (event.kind === 'point') line(event.index, event.time, `restore point ${event.name}`);
     if (event.kind !== 'entry') continue;
-    // Print the commit time if the entry's timestamp is too late. An operator who derived --to-time from that timestamp
-    // would restore the very statement that the target was meant to exclude.
+    // If a wrong clock dated the entry after its commit, print the commit time. To undo a statement, the operator
+    // chooses a --to-time just before the printed time. If that time were too late, the restore would include the
+    // statement.
     const time = isPostdated(event) ? event.committedAt : event.time;
     for (const text of event.statements.flatMap(shown)) line(event.index, time, text);
     if (event.index > (last?.index ?? 0)) last = { index: event.index, time };
@@ -28,8 +29,8 @@ export function listEvents(backup: BackupDescription, events: Iterable<WalEvent>
 }
 
 /**
- * Returns the text to list for a schema statement. The proxy's own statements are omitted, except the call that queues
- * a job such as DROP DATABASE, which is shown as the client's statement.
+ * Returns the text to list for a schema statement, or nothing if the proxy generated the statement. The exception is
+ * the proxy's call that queues a job: for it, the client's original statement is listed, such as DROP DATABASE.
  */
 function shown({ own, statement }: DdlStatement): string[] {
   if (own !== true) return [statement];

@@ -10,17 +10,20 @@ import type { Restoration } from './recovery.ts';
 const LOCAL = 'SET session_replication_role = replica; SET synchronous_commit = on; SET search_path = pg_catalog;';
 
 /**
- * Drops the replication origins that store positions in the former decision log, and the server's membership. The
- * origins that identify databases (replication/databases/known-databases.ts) are kept.
+ * Detaches the server from the former decision log. Drops the replication origins that store positions in that log, and
+ * deletes the row that names the log. Replication origins that only identify databases are kept
+ * (replication/databases/known-databases.ts).
  */
 const FORGET_LOG = `
 SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname ~ '^pgmm_(commit|apply|lanes)_';
 DELETE FROM multimaster.membership`;
 
 /**
- * Returns SQL that gives each node a new block of every sequence. A backup does not show how much of their blocks the
- * other nodes had used, so all existing blocks are assigned to node 0, which never issues values. The result is
- * deterministic, so every restored node computes the same blocks.
+ * Returns SQL that allocates a new range of values (a sequence block) to each node, for every sequence. The old blocks
+ * cannot be reused, because a backup of one node does not show which values the other nodes had issued. They are
+ * retired by assigning them to node 0, a placeholder that never issues values.
+ *
+ * The SQL is deterministic, so every restored node computes the same blocks.
  */
 const reallocateSequences = (nodes: readonly number[]): string => `
 DO $do$
@@ -46,7 +49,7 @@ BEGIN
   END LOOP;
 END $do$`;
 
-/** Prepares a recovered server for a new decision log: finishes its prepared transactions, and forgets the old log. */
+/** Finishes a recovered server's prepared transactions, and detaches the server from the former decision log. */
 export async function prepareNewCluster(config: Config, { backup, plan }: Restoration, print: Print): Promise<void> {
   const { toCommit, index } = plan;
   const prepared = await findPrepared(config, backup.cluster);

@@ -21,8 +21,8 @@ export async function refuseToLoseCommits(config: Config, { backup, plan }: Rest
       throw error;
     },
   );
-  // A different cluster name means a later decision log. All its entries are newer than the backup, whatever their
-  // index.
+  // If the cluster name differs from the backup's, a restore or force-quorum has since begun a new decision log. The
+  // indexes of the two logs are not comparable, and every entry of the new log is newer than the backup.
   const isSameLog = (identity?.cluster ?? config.cluster.name) === backup.cluster;
   const restored = isSameLog ? plan.index : 0;
   const logged = identity === undefined || committed > restored ? 0 : await lastLoggedCommit(config);

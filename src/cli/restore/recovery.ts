@@ -42,7 +42,7 @@ interface ServerState {
 const STATE = `SELECT pg_catalog.pg_is_in_recovery() AS recovers,
   pg_catalog.pg_last_wal_replay_lsn()::pg_catalog.text AS replayed,
   pg_catalog.current_setting('data_directory') AS directory`;
-/** The error codes of a query during which PostgreSQL shuts down, for example because recovery has failed. */
+/** The error codes that a query gets if PostgreSQL shuts down, for example because recovery has failed. */
 const SHUTDOWN_ERRORS = ['ECONNRESET', '57P01', '57P02'];
 const POLL_INTERVAL_MS = 200;
 
@@ -107,13 +107,13 @@ function recoverySettings({ archive, plan }: Restoration): Record<string, string
     restore_command: quoted === undefined ? 'false' : `cp '${quoted}/%f' '%p'`,
     recovery_target_lsn: formatLsn(plan.target),
     recovery_target_inclusive: 'on',
-    // A node that was restored before this one may have put a new timeline into the archive.
+    // Stay on the backup's timeline. Another node that is already restored may have archived a newer timeline.
     recovery_target_timeline: 'current',
     recovery_target_action: 'promote',
   };
 }
 
-/** Puts the staged backup in place, and waits until PostgreSQL has replayed the WAL up to the target. */
+/** Replaces the data directory with the copy from `stageBackup`, and waits until recovery has reached its target. */
 export async function recover(config: Config, restoration: Restoration, print: Print): Promise<void> {
   const { server, limits } = restoration;
   const data = new DataDirectory(server.dataDirectory);
@@ -122,7 +122,8 @@ export async function recover(config: Config, restoration: Restoration, print: P
   if (old !== undefined) print(`the former data is in ${old}`);
   await untilWritable(config, restoration, print);
   const needsRestart = await inDatabase(config, config.postgres.database, async (client) => {
-    // This comes first, because ALTER SYSTEM removes the comments that mark the backup's limits.
+    // `keepHigherLimits` must run before any ALTER SYSTEM. It recognizes the restore's temporary lines in
+    // postgresql.auto.conf by a comment, and ALTER SYSTEM removes such comments.
     const isPending = await keepHigherLimits(client, data.path, limits, print);
     for (const name of Object.keys(recoverySettings(restoration))) await client.ask(`ALTER SYSTEM RESET ${name}`);
     return isPending;

@@ -11,26 +11,26 @@ import { replaceDurably } from '../../runtime/durable-file.ts';
 import { readStateFile } from '../../runtime/state-file.ts';
 import type { Restoration } from './recovery.ts';
 
-/** The state file in `data_dir` has the first name during a restore, and is renamed to the second at the end. */
+/** The state file in `data_dir` while a restore is in progress. It is renamed to `FINISHED` at the end. */
 const UNFINISHED = 'restore-unfinished.json';
 const FINISHED = 'restore.json';
 const STATE_SCHEMA = z.object({ former: z.string(), cluster: z.string() });
 
 /**
- * Matches the proxy's files in `data_dir` that belong to the current decision log and data. Other files are not moved,
- * because they may be the operator's.
+ * Matches the files in `data_dir` that a restore moves aside: the decision log, and the proxy's state that depends on
+ * the log or on the data. Other files stay, because they may be the operator's.
  */
 const LOG_FILES = /^(raft|spool|reclone-request|(identity|history-\d+|bypasses|sequences|logical-copy|referee)\.json)$/;
 
 const SUFFIX = /-r[0-9a-f]{8}$/;
 
 /**
- * Returns the cluster name without the suffix that a restore adds, shortened so that it fits into 32 characters with a
- * new suffix.
+ * Returns the cluster name without the suffix that a restore adds, such as `-r1a2b3c4d`. The result is truncated to
+ * leave room for a new suffix within the limit of 32 characters.
  */
 export const baseClusterName = (cluster: string): string => cluster.replace(SUFFIX, '').slice(0, 22);
 
-/** Whether `name` is a name that a restore of `cluster` could have generated. */
+/** Whether a restore of `cluster` could have produced the cluster name `name`. */
 export const isRestoredFrom = (name: string, cluster: string): boolean =>
   SUFFIX.test(name) && baseClusterName(name) === baseClusterName(cluster);
 
@@ -53,8 +53,8 @@ export function refuseUnfinishedRestore(dataDir: string): void {
 
 /**
  * The state of a restore, persisted in `data_dir`. The restored nodes begin a new decision log under a new cluster
- * name, which is derived from the backup and the target. They therefore refuse a node that was restored differently, or
- * not at all.
+ * name, which is derived from the backup and the recovery target. A node that was restored differently, or not at all,
+ * has another cluster name, so the restored nodes refuse it.
  */
 export class RestoreState {
   readonly cluster: string;
@@ -67,7 +67,8 @@ export class RestoreState {
     const unfinished = readStateFile(join(dataDir, UNFINISHED), STATE_SCHEMA);
     const hasRun = new IdentityFile(dataDir).current !== undefined;
     const finished = hasRun ? undefined : readStateFile(join(dataDir, FINISHED), STATE_SCHEMA);
-    // Start from the cluster name before any earlier attempt, so that a retry derives the same name as the other nodes.
+    // An earlier attempt may already have renamed the cluster in this node's configuration. Use the original name, so
+    // that this node derives the same new name as the other nodes.
     this.#former = (unfinished ?? finished)?.former ?? cluster.name;
     const ids = formatNodeIds(nodes.map(({ id }) => id));
     const facts = [this.#former, ids, backup.systemIdentifier, backup.takenAt, plan.target, ...plan.toCommit];

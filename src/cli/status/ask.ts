@@ -15,11 +15,14 @@ export function adminAddress({ admin }: Pick<Config, 'admin'>): string {
 }
 
 /**
- * Returns another node's admin URL. Assumes the port after its peer port, as the defaults, `init` and `join` set it.
+ * Returns another node's admin URL. Assumes that the admin port is the peer port plus one, which is true for the
+ * defaults and for the files that `init` and `join` write.
  */
 export const adminOf = ({ peer }: NodeConfig): string => httpAddress(peer.host, peer.port + 1);
 
-/** Fetches a node's status. Error messages, such as "does not answer", are worded to follow the node's address. */
+/**
+ * Fetches a node's status. Errors are fragments such as "does not answer", to which the caller prefixes the address.
+ */
 export async function askStatus(url: string, token = process.env['PGMM_ADMIN_TOKEN']): Promise<ClusterStatus> {
   const headers: Record<string, string> = token === undefined ? {} : { authorization: `Bearer ${token}` };
   let response: Response;

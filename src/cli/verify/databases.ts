@@ -4,7 +4,7 @@ import type { Difference } from './report.ts';
 import { failureAt } from './targets.ts';
 import type { Target, Targets } from './targets.ts';
 
-/** Returns the replicated databases that exist on all nodes, and a difference if the nodes' lists are not equal. */
+/** Returns the replicated databases that exist on all nodes. Reports a difference if any node lacks a database. */
 export async function compareDatabases({
   targets,
   databases,

@@ -3,8 +3,8 @@ import type { Difference } from './report.ts';
 import { commandText } from '../../runtime/command-text.ts';
 
 /**
- * Returns advice on how to fix the differences. `verify` repairs nothing itself, because a reclone discards the rows
- * that only one node has, and those may be the only copy of a wanted write.
+ * Returns advice on how to fix the differences. `verify` repairs nothing itself, because the repair is a reclone, and
+ * that could destroy valid rows that exist only on the recloned node.
  */
 export function fixesFor(differences: readonly Difference[], playground?: string): string[] {
   const of = (...kinds: Difference['kind'][]): Difference[] => differences.filter(({ kind }) => kinds.includes(kind));
@@ -28,8 +28,8 @@ export function fixesFor(differences: readonly Difference[], playground?: string
 }
 
 /**
- * Returns the reclone commands for keeping each version of the data. The majority's version is not preferred, because a
- * change that failed to replicate exists on only one node.
+ * Returns one option for each version of the data: the reclone commands that copy that version to the other nodes. The
+ * operator must choose. The majority can be wrong, because a change that failed to replicate exists on only one node.
  */
 function recloneFixes(differences: readonly Difference[], playground?: string): string[] {
   const all = [...new Set(differences.flatMap(({ nodes }) => Object.keys(nodes)))];

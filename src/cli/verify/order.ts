@@ -28,7 +28,7 @@ export interface History {
 }
 
 export interface OrderReport {
-  /** The number of commits compared, which are those that every node's WAL still contains. */
+  /** The number of commits compared. A commit is compared only if every node's WAL still contains it. */
   readonly commits: number;
   readonly differences: readonly Difference[];
   readonly notes: readonly string[];
@@ -56,9 +56,9 @@ export async function compareOrder(targets: readonly Target[], database: string)
 }
 
 /**
- * Corrects the first commit of a history that begins in the middle of a group. If the history begins just before the
- * group's last transaction, it shows that transaction's gid instead of the group's. The group is then taken from
- * another node's history.
+ * Corrects the first commit of each history whose WAL begins in the middle of a group. If only the group's last
+ * transaction was read, the commit has that transaction's gid, whereas other nodes show the group's gid. To avoid a
+ * false difference, the commit is replaced with the group's commit from another node.
  */
 export function completeFirstGroups(histories: readonly History[]): History[] {
   return histories.map((history) => {
@@ -71,9 +71,9 @@ export function completeFirstGroups(histories: readonly History[]): History[] {
 }
 
 /**
- * Trims the histories to the range of log indexes that all of them cover. Each node releases its WAL independently, so
- * histories begin at different indexes, and can be empty. A node that is behind is not detected here, but by the
- * comparison of committed indexes.
+ * Trims the nodes' lists of commits to the range of log indexes that all lists cover. Each node releases its WAL
+ * independently, so the lists begin at different indexes, and can be empty. Trimming also hides that a node is behind,
+ * but `checkState` reports that.
  */
 export function commonPart(histories: readonly History[]): History[] {
   const margin = ({ isSorted }: History) => (isSorted === true ? COMMIT_WINDOW : 0);

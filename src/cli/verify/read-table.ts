@@ -11,24 +11,25 @@ export interface TableSource {
   readonly row: string;
 }
 
-/** The table must be read as its owner, and the server cannot do that. */
+/** Thrown if reading a table could run a user's function, and the server cannot run the query as the table's owner. */
 export class UnsafeTableError extends Error {
   override readonly name = 'UnsafeTableError';
 }
 
 interface Access {
   readonly owner: string;
-  /** Whether the owner already has the privileges of the reading role, so that the owner's functions gain nothing. */
+  /** Whether the table's owner has all privileges of the current role, so that privilege escalation is impossible. */
   readonly is_trusted: boolean;
   readonly has_code: boolean;
   readonly can_ask: boolean;
 }
 
 /**
- * Determines whether reading a table can run a user's code. The planner calls the functions in the table's indexes and
- * statistics objects; OIDs with fewer than five digits are built in, and therefore safe. The relkind is checked because
- * a view may have taken the table's name since the snapshot. The query must also work on a server without schema
- * `multimaster`.
+ * Determines whether reading the table $1 can run a user's code (`has_code`). That is possible in two cases:
+ * - An index or statistics object uses a function, which the planner may call. OIDs below 10000 are built in, and safe.
+ * - The name no longer refers to a table. A view may have replaced the table since the snapshot was taken.
+ *
+ * The query must also work on a server without schema `multimaster`.
  */
 const ACCESS = `
 SELECT pg_get_userbyid(c.relowner) AS owner, pg_has_role(c.relowner, current_user, 'USAGE') AS is_trusted,
@@ -45,7 +46,9 @@ SELECT pg_get_userbyid(c.relowner) AS owner, pg_has_role(c.relowner, current_use
   ) AS can_ask
 FROM pg_class c WHERE c.oid = $1::regclass`;
 
-/** Returns a row if the proxy's table $1 exists and the current role has privilege $2 on it. */
+/**
+ * Returns a row if a superuser owns a table $1 in schema `multimaster`, and the current role has privilege $2 on it.
+ */
 export const OWN_TABLE = `
 SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_roles r ON r.oid = c.relowner
 WHERE n.nspname = 'multimaster' AND c.relname = $1 AND r.rolsuper AND has_table_privilege(c.oid, $2)`;
@@ -53,13 +56,14 @@ WHERE n.nspname = 'multimaster' AND c.relname = $1 AND r.rolsuper AND has_table_
 type Rows<Column extends string> = Record<Column, string>[];
 
 /**
- * Runs `query`, which selects from a relation `source` whose column `t` contains each row of the table as text. All
- * result columns must be of type text.
+ * Runs `query` on the rows of a table. The query must select from `source`, whose column `t` contains each row as text.
+ * All result columns must be of type text.
  *
- * If planning could call a user's function, the query runs as the table's owner. The second connection checks this,
- * because an index may be newer than the snapshot. A ROW SHARE lock prevents the creation of such an index until the
- * query is planned (catalog/sql/security/user-code.sql). A materialized view cannot be locked, so it is read as its
- * owner whenever the server allows that.
+ * The planner can call a user's function, for example in an index expression. If the table has such a function, the
+ * query runs as the table's owner, so that the function gains no privileges.
+ * - The check for such functions uses the connection `second`, which also sees indexes newer than the snapshot.
+ * - A ROW SHARE lock blocks new expression indexes between check and query (catalog/sql/security/user-code.sql).
+ * - A materialized view cannot be locked, so it is read as its owner whenever the server allows that.
  */
 export async function queryRows<Column extends string>(
   snapshot: Snapshot,
@@ -87,8 +91,8 @@ export async function queryRows<Column extends string>(
 }
 
 /**
- * Whether a concurrent index build on the table is registered in multimaster.index_build. A ROW SHARE lock does not
- * block a build that is already registered (jobs/index-build.ts).
+ * Whether a job has announced that it is about to build an expression index on the table (jobs/index-build.ts). Such an
+ * index can appear at any moment, even while the caller holds a ROW SHARE lock on the table.
  */
 async function isIndexAnnounced(client: pg.Client, name: string): Promise<boolean> {
   const isReadable = await client.query(OWN_TABLE, ['index_build', 'SELECT']);
@@ -98,8 +102,8 @@ async function isIndexAnnounced(client: pg.Client, name: string): Promise<boolea
 }
 
 /**
- * Runs the query as the table's owner, under the same snapshot. This writes catalog rows, so it uses a writable
- * transaction on the second connection, which is then rolled back.
+ * Runs the query as the table's owner. `ask_owner()` writes catalog rows, which the snapshot's read-only transaction
+ * cannot do. A second connection therefore imports the snapshot into a writable transaction, and rolls back afterwards.
  */
 async function queryAsOwner<Column extends string>(
   { second, beginCopy }: Snapshot,

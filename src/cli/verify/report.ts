@@ -24,7 +24,7 @@ export interface VerifyReport {
     readonly tables: number;
     readonly rows: number;
     readonly objects: number;
-    /** The number of commits whose order was compared, which are those that every node's WAL still contains. */
+    /** The number of commits whose order was compared. Only commits that every node's WAL still contains count. */
     readonly commits: number;
   }[];
   readonly differences: readonly Difference[];

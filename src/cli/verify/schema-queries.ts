@@ -64,7 +64,7 @@ SELECT 'column ' || c.oid::regclass || '.' || quote_ident(a.attname) AS object, 
   named('generated', 'a.attgenerated'),
   named('storage', 'a.attstorage'),
   named('compression', 'a.attcompression'),
-  // Skip pg_attver, a server-specific number that later minor versions store among the options.
+  // Skip pg_attver, a server-specific number that recent minor releases of PostgreSQL store in attoptions.
   named('options', `(SELECT string_agg(o, ',') FROM unnest(a.attoptions) o WHERE o NOT LIKE 'pg\\_attver=%')`),
   named('acl', acl('a.attacl')),
 )} AS definition
@@ -87,7 +87,8 @@ FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_namespace n ON n
 WHERE c.relpersistence <> 't' AND ${USER_SCHEMA}`;
 
 /**
- * NOT NULL constraints are omitted. They are compared with the columns, and are in pg_constraint only since version 18.
+ * Lists the constraints other than NOT NULL. NOT NULL is compared as part of each column's definition, because
+ * pg_constraint has it only from PostgreSQL 18.
  */
 const constraints = `
 SELECT 'constraint ' || quote_ident(k.conname) || ' on '
@@ -164,9 +165,10 @@ WHERE t.typtype IN ('e', 'd', 'r', 'b') AND t.typcategory <> 'A' AND ${USER_SCHE
 const IS_UNMANAGED = 'NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = s.seqrelid)';
 
 /**
- * The definitions of sequences, without the current value, which differs on every node. A sequence in
- * multimaster.sequence has node-specific steps, so its INCREMENT and START are omitted too, as are its bounds if it has
- * CYCLE.
+ * Returns the query for the definitions of sequences. It omits the properties that are expected to differ by node:
+ * - the current value
+ * - INCREMENT and START, if the proxy has adjusted the sequence for each node (multimaster.sequence lists those)
+ * - MINVALUE and MAXVALUE, if such an adjusted sequence has CYCLE
  */
 export const sequences = (hasSequenceTable: boolean): string => `
 SELECT 'sequence definition ' || s.seqrelid::regclass AS object, ${all(
@@ -273,7 +275,7 @@ SELECT 'database', ${all(
 )}
 FROM pg_database d WHERE d.datname = current_database()`;
 
-/** The queries that are the same for every server. */
+/** All schema queries except `sequences`, whose text depends on the server. */
 export const SCHEMA_QUERIES: readonly string[] = [
   ...[schemas, relations, columns, indexes, constraints, triggers, functions, types],
   ...others,

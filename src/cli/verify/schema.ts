@@ -63,8 +63,8 @@ FROM pg_depend WHERE deptype = 'e'`;
 async function extensionMembers(client: Snapshot['client']): Promise<(object: string) => boolean> {
   const { rows } = await client.query<{ name: string | null }>(EXTENSION_MEMBERS);
   const names = new Set(rows.map(({ name }) => name));
-  // `object` begins with its kind, which can be several words, so try the text after each space as the name. For a
-  // column, also try the name of its table.
+  // `object` is a kind followed by a name, such as `materialized view public.v`. The kind can have several words, so
+  // try the text after each space as the name. For a column, also try the name of its table.
   return (object) =>
     [...object.matchAll(/ /g)]
       .map(({ index }) => object.slice(index + 1))
@@ -79,8 +79,9 @@ async function majorOf({ client }: Snapshot): Promise<number> {
 }
 
 /**
- * Removes the parts of a definition that differ between major versions: the MAINTAIN privilege (m), which PostgreSQL 17
- * added, and name qualifiers, which PostgreSQL 16 and later omit from the columns of a view.
+ * Removes the parts of a definition that differ between major versions:
+ * - the MAINTAIN privilege (`m` in an ACL), which PostgreSQL 17 added
+ * - qualifiers, such as `t.` in `t.a`, which PostgreSQL 16 and later omit from the columns of a view
  */
 function normalizeAcrossVersions(definition: string): string {
   return definition

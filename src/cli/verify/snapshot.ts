@@ -12,7 +12,7 @@ import type { Target } from './targets.ts';
 export interface Snapshot {
   readonly name: string;
   readonly client: pg.Client;
-  /** The log entries that the node has committed, from the committers' replication origins of all databases. */
+  /** The log entries that the node has committed in any database, according to its replication origins. */
   readonly committed: CommitProgress;
   /** A second connection, outside a transaction, which sees the catalogs as they are now. */
   readonly second: pg.Client;
@@ -41,11 +41,14 @@ export class Interrupted extends Error {
 }
 
 /**
- * The clients that have lost their connection. They are tracked because their later queries fail without an SQLSTATE.
+ * The clients that have lost their connection. A query on such a client fails without an SQLSTATE, so the error alone
+ * does not show the cause.
  */
 const lost = new WeakSet<pg.Client>();
 
-/** Wraps the error of a terminated connection in `Interrupted`, so that `verify` retries. Returns others unchanged. */
+/**
+ * Returns an `Interrupted` error if a connection was terminated, so that `verify` retries. Otherwise returns `cause`.
+ */
 export function explainFailure(snapshots: readonly Snapshot[], cause: unknown): unknown {
   const isLost = snapshots.some(({ client, second }) => lost.has(client) || lost.has(second));
   if (!isLost && errorCode(cause) !== '57P01') return cause;

@@ -4,8 +4,9 @@ import type { Snapshot } from './snapshot.ts';
 import { byNode } from './tables.ts';
 
 /**
- * The additional lag, in bytes, that is allowed for the slots of databases other than the first. The proxy suspends
- * reading those slots while their databases are idle (replication/decode/live-reader.ts).
+ * The lag, in bytes, that a replication slot may have beyond --max-slot-lag, because the proxy stops reading the slot
+ * of an idle database (replication/decode/live-reader.ts). This does not apply to the first database, whose slot is
+ * always read.
  */
 const IDLE_SLOT_LAG = 1024 ** 3;
 

@@ -21,8 +21,8 @@ const MAX_BUCKETS = 65_536;
 const BUCKETS_READ = 16;
 
 /**
- * Lists the relations to compare: ordinary tables, including leaf partitions, materialized views, and the two catalogs
- * with the contents and the metadata of large objects.
+ * Lists the relations to compare: ordinary tables (including leaf partitions), materialized views, and the two catalogs
+ * that store large objects.
  */
 const TABLES = `
 SELECT format('%I.%I', n.nspname, c.relname) AS name, c.relpersistence = 'u' AS unlogged, c.relkind AS kind,
@@ -98,9 +98,9 @@ async function digestAll(
 }
 
 /**
- * Computes a table's digest from two sums of independent 64-bit row hashes, which collide with a probability of 2^-128.
- * A sum does not depend on row order and, unlike XOR, distinguishes one row from three identical rows. The "C"
- * collation of `t` makes the hashes the same on every server.
+ * Computes a table's digest. Each row is hashed with two seeds, and the 64-bit hashes are summed for each seed, so the
+ * probability of a collision is 2^-128. A sum does not depend on row order and, unlike XOR, does not let identical rows
+ * cancel out. The row text `t` has the "C" collation, so that its hash is the same on every server.
  */
 async function digest(snapshot: Snapshot, table: Table): Promise<Digest> {
   const rows = await queryRows<'rows' | 'a' | 'b'>(
@@ -113,7 +113,10 @@ async function digest(snapshot: Snapshot, table: Table): Promise<Digest> {
   return { rows: Number(count), text: `${count} rows, digest ${a}/${b}` };
 }
 
-/** Finds the rows that differ. Sums are compared per hash bucket first, so that only a few rows must be fetched. */
+/**
+ * Finds the rows that differ between the nodes. To avoid fetching the whole table, the rows are divided into buckets by
+ * hash, and only the buckets whose checksums differ are fetched.
+ */
 async function differingRows(
   snapshots: readonly Snapshot[],
   tables: readonly Table[],

@@ -13,7 +13,7 @@ export interface Target {
 
 export interface Targets {
   readonly targets: readonly Target[];
-  /** The databases, in the format of the `databases` setting. The first element is always a plain name. */
+  /** The databases, as in the `databases` setting. The first element is always a database name, never a pattern. */
   readonly databases: readonly string[];
   /** Whether the targets are the nodes of a cluster, which may replicate more databases than `databases` lists. */
   readonly isCluster: boolean;
