@@ -259,7 +259,7 @@ describe.runIf(has('redis-server'))('a Redis with a password and TLS', () => {
       await open({ url: url.replace('//', '//default:pass%20word@'), caFile: cert });
       await expect(open({ password: 'wrong', caFile: cert })).rejects.toMatchObject({
         name: 'RefereeRefused',
-        cure: expect.stringContaining('referee.password_file') as string,
+        fix: expect.stringContaining('referee.password_file') as string,
       });
       await expect(open({ password: 'pass word' })).rejects.toThrow(/certificate/);
       expect(nameOf(url.replace('//', '//default:pass%20word@'))).toBe(`127.0.0.1:${tlsPort}/3`);
