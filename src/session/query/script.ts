@@ -47,11 +47,12 @@ const IN_FAILED_TRANSACTION = new PgError(
 
 /** Consecutive statements of the client's Query that are sent to the server together. */
 interface Part {
-  /** The kind of the part's first statement. */
-  readonly kind: StatementKind;
+  /** The kind of the statement that needs most from the proxy. That is a write, or else a read, or else a SET. */
+  kind: StatementKind;
   /** The kind of the last statement in this part that may write, or `kind` if no statement may. */
   writer: StatementKind;
-  readonly setsReads: boolean;
+  /** True if the part's last statement may change a setting such as multimaster.read_level. */
+  setsReads: boolean;
   /** The number of characters that precede the part in the Query, if known. */
   readonly before: number | undefined;
   readonly start: number;
@@ -184,7 +185,7 @@ export class Script {
         return;
       }
     }
-    if (changesReads(kind) || part.setsReads) reads.expectChange();
+    if (part.setsReads) reads.expectChange();
     else if (!isPlain(kind)) reads.expectTransactionControl();
     if (!(yield* this.#lease(part)) || !(yield* this.#block.tables(kind))) return;
     const cancelled = yield* sequencesFor(this.#context, sequenceTargets(kind, this.#text, part.start, part.end));
@@ -406,12 +407,16 @@ export class Script {
 /** Joins adjacent statements that need no special handling into one part, including the text between them. */
 function joinPlain(statements: readonly Statement[]): Part[] {
   const parts: Part[] = [];
-  for (const { kind, setsReads, before, start, end, locks } of statements) {
+  for (const statement of statements) {
+    const { kind, before, start, end, locks } = statement;
+    const setsReads = statement.setsReads || changesReads(kind);
     const last = parts.at(-1);
     // Do not join a statement to one that changes a setting such as multimaster.read_level. The proxy must apply the
     // new value between the two.
-    if (last !== undefined && isPlain(kind) && isPlain(last.kind) && !changesReads(last.kind) && !last.setsReads) {
+    if (last !== undefined && isPlain(kind) && isPlain(last.kind) && !last.setsReads) {
       last.end = end;
+      last.setsReads = setsReads;
+      if (last.onlySets || (kind.type === 'write' && last.kind.type !== 'write')) last.kind = kind;
       if (kind.type === 'write') last.writer = kind;
       last.locks ||= locks;
       last.onlySets &&= isSetting(kind);

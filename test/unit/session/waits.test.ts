@@ -340,3 +340,18 @@ it('the statement after a refused query of pg_prepared_xacts waits for its own r
   await bench.say(send.query('SELECT 1'));
   expect(barrier).toHaveBeenCalledOnce();
 });
+
+it.for([
+  'SELECT 1; SET multimaster.read_level = strict; SELECT 2',
+  "SELECT 1; SELECT set_config('multimaster.read_level', 'strict', false); SELECT 2",
+  'SET work_mem = 64; SET multimaster.read_level = strict; SELECT 2',
+  'SET multimaster.read_level = strict; SET work_mem = 64; SELECT 2',
+  'BEGIN; SELECT 1; SET LOCAL multimaster.read_level = strict; SET LOCAL work_mem = 64; SELECT 2; COMMIT',
+])('the last SELECT waits for the read barrier in: %s', async (sql) => {
+  const bench = new Bench();
+  for (const [name, value] of Object.entries({ read_level: 'strict', read_after: '', write_lease: 'on' }))
+    bench.server.rows.set(`SHOW multimaster.${name}`, [value]);
+  const barrier = vi.spyOn(bench.options.commits.reads, 'wait');
+  await bench.say(send.query(sql));
+  expect(barrier).toHaveBeenCalledOnce();
+});
