@@ -120,8 +120,8 @@ export class Invitations {
   }
 
   /**
-   * Adds the node that the query describes. Returns false if automatic joining is off, or the query does not sign the
-   * current challenge. Rejects with the reason if the node cannot be added.
+   * Adds the node that the URL's query string describes. Returns false if automatic joining is off, or if the query
+   * string lacks a valid signature of the current challenge. Rejects with the reason if the node cannot be added.
    */
   async addNode(query: string): Promise<boolean> {
     const { cluster, admin } = this.#config;

@@ -46,7 +46,8 @@ export function indexAtTime(events: Iterable<WalEvent>, time: Date): number {
   let isCovered = false;
   for (const event of inLogOrder(events)) {
     const isLater = timeOf(event) > time.getTime();
-    // Any event after `time` proves that the WAL reaches far enough. A restore point suffices if no commit follows.
+    // Any event after `time` proves that the WAL covers `time`. The event need not be a commit; a restore point counts
+    // too.
     isCovered ||= isLater;
     highest = event.index;
     if (event.kind === 'entry' && event.time <= time) lastDatedBefore = event;

@@ -21,8 +21,8 @@ export interface DdlStatement {
 }
 
 /**
- * A transaction numbers its top-level schema statements in steps of this size; the number is the statement's ordinal.
- * Replay uses the numbers in between for schema statements that ran inside functions and triggers.
+ * Each schema statement has an _ordinal_: its number within its transaction. The ordinals of top-level statements are
+ * this far apart. Replay uses the numbers in between for schema statements that ran inside functions and triggers.
  */
 export const ORDINAL_STEP = 2 ** 30;
 

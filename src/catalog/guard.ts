@@ -20,8 +20,8 @@ export async function switchGuard(query: Query, proxy: string | undefined): Prom
 }
 
 /**
- * Adds or drops the guard's trigger on every table that needs it, one table at a time. Returns the number of tables
- * that were locked and must be retried. A transaction in doubt keeps its table locks until it is resolved.
+ * Adds or drops the guard's trigger on every table that needs it, one table at a time. Skips tables that another
+ * transaction has locked, such as a transaction in doubt. Returns the number of skipped tables, which must be retried.
  */
 export async function fixGuard(query: Query): Promise<number> {
   const { rows } = await query<{ oid: number }>('SELECT u::pg_catalog.oid AS oid FROM multimaster.unguarded() u');

@@ -229,8 +229,8 @@ async function ensurePublication(client: ClientBase): Promise<void> {
  * Sets up existing tables and sequences for replication, as the event triggers do for new ones.
  *
  * `isNewNode` is true at the first installation, and after the node ID or the server has changed. Sequences are then
- * also advanced past the values in their tables, because copied data can contain values that this node has generated
- * while lacking the sequences' positions.
+ * also advanced past the values in their tables. The reason is that copied data can contain values that this node once
+ * generated, but not the positions that its sequences had reached.
  *
  * If `isNewNode` is false, only catalogs are read, to avoid a deadlock: a transaction in doubt may hold a lock on any
  * table or sequence, and may be unable to finish until the proxy has started.

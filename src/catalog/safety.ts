@@ -42,7 +42,10 @@ interface FunctionRow {
   readonly body: string | null;
 }
 
-/** The first OID of user-defined objects. Built-in objects need no analysis, and would take most of the time. */
+/**
+ * The first OID of user-defined objects. The queries skip lower OIDs: built-in objects need no analysis, and reading
+ * them would take most of the queries' time.
+ */
 const FIRST_USER_OID = 16_384;
 
 /** Lists the user-defined functions. An aggregate is volatile if one of its user-defined support functions is. */

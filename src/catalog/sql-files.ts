@@ -5,8 +5,8 @@ import { fileURLToPath } from 'node:url';
 const HINT = 'install or build pgmm again';
 
 /**
- * Returns the text of each file. A truncated file can still be valid SQL, so the files of a build must match the
- * checksums that packaging/copy-sql.mjs has recorded.
+ * Returns the text of each file. In a built package, each file must match the checksum that packaging/copy-sql.mjs has
+ * recorded. Truncation could otherwise go unnoticed, because a truncated file can still be valid SQL.
  */
 export function readSqlFiles(
   folder: URL,

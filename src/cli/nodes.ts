@@ -64,8 +64,8 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
   const differs = changesBetween(config, next).length > 0;
   const isMoved = differs && next.nodes.length === config.nodes.length;
   if (isMoved && !replace) throw new Error(`${file} has another entry for node ${id}: --replace overwrites it`);
-  // Ask the running proxy whether the change is safe before writing it to the file. If the proxy restarted, it would
-  // use the file's node list without that check.
+  // Ask the running proxy whether the change is safe, and only then write it to the file. If the file were written
+  // first and the proxy then restarted, it would adopt the new node list unchecked.
   if (differs && !isMoved) await untilAgreed(config, id, entry === undefined, options.wait, print);
   const ids = next.nodes.map((one) => one.id).join(', ');
   if (dryRun) {

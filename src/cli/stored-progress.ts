@@ -26,9 +26,9 @@ WHERE pg_catalog.starts_with(o.roname, 'pgmm_commit_')`;
 /**
  * Reads which log entries this node's PostgreSQL has committed, from the positions of its replication origins.
  *
- * From PostgreSQL 16, an aborted transaction also advances its replication origin. In that case, the position from
- * before the abort is used. Unlike `settleLentOrigins`, this function does not correct the position on the server, so
- * it is safe in a dry run and while the proxy is running.
+ * From PostgreSQL 16 on, even an aborted transaction advances its replication origin. For such an origin, this function
+ * returns the position from before the abort. It does not write that position back to the server, which
+ * `settleLentOrigins` does. So it is safe in a dry run, and when the proxy is running.
  */
 export async function readStoredProgress(config: Config): Promise<CommitProgress> {
   const { rows } = await inDatabase(config, firstDatabase(config), (client) => client.ask<Origin>(ORIGINS));

@@ -34,8 +34,8 @@ const FILE = 'bypasses.json';
 const SAVE_AFTER = 1000;
 
 /**
- * Tracks the writes that have bypassed the proxy since this node's last reclone, and the lost WAL that could have
- * contained more. The state is stored in `data_dir`, because a restart does not undo such writes.
+ * Tracks the writes that have bypassed the proxy since this node's last reclone. Also tracks WAL that was lost before
+ * it could be scanned for such writes. The state is stored in `data_dir`, because a restart does not undo the writes.
  *
  * The first bypass is saved before the replication slot advances past it. A failed save is retried every second. The
  * count is approximate: the file may lag by a second, and a bypass that is decoded again after a crash counts twice.

@@ -8,9 +8,9 @@ type Bounds = NonNullable<LogSnapshot['commitClocks']>;
 
 const CHECKPOINTS_PER_STEP = 16;
 /**
- * About a year, in the units of a gid's clock reading. The highest committed reading is tracked separately for each
- * such period. Transactions under the write lease are backdated by ten years, so a single maximum would prove nothing
- * about them.
+ * About a year, in the units of a gid's clock reading. CompactedCommits keeps the highest committed reading, to prove
+ * that a gid with a higher reading was not committed. Gids under the write lease are backdated by ten years, so they
+ * would always be below an overall maximum. Each period therefore has its own maximum.
  */
 const PERIOD = 2 ** 45;
 
@@ -27,8 +27,8 @@ const covers = (bound: number, clock: number): boolean =>
 export class CompactedCommits {
   readonly #bounds: Map<NodeId, Bounds[number]>;
   /**
-   * Copies of `#bounds` as of earlier log indexes. The log retains some entries before its snapshot, and `excludes`
-   * needs the values from where those retained entries begin.
+   * Copies of `#bounds` as of earlier log indexes. `excludes` needs the bounds as of the log's first entry. That entry
+   * is older than the snapshot, because compaction keeps some of the entries that the snapshot covers.
    */
   readonly #checkpoints: { readonly index: number; readonly bounds: Bounds }[];
   readonly #interval: number;

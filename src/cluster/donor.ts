@@ -52,8 +52,9 @@ export class Donor {
     const { id } = request;
     try {
       const isSent = await sendBulk(to, { id, ...(await replica.readHistory(to, request)) });
-      // The reply was not sent, so the peer will repeat its request. Reset the peer's read position now, because an
-      // older proxy does not ask for that, and would miss the transactions of this reply.
+      // If the reply was not sent, the peer will repeat its request. Reading has already advanced the peer's position
+      // in the history, so reset it. An older proxy does not request that reset itself, and would miss the transactions
+      // of the lost reply.
       if (!isSent) replica.forgetHistory(to, request.database);
     } catch (error) {
       const { name, message, committed: dropped } = error as Error & { committed?: LogIndex };

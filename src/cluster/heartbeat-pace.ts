@@ -6,7 +6,7 @@ export type HeartbeatState = Omit<Heartbeat, 'clock'>;
 /** The number of heartbeats that an idle node sends within `heartbeat.timeout`. */
 const BEATS_PER_TIMEOUT = 8;
 
-/** The fraction of the heartbeat interval after which an idle node that is awake anyway sends its heartbeat early. */
+/** An idle node sends its heartbeat early if another event wakes the process after this fraction of the interval. */
 const NEARLY_DUE_FRACTION = 0.7;
 
 /** The number of ticks without activity after which a node counts as idle, and ticks less often. */
@@ -42,8 +42,8 @@ export class HeartbeatPace {
   }
 
   /**
-   * Whether this node is idle and its next heartbeat is due soon. If the node is awake anyway, sending the heartbeat
-   * now saves a wakeup.
+   * Whether this node is idle and its next heartbeat is due soon. If another event has woken the process, it can send
+   * the heartbeat early and save a timer wakeup.
    */
   isNearlyDue(now: number): boolean {
     return this.isIdle && now - this.#lastSentAt >= this.#maxInterval * NEARLY_DUE_FRACTION;

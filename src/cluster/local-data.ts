@@ -46,8 +46,8 @@ export interface LocalDataOptions {
   readonly fetchTimeout: number;
   readonly bypasses: Pick<BypassRecord, 'isEmpty' | 'add' | 'addUnseen'>;
   /**
-   * During a reclone, returns the log index after which peers must retain their history, so that this node can catch up
-   * from the copy. That index can be below this node's committed index.
+   * During a reclone, returns a log index. Peers must retain their history after that index, so that this node can
+   * catch up once it has installed the copy. The index can be below this node's committed index.
    */
   readonly needed: () => LogIndex | undefined;
   readonly log: Logger;
@@ -162,8 +162,9 @@ export class LocalData implements ReplicaEvents {
   // ---- messages from peers
 
   /**
-   * Stores the changes of a transaction that a peer has announced, or where to fetch them. Call this before NodeCore
-   * gets the announcement, because NodeCore may request the replay immediately.
+   * Stores the changes of a transaction that a peer has announced. If the announcement does not contain them, stores
+   * where to fetch them. Call this before NodeCore gets the announcement, because NodeCore may request the replay
+   * immediately.
    */
   keepSource(from: NodeId, { gid, members, data }: Extract<PeerMessage, { t: 'announce' }>): void {
     if (this.#sources.has(gid)) return;
@@ -171,9 +172,8 @@ export class LocalData implements ReplicaEvents {
   }
 
   /**
-   * Drops the changes that `keepSource` stored if the transaction will not be replayed, because nothing else would free
-   * them. For example, a node that is not a member ignores announced transactions; they are announced again at its
-   * admission.
+   * If the transaction will not be replayed, drops the changes that `keepSource` stored, which would otherwise leak.
+   * For example, a node that is not a member ignores announced transactions; they are announced again at its admission.
    */
   dropUnused(gid: Gid): void {
     const state = this.#options.node().core.participant.state(gid);
@@ -296,7 +296,10 @@ export class LocalData implements ReplicaEvents {
   }
 }
 
-/** Returns this node's role in a transaction. The role names the fault points, at which tests can kill the proxy. */
+/**
+ * Returns this node's role in a transaction. The role is a prefix in the names of fault points, the places at which
+ * tests can kill the proxy.
+ */
 export function roleIn(gid: Gid, self: NodeId): 'coordinator' | 'participant' {
   return parseGid(gid)?.node === self ? 'coordinator' : 'participant';
 }

@@ -68,7 +68,9 @@ export type PeerMessage =
   | ComparisonMessage
   | NodeReport
   | VotingRightMessage
-  /** Asks the leader for a voting right for the sender's new log. `memory` is the name of that log. */
+  /**
+   * Asks the leader to grant the sender its voting right. The sender has a new decision log, which `memory` identifies.
+   */
   | { readonly t: 'let-in'; readonly memory: string }
   | OutcomeMessage
   /**
@@ -85,7 +87,8 @@ export type PeerMessage =
       /** Whether to list the transactions without their changes. */
       readonly headersOnly: boolean;
       /**
-       * Whether the donor must restart at `after`, because its earlier replies may be lost. Not sent by older versions.
+       * Whether the donor must send its history again from `after`, because its earlier replies may have been lost. Not
+       * sent by older versions.
        */
       readonly fresh?: boolean;
     }
@@ -134,8 +137,8 @@ export type LeaseMessage =
     };
 
 /**
- * Asks a peer which of its transactions hold table locks that conflict with a migration, and carries the reply
- * (lease/table-users.ts). Sent from protocol version 10 on.
+ * The request and reply by which a node learns which of a peer's transactions hold table locks that conflict with a
+ * migration (lease/table-users.ts). Sent from protocol version 10 on.
  */
 export type TableUsersMessage =
   | {

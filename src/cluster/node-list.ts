@@ -11,8 +11,8 @@ export interface NodeListOptions {
   readonly lastHeartbeatOf: (node: NodeId) => Heartbeat | undefined;
   readonly isUp: (node: NodeId) => boolean;
   /**
-   * Whether a new node has received its data, or is a witness. Until then its vote is unreliable, because it has to
-   * restart to install the data.
+   * Whether a new node has received its data, or is a witness. A node that still waits for its data must restart to
+   * install it, so the cluster cannot rely on that node for a majority yet.
    */
   readonly hasJoined: (node: NodeId) => boolean;
   /** Whether a node stores data but is not a member, and may therefore lack commits. */
@@ -46,8 +46,9 @@ export class NodeList {
   readonly #options: NodeListOptions;
   #voters: readonly NodeId[];
   /**
-   * `lists` joins the voter lists of all nodes, to detect a change in any of them. `decided` is the highest decided log
-   * index at the last such change. All remaining nodes must reach it before a node is removed.
+   * `lists` is the concatenation of all nodes' voter lists, used to detect a change in any of them. `decided` is the
+   * highest log index that was decided at the last such change. A node can be removed only when all remaining nodes
+   * have the log up to that index.
    */
   #seen = { lists: '', decided: 0 };
   /** The list of configured nodes that was last passed to Raft. */
@@ -68,7 +69,10 @@ export class NodeList {
     return this.#options.configured().find((node) => !this.#voters.includes(node));
   }
 
-  /** Returns the reason why `node` cannot be added or, with `leaves`, removed. Undefined if the change is allowed. */
+  /**
+   * Returns the reason why `node` cannot be added, or why it cannot be removed if `leaves` is true. Undefined if the
+   * change is allowed.
+   */
   objection(node: NodeId, leaves = false): string | undefined {
     if (leaves) return this.#objectionToLeaving(node);
     const { configured } = this.#options;
@@ -132,9 +136,9 @@ export class NodeList {
   }
 
   /**
-   * Whether a node with a new log may get the voting right. All other voters must list the node, because a member that
-   * is unknown to a peer would block that peer's writes. If the node was already a voter, unreachable peers need not
-   * confirm it.
+   * Whether a node that is new, or has lost its log, may get the voting right. All other voters must have the node in
+   * their configuration, because a member that is unknown to a peer would block that peer's writes. If the node was
+   * already a voter, unreachable peers are assumed to know it.
    */
   mayGrantVotingRight(node: NodeId): boolean {
     const isNew = !this.#voters.includes(node);

@@ -15,7 +15,8 @@ export interface NodeReportsOptions {
 }
 
 /**
- * The interval at which PostgreSQL's settings are read again and even an unchanged report is resent, in milliseconds.
+ * Milliseconds between refreshes. A refresh reads PostgreSQL's settings again, and resends the report even if it is
+ * unchanged.
  */
 const REFRESH = 10_000;
 
@@ -46,7 +47,7 @@ export class NodeReports {
     this.#received.set(from, report);
   }
 
-  /** Sends this node's report to each peer that lacks its current contents. Called periodically. */
+  /** Sends this node's report to each peer that has not been sent the current version. Called periodically. */
   publish(): void {
     const now = performance.now();
     if (now - this.#refreshedAt >= REFRESH) this.#refresh(now);

@@ -116,8 +116,8 @@ export class ClusterNode implements LocalNode {
   }
 
   /**
-   * Makes an idle node, which ticks less often, tick every `heartbeat.interval` again. Any event other than a tick or
-   * heartbeat may need a prompt follow-up.
+   * Restores the normal tick rate, `heartbeat.interval`, if the node has slowed down because it was idle. Called for
+   * every event except ticks and heartbeats, because the event may leave work for the next tick.
    */
   #wake(): void {
     const wasIdle = this.#heartbeatPace.isIdle;
@@ -128,8 +128,8 @@ export class ClusterNode implements LocalNode {
   }
 
   /**
-   * Called after a Raft message. Sends an idle node's heartbeat now if it is due soon, so that it shares a wakeup and a
-   * write with Raft's own traffic.
+   * Called after a Raft message. If this node is idle and its heartbeat is due soon, sends the heartbeat now, along
+   * with Raft's traffic. That saves a separate timer wakeup and socket write.
    */
   #piggybackHeartbeat(): void {
     if (this.#ticker === undefined || !this.#heartbeatPace.isNearlyDue(performance.now())) return;

@@ -24,7 +24,7 @@ export interface OpenLocks {
 export interface Replica {
   /** The reason why PostgreSQL is unusable, for operators. Undefined while it is usable. */
   readonly problem: string | undefined;
-  /** The keys of the coordinated databases. */
+  /** The keys (permanent identifiers) of the databases that belong to the cluster. */
   readonly databases: readonly string[];
   /** Runs COMMIT PREPARED, strictly in the order of the calls. */
   commit(entry: DueCommit): void;
@@ -80,11 +80,14 @@ export interface Replica {
   forgetHistory(reader: NodeId, database: string): void;
 }
 
-/** The subset of ClusterNode that its components, such as LocalData, call. */
+/**
+ * Gives access to this node's state machine (`core`), and passes events to it. ClusterNode implements this interface.
+ * Classes such as LocalData use the interface, so that they do not depend on all of ClusterNode.
+ */
 export interface LocalNode {
   readonly core: NodeCore;
   readonly clock: HybridClock;
-  /** While there is no leader, describes any missing voting right that may be the cause. */
+  /** If there is no leader, and the cause may be that a voter has no voting right, a description of that problem. */
   readonly votingRightProblem: string | undefined;
   step(event: NodeEvent): void;
   onPostgres(event: Extract<NodeEvent, { type: 'postgres-up' | 'postgres-down' }>): void;

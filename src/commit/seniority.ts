@@ -14,13 +14,19 @@ export function seniority(senior: Gid | undefined, now: number): number | undefi
   return clock !== undefined && now - clock < SENIORITY ? clock : undefined;
 }
 
-/** A transaction under the write lease is backdated by ten years, so that it wins against all without the lease. */
+/**
+ * The gid of a transaction under the write lease is backdated by ten years. The older transaction wins a conflict, so a
+ * transaction with the lease always beats a transaction without it.
+ */
 const HEAD_START = 10 * 365 * 86_400_000 * STEPS;
 
 /** Returns the clock value, and thus the conflict priority, for the gid of a new transaction. */
 export const priorityOf = (now: number, senior: Gid | undefined, isLeased: boolean): number =>
   isLeased ? Math.max(0, now - HEAD_START) : (seniority(senior, now) ?? now);
 
-/** Whether the gid is backdated, which marks a transaction under the write lease. `wall` is now, in milliseconds. */
+/**
+ * Whether a transaction runs under the write lease, in which case the clock value in its gid is backdated by
+ * HEAD_START. `wall` is the current time in milliseconds.
+ */
 export const isLeased = (gid: Gid, wall: number): boolean =>
   wall * STEPS - (parseGid(gid)?.clock ?? Infinity) > HEAD_START / 2;

@@ -8,7 +8,7 @@ import type { ChunkReader } from './chunk-reader.ts';
 import { compareChunk, type RangeReaders } from './compare-chunk.ts';
 import type { PeerDigests } from './peer-digests.ts';
 
-/** An object in which another node differs from this one. */
+/** A database object whose rows or definition differ between this node and another node. */
 export interface Difference {
   readonly database: string;
   /** The object's type and name, such as `table public.t` or `function public.f()`. */
@@ -82,8 +82,8 @@ export class Comparison {
   async #run(): Promise<never> {
     const progress = this.#options.bookmark.read() ?? { pausedAt: Date.now() };
     await this.#waitUntil(() => true);
-    // A pass over the databases that a restart interrupted is completed first. The differences that it had found before
-    // the restart are lost, so the loop below then begins a full pass without waiting.
+    // If a restart interrupted a pass over the databases, finish that pass first. The differences found before the
+    // restart are lost, so the loop below then begins a full pass without waiting.
     await ('pausedAt' in progress ? this.#awaitPass(progress.pausedAt) : this.#pass(progress));
     for (;;) {
       this.#last = await this.#pass();

@@ -133,7 +133,10 @@ export interface Change {
   readonly due: TakesEffect;
   /** Writes the new value into the running configuration. */
   readonly apply: () => void;
-  /** The node that this change adds to `nodes`. Despite `due`, cluster/node-list.ts may add it without a restart. */
+  /**
+   * The node that this change adds to `nodes`. Although `due` is `restart`, cluster/node-list.ts may be able to add the
+   * node to the running proxy.
+   */
   readonly adds?: NodeId;
   /** The node that this change removes from `nodes`, possibly without a restart. */
   readonly removes?: NodeId;

@@ -15,8 +15,8 @@ export const DEFAULTS = {
   databases: ['postgres'],
   nodes: { witness: false },
   /**
-   * A short timeout suffices. While both nodes are up, no commit waits for the referee. While one is down, the other
-   * steps down as leader anyway if the referee is silent for an election timeout.
+   * A longer timeout would not help. If both nodes are up, no commit waits for the referee. If only one is up, it steps
+   * down as leader as soon as the referee has been silent for an election timeout.
    */
   referee: { timeout: '1s', trust_settings: false },
   /** The timeout is twenty intervals, so that a pause for garbage collection does not get a node excluded. */
@@ -27,7 +27,7 @@ export const DEFAULTS = {
   member: { vote_timeout: '10s' },
   /**
    * - `order`: with `strict`, no reader on any node sees commits out of order.
-   * - `committers`: applies only to `relaxed` order, where four get most of the benefit of sharing fsyncs.
+   * - `committers`: applies only to `relaxed` order. Concurrent commits share fsyncs, but more than four gain little.
    */
   commit: { decision_timeout: '30s', visible: 'everywhere', order: 'strict', committers: 4 },
   /**
@@ -43,7 +43,10 @@ export const DEFAULTS = {
    * The commands that write a new file turn the guard on.
    */
   guard: 'off',
-  /** `share` is a percentage of one processor's time. One percent compares about a hundred million rows a day. */
+  /**
+   * `share` is the percentage of one CPU that is spent on comparing the nodes' data. At 1%, about a hundred million
+   * rows are compared per day.
+   */
   comparison: { share: 1, interval: '30min' },
   /**
    * - `sessions`: concurrent replays share fsyncs, but more than eight gain little.
@@ -52,13 +55,15 @@ export const DEFAULTS = {
    */
   apply: { sessions: 8, statement_cache: 200, conflict_check_after: '2ms' },
   /**
-   * - `slice`: moving the lease to another node costs about as much time as one commit.
-   * - `patience`: most application transactions take less than a second, even under load.
+   * - `slice`: how long a node may keep starting transactions on rows that another node waits for. Each switch to
+   *   another node costs about as much time as one commit.
+   * - `patience`: how long an idle transaction may delay other nodes. Most application transactions take less than a
+   *   second, even under load.
    */
   lease: { enabled: true, slice: '40ms', patience: '1s' },
   /**
-   * Clients that lost a conflict queue up to retry one at a time. That rarely takes more than 100 ms, unless a client
-   * ahead in the queue is idle.
+   * Clients that lost a conflict retry one at a time, and `retry_patience` limits their wait in that queue. The wait
+   * rarely exceeds 100 ms, unless a client ahead in the queue is idle.
    */
   conflicts: { retry_patience: '2s' },
   spool: { memory: '64MB', inline: '256kB' },

@@ -86,7 +86,9 @@ export class RaftNode {
   /** The effects that await execution. They accumulate only when a handler calls back into the node. */
   #effects: Effects[] = [];
   #carryingOut = false;
-  /** The highest `seq` that storage has confirmed but that is not yet passed to the core, or 0 if there is none. */
+  /**
+   * The sequence number of the last storage request that has become durable, until the Raft core is told. Otherwise 0.
+   */
   #confirmed = 0;
   #reads = new Map<number, PendingRead>();
   #nextRead = 1;
@@ -147,7 +149,7 @@ export class RaftNode {
 
   /**
    * Resolves with a read index once a majority has confirmed this node's leadership. Rejects with ReadRefused if the
-   * node is not a ready leader, is overloaded, or steps down first.
+   * node is not the leader, has yet to apply the first entry of its term, is overloaded, or steps down first.
    */
   readIndex(): Promise<LogIndex> {
     return new Promise((resolve, reject) => {

@@ -1,7 +1,7 @@
 /** The limits, in milliseconds, on how long a sync may block the event loop: on average, and in a single call. */
 const MEAN_LIMIT = 0.5;
 const SINGLE_LIMIT = 5;
-/** The number of syncs that use the thread pool after a limit was exceeded, before the event loop is tried again. */
+/** After either limit is exceeded, this many syncs run in the thread pool. Then the event loop is tried again. */
 const THREAD_POOL_SYNCS = 1000;
 /** The weight of the latest sync in the moving average. */
 const WEIGHT = 0.1;

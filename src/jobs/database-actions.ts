@@ -11,7 +11,7 @@ import type { WorkSession } from './work-session.ts';
 /**
  * A job that copies, drops, renames or moves a database has two phases, because the database may have clients:
  *
- * - `run`: each node waits until its clients have left, so that the database stops at the same log index everywhere.
+ * - `run`: each node waits until its clients have left, so that the database's last commit is the same on all nodes.
  * - `finish`: each node executes the statement.
  *
  * `ServerObjects.blockClients` makes new clients wait from the first phase until the job ends.
@@ -137,9 +137,9 @@ export const changeDatabase: Action = {
     }
     await vacate(session, name);
     try {
-      // Store the database's permanent key under its OID, so that it is found after the rename. Skip this if the new
-      // name is taken and the rename will fail: a stored key makes a database part of the cluster, even if the setting
-      // `databases` does not list it.
+      // Store the database's permanent key under its OID, so that the key is found after the rename. Skip this if the
+      // new name is taken, because the rename will then fail. A needlessly stored key would make the database part of
+      // the cluster, even if the setting `databases` does not list it.
       if (newName !== undefined && !(await exists(session, newName))) await session.server.recordKey(name);
       await session.runAsClient(command.statement);
       faultPoint('job.database-altered');

@@ -66,8 +66,8 @@ export async function waitUntilUnused(
   const began = performance.now();
   for (;;) {
     if (force) await terminateClientSessions(session, database);
-    // Count the proxy's own running transactions first, and the prepared transactions second. One of the former can end
-    // with an unknown outcome and stay prepared. In the opposite order, both counts could miss it.
+    // Count the proxy's own running transactions before the prepared transactions. A running transaction can end with
+    // an unknown outcome and stay prepared. If that happened between the two counts, the opposite order would miss it.
     const ownWrites = session.server.ownWritesIn(database);
     const [found] = await session.run<Users>(USERS, [database, String(node)]);
     const users = { ...found, prepared: found.prepared + session.server.clientPreparedIn(database) };
@@ -85,8 +85,9 @@ async function terminateClientSessions(session: WorkSession, database: string): 
 }
 
 /**
- * Disconnects all clients and the proxy from a database. Called once all nodes have agreed to the job. The proxy stays
- * connected while the database has prepared transactions, because it still has to commit or roll back each of them.
+ * Disconnects all clients and the proxy from a database. Called once all nodes have agreed to the job. The proxy
+ * disconnects only when no prepared transactions remain in the database, because it has to commit or roll back each of
+ * them.
  */
 export async function vacate(session: WorkSession, database: string): Promise<void> {
   const PREPARED = 'SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = $1 LIMIT 1';

@@ -9,8 +9,9 @@ import type { WorkSession } from './work-session.ts';
 /**
  * Runs CREATE INDEX CONCURRENTLY without giving a user's function the proxy's privileges.
  *
- * PostgreSQL builds the index in a security-restricted operation, which is safe, but parses the statement outside it.
- * Parsing calls a user's function in only one case: to read a string constant whose type contains a domain.
+ * PostgreSQL builds the index in a security-restricted operation, which is safe. Parsing the statement has no such
+ * protection. It can call a user's function in only one case: converting a string constant to a type that contains a
+ * domain runs the domain's constraints.
  *
  * A statement with string constants is therefore replaced by the output of pg_get_indexdef(), which names the type of
  * each constant. An event trigger then checks those types (catalog/sql/jobs/job-guard.sql).
@@ -62,7 +63,8 @@ export async function buildIndex(
     session.runAsClient(canonical, session.limits, {
       ...CONSTANT_SETTINGS,
       default_tablespace: tablespace,
-      // Before PostgreSQL 17, the functions of an index run under the client's search_path.
+      // Include the client's search_path: before PostgreSQL 17, the functions that an index calls use it to resolve
+      // names.
       search_path: ['pg_catalog', settings['search_path'] ?? OWN_SEARCH_PATH].filter((part) => part.trim()).join(', '),
     }),
   );
@@ -97,8 +99,9 @@ async function hasOrdinaryOwner(session: WorkSession, table: Relation | undefine
 /**
  * Marks the table as having user code, waits for the table's current writers, and then runs `build`.
  *
- * The proxy writes to a table as a superuser if the table has no user code. A transaction that checked this before the
- * mark was set would evaluate the new index's expressions as a superuser, so it must end before the build begins.
+ * The proxy writes to a table as a superuser if the table has no user code, such as functions in its indexes. A
+ * transaction that found no such code before the mark was set would evaluate the new index's expressions as a
+ * superuser, so it must end before the build begins.
  */
 async function withAnnouncement(session: WorkSession, guard: IndexGuard, build: () => Promise<unknown>): Promise<void> {
   try {
@@ -116,8 +119,9 @@ async function withAnnouncement(session: WorkSession, guard: IndexGuard, build: 
 }
 
 /**
- * Removes the mark by which a table counts as having user code during an index build. After the build, the catalogs
- * show whether the index has such code. The DELETE needs no condition, because a database runs one job at a time.
+ * Removes the row in multimaster.index_build that marks a table as having user code during an index build. The mark is
+ * no longer needed, because the catalogs now show whether the index has such code. The DELETE needs no condition,
+ * because a database runs one job at a time.
  */
 export async function endAnnouncement(session: WorkSession): Promise<void> {
   await session.run('DELETE FROM multimaster.index_build');

@@ -93,7 +93,8 @@ export async function tryIndex(run: Run, client: JobClient, table: Relation, sta
     ]);
     await runRestricted(run, client, onOtherTable(statement, copy));
     const tried = (await run<TriedIndex>(TRIED, [copy])).at(0);
-    // No index was created: the statement has IF NOT EXISTS, and gives the index the same name as the table.
+    // The statement succeeded without creating an index. That happens if it gives the index the table's own name, and
+    // IF NOT EXISTS suppresses the error.
     if (tried === undefined) throw new PgError('42P07', `relation "${table.name}" already exists`);
     return tried;
   } finally {

@@ -63,8 +63,8 @@ export async function invalidate(session: WorkSession, name: string): Promise<vo
 }
 
 /**
- * SQLSTATEs that mean that an index's table, column or function has been dropped. The index need not be created here
- * then, because that DROP has also removed it from the other nodes.
+ * The SQLSTATEs raised when an index's table, column or function has been dropped. That DROP has also removed the index
+ * from the other nodes, so this node need not create it.
  */
 const OBJECT_DROPPED = /^(?:42P01|3F000|42703|42883|42704)$/;
 /** SQLSTATEs that mean that the proxy refuses an index definition as unsafe, or the client does not own the table. */

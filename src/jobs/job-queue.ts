@@ -29,7 +29,10 @@ export interface JobQueueOptions {
   readonly log: Logger;
 }
 
-/** Milliseconds between polls while a job is unfinished: the membership may change, and a client may cancel. */
+/**
+ * Milliseconds between polls while a job is unfinished. Polling is needed to notice that the membership has changed, or
+ * that a client has cancelled the job.
+ */
 const POLL_INTERVAL = 1000;
 /** Milliseconds for which the connection stays open when there is no job. */
 const IDLE_TIMEOUT = 2000;
@@ -139,9 +142,9 @@ export class JobQueue {
   /**
    * Whether this node has completed the job's current phase, and so need not run it again.
    *
-   * A failed attempt counts as complete only on a member, because only a member can report the failure. Even there it
-   * counts only for FAILURE_RETRY_DELAY. The other nodes may have ended the job without this node's knowledge, and then
-   * the job must succeed here before later commits can be replayed.
+   * A failed attempt counts as complete only if this node is a member, because only a member can report the failure.
+   * Even a member tries again after FAILURE_RETRY_DELAY, in case the other nodes have finished the job without it. The
+   * job must then succeed here too, before later commits can be replayed.
    */
   #hasReached({ state, goal }: Job): boolean {
     if (state.goal !== goal) return false;

@@ -3,9 +3,9 @@ import type { Logger } from '../runtime/log.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 
 /**
- * Locks a table against schema changes while this node has done a job and other nodes have not. Otherwise a client
- * could, for example, drop the new index before every node has it. The lock is released early only if it blocks a
- * replay.
+ * Locks a table against schema changes from the time this node has done a job until the other nodes have done it too.
+ * Otherwise a client could, for example, drop the new index before every node has it. The lock is released early only
+ * if it blocks a replay.
  */
 export class JobTableLock implements ConflictVictim {
   readonly precedence = undefined;

@@ -16,9 +16,9 @@ const pause = (milliseconds: number): Promise<void> => new Promise((resolve) => 
 /**
  * Runs VACUUM FULL, CLUSTER or REINDEX one table at a time.
  *
- * Waiting for the table's lock can deadlock across nodes. The lock request here blocks the replay of a transaction,
- * while the same job on another node waits for that transaction to commit. Each attempt therefore waits only briefly,
- * and is retried after a random delay.
+ * Waiting for the table's lock can deadlock across nodes. On this node, a transaction's replay queues behind the job's
+ * lock request, so the transaction cannot commit. On another node, the job waits for that same transaction. Each
+ * attempt therefore waits only briefly, and is retried after a random delay.
  */
 export const rewrite: Action = {
   note: invalidIndexNote,

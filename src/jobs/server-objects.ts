@@ -7,7 +7,7 @@
 export interface ServerObjects {
   /** This node's ID, as it appears in gids. */
   readonly node: number;
-  /** Returns the key of a database, or undefined if the database is not part of the cluster. */
+  /** Returns a database's identifier in the decision log, or undefined if the database is not part of the cluster. */
   keyOf(name: string): string | undefined;
   /** Returns the number of client-prepared transactions in a database, whichever node they were prepared through. */
   clientPreparedIn(name: string): number;
@@ -29,7 +29,10 @@ export interface ServerObjects {
   reconnectTo(name: string): Promise<void>;
   /** Unregisters a database that is about to be dropped. Call `disconnectFrom` first. */
   forget(name: string): Promise<void>;
-  /** Stores the key of a database under its OID, so that the key survives a crash during a rename. */
+  /**
+   * Durably maps a database's OID to its key, the identifier in the decision log. The key can then be found after a
+   * crash during a rename, whichever name the database has.
+   */
   recordKey(name: string): Promise<void>;
   /** Records the new name of a database. Call `disconnectFrom` first, with the old name. */
   renamed(name: string, newName: string): Promise<void>;
@@ -40,9 +43,9 @@ export interface ServerObjects {
   /** Makes new clients of these databases wait. Each call replaces the previous list. */
   blockClients(names: readonly string[]): void;
   /**
-   * Runs `write`, one of the proxy's own transactions in a database. It first waits while new clients of the database
-   * are blocked. It rejects if the database was dropped meanwhile or the proxy has disconnected from it, because the
-   * proxy could then not finish the transaction.
+   * Runs `write`, one of the proxy's own transactions in a database. If `blockClients` has blocked the database, first
+   * waits until it is unblocked. Rejects if by then the database was dropped or the proxy has disconnected from it,
+   * because the proxy could not finish the transaction.
    */
   ownWrite<T>(key: string, write: () => Promise<T>): Promise<T>;
   /** Returns the number of `ownWrite` calls in progress in a database. */

@@ -5,7 +5,8 @@ import type { ServerObjects } from './server-objects.ts';
 
 /**
  * Validates a job on a database or tablespace before it is submitted. `current` is the client's database. In the
- * result, `finishes` means that the job has two phases: all nodes first close a database, and then run the statement.
+ * result, `finishes` means that the job has two phases. First, all nodes stop using the affected database. Then they
+ * run the statement.
  */
 export function prepareSharedJob(
   { action, shared }: JobStatement,

@@ -24,7 +24,10 @@ export interface Timeouts {
   readonly statement?: string;
 }
 
-/** The objects to check for user code: a table, with the types of an index's constants or the partition to detach. */
+/**
+ * The objects to check for user code. `types` are the data types of the constants in an index definition, and
+ * `partition` is the partition to detach from `table`.
+ */
 type Guard = { readonly table: string } & ({ readonly types: readonly string[] } | { readonly partition: string });
 
 const CANCELED = '57014';
@@ -145,8 +148,9 @@ export class WorkSession implements ConflictVictim {
   }
 
   /**
-   * Runs a statement under the client's role, with the timeouts in `limits`. The statement must not call a user's
-   * function outside a security-restricted operation, because that function could reset the session user.
+   * Runs a statement under the client's role, with the timeouts in `limits`. A user's function could reset the session
+   * user and so gain the proxy's privileges. The statement may therefore call such functions only inside a
+   * security-restricted operation, where PostgreSQL forbids that.
    */
   async runAsClient<Row extends pg.QueryResultRow>(
     sql: string,
@@ -213,5 +217,5 @@ export class WorkSession implements ConflictVictim {
 }
 
 async function end(client: ControlClient): Promise<void> {
-  await client.end().catch(() => undefined); // the connection is already closed
+  await client.end().catch(() => undefined); // fails only if the connection is already closed
 }

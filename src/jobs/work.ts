@@ -152,7 +152,8 @@ export class Work {
       const keeps = command.keepsInvalid === true && !TRANSIENT_ERRORS.test(failure.sqlstate);
       const left = (keeps ? await action.invalidIndexesLeft?.(session, this.#note) : undefined) ?? [];
       await action.undo(session, command, this.#note, namesOf(left));
-      // Stop maintaining these indexes at once. A unique one could otherwise reject rows that the other nodes accept.
+      // PostgreSQL may still update these invalid indexes on writes. Stop that at once, because a unique index could
+      // reject rows that the other nodes accept.
       for (const name of namesOf(left)) await invalidate(session, name);
       this.#invalidIndexes = left;
       return failure;

@@ -64,9 +64,10 @@ export interface Commits {
    */
   allocate(database: string, senior?: Gid, isLeased?: boolean): Gid;
   /**
-   * Queues a client whose transaction `senior` lost a conflict, so that the losers on this node retry one at a time.
-   * The client may retry once the returned slot is `granted`; if it has to wait, `wake` is called then. Returns
-   * undefined if the conflict was so long ago that the client need not queue.
+   * Queues a client that has lost a conflict, to limit how many such clients retry at once on this node. `senior` is
+   * the gid of the transaction that lost. The client may retry once the returned slot is `granted`. If it has to wait
+   * for the grant, `wake` is called when the wait ends. Returns undefined if the conflict was so long ago that the
+   * client need not queue.
    */
   enterRetryQueue(senior: Gid, wake: () => void): RetrySlot | undefined;
   /**
@@ -137,7 +138,7 @@ export interface LentOrigin {
  * (docs/internals/unprepared.md).
  */
 export interface UnpreparedTransaction {
-  /** The transaction ID in PostgreSQL. The committer lends its replication origin only to this transaction. */
+  /** The transaction ID in PostgreSQL. The committer lets only this transaction commit under its replication origin. */
   readonly xid: bigint;
   /** Queries PostgreSQL, and calls `isOpen` only if the reply shows that the transaction is still open. */
   confirm(isOpen: () => void): void;
@@ -156,8 +157,8 @@ export interface PendingCommit {
   readonly known?: Promise<void>;
   prepared(error: PgError | undefined): void;
   /**
-   * Aborts the transaction, but only if its replay is waiting for a table lock. With `after`, the replay may first wait
-   * for that many milliseconds.
+   * Aborts the transaction, but only if its replay is waiting for a table lock. `after` is the number of milliseconds
+   * for which the replay may wait before the abort.
    */
   interrupt(error: PgError, after?: number): void;
   /** Reports that the session of an unprepared transaction has ended. */

@@ -4,10 +4,11 @@ import type { Gid } from '../runtime/ids.ts';
 /** A local session whose transaction may have to be aborted because it blocks a replay. */
 export interface ConflictVictim {
   /**
-   * The open transaction's gid, while only the replay of an older transaction may abort it. This protection applies:
+   * The open transaction's gid, if the transaction is protected: only the replay of an older transaction may abort it.
+   * A transaction is protected:
    *
-   * - once the transaction has requested the write lease;
-   * - once it locks whole tables, except while it has been idle for more than a second.
+   * - once it has requested the write lease;
+   * - once it locks whole tables, but not when it has been idle for more than a second.
    *
    * If undefined, the transaction loses against every replay until it is prepared.
    */

@@ -12,14 +12,17 @@ export interface LeaseRequest {
 }
 
 /**
- * The state of a transaction's request that its node hold the write lease.
+ * The state of a transaction's request to make its own node the lease holder.
  *
  * - `granted`: the transaction may run. The node either holds the lease, or has given up trying to get it.
- * - `revoked`: the transaction has lost the lease while it was open.
+ * - `revoked`: the transaction lost the lease before it ended.
  */
 export type TicketState = 'waiting' | 'granted' | 'revoked';
 
-/** A transaction's request for the "whole lease": it waits until its own node is the lease holder. */
+/**
+ * A transaction's request for the whole lease rather than for individual scopes. The transaction waits until its own
+ * node is the lease holder.
+ */
 export interface LeaseTicket {
   readonly state: TicketState;
   /** Requests the lease again, after `state` has become `revoked`. */
@@ -73,13 +76,16 @@ export interface Lease {
   /** The value of `multimaster.write_lease` for sessions that do not set it. */
   readonly isDefault: boolean;
   /**
-   * False while some proxy is too old for the lease, or this node is the only member. SERIALIZABLE transactions use the
-   * lease regardless.
+   * False if any proxy's version is too old to support the lease, or if this node is the only member. SERIALIZABLE
+   * transactions use the lease even then.
    */
   readonly isAvailable: boolean;
   /** Undefined while some proxy is too old to coordinate migrations. */
   readonly migrations?: Migrations | undefined;
-  /** Undefined while some proxy is too old for scopes. Otherwise, only SERIALIZABLE transactions call `request`. */
+  /**
+   * Undefined as long as any proxy's version is too old to support scopes. When this is defined, transactions claim
+   * scopes through it, and only SERIALIZABLE transactions still call `request`.
+   */
   readonly claims?: Claims | undefined;
   /**
    * Checks whether a SERIALIZABLE transaction that has written may commit on this node. Returns the lease term for

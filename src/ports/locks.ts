@@ -13,7 +13,10 @@ export interface LockWait {
    * granted, but that the statement must run again, because another node may have held the lock while it ran.
    */
   readonly result: 'granted' | 'doubtful' | 'denied' | 'released' | PgError | undefined;
-  /** Withdraws the request, and ends the wait with `error`. In a worker, the lock may already have been granted. */
+  /**
+   * Withdraws the request, and ends the wait with `error`. A call in a worker process can come too late, because the
+   * core may already have granted the lock.
+   */
   cancel(error: PgError): void;
 }
 
@@ -68,7 +71,8 @@ export interface LockSession {
   unforeseen(options: UnforeseenOptions): UnforeseenLocks;
   release(locks: readonly (readonly [key: string, shared: boolean])[], wake: () => void): LockWait;
   /**
-   * Whether the session's locks are certainly still valid. Must be checked before the session resumes after a pause.
+   * Whether the session's locks are certainly still valid. They can expire unnoticed if this process stalls, so the
+   * session must check this before it handles more input.
    */
   readonly areLocksValid: boolean;
   /** Releases all locks when the session ends. */

@@ -55,11 +55,13 @@ export interface Sequences {
 
 /** Requests the handover of sequences before a statement uses them, so that values increase over time across nodes. */
 export interface SequenceMover {
-  /** A counter that changes whenever sequences that `fetch` has moved to this node may have to be fetched again. */
+  /**
+   * A counter that invalidates earlier calls of `fetch`. When it changes, their sequences may have to be fetched again.
+   */
   readonly edition: number;
   /**
-   * Moves the targets' sequences to this node. A target is the name of a table or sequence as written in the statement.
-   * Resolves within a short time, and never rejects.
+   * Requests the handover to this node of the sequences in `targets`. Each target names a sequence, or a table whose
+   * sequences are needed, as written in the statement. Resolves within a short time, and never rejects.
    */
   fetch(database: string, targets: readonly string[]): Promise<void>;
 }
@@ -76,7 +78,10 @@ export interface SharedObjects {
 /** Passes the session's statements to a procedure that waits at a gate (catalog/sql/transactions/gate.sql). */
 export interface Mailbox {
   readonly number: number;
-  /** Passes one statement. `token` identifies the procedure's request, and comes from the notice that it has sent. */
+  /**
+   * Passes one statement to the procedure. The procedure requests each statement with a notice, and `token` is the
+   * identifier from that notice.
+   */
   post(token: string, statement: string): Promise<void>;
   close(): void;
 }

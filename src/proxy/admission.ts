@@ -69,8 +69,8 @@ export class ServerAdmission implements ServerCheck {
     try {
       await identity.validate(await readPostgresIdentity(client), lastIndex());
     } finally {
-      // Voting may start even if the check failed. A server that is ahead of this node's log becomes usable once Raft
-      // has received the missing entries from the other nodes.
+      // Let this node take part in Raft even if the check failed. The check fails, for example, if PostgreSQL has
+      // committed entries that this node's log lacks. Raft fixes that by fetching those entries from the other nodes.
       onChecked();
     }
   }
@@ -87,8 +87,8 @@ export class ServerAdmission implements ServerCheck {
    * Calls `read`, which lists the server's databases. Throws AwaitsCopy if the server still waits for its first copy of
    * the data.
    *
-   * If `read` fails because a new server lacks a database, the node is allowed to vote anyway. It may need a copy,
-   * which requires a leader, and electing that leader may require this node's vote.
+   * If `read` fails because a new server lacks a database, this node may still vote in Raft's elections. Otherwise it
+   * could wait forever: it cannot get a copy without a leader, and electing a leader may require its vote.
    */
   async readDatabases<T>(read: () => Promise<T>): Promise<T> {
     if (await this.#awaitsCopy()) throw new AwaitsCopy();

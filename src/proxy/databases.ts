@@ -39,7 +39,7 @@ export interface DatabasesOptions {
   readonly clientPrepared: () => readonly { readonly database: string }[];
   /** Returns the parts of the proxy, other than `replica`, that keep connections to databases. */
   readonly connectedParts: () => readonly ConnectedPart[];
-  /** Releases what the other parts keep in memory for a database that has been dropped. */
+  /** Called after a database has been dropped, so that the rest of the proxy can free its state for that database. */
   readonly dropped: (key: string) => void;
   /** Whether another node reports that it has dropped this database. */
   readonly isDroppedElsewhere: (key: string) => Promise<boolean>;
@@ -67,8 +67,8 @@ export class Databases implements ServerObjects {
   /** The names of databases that no longer belong to the cluster, although the configuration may still list them. */
   #former: ReadonlySet<string> = new Set();
   /**
-   * The keys of databases whose transactions catch-up has skipped, because the other nodes have already dropped those
-   * databases.
+   * The keys of databases that the other nodes have already dropped. Their local data is incomplete, because catch-up
+   * has skipped their transactions.
    */
   #incomplete: ReadonlySet<string> = new Set();
   /** The keys of the databases to which no part of the proxy may connect at present. */
@@ -217,7 +217,8 @@ export class Databases implements ServerObjects {
   }
 
   async ownWrite<T>(key: string, write: () => Promise<T>): Promise<T> {
-    // Writes to the first database never wait, because a job that blocks a database must store its own state there.
+    // Writes to the first database never wait. Jobs store their state in that database, so a job that has blocked it
+    // would wait for itself.
     const isBlocked = (): boolean => key !== firstDatabase(this.#options.config) && this.#blocked.has(this.nameOf(key));
     await this.#waitWhile(() => isBlocked() && !this.#detached.has(key));
     if (isBlocked() || this.#detached.has(key) || this.isDropped(key))
@@ -241,9 +242,9 @@ export class Databases implements ServerObjects {
 
   async addDatabase(name: string, key: string, isUnwanted: () => boolean): Promise<void> {
     const database = { name, key };
-    // Hide the new database from `read` until it is set up. Creating its slots waits for all open transactions, which
-    // would delay the other databases if the proxy had to reconnect to PostgreSQL meanwhile. Hiding it is safe, because
-    // no client writes to it yet.
+    // Hide the new database from `read` until it is set up. Otherwise, a reconnect to PostgreSQL in the meantime would
+    // also open this database. The other databases would then be delayed, because creating replication slots waits for
+    // all open transactions. Hiding the database is safe, because no client writes to it yet.
     this.#detached.add(key);
     await this.#withClient((client) => recordKey(client, database));
     this.#known = [...(this.#known ?? []), database];

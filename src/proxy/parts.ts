@@ -96,8 +96,8 @@ export interface LinkParts {
   /** The name of this node's decision log. */
   readonly ownLog: string;
   /**
-   * Called when a peer reports that this node's log has lost entries up to index `had`, which means that the log was
-   * restored from an older copy.
+   * Called when a peer reports that this node's log once reached index `had`, although it now ends earlier. This means
+   * that the log was restored from an older copy.
    */
   readonly onLogRegressed: (had: LogIndex, reason: string) => void;
 }
@@ -134,8 +134,8 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
     onWentBack: onLogRegressed,
     onMessage: (from, message) => {
       // Ignore Raft messages from a peer that this node cannot answer. A leader that gets no answers stops sending
-      // entries, but still sends heartbeats. This node would then never read its own exclusion, and would keep
-      // accepting writes.
+      // entries, but still sends heartbeats. If this node accepted those heartbeats, it would believe that it has a
+      // leader, but would never receive the entry that excludes it. It would thus keep accepting writes.
       if (message.t === 'raft' && !links.isUp(from)) return;
       if (message.t === 'beat' && message.decided !== undefined)
         peerLogs.onHeartbeat(from, message.decided, message.votes === true);
@@ -148,7 +148,8 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
       node().step({ type: 'peer-stopped', peer });
     },
     onDown: (peer) => {
-      // Do not warn if either end is still joining: a new node restarts to install its copy of the data.
+      // Do not warn if this node or the peer is still joining. The link is then expected to break, because a new node
+      // restarts to install its copy of the data.
       const { members } = node().core.logState;
       log[members.has(peer) && (members.has(config.node) || isWitness(config)) ? 'warn' : 'info'](
         { peer },
@@ -240,8 +241,8 @@ export function decisionLog(raft: RaftNode, referee?: Referee): DecisionLog {
     },
     grantVotingRight: () => {
       raft.grantVotingRight();
-      // The node reports the end of its log to the referee, so the log must contain every entry that the node has ever
-      // acknowledged. That is certain only now that the node has its voting right.
+      // Contact the referee only once this node has its voting right. The node reports the end of its log to the
+      // referee, and without that right the log might lack entries that the node once acknowledged.
       referee?.start();
     },
   };

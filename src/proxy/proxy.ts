@@ -348,8 +348,8 @@ export class Proxy {
       this.#maintenance.poll();
       if (this.#maintenance.since !== null) this.#node.step({ type: 'lease-yield' });
       this.#nodes.poll();
-      // Publish in the same tick as the maintenance check, so that the report is sent to the peers before `pgmm
-      // maintenance` can see the change in this node's status.
+      // Send this node's status report to the peers in the same tick as the maintenance check above. When `pgmm
+      // maintenance` sees the new state on this node, the report has then already been sent.
       this.#status.reports.publish();
     });
     services.every(1000, () => void this.#persistIdentity());

@@ -117,8 +117,8 @@ export class DataDirectory {
 
   /**
    * Stops PostgreSQL, replaces its data with the complete copy, and starts it again. Returns the path of the old data
-   * if that is kept. No data directory exists while the tablespaces are swapped, so that PostgreSQL cannot be started
-   * on a mix of old and new files.
+   * if that is kept. The old data directory is moved away before the tablespaces are swapped, and the new one is moved
+   * in afterwards. PostgreSQL thus cannot be started on a mix of old and new files.
    */
   async install(commands: Commands, keepOld: boolean, now: Date): Promise<string | undefined> {
     const suffix = await this.#suffix(now);

@@ -10,7 +10,7 @@ import { checkFreeSpace } from './free-space.ts';
 
 type PlaceTablespaces = (donors: readonly Tablespace[]) => Promise<readonly Tablespace[]>;
 
-/** Receives a copy of the donor's data directory beside this node's data directory. */
+/** Receives a copy of the donor's data directory, and stores it next to this node's own. */
 export class PhysicalTarget implements CopyTarget {
   readonly method = 'physical';
   readonly #data: DataDirectory;

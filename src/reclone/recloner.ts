@@ -60,7 +60,10 @@ export interface RecloneOptions {
   readonly hopeless: () => LostHistory | undefined;
   /** Returns the reachable members, the preferred donor first. */
   readonly donors: () => readonly Donor[];
-  /** Returns the reason why only an operator may discard this node's data, or undefined if nothing would be lost. */
+  /**
+   * Describes what could be lost by replacing this node's data, or returns undefined if nothing would be. If there is a
+   * risk, only an operator may start a reclone.
+   */
   readonly dataLossRisk: () => string | undefined;
   /** Lists other programs' replication slots, which a reclone would lose. Any such slot prevents an automatic copy. */
   readonly slots?: () => Promise<readonly string[] | Error>;
@@ -74,7 +77,7 @@ const ASKED = 'a copy of the data was requested';
 const HISTORY_LOST = 'no other node still has the history that this node lacks';
 const manualRecloneHint = (): string =>
   `copy another node's data with "${commandText('reclone')}" (docs/how-to/reclone.md)`;
-/** Milliseconds between checks whether a copy is needed, and before a retry after a failure. */
+/** In milliseconds: how often to check whether a copy is needed, and how long to wait after a failed attempt. */
 const INTERVAL = 1000;
 const RETRY_DELAY = 5000;
 

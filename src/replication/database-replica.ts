@@ -321,7 +321,8 @@ export class DatabaseReplica {
 
   /**
    * Creates a replication origin for each parallel committer (lane), and returns whether these origins are usable. They
-   * are not while any transaction is older than they are; the next start then checks again.
+   * are unusable as long as a transaction from before their creation is running or prepared. In that case the check is
+   * repeated at the next start.
    */
   lanesAreReady(): Promise<boolean> {
     return prepareLanes(this.#control, this.#oid, this.#options.committers);
@@ -397,8 +398,8 @@ export class DatabaseReplica {
   }
 
   /**
-   * Reloads the list of unfinished jobs. Must be called before replays begin: only replayed transactions keep the list
-   * up to date, so it lacks the updates by this node's own transactions.
+   * Reloads the list of unfinished jobs. Must be called before replays begin, because the list may be stale: replayed
+   * transactions update it, but this node's own transactions do not.
    */
   readJobs(): Promise<void> {
     return this.#jobs.read();
@@ -516,9 +517,9 @@ export class DatabaseReplica {
   }
 
   /**
-   * Returns the log index that each committer has recorded in its replication origin. Each number of parallel
-   * committers has its own set of origins, and that number is the map's key. Databases that have left the cluster are
-   * included.
+   * Returns the log index that each committer has recorded in its replication origin. A different set of origins is
+   * used if the number of parallel committers changes, so the map has one entry for each such number. Databases that
+   * have left the cluster are included.
    */
   commitPositions(): Promise<ReadonlyMap<number, LanePositions>> {
     return readCommitPositions(this.#control);

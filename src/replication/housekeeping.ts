@@ -112,8 +112,8 @@ export class Housekeeping {
   }
 
   /**
-   * Checks that synchronous_standby_names does not match the proxy's walsenders. The setting can change at any time,
-   * and writes would then hang without an error.
+   * Checks that synchronous_standby_names does not match the proxy's walsenders, which would make writes hang without
+   * an error. The check is repeated, because the setting can change at any time.
    */
   async #checkStandbys(): Promise<void> {
     const [firstDatabase] = this.#options.databases()?.values() ?? [];

@@ -473,8 +473,8 @@ export class LocalReplica {
   }
 
   /**
-   * The log index up to which PostgreSQL's replication origins would show, after a restart, that all entries are
-   * committed. Infinity if they reflect every commit.
+   * The log index up to which commits are recorded in PostgreSQL's replication origins, so that a restarted proxy would
+   * know of all of them. Infinity if every commit is recorded.
    */
   get provenCommitted(): LogIndex {
     return this.#commits.proven;

@@ -6,8 +6,8 @@ import { literal } from '../runtime/sql-text.ts';
 import type { ServerConnection } from '../postgres/connection.ts';
 
 /**
- * PostgreSQL requires a channel and a payload to be shorter than these numbers of bytes, in the database's encoding. A
- * text with this many characters is therefore too long in every encoding.
+ * PostgreSQL requires a channel and a payload to be shorter than these numbers of bytes. A character takes at least one
+ * byte, so a text with this many characters is too long, whatever the database's encoding.
  */
 const LONGEST_CHANNEL = 64;
 const LONGEST_PAYLOAD = 8000;
@@ -177,8 +177,8 @@ function isNotification(message: Buffer): boolean {
 }
 
 /**
- * Whether the text has fewer than `limit` code points. `text.length` counts some code points twice, including those
- * that stand for bytes without a UTF-8 equivalent.
+ * Whether the text has fewer than `limit` code points. `text.length` can be too high, because it counts a surrogate
+ * pair as two. The proxy's escapes for bytes without a UTF-8 equivalent are such pairs.
  */
 const isShorter = (text: string, limit: number): boolean => text.length < limit || Array.from(text).length < limit;
 

@@ -117,7 +117,7 @@ export class Recovery {
     const { reconnectWindow } = this.#parts.connector;
     const opened = [...opening.values()];
     if (reconnectWindow === undefined || opened.some(({ unready }) => unready !== undefined)) return undefined;
-    // This wait is short, because opening the new connections has terminated the backends of the old ones.
+    // This wait is short: the backends of the old connections were terminated when the new connections were opened.
     await this.quiesce();
     const found = await this.#queryState(opened);
     const { progress, prepared } = found;

@@ -34,7 +34,10 @@ export interface LocalReplicaOptions {
   readonly spool: TransactionSpool;
   /** The milliseconds after which an unfinished replay is checked for lock waits. */
   readonly conflictCheckAfter: number;
-  /** Milliseconds to reconnect before PostgreSQL is reported as down. Other nodes wait for votes meanwhile. */
+  /**
+   * For how many milliseconds the proxy tries to reconnect before it reports PostgreSQL as down. Meanwhile, other nodes
+   * wait for this node's votes.
+   */
   readonly reconnectTimeout: number;
   readonly log: Logger;
   readonly events: ReplicaEvents;

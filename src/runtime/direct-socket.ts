@@ -73,8 +73,8 @@ export class DirectSocket {
     Object.assign(socket, { [BUFFER]: SHARED, [ON_READ]: (length: number): void => onData(firstBytes(length)) });
     this.#handle.useUserBuffer(SHARED);
     this.#onData = onData;
-    // Without `onread`, a paused stream keeps reading until its buffer is full. With `onread` set, as it is now,
-    // another call of `pause` stops the reads at once.
+    // Pause again. Before `onread` was set above, `pause` let the stream keep reading until its buffer was full. With
+    // `onread`, it stops the reads at once.
     if (socket.isPaused()) socket.pause();
   }
 

@@ -10,8 +10,8 @@ export class DirectoryInUse extends Error {
 export interface Holder {
   readonly pid: number;
   /**
-   * The start time of the process, in clock ticks since boot, which reveals a reused process ID. Null if the system
-   * does not provide it.
+   * The start time of the process, in clock ticks since boot. It distinguishes the process from a later one with the
+   * same process ID. Null if the system does not provide it.
    */
   readonly began: string | null;
   /** The kernel's boot ID. After a reboot, another process may have the same process ID and the same start time. */

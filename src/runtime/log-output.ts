@@ -23,7 +23,7 @@ export class LogOutput {
   #unwritten: Buffer = Buffer.alloc(0);
   #loss: { readonly lines: number; readonly error: Error } | undefined;
 
-  /** After lines have been dropped, the callback receives their number as soon as a write succeeds again. */
+  /** `lost` is called with the number of dropped log lines, as soon as writing succeeds again. */
   constructor(fd: number, lost: (lines: number, error: Error) => void) {
     this.#fd = fd;
     this.#lost = lost;

@@ -8,8 +8,8 @@ const timers = new Map<number, SharedTimer>();
 
 /**
  * Calls `callback` every `interval` milliseconds, and returns a function that stops the calls. Callbacks with the same
- * interval share one timer, so the first call can come early. Sharing saves wakeups, which cost an idle proxy more than
- * the callbacks do.
+ * interval share one timer, so the first call can come early. Timers are shared because, in an idle proxy, waking up
+ * the process costs more than running the callbacks.
  */
 export function periodically(interval: number, callback: () => void): () => void {
   const shared = timers.get(interval) ?? startTimer(interval);

@@ -76,7 +76,8 @@ export function tuneSocket(socket: Socket, settings: KeepaliveSettings): void {
 
 /**
  * The milliseconds between checks for unsent data. If two consecutive checks find some, the other end is reading
- * slowly, and TCP_USER_TIMEOUT is disabled. That must happen well before the timeout expires.
+ * slowly. TCP_USER_TIMEOUT is then disabled, so that it does not close the connection. Both checks must therefore run
+ * well before that timeout expires.
  */
 const CHECK_INTERVAL = 1000;
 /** The minimum number of checks for unsent data within TCP_USER_TIMEOUT, however short that timeout is. */

@@ -60,8 +60,8 @@ export class TlsFiles {
   get current(): Credentials {
     const stamp = this.#readStamp();
     if (stamp === this.#stamp) return this.#current;
-    // Record the files' metadata even if the reload fails, as it does while only the certificate or only the key has
-    // been replaced. Replacing the second file changes the metadata again, which triggers another reload.
+    // Record the files' metadata even if the reload fails. It fails, for example, if the certificate has been replaced
+    // but the key has not. Replacing the key then changes the metadata again, which triggers another reload.
     this.#stamp = stamp;
     try {
       this.#current = readCredentials(this.#files, this.#more);
@@ -84,7 +84,8 @@ function stampOf(path: string): string {
     const { ino, size, mtimeNs, ctimeNs } = statSync(path, { bigint: true });
     return `${ino}/${size}/${mtimeNs}/${ctimeNs}`;
   } catch (error) {
-    // The message differs from the previous result, so the caller tries once to reload the file, and reports the error.
+    // Use the error message as the stamp. The caller sees a changed stamp, tries once to reload the file, and reports
+    // the failure.
     return (error as Error).message;
   }
 }

@@ -17,7 +17,10 @@ const EARLY_OPTIMIZATION: Readonly<Partial<Record<string, readonly string[]>>> =
   '12.4': ['--invocation-count-for-turbofan=700', '--minimum-invocations-after-ic-update=150'],
 };
 
-/** The flags for a value of `process.versions.v8`. V8 prints an error for a flag that it does not know. */
+/**
+ * Returns the flags for a V8 version, given as in `process.versions.v8`. They are chosen by version because V8 prints
+ * an error for a flag that it does not know.
+ */
 export function v8Flags(version: string): readonly string[] {
   return [HEAP_GROWTH, ...(EARLY_OPTIMIZATION[version.split('.', 2).join('.')] ?? [])];
 }

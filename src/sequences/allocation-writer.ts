@@ -120,8 +120,8 @@ export class AllocationWriter {
       const emit = 'SELECT pg_catalog.pg_logical_emit_message(true, $1, $2::pg_catalog.bytea)';
       await client.ask(emit, [SEQUENCES_PREFIX, Buffer.from(carry(gid, claims.toSend))]);
       await client.ask(emit, [GID_PREFIX, Buffer.from(gid)]);
-      // `prepareAndCommit` can return before the server has replied to PREPARE TRANSACTION. Going through `ask` makes
-      // the ROLLBACK below wait for that reply.
+      // `prepareAndCommit` can return before the server has replied to PREPARE TRANSACTION. Send its queries through
+      // `client.ask`, which runs one query at a time, so that the ROLLBACK below waits for that reply.
       const connection = { query: (text: string) => client.ask(text) };
       // Wait until all members have committed, so that they know the sequence block's new owner. A request to hand the
       // block over may follow at once.

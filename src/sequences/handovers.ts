@@ -12,8 +12,8 @@ const ATTEMPTS = 3;
 /** Milliseconds by which a handover is delayed, so that a statement that has just started can reach nextval(). */
 const HEAD_START = 3;
 /**
- * Milliseconds after a failed handover during which this node does not ask again, if it is already using a sequence
- * block of its own. The pause is needed because simultaneous attempts of several nodes conflict.
+ * How many milliseconds this node waits after a failed handover before it asks again, because simultaneous attempts of
+ * several nodes conflict. Applies only if the node is already using a sequence block of its own.
  */
 const BACKOFF = 2000;
 /** The rate limit for a node's handover requests, each of which costs a commit. */
@@ -65,7 +65,7 @@ export class Handovers {
 
   /**
    * Tries to take over the highest sequence block in use from the node that has it, and returns whether it succeeded.
-   * `target` names a sequence, or a table to do this for all of its sequences.
+   * `target` names a sequence or a table. A table stands for all of its sequences.
    */
   fetch(database: string, target: string): Promise<boolean> {
     const key = JSON.stringify([database, target]);

@@ -54,8 +54,9 @@ export class SavedSequencePositions {
       await this.#withClient(database, async (client) => {
         await client.ask('SET session_replication_role = replica');
         await client.ask('SET synchronous_commit = on');
-        // After setval(), a sequence that interleaves the nodes' values must be aligned to this node's values. Skip
-        // that if the database still has the donor's node ID, because the proxy then aligns all sequences at startup.
+        // In an interleaved sequence, each node owns every Nth value, so after setval() the sequence must be aligned to
+        // a value that this node owns. Skip that if the database still has the donor's node ID, because the proxy then
+        // aligns all sequences at startup.
         const isAligned = await this.#isOwn(client);
         const { rows } = await client.ask<{ found: boolean }>(
           `SELECT pg_catalog.to_regclass('multimaster.sequence_block') IS NOT NULL AS found`,

@@ -118,8 +118,8 @@ export class SequenceKeeper implements Sequences {
   #scan(): void {
     const now = performance.now();
     for (const database of this.#options.databases()) {
-      // A database that was created through a proxy rarely has sequences to convert to sequence blocks: they can only
-      // come from its template. So delay its first scan.
+      // Delay the first scan of a database that was created through a proxy. The scan looks for sequences that are not
+      // yet divided into blocks, and such a database has none unless its template did.
       const first = isCreated(database) ? now + IDLE_INTERVAL : 0;
       if (!this.#nextScan.has(database)) this.#nextScan.set(database, first);
       if (!this.#options.supportsBlocks() || now < (this.#nextScan.get(database) ?? 0)) continue;

@@ -10,9 +10,15 @@ import { Handovers, HANDOVER_TIMEOUT, type HandoversOptions } from './handovers.
  * own blocks have fallen behind, and must be replaced by higher ones.
  */
 const DELAY = 350;
-/** The difference between the nodes' delays, in milliseconds. Nodes conflict if they allocate blocks at once. */
+/**
+ * Each node adds a multiple of this many milliseconds to DELAY, depending on its ID. Nodes that allocated blocks at the
+ * same time would conflict.
+ */
 const STAGGER = 80;
-/** Maximum milliseconds before a failed check of the sequence blocks is retried, as when this node cannot write. */
+/**
+ * The longest delay before a failed check of the sequence blocks is retried, in milliseconds. A check fails, for
+ * example, when this node cannot write.
+ */
 const LONGEST_DELAY = 10_000;
 /** Milliseconds after a failed handover until statements may request a handover again. */
 const RETRY_DELAY = 1000;
@@ -66,7 +72,7 @@ export class SequenceOrder implements SequenceMover {
     const fetched = await Promise.all(targets.map((target) => this.handovers.fetch(database, target)));
     if (fetched.every(Boolean)) return;
     // A handover failed. Sessions ask again only after `edition`, the counter of changes to sequence blocks, has
-    // increased. No such change may come, so increase the counter after a delay.
+    // increased. The blocks might never change again, so increase the counter anyway after a delay.
     this.#retry ??= setTimeout(() => {
       this.#retry = undefined;
       this.#newEdition();

@@ -96,7 +96,7 @@ export class Activity {
   resume(): boolean {
     const state = this.#state;
     if (state.type === 'dispatching' || state.type === 'closed') return false;
-    // The coroutine itself may close the session.
+    // Check the state again, because the coroutine may close the session as it runs.
     if (state.coroutine.next().done !== true || this.#state.type === 'closed') return false;
     this.#state = DISPATCHING;
     return true;

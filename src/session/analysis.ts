@@ -30,8 +30,9 @@ export class Analysis {
   static of(classifier: Classifier, claims: Claims, database: string, log: Logger): Analysis {
     const latest = LATEST.get(classifier);
     const { edition, changingSince } = classifier;
-    // `edition` identifies a version of the schema. While a schema change commits, though, the catalogs can change
-    // under the same edition. A finished analysis may then be stale, so share only one that is still loading.
+    // Reuse the latest analysis if it is for the current version of the schema (`edition`). If `changingSince` is set,
+    // the schema is being changed, and `edition` may not reflect that yet. A finished analysis could have missed the
+    // change, so in that case an analysis is reused only if it is still loading (`#waiting` is set).
     const isUsable = (candidate: Analysis): boolean =>
       candidate.#edition === edition && (changingSince === undefined || candidate.#waiting !== undefined);
     if (latest !== undefined && isUsable(latest)) return latest;

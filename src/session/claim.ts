@@ -78,12 +78,18 @@ export class SessionClaim {
     this.#isAsking = false;
   }
 
-  /** The requested scopes that still lack `otherKeys`, the values of the selected row's remaining unique keys. */
+  /**
+   * The requested scopes whose `otherKeys` have not been looked up. For a row that was selected by one unique key,
+   * `otherKeys` are the values of its other unique keys.
+   */
   get scopesWithoutKeys(): readonly Scope[] {
     return this.#wanted?.filter(({ otherKeys }) => otherKeys === undefined) ?? [];
   }
 
-  /** Adds the values of each selected row's remaining unique keys to the pending request, and sends it again. */
+  /**
+   * Adds `otherKeys` to the scopes of the pending request, and sends the request again. For a row that was selected by
+   * one unique key, such as its ID, `found` has the values of its other unique keys, such as its email address.
+   */
   refine(found: readonly (readonly [Scope, readonly Equality[]])[]): void {
     if (found.length === 0) return;
     this.#otherKeys = new Map(found.map(([scope, keys]) => [rowOf(scope), keys]));
@@ -109,7 +115,7 @@ export class SessionClaim {
   }
 
   end(): void {
-    // Prevent further reports and withdrawals, because any later `step` would reopen the claim.
+    // Clear the state that could lead to another call of `#handle.step`, because that call would reopen the claim.
     this.#isRecalled = false;
     this.#wanted = undefined;
     this.#handle.end();

@@ -173,8 +173,9 @@ export class Context implements ContextParts {
   }
 
   /**
-   * True if a statement classified as a read may still write, and so needs a read-write transaction. That is the case
-   * during a schema change and with temporary views, when the proxy does not know every function or view that writes.
+   * True if a statement classified as a read may still write, and so needs a read-write transaction. This applies
+   * during a schema change, and if the session has temporary views. In both cases, the proxy's list of the functions
+   * and views that write is incomplete.
    */
   get readsMayWrite(): boolean {
     return this.classifier.changingSince !== undefined || this.backend.temporary.hasViews;
@@ -204,7 +205,10 @@ export class Context implements ContextParts {
     return this.gate?.isSettled ?? this.link.queue.length === 0;
   }
 
-  /** Called when a CALL or DO with a gate has returned. Sends the statements still queued at the gate to the server. */
+  /**
+   * Called when a CALL or DO that commits internally has returned. Any of the proxy's statements that still wait to run
+   * at its gate are sent over the connection instead.
+   */
   leaveGate(): void {
     for (const { segment, sql } of this.call.returned()) this.link.add(segment, statement('extended', sql));
   }
@@ -242,16 +246,17 @@ export class Context implements ContextParts {
     this.reads.transactionEnded();
     this.#transaction = new Transaction();
     if (this.link.status !== 'T') this.modes.endChain();
-    // Forget a lost conflict at once, or the next transaction could not be aborted by a new one. This cannot wait until
-    // the session is idle, because a pipeline or AND CHAIN can begin the next transaction immediately.
+    // If the finished transaction lost a conflict, clear that state now. As long as it is set, the session counts as
+    // already aborted, and a new conflict could not abort the next transaction. This cannot wait until the session is
+    // idle, because a pipeline or AND CHAIN can begin the next transaction immediately.
     if (this.link.status !== 'E') this.phase.blockEnded();
   }
 
   /**
    * Records a statement of the transaction. Call this before the statement is sent.
-   * - `mayLock`: its text shows that it may lock rows or tables.
-   * - `isSet`: it is SET or RESET.
-   * - `words`: the hashed words of its text, for side-effect analysis. Without them, it rules out the fast path.
+   * - `mayLock`: the text shows that the statement may lock rows or tables.
+   * - `isSet`: the statement is SET or RESET.
+   * - `words`: the hashed words of the text, for side-effect analysis. Omitting them rules out the fast path.
    */
   willRun(mayLock: boolean, isSet = false, words?: WordHashes): void {
     if (!isSet) this.transaction.willRun(this.classifier.sideEffects, words);
@@ -262,11 +267,12 @@ export class Context implements ContextParts {
   /**
    * The WAL position from which to scan for the transaction's locks, or undefined if it is not known to have taken any.
    *
-   * The mark 'may have locked' is not enough: a statement may have called a new function that takes locks, before the
+   * The mark 'may have locked' can be missing: a statement may have called a new function that takes locks, before the
    * classifier knew of that function. The classifier is therefore consulted again.
    *
-   * The scan begins at the start of the transaction, not at its first locking statement. To interpret a lock that
-   * follows a write, it needs earlier WAL records: a subtransaction's first record, and an updated row's old location.
+   * The scan begins at the start of the transaction, not at its first locking statement. Interpreting a lock record can
+   * require the records of earlier writes: the first record of its subtransaction, and the UPDATE that shows the row's
+   * old location.
    */
   get locksSince(): Lsn | undefined {
     const { hidesLocks, changingSince } = this.classifier;

@@ -41,8 +41,8 @@ const HIGH_WATER = 64 * 1024;
  */
 export const AUTHENTICATION_BYTES = 2 * HIGH_WATER;
 /**
- * A transaction that locks whole tables is protected from being aborted by younger transactions. It loses this
- * protection while it has been idle for more than this many milliseconds.
+ * A transaction that locks whole tables is protected from being aborted by younger transactions. After this many
+ * milliseconds of idleness, it loses the protection until its next statement.
  */
 const PRIORITY_IDLE_TIMEOUT = 1000;
 /** Zero bytes that complete a partly forwarded CopyData message when the proxy aborts a COPY. */
@@ -51,7 +51,8 @@ const PADDING = Buffer.alloc(64 * 1024);
 export interface EngineOptions {
   readonly database: string;
   /**
-   * The client's initial default_transaction_read_only. The backend cannot supply it, because the proxy overrides it.
+   * The client's initial value of default_transaction_read_only. It cannot be read from the backend, where the proxy
+   * overrides the setting.
    */
   readonly readOnly: boolean;
   /** True if the session's default isolation level is known to be SERIALIZABLE. */
@@ -93,7 +94,10 @@ export class Engine implements ConflictVictim {
   readonly #stream = new ClientStream();
   readonly #dispatcher: Dispatcher;
   #retry: PassSegment | undefined;
-  /** True if the session has finished queueing to retry after a conflict, but has not yet dispatched its statement. */
+  /**
+   * True if the session's wait in the retry queue is over, but its next statement has not been dispatched yet. A
+   * session joins that queue after it has lost a conflict.
+   */
   #hasRetrySlot = false;
   #pumping = false;
   /** The time of the server's last reply in a transaction that locks whole tables, in monotonic milliseconds. */
@@ -180,7 +184,8 @@ export class Engine implements ConflictVictim {
   }
 
   fromClient(chunk: Buffer): void {
-    // If this process was stalled, the session's advisory locks may have expired before any event has reported it.
+    // Check the session's advisory locks first. They may have expired during a stall of this process, and the event
+    // that reports their loss may not have been handled yet.
     const advisory = this.#context.advisoryIfUsed;
     if (advisory?.areLocksValid === false) return this.#options.onLost(LOCKS_LOST);
     advisory?.resume();
@@ -206,7 +211,8 @@ export class Engine implements ConflictVictim {
   }
 
   /**
-   * Releases the session's resources after both connections have closed. The coordinator finishes a commit in progress.
+   * Releases the session's resources after both connections have closed. If a commit is in progress, the coordinator
+   * finishes it without the session.
    */
   closed(): void {
     // Outstanding replies will never arrive, so an abort must stop waiting for them.
@@ -256,8 +262,9 @@ export class Engine implements ConflictVictim {
 
   abort(error: PgError): boolean {
     const { lease, hasRun } = this.#context.transaction;
-    // A transaction that still waits for the lease before its first statement has no locks, and blocks no replay.
-    // Unless the error is a deadlock (40P01), the abort was meant for the session's previous transaction.
+    // Ignore the abort if the transaction is still waiting for the lease before its first statement. It has no locks
+    // yet and cannot block a replay, so the abort was meant for the session's previous transaction. A deadlock (40P01)
+    // is the exception, because it can concern the wait for the lease itself.
     const hasNoLocks = !hasRun && (lease.ticket?.state === 'waiting' || lease.claim?.isNew === true);
     return (!hasNoLocks || error.sqlstate === '40P01') && this.#abort(error);
   }
@@ -360,7 +367,10 @@ export class Engine implements ConflictVictim {
     return open === undefined ? loseConflict(this.#context) : new Batch(this.#context, open).run(false);
   }
 
-  /** Cleans up while no reply is outstanding. Returns a coroutine if one must run before the client's next message. */
+  /**
+   * Does the cleanup that is possible only when the server has answered all messages. Returns a coroutine if one must
+   * run before the client's next message.
+   */
   #housekeeping(): Coroutine | undefined {
     const context = this.#context;
     // An idle session has no transaction left to roll back.

@@ -32,7 +32,10 @@ type Phase =
    * server it never fails from a conflict, and some drivers treat its failure as permanent.
    */
   | { readonly type: 'doomed'; readonly loss: Loss; hasFailed: boolean }
-  /** The commit has begun. Only the coordinator can decide the outcome, and the session must stay open until it has. */
+  /**
+   * The commit has begun. Only the coordinator can decide the outcome, and the session must stay open until that
+   * decision.
+   */
   | { readonly type: 'committing'; pending: PendingCommit | undefined; unprepared: Gid | undefined };
 
 const NORMAL: Phase = { type: 'normal' };
@@ -58,13 +61,17 @@ export class TransactionPhase {
     return this.#phase.type === 'aborted' ? this.#phase.loss : undefined;
   }
 
-  /** The lost conflict, once the proxy has rolled the transaction back and opened an empty one in its place. */
+  /**
+   * The conflict that the transaction has lost. Defined only after the proxy has rolled the transaction back and opened
+   * an empty transaction block in its place.
+   */
   get doomed(): Readonly<Loss> | undefined {
     return this.#phase.type === 'doomed' ? this.#phase.loss : undefined;
   }
 
   /**
-   * True if the proxy has opened an empty transaction after a lost conflict, and must fail it before a statement runs.
+   * True if the proxy has opened an empty transaction block after a lost conflict, and has yet to put that block into
+   * the failed state. That must happen before the client's next statement runs.
    */
   get mustFailBlock(): boolean {
     return this.#phase.type === 'doomed' && !this.#phase.hasFailed;
@@ -117,8 +124,8 @@ export class TransactionPhase {
     const { loss } = this.#phase;
     const lacksSavepoint = sqlstate === '3B001';
     if (!lacksSavepoint && (sqlstate !== '25P02' || loss.isReported)) return undefined;
-    // The client may ignore the failure of its ROLLBACK TO SAVEPOINT. Treat the conflict as unreported then, so that
-    // the client gets the error again, at COMMIT at the latest.
+    // If a savepoint is missing, the error answers a ROLLBACK TO SAVEPOINT, whose failure the client may ignore. So
+    // leave the conflict marked as unreported. The client then gets the error again, at COMMIT at the latest.
     loss.isReported = !lacksSavepoint;
     return loss.error;
   }
@@ -144,7 +151,10 @@ export class TransactionPhase {
     if (this.#phase.type === 'committing') this.#phase.pending = pending;
   }
 
-  /** Asks the coordinator to abort the commit with this error. It does so only if the replay waits for a table lock. */
+  /**
+   * Asks the coordinator to abort the commit with this error. The coordinator does so only if the transaction's replay
+   * on another node is waiting for a table lock.
+   */
   interruptCommit(error: PgError): void {
     if (this.#phase.type === 'committing') this.#phase.pending?.interrupt(error);
   }

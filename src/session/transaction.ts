@@ -14,11 +14,14 @@ type Mark =
   | 'read only'
   /** The transaction may have savepoints. */
   | 'savepoints'
-  /** A statement may have locked rows or tables, by its text or through a function. */
+  /** A statement may have locked rows or tables, either directly or in a function that it called. */
   | 'may have locked'
   /** A statement may have switched foreign key checks off and on again. */
   | 'may skip checks'
-  /** A statement has done something that PREPARE TRANSACTION refuses, and that no catalog shows. */
+  /**
+   * A statement has made the transaction impossible to prepare, for example by exporting a snapshot. The catalogs do
+   * not reveal this.
+   */
   | 'unpreparable'
   /** The transaction contains LISTEN or UNLISTEN (features/listening.ts). */
   | 'listens'
@@ -30,7 +33,10 @@ interface ClientPrepared {
   readonly name: ClientName;
   /** True if the transaction wrote nothing. It was assigned a transaction ID only so that it can be prepared. */
   readonly onlyReads: boolean;
-  /** The OIDs of the sequences whose used values are already allocated to this node, by separate transactions. */
+  /**
+   * The OIDs of the sequences that need no further allocation: separate transactions have already allocated to this
+   * node the values that this transaction used.
+   */
   readonly allocatedSequences: readonly number[];
 }
 

@@ -13,9 +13,9 @@ interface WaitRules {
    * - `fails`: the wait ends with the error of the shorter timeout.
    * - `delegated`: the session passes the timeouts to the cluster, which reports when one expires.
    *
-   * `fails` needs an open transaction block, in which the session reads the settings. Autocommit statements have one
-   * too, because the proxy sends its own BEGIN first. No timeout applies while the BEGIN of a SERIALIZABLE transaction
-   * itself waits, or inside a stored procedure that commits.
+   * `fails` works only inside a transaction block, because the session queries the two settings there. That includes
+   * autocommit statements, for which the proxy sends its own BEGIN. No timeout applies if the waiting statement is the
+   * BEGIN of a SERIALIZABLE transaction, or runs inside a stored procedure that commits.
    */
   readonly timeout: 'fails' | 'delegated' | 'ignored';
   /**
@@ -30,9 +30,9 @@ interface WaitRules {
 
 const UNINTERRUPTED = { cancel: 'ignored', timeout: 'ignored', conflict: 'ignored' } as const;
 
-/** Every reason for which a statement waits inside the proxy. Search for a name to find where it waits. */
+/** Every reason for which a statement waits inside the proxy. To find a wait's code, search the source for its name. */
 export const WAIT_REASONS = {
-  // Waits before the statement runs.
+  // The following waits occur before the statement runs.
 
   /**
    * The session has lost a conflict, and sessions that lost earlier retry first. Limited by `conflicts.retry_patience`.
@@ -49,7 +49,8 @@ export const WAIT_REASONS = {
   /** Another thread is parsing a long or deeply nested text. */
   'parser thread': { cancel: 'fails', timeout: 'ignored', conflict: 'ignored' },
   /**
-   * The write lease must move to this node: for SERIALIZABLE, or while some proxy's version does not support scopes.
+   * This node has yet to become the lease holder. SERIALIZABLE transactions need that. Other writers need it too if
+   * some proxy runs a version without scopes.
    */
   'whole lease': { cancel: 'fails', timeout: 'fails', conflict: 'ends' },
   /** The arbiter has yet to grant the statement's rows, keys or tables. Another node's transaction may have them. */
@@ -66,21 +67,24 @@ export const WAIT_REASONS = {
    */
   'advisory stand-ins': { cancel: 'ignored', timeout: 'ignored', conflict: 'ends' },
 
-  // Waits while the cluster runs the statement on the session's behalf.
+  // The following waits occur while the cluster runs the statement on the session's behalf.
 
   /**
-   * Every node runs a job, such as CREATE INDEX CONCURRENTLY. The waiting session holds a snapshot only briefly, if at
-   * all.
+   * The nodes are running the statement as a job, such as CREATE INDEX CONCURRENTLY. That job waits for old snapshots,
+   * but the waiting session holds a snapshot only briefly, if at all.
    */
   'cluster job': { cancel: 'delegated', timeout: 'delegated', conflict: 'refused' },
 
-  // Waits after the statement, and at COMMIT.
+  // The following waits occur after the statement, or at COMMIT.
 
   /** The cluster has yet to confirm an advisory lock that PostgreSQL has granted. */
   'advisory confirmation': { cancel: 'ignored', timeout: 'ignored', conflict: 'ends' },
   /** The cluster is recording which advisory locks the backend has released or kept. */
   'advisory settlement': UNINTERRUPTED,
-  /** Another connection is reading the committed roles and databases, to find what the transaction has changed. */
+  /**
+   * Another connection is reading the committed state of roles and databases. The session compares that with its own
+   * view, to find what its transaction has changed.
+   */
   'shared objects': UNINTERRUPTED,
   /** A separate transaction is allocating sequence values to this node. */
   'sequence allocation': UNINTERRUPTED,

@@ -13,19 +13,20 @@ import type { Context, Coroutine } from './context.ts';
 import { WAIT_REASONS, type ReasonWith, type WaitReason } from './wait-reasons.ts';
 
 /**
- * The longest delay of one timer, in milliseconds. Longer waits use several, because a timer keeps a closed session in
- * memory.
+ * The longest delay of one timer, in milliseconds. A timer keeps its session in memory until it fires, even if the
+ * session has closed. Longer waits therefore use a series of timers.
  */
 const MAX_TIMER_DELAY = 10_000;
 
 interface Wait extends WaitCallbacks {
   /**
-   * The condition that ends the wait, checked after every event. An event from the cluster must call `Context.wake`.
+   * The condition that ends the wait. It is checked whenever the session handles an event. If the condition depends on
+   * the cluster, the code that changes it must call `Context.wake` to trigger a check.
    */
   readonly isOver: () => boolean;
   /**
-   * The value of `Activity.cancelRequests` after which cancel requests count. By default, its value when the wait
-   * begins. Pass an older value to include requests that arrived before the wait.
+   * An earlier value of the counter `Activity.cancelRequests`. Every cancel request since that value was read applies
+   * to this wait. By default, only the requests that arrive during the wait apply.
    */
   readonly cancelsSince?: number;
   /** A coroutine that runs first, and may send statements to the backend. `isOver` is checked after it returns. */
@@ -60,7 +61,10 @@ interface KeepActiveOptions {
   readonly style: Style;
   /** The text that pg_stat_activity shows during the wait. It is put into an SQL comment unescaped. */
   readonly comment: string;
-  /** Milliseconds before pg_sleep() is used. Until then, an occasional SHOW keeps the idle timeouts from expiring. */
+  /**
+   * How long the backend stays idle before it starts to run pg_sleep(), in milliseconds. Until then, an occasional SHOW
+   * keeps the idle timeouts from expiring.
+   */
   readonly idlesFor?: number;
   /** True if the statements that keep the backend active must not take the transaction's snapshot. */
   readonly avoidsSnapshot: boolean;
@@ -146,8 +150,8 @@ export function watch<T>(context: Context, promise: Promise<T>): Watched<T> {
 export function handleCancel(context: Context): boolean {
   const { activity, phase } = context;
   activity.cancelRequested();
-  // During a commit, the coordinator gets the request even if the session is not waiting in the proxy. On the server,
-  // the request could cancel PREPARE TRANSACTION.
+  // During a commit, always pass the cancel request to the coordinator, even if the session is not waiting in the
+  // proxy. If the request went to PostgreSQL instead, it could cancel PREPARE TRANSACTION.
   if (phase.isCommitting) {
     phase.interruptCommit(CANCELLED);
     return true;

@@ -29,8 +29,8 @@ const PREPARED = refused(
 
 /**
  * The error for a statement that both takes and releases a session-level advisory lock. If the proxy cannot predict a
- * lock, it finds the lock after the statement has run, and only then acquires it cluster-wide. It would miss a lock
- * that is already released.
+ * statement's locks, it lists the backend's locks afterwards, and acquires the new ones cluster-wide. A lock that the
+ * statement has already released would be missing from that list.
  */
 export const RELEASED = refused(
   'a statement cannot take an advisory lock for the session and release it in a coordinated database',
@@ -230,7 +230,8 @@ class LockReader {
     const calls: LockCall[] = [];
     for (const node of nodes) {
       const call = this.#call(node);
-      // If the cluster denies a pg_try_ lock, a scalar subquery must replace the call. FROM does not allow that.
+      // A pg_try_ call is later wrapped in a scalar subquery, so that it can return false if the cluster denies the
+      // lock. A call in FROM cannot be wrapped that way.
       if (call === undefined || (call.effect === 'try' && inFrom.has(node))) return undefined;
       calls.push(call);
     }
@@ -320,7 +321,10 @@ const TEXT_TYPE = /^(?:text|varchar|bpchar)$/;
 
 const typeOf = ({ typeName }: TypeCast): string => stringOf(typeName?.names?.at(-1));
 
-/** Whether an expression can be evaluated in advance: it reads no row, and gives the same result again. */
+/**
+ * Whether an expression can be evaluated in advance: it reads no row, and will give the same result when the statement
+ * itself runs.
+ */
 function isPrecomputable(expression: Node | undefined): boolean {
   const { name, node } = tagged(expression);
   switch (name) {

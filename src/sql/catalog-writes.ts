@@ -45,7 +45,8 @@ export function classifyWrite(node: WriteStmt): StatementKind {
   const { schemaname = 'pg_catalog', relname = '' } = node.relation ?? {};
   const setsStatistics = setsOnlyStatistics(node);
   if (!CATALOGS.includes(relname) || schemaname !== 'pg_catalog') return setsStatistics ? SETS_STATISTICS : WRITE;
-  // Leave the new statistics out of the search for OIDs below, where a large row count would look like an OID.
+  // The check below searches the statement for numbers that may be OIDs. Skip a SET list that assigns only statistics,
+  // because a large row count would look like an OID.
   const checked: WriteStmt = setsStatistics ? { ...node, targetList: [] } : node;
   const isReplayable =
     !contains(node, 'ParamRef') &&

@@ -74,7 +74,7 @@ export class Classifier {
     return changingSince !== undefined || (hiddenAdvisory?.functions.size ?? 0) > 0;
   }
 
-  /** Whether any statement may take advisory locks, for example through a trigger. */
+  /** Whether a statement may take advisory locks whatever its text, for example through a trigger. */
   get firesAdvisoryLocks(): boolean {
     if (!this.#followLocks) return false;
     const { hiddenAdvisory, changingSince } = this.#safety();
@@ -104,7 +104,8 @@ export class Classifier {
     if (verdict !== 'read') return verdict;
     if (names.operators.some((operator) => bytes.subarray(start, end).includes(operator))) return 'parse';
     if (this.#writing.size === 0) return verdict;
-    // If this text once tried to write although it looks like a read, its effects are unknown. Assume row locks too.
+    // The text looks like a read. But if an earlier run of it tried to write, its effects are unknown, so assume that
+    // it also locks rows.
     return this.#writing.get(bytes.toString('latin1', start, end)) === undefined ? 'read' : 'locking';
   }
 
@@ -113,13 +114,18 @@ export class Classifier {
     return this.#safety();
   }
 
-  /** Tells whether a schema change may have turned a prepared read into a write. */
+  /**
+   * Returns the tracker that shows whether a prepared statement, classified as a read, may write after a schema change.
+   */
   get unsafeSince(): Pick<UnsafeSince, 'edition' | 'affects'> {
     this.#names();
     return this.#unsafeSince;
   }
 
-  /** Returns the hashed words of a text, or undefined if the text is too long or needs the parser. */
+  /**
+   * Returns a hash of each word in a query text, or undefined if the text is too long or the lexer alone cannot
+   * classify it.
+   */
   words(
     bytes: Buffer,
     start: number,
@@ -131,7 +137,10 @@ export class Classifier {
     return examine(bytes, start, end, this.#names(), words) === 'parse' ? undefined : words;
   }
 
-  /** The side-effect analysis of the schema. The object is stable between schema changes, and undefined during one. */
+  /**
+   * The side-effect analysis of the schema. Returns the same object until the schema changes, and undefined during a
+   * schema change.
+   */
   get sideEffects(): HashedSideEffects | undefined {
     const { sideEffects, changingSince } = this.#safety();
     if (sideEffects === undefined || changingSince !== undefined) return undefined;
@@ -207,7 +216,10 @@ export class Classifier {
     return changingSince === undefined ? defersTriggers : 'unknown';
   }
 
-  /** Set from a schema change until the catalogs are read again: the LSN since which the cached data may be stale. */
+  /**
+   * The LSN since which the cached catalog data may be stale. Defined only between a schema change and the next reading
+   * of the catalogs.
+   */
   get changingSince(): Lsn | undefined {
     return this.#safety().changingSince;
   }

@@ -64,7 +64,8 @@ class LongText {
       }
       const parsed = this.#parse(piece.start, piece.end);
       if (parsed !== undefined) parsed.forEach((statement) => this.#add(statement));
-      // `split` may have cut inside a statement, so parse the rest of the text as a whole.
+      // The piece did not parse, but `split` may have cut it in the middle of a statement. So parse the rest of the
+      // text as a whole.
       else return this.#readRest(piece.start) ? this.#checkSyntax() : undefined;
     }
     // An unterminated comment after the last semicolon is a syntax error too.
@@ -78,8 +79,8 @@ class LongText {
     if (verdict === 'parse') return undefined;
     const writes = FIRST_WORD.test(this.#text.toString('latin1', start, start + 8));
     return {
-      // Treat even a SELECT as a possible write. A presumed read that tries to write has to be run again, and the proxy
-      // does not keep a text this long.
+      // Treat even a SELECT as a possible write. A statement classified as a read runs read-only, and must be run again
+      // if it tries to write. That is impossible here, because the proxy does not keep such a long text.
       kind: writes ? WRITE : POSSIBLE_WRITE,
       locks: verdict === 'locking',
       query: true,

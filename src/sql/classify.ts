@@ -202,9 +202,9 @@ function classifyStatement(
 }
 
 /**
- * Whether a query reads default_transaction_read_only. The proxy keeps that setting on, and switches to the client's
- * value around such a query. A query with set_config() is excluded: it may change the setting, and the switch would
- * hide the server's report of that change.
+ * Whether a query reads default_transaction_read_only. The proxy keeps that setting on, and temporarily applies the
+ * client's value for such a query. Returns false if the query also has set_config(), which may change the setting. The
+ * proxy's own temporary change would then hide the server's report of the client's change.
  */
 const asksReadOnly = (sql: string): boolean => /'default_transaction_read_only'/i.test(sql) && !/set_config/i.test(sql);
 

@@ -91,7 +91,10 @@ function ofRelation(relation: RangeVar | undefined): string {
   return relation?.relname ? `pg_catalog.to_regclass(${plainLiteral(quotedName(relation))})` : '';
 }
 
-/** Returns SQL for the OID of one relation in a temporary schema. One suffices, because all of them are temporary. */
+/**
+ * Returns SQL for the OID of an arbitrary relation in a temporary schema. That relation can represent the whole schema,
+ * because all relations in it are temporary.
+ */
 function ofSchema(name: string): string {
   if (!/^pg_temp_\d+$/.test(name)) return '';
   const schema = `pg_catalog.to_regnamespace('${name}')`;
@@ -108,8 +111,8 @@ function ofRowType(type: TypeName | undefined): string {
 }
 
 /**
- * Returns SQL for the OID of a temporary table on which the named function depends, so that both are dropped together.
- * The SQL gives NULL unless every function of this name depends on a temporary table.
+ * Returns SQL for the OID of a temporary table on which the named function depends. Such a function is dropped with its
+ * table. The SQL gives NULL unless every function of this name depends on a temporary table.
  */
 function ofFunction(name: string | undefined): string {
   if (name === undefined) return '';

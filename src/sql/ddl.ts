@@ -38,9 +38,9 @@ import {
 } from './tree.ts';
 
 /**
- * A marker for statements that create a temporary relation. The classifier normally replaces it with a rewritten
- * statement (temporary-tables.ts). EXPLAIN ANALYZE is not rewritten and fires no event trigger, so there the marker
- * stays and the client gets this error.
+ * A marker for statements that create a temporary relation. The classifier normally replaces the marker with a
+ * rewritten statement (temporary-tables.ts). The exception is EXPLAIN ANALYZE, which is not rewritten and fires no
+ * event trigger. In that case the marker remains, and the client gets this error.
  */
 export const TEMPORARY = unsupported(
   'EXPLAIN ANALYZE cannot create a temporary table in a coordinated database',
@@ -63,9 +63,9 @@ const LABEL = unsupported(
 const byObject = (type: ObjectType | undefined): StatementKind => (type === 'OBJECT_LARGEOBJECT' ? WRITE : DDL);
 
 /**
- * A schema statement whose text the session does not send to the other nodes. The event triggers send a description of
- * its result. They skip that if multimaster.ddl marks the statement as already sent, so the prelude clears that setting
- * in case the client has set it.
+ * A schema statement whose text the session does not send to the other nodes. Instead, event triggers send a
+ * description of its result. Those triggers send nothing if the setting multimaster.ddl says that the statement was
+ * already sent. A client could have set it, so `prelude` clears it before the statement runs.
  */
 const UNANNOUNCED: StatementKind = {
   type: 'write',

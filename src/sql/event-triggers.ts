@@ -23,8 +23,8 @@ export const keptAsNotice = (name: string, clause: string): string =>
 
 /**
  * Rewrites ENABLE ALWAYS as ENABLE, and ENABLE REPLICA as DISABLE. Both original modes would fire the event trigger on
- * replay, although the replayed transaction already contains its effects. Clients lose nothing by plain ENABLE: through
- * the proxy, their schema statements fire enabled triggers under any session_replication_role.
+ * replay, although the replayed transaction already contains the trigger's effects. For the proxy's clients, ENABLE
+ * acts like ENABLE ALWAYS: their schema statements fire enabled triggers under any session_replication_role.
  */
 export function alterEventTrigger({ trigname: name = '', tgenabled = '' }: AlterEventTrigStmt): StatementKind {
   if (OWN_NAME.test(name)) return OWN_TRIGGER_REFUSED;

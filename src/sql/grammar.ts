@@ -21,7 +21,10 @@ export interface RawToken {
   readonly tokenName: string;
 }
 
-/** The PostgreSQL source files that report errors in the text. An error from any other file is a parser failure. */
+/**
+ * The PostgreSQL source files whose errors mean that the SQL text is invalid. An error raised in any other file means
+ * that the parser itself has failed.
+ */
 const SYNTAX_ERROR_SOURCES = /gram\.y|scan\.l|parser_parser\.c|mb_mbutils\.c/;
 
 /** WASM memory never shrinks, so an instance that has grown beyond this many bytes is replaced. */
@@ -53,7 +56,7 @@ export class Grammar {
   /** Returns the parse tree, or undefined for a syntax error. Throws GrammarFailure. */
   parse(text: Uint8Array, charset: Charset): ParseResult | undefined {
     const tree = this.#guarded((module) => readTree(module, text, charset));
-    // A corrupted WASM instance reports false syntax errors.
+    // A corrupted WASM instance reports false syntax errors, so test the instance before trusting this one.
     if (tree === undefined) this.#check();
     return tree;
   }
@@ -127,7 +130,7 @@ async function compile(): Promise<WebAssembly.Module> {
 function instance(compiled: WebAssembly.Module): Promise<PgQueryModule> {
   return make({
     instantiateWasm: (imports, receive) => receive(new WebAssembly.Instance(compiled, imports)),
-    // The module also throws every error that it prints.
+    // Discard the module's error output. Nothing is lost, because each of those errors is also thrown.
     printErr: () => undefined,
   });
 }

@@ -51,8 +51,8 @@ function typesOfConstants(statement: IndexStmt): Map<A_Const | undefined, string
     const qualified = names.length === 1 ? ['pg_catalog', ...names] : names;
     types.set(unwrap(cast.arg, 'A_Const'), qualified.map(quote).join('.'));
   }
-  // The grammar turns key words, such as YEAR in EXTRACT, into string constants. They count as text, because none of
-  // the functions with such special syntax is polymorphic.
+  // The grammar turns key words, such as YEAR in EXTRACT(YEAR FROM x), into string constants. Record their type as
+  // text. No function with such special syntax is polymorphic, so they cannot take on another argument's type.
   for (const call of descendants(statement, 'FuncCall'))
     if (call.funcformat === 'COERCE_SQL_SYNTAX')
       for (const argument of unwrapAll(call.args, 'A_Const')) types.set(argument, 'pg_catalog.text');

@@ -197,7 +197,7 @@ export function withoutConcurrently(sql: string): string {
   const word = tokens.find(({ text, start }) => text.toLowerCase() === 'concurrently' && start > (close?.start ?? 0));
   const plain =
     word === undefined ? sql : `${sql.slice(0, word.start)}${' '.repeat(word.end - word.start)}${sql.slice(word.end)}`;
-  // If an option appears twice, PostgreSQL uses the last value.
+  // The appended option overrides any CONCURRENTLY already in the list, because PostgreSQL uses the last value.
   return close === undefined ? plain : `${plain.slice(0, close.start)}, CONCURRENTLY false${plain.slice(close.start)}`;
 }
 

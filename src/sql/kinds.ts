@@ -32,13 +32,13 @@ export interface Rewrite {
   readonly sql: string;
   readonly tag?: string;
   /**
-   * The part of the client's statement that the rewrite copies to the end of its dynamic SQL. The part starts after
-   * `before` characters of the statement and has `length` characters. Used to map error positions back.
+   * Used to translate an error position in the rewrite's dynamic SQL into a position in the client's statement. That
+   * SQL ends with `length` characters that are copied from the client's statement, starting at offset `before`.
    */
   readonly own?: { readonly before: number; readonly length: number };
 }
 
-/** The target that a SET makes SERIALIZABLE: the current transaction, or the session's later transactions. */
+/** Which transactions a SET statement makes SERIALIZABLE: the current one, or the session's later ones. */
 export type Serializes = 'transaction' | 'session';
 
 export interface FinishPrepared {
@@ -49,7 +49,10 @@ export interface FinishPrepared {
 
 /** How the session must handle a statement. The variants are named after the handling, not after the SQL command. */
 export type StatementKind = Handling & {
-  /** The statement's predicted table locks that block writers. It waits for those tables' users on all nodes. */
+  /**
+   * The table locks that the statement is expected to take, and that would block writers. Before it runs, the statement
+   * waits for the transactions that use those tables on any node.
+   */
   readonly tables?: ForeseenLocks;
 };
 
@@ -86,8 +89,8 @@ type Handling =
       readonly mayCommit?: true;
     }
   /**
-   * BEGIN, in two versions of SQL. `unchanged` has the client's transaction modes. `readWrite` also has READ WRITE,
-   * unless the client gave an access mode.
+   * BEGIN, with two alternative texts to send to the server. `unchanged` has only the client's transaction modes.
+   * `readWrite` adds READ WRITE, unless the client gave an access mode.
    */
   | {
       readonly type: 'begin';

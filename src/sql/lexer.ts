@@ -37,8 +37,8 @@ const hashes = (...words: string[]): ReadonlySet<number> => new Set(words.map(ha
 const READ_FIRST = hashes('select', 'values', 'table', 'with', 'show', 'explain');
 const WRITE_FIRST = hashes('insert', 'update', 'delete', 'merge');
 /**
- * The words that indicate a data-modifying WITH query or a locking clause. A column with such a name only makes a read
- * take the slower path of a write.
+ * The words that indicate a data-modifying WITH query or a locking clause. A column with such a name matches too. That
+ * is harmless: the read is then handled as a write, which is only slower.
  */
 const CHANGING = hashes('insert', 'update', 'delete', 'merge', 'share');
 const ANALYZE = hashes('analyze', 'analyse', 'execute');

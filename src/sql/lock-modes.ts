@@ -5,9 +5,9 @@ export type StrongMode = (typeof STRONG_MODES)[number];
 
 /** A relation that a statement will lock, by the name that the statement gives it. */
 export interface NamedLock {
-  /** Empty if search_path decides. */
+  /** Empty if the name is unqualified, and so is resolved through search_path. */
   readonly schema: string;
-  /** Empty for all relations of the schema. */
+  /** The relation's name. Empty if the statement locks all relations of the schema. */
   readonly name: string;
   readonly mode: StrongMode;
   /** True if the statement also locks the partitions and child tables. */

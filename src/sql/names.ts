@@ -28,7 +28,7 @@ export interface SafetyNames {
   readonly volatileOperators?: ReadonlySet<string>;
   /** Functions, and views, that take advisory locks. */
   readonly hiddenAdvisory?: HiddenLocks;
-  /** The routines whose calls are migrations. */
+  /** The routines that lock a table against writers, so that a statement that calls one is a migration. */
   readonly migrating?: readonly Routine[];
   /** Whether any function, rule or view locks rows or tables. */
   readonly hidesLocks: boolean;
@@ -44,7 +44,10 @@ export interface SafetyNames {
   readonly changingSince?: Lsn;
 }
 
-/** The placeholder while PostgreSQL is disconnected. Nothing can be written then, so misclassification is harmless. */
+/**
+ * Empty lists, used when the proxy has no connection to PostgreSQL. They can make a write look like a read, which is
+ * harmless because nothing can be written then.
+ */
 export const NOTHING_KNOWN: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set(), hidesLocks: false };
 
 /** The functions that change large objects. PostgreSQL 15 allows them even in a read-only transaction. */
@@ -54,8 +57,9 @@ const LARGE_OBJECT_FUNCTIONS: readonly string[] = [
 ];
 
 /**
- * A query that calls one of these functions is never classified as a read. Reads run in read-only mode, and these
- * functions either have effects despite that mode or would reveal the mode to the client.
+ * A query that calls one of these functions is never classified as a read. The proxy runs reads in a read-only
+ * transaction. These functions either have effects even there or, like current_setting(), would show the client that
+ * the transaction is read-only.
  */
 const EFFECTFUL_FUNCTIONS: readonly string[] = [
   ...['nextval', 'setval', 'setval_here', 'set_config', 'current_setting'],
@@ -76,7 +80,9 @@ export const LARGE_OBJECT_OIDS: ReadonlySet<number> = new Set([715, 957, 964, 34
 export interface NameHashes {
   readonly volatile: ReadonlySet<number>;
   readonly tainted: ReadonlySet<number>;
-  /** The volatile operators. They are not hashed, because the lexer skips operators. */
+  /**
+   * The volatile operators, as strings to search for in the text. The lexer skips operators, so it cannot hash them.
+   */
   readonly operators: readonly string[];
   /** The functions whose calls need the parser: they take advisory locks or are migrations. */
   readonly needsParser: ReadonlySet<number>;
@@ -92,7 +98,8 @@ export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
   const advisory = followLocks ? [...LOCK_FUNCTIONS, ...(hidden?.functions ?? [])] : [];
   return {
     volatile: new Set([...names.volatileNames, ...EFFECTFUL_FUNCTIONS].map(hashName)),
-    // Any mention of pg_temp may be a write. `names` omits temporary functions, but their calls must name that schema.
+    // Treat any statement that mentions pg_temp as a possible write. `names` does not list temporary functions, but
+    // PostgreSQL requires every call of such a function to name its schema.
     tainted: new Set([...names.taintedRelations, ...(names.volatileTypes ?? []), 'pg_temp'].map(hashName)),
     operators: [...(names.volatileOperators ?? [])],
     needsParser: new Set([...advisory, ...(names.migrating ?? []).map(({ name }) => name)].map(hashName)),

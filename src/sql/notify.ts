@@ -12,8 +12,8 @@ const MAY_HOLD_NOTIFY = ['notify', 'execute', 'do', 'create'];
 /** Matches the start of a PL/pgSQL EXECUTE whose dynamic SQL is a NOTIFY. */
 const BUILDS_NOTIFY = /^execute\s*(?:(?:format|concat)?\s*\(\s*)?(?:e?'|\$\w*\$)\s*notify\s/i;
 /**
- * The arguments of regexp_replace() that turn a dynamic NOTIFY into a call of pg_notify() at run time. The channel
- * stays an identifier, and the payload a literal.
+ * The arguments of regexp_replace() that turn a dynamic NOTIFY into a call of pg_notify() at run time. The channel is
+ * inserted as a column alias, so PostgreSQL still parses it as an identifier. The payload remains a string literal.
  */
 const BUILT_AS_CALL = [
   String.raw`^\s*notify\s+("(?:[^"]|"")+"|\w+)\s*(,\s*e?'(?:[^']|'')*')?[\s;]*$`,
@@ -71,8 +71,8 @@ const asAction = (node: NotifyStmt): string => `SELECT 1 AS "${RULE_COLUMN}" WHE
 function ruleWithoutNotify(node: RuleStmt, statement: string): Rewrite | undefined {
   // PostgreSQL refuses NOTIFY in conditional and ON SELECT rules. A rewrite would hide that error.
   if (!MAY_NOTIFY.test(statement) || node.whereClause !== undefined || node.event === 'CMD_SELECT') return undefined;
-  // Keep a rule whose only action is INSTEAD NOTIFY. PostgreSQL refuses to apply such a rule inside WITH or COPY, but
-  // would accept the SELECT that replaces NOTIFY.
+  // Do not rewrite a rule whose only action is INSTEAD NOTIFY. PostgreSQL raises an error if such a rule applies inside
+  // WITH or COPY. Replacing NOTIFY with a SELECT would hide that error.
   if (node.instead && node.actions?.length === 1) return undefined;
   const sql = replaced(statement, notifyActions(scan(statement)), (action) => {
     const parsed = parse(action)?.at(0);
@@ -128,7 +128,7 @@ function asCall(statement: string, language: string): string | undefined {
   const parsed = parse(statement)?.at(0);
   if (parsed === undefined) return undefined;
   if (parsed.name !== 'NotifyStmt') return withoutNotify(parsed, () => statement)?.sql;
-  // Unlike PERFORM, IF leaves FOUND as it is.
+  // In PL/pgSQL, call the function in an empty IF. PERFORM would change the variable FOUND.
   return language === 'sql' ? `SELECT ${callOf(parsed.node)}` : `IF ${callOf(parsed.node)} IS NULL THEN END IF`;
 }
 

@@ -23,8 +23,9 @@ export function loadParser(): Promise<void> {
 }
 
 /**
- * Parses a query string, or returns undefined for a syntax error. Recent key words are accepted as names, as on older
- * servers. Throws GrammarFailure if the parser itself fails, for example by a stack overflow.
+ * Parses a query string, or returns undefined for a syntax error. Words that became keywords only in recent PostgreSQL
+ * versions are accepted as names, because older servers accept them. Throws GrammarFailure if the parser itself fails,
+ * for example by a stack overflow.
  */
 export function parse(text: string): RawStatement[] | undefined {
   const bytes = Buffer.from(text, 'utf8');

@@ -27,8 +27,8 @@ export function hasComputedBound(statement: StatementNode): boolean {
 }
 
 /**
- * Rewrites a statement to run inside a function. The event triggers then report it to the other nodes after it has run,
- * when its partition bounds are known.
+ * Rewrites a statement to run inside a function. Unlike a top-level statement, a nested one is sent to the other nodes
+ * by event triggers after it has run. By then its partition bounds have been computed.
  */
 export function asNestedStatement({ name }: RawStatement, text: string): StatementKind {
   const sql = perform(executeNested(plainLiteral(`/* pgmm */${text}`)));

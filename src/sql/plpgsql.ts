@@ -30,7 +30,10 @@ const HEAD_ENDS: ReadonlyMap<string, string> = new Map([
   ...['while', 'for', 'foreach'].map((word) => [word, 'loop'] as const),
   ['case', 'when'],
 ]);
-/** The tokens that mark an assignment when they come second. The first token cannot: key words can name variables. */
+/**
+ * A statement is an assignment if its second token is one of these. The first token does not show that, because a
+ * variable may have a key word as its name.
+ */
 const AFTER_VARIABLE = [':=', '=', '.', '['];
 
 /**

@@ -69,7 +69,10 @@ export class ProcedureText {
     return this.#tokens.length > 0 && !/\bclose\s+all\b/i.test(this.#text);
   }
 
-  /** The words of the text, without its PERFORM pg_advisory_unlock(…) statements, which the rewrite handles. */
+  /**
+   * The words of the text, except those in PERFORM pg_advisory_unlock(…) statements, which get a gate. The caller
+   * searches these words for unlocks that would have no gate.
+   */
   get ungatedWords(): string[] {
     const gated = this.#steps.filter(({ type }) => type === 'unlock');
     const others = this.#tokens.filter(({ start }) => !gated.some((step) => start >= step.start && start < step.end));

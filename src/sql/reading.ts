@@ -47,8 +47,9 @@ const NEW_KEYWORDS = [
 ];
 
 /**
- * Masks recently added key words, and escape sequences, so that a text that the parser rejected can be tried again. The
- * server may accept the text if it has an older version or another encoding than the parser.
+ * Prepares a text for a second attempt after the proxy's parser has rejected it. The server may still accept the text,
+ * if the server is older than the parser or uses another encoding. So this masks the key words of recent PostgreSQL
+ * versions, and escape sequences.
  */
 export function lenient(text: Uint8Array): Uint8Array {
   const result = Uint8Array.from(text);

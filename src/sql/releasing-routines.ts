@@ -15,7 +15,7 @@ const releases = (source: string, known: ReadonlySet<string>): boolean =>
 
 /**
  * If `sql` creates a routine that both takes and releases an advisory lock, returns the routine's name. `known` lists
- * the existing routines that do so; calling one of them counts too.
+ * the existing routines of that kind. The name is also returned if the new routine calls one of them.
  */
 export function releasingRoutine(sql: string, known: ReadonlySet<string>): string | undefined {
   const only = releases(sql, known) ? parse(sql)?.at(0) : undefined;
@@ -25,7 +25,7 @@ export function releasingRoutine(sql: string, known: ReadonlySet<string>): strin
 
 /**
  * Whether a statement defines a temporary routine that both takes and releases a session-level advisory lock. The proxy
- * could not make that lock cluster-wide. A procedure that commits is exempt.
+ * cannot make such a lock cluster-wide. Returns false for a procedure that contains COMMIT.
  */
 export function isTemporaryReleasing(statement: StatementNode, sql: string, known: ReadonlySet<string>): boolean {
   if (stringOf(fieldsOf(statement).funcname?.at(0)) !== 'pg_temp') return false;
@@ -77,7 +77,7 @@ export function* calledNames(sql: Buffer, isUtf8: boolean): Iterable<string> {
   const tokens = new RegExp(TOKEN, 'gi');
   for (let match = tokens.exec(source); match !== null; match = tokens.exec(source)) {
     const end = endOfText(sql, hasBlock, match[0], match.index);
-    // The server rejects a comment or a dollar quote without an end.
+    // Stop at an unterminated comment or dollar quote. The server will reject such a text, so it calls nothing.
     if (end < 0 && !match[0].endsWith("'")) return;
     tokens.lastIndex = Math.max(tokens.lastIndex, end);
     const [, quoted, parenthesis, bare] = match as (string | undefined)[];

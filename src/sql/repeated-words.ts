@@ -1,14 +1,17 @@
 import { Words } from './words.ts';
 
 /**
- * The most words that a parse tree may duplicate if it is built on the main thread. This many take tens of
- * milliseconds.
+ * The limit on `repeatedWords` for a text that is parsed on the main thread. A parse tree with this many duplicated
+ * words takes tens of milliseconds to build.
  */
 export const MAX_REPEATED_WORDS = 20_000;
 
 /** The text within one pair of brackets. */
 interface Level {
-  /** How often the parse tree repeats this text. `itemCopies` is the same for the current comma-separated item. */
+  /**
+   * How often the parse tree repeats the text in these brackets. `itemCopies` is how often it repeats the current
+   * comma-separated item of that text.
+   */
   readonly copies: number;
   itemCopies: number;
   items: number;

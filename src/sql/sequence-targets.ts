@@ -1,6 +1,8 @@
 import type { StatementKind } from './kinds.ts';
 
-/** The number of bytes to search. The table name is near the start, after a WITH clause at most. */
+/**
+ * The number of bytes to search at the start of a statement. Only a WITH clause can push the table name further back.
+ */
 const SEARCHED_BYTES = 4096;
 const MAX_TARGETS = 8;
 

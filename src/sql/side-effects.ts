@@ -1,8 +1,8 @@
 import { hashName } from './hash-name.ts';
 
 /**
- * The side-effect analysis of one database: which functions and relations keep a statement off the fast path if it
- * names them. A fast-path statement runs only built-in code, changes no catalog or large object, and uses only the
+ * The side-effect analysis of one database. A statement cannot take the fast path if it names a function or relation in
+ * `unbounded`. A fast-path statement runs only built-in code, changes no catalog or large object, and uses only the
  * sequences listed here. Names are unqualified, because their schema depends on the session's search_path.
  */
 export interface SideEffects {

@@ -12,9 +12,9 @@ const CLOSE = 0x29;
 const DOT = 0x2e;
 
 /**
- * Splits a query string at semicolons as psql does, except inside parentheses (CREATE RULE) and BEGIN ATOMIC … END. The
- * split is a heuristic. A wrong piece fails to parse or parses as several statements, so the caller must check with the
- * parser.
+ * Splits a query string at semicolons. Like psql, it does not split inside parentheses (CREATE RULE) or BEGIN ATOMIC …
+ * END. The split is a heuristic, so the caller must check each piece with the parser: a wrong piece fails to parse, or
+ * parses as several statements.
  */
 export function* split(bytes: Uint8Array, start: number, end: number): Generator<Piece> {
   const words = new Words(bytes, start, end);
@@ -23,7 +23,9 @@ export function* split(bytes: Uint8Array, start: number, end: number): Generator
   /** The nesting depth of BEGIN ATOMIC and CASE in a CREATE statement. */
   let blocks = 0;
   let creates = false;
-  /** The previous token: 'begin' for BEGIN, and 'name' for AS or a dot, after which CASE and END are only names. */
+  /**
+   * The previous token: 'begin' for BEGIN, and 'name' for AS or a dot. After those two, CASE and END are not keywords.
+   */
   let before: 'begin' | 'name' | undefined;
   while (words.next()) {
     if (words.isSign(SEMICOLON) && depth === 0 && blocks === 0) {

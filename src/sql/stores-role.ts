@@ -12,7 +12,8 @@ export function storesRole(statement: string): boolean {
   const only = /\bset\b[^]*(role|authorization)/i.test(statement) ? parse(statement)?.at(0) : undefined;
   if (only === undefined) return false;
   if (WITHOUT_EXPRESSIONS.has(only.name)) return true;
-  // With a backslash before a quote, the server may parse the text differently (standard_conforming_strings).
+  // Reject a text with a backslash before a quote. Depending on standard_conforming_strings, the server may parse it
+  // differently, and find an expression where this parser sees a string.
   if (only.name !== 'CreateFunctionStmt' || only.node.sql_body !== undefined || statement.includes("\\'")) return false;
   const hasDefault = unwrapAll(only.node.parameters, 'FunctionParameter').some(({ defexpr }) => defexpr !== undefined);
   return !hasDefault && contains(only.node, 'VariableSetStmt');

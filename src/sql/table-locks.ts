@@ -31,14 +31,15 @@ import {
 
 const SUMMARY_LENGTH = 200;
 /**
- * The maximum number of table locks predicted for a statement. The proxy looks up the tables on the connection that
- * also watches for blocked replays, so the lookup must be quick.
+ * The maximum number of table locks predicted for a statement. The limit keeps the catalog lookup of those tables
+ * short. A long lookup would delay the detection of blocked replays, which uses the same connection.
  */
 const MAX_LOCKS = 500;
 
 /**
- * Predicts from a statement's text which of its table locks will block writers. Doubtful locks are omitted. If a lock
- * is missed, the other nodes still take it at COMMIT, whereas a wrong prediction would block a table needlessly.
+ * Predicts from a statement's text which of its table locks will block writers. When in doubt, a lock is omitted. That
+ * is the safer mistake: the other nodes still take an omitted lock at COMMIT, whereas a wrongly predicted lock would
+ * block a table needlessly.
  */
 export function foreseeLocks(
   statement: RawStatement,
@@ -185,7 +186,10 @@ const letsRead = ({ subtype, def }: AlterTableCmd): boolean =>
 
 const CALLING = new Set<StatementType>(['DoStmt', 'CallStmt', 'SelectStmt']);
 const MAY_LOCK = /\b(?:alter|create|drop|lock|refresh|truncate)\b/i;
-/** Matches PL/pgSQL that makes later locks unpredictable: control flow can skip them, and SET can change a timeout. */
+/**
+ * Matches the PL/pgSQL statements that make a body's predicted locks uncertain. Control flow can skip a locking
+ * statement, and SET can change how long that statement waits for its lock.
+ */
 const DIVERTS = /^(?:if|case|for|foreach|while|loop|exit|return|exception|set|<<)/i;
 const BUILDS_EXCLUSIVE = /\b(?:(?:alter|drop)\s+table|truncate)\s/i;
 

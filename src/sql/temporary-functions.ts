@@ -7,8 +7,9 @@ import { nameEnd, Source } from './source.ts';
 import { stringsOf, unwrapAll } from './tree.ts';
 
 /**
- * Rewrites CREATE or DROP of one routine in pg_temp as a call into catalog/sql/temporary/functions.sql, so that the
- * transaction can be prepared. Returns undefined for other statements.
+ * Rewrites CREATE or DROP of one routine in pg_temp as a call of a function in catalog/sql/temporary/functions.sql.
+ * After the original statement, PostgreSQL would refuse to prepare the transaction. Returns undefined for other
+ * statements.
  */
 export function temporaryFunction(statement: string): StatementKind | undefined {
   const only = parse(statement)?.at(0);

@@ -39,7 +39,8 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
   const source = new Source(statement, tokens(statement));
   switch (name) {
     case 'CreateStmt': {
-      // The rewrite creates an unlogged table, and since PostgreSQL 18 a partitioned table cannot be unlogged.
+      // Do not rewrite a partitioned table or a partition. The rewrite creates an unlogged table, and from PostgreSQL
+      // 18 on, a partitioned table cannot be unlogged.
       if (node.partspec || node.partbound) return TEMPORARY_DDL;
       const rest = afterName(relation, source);
       const clause = node.oncommit;

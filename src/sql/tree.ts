@@ -53,7 +53,7 @@ export function tagged(wrapper: Node | undefined): Subtree {
   return { name, node } as Subtree;
 }
 
-/** Returns the statement in a field together with its type name. The field must always contain a statement. */
+/** Unwraps a statement, and returns its type name and node. Use this only for fields that always hold a statement. */
 export const statementIn = (wrapper: Node | undefined): StatementNode => tagged(wrapper) as StatementNode;
 
 export const isStatement = (subtree: Subtree): subtree is StatementNode => subtree.name?.endsWith('Stmt') === true;
@@ -114,7 +114,7 @@ const FIELD_TYPES: ReadonlyMap<string, NodeType> = new Map<keyof StatementFields
 /** Returns the objects directly below a node, a wrapper or a list. */
 export function childrenOf(parent: Subtree): Subtree[] {
   const children: Subtree[] = [];
-  // A join also has `larg` and `rarg`, which are not SELECTs.
+  // FIELD_TYPES applies only to statements. A join also has the fields `larg` and `rarg`, but they are not SELECTs.
   const fieldTypes = isStatement(parent) ? FIELD_TYPES : undefined;
   for (const key of Object.keys(parent.node)) {
     const node = (parent.node as Record<string, unknown>)[key];

@@ -2,11 +2,14 @@ import type { NameHashes } from './names.ts';
 import type { WordHashes } from './side-effects.ts';
 
 /**
- * Records since when each function or relation may cause writes, for example because a function was made volatile. A
- * prepared statement that was classified as a read can then be checked again without its text.
+ * Records at which `edition` each function or relation became a possible cause of writes, for example because a
+ * function was made volatile. With that record, a prepared statement that was classified as a read can be checked again
+ * without its text.
  */
 export class UnsafeSince {
-  /** A version number that increases whenever a further function, relation or operator may cause writes. */
+  /**
+   * A version number. It increases whenever a function, relation or operator is added to those that may cause writes.
+   */
   edition = 0;
   readonly #words = new Map<number, number>();
   #operators = 0;
@@ -21,7 +24,10 @@ export class UnsafeSince {
       this.#operators = this.edition = edition;
   }
 
-  /** Whether a statement that was classified as a read at `edition` may write under the current schema. */
+  /**
+   * Whether a statement that was classified as a read may write under the current schema. `edition` is the value of
+   * `this.edition` at the time of the classification.
+   */
   affects(edition: number, words: WordHashes | undefined): boolean {
     if (edition === this.edition) return false;
     return this.#operators > edition || (words?.some((word) => (this.#words.get(word) ?? 0) > edition) ?? true);

@@ -128,7 +128,8 @@ export class SubscribedRows {
 
   /**
    * Chooses the columns by which UPDATE and DELETE find rows, as PostgreSQL's apply worker does. If the publisher's
-   * replica identity covers the local table's key, the result has the local key. Otherwise `relation` is unchanged.
+   * replica identity includes all columns of the local table's key, returns a copy of `relation` with only those
+   * columns marked as its key. Otherwise returns `relation` itself.
    */
   async #withLocalKey(relation: Relation): Promise<Relation> {
     const key = (await this.#connection.query(keySql(tableName(relation)))).map(([name]) => name);

@@ -103,8 +103,8 @@ export class SubscriberSession implements ConflictVictim {
   }
 
   /**
-   * Begins a transaction with deferred constraints. A statement of the publisher arrives row by row, so keys may be
-   * duplicated temporarily.
+   * Begins a transaction with deferred constraints. The changes of one statement on the publisher are applied here row
+   * by row, so a unique key may have duplicates until the last row is applied.
    */
   async begin(): Promise<void> {
     this.#end.signal.throwIfAborted();
@@ -121,8 +121,9 @@ export class SubscriberSession implements ConflictVictim {
     const refusal = commits.refusal();
     if (refusal !== undefined) throw refusal;
     const gid = commits.allocate(this.#database);
-    // Also allocate the sequence values that the transaction has used. A column that the publisher lacks may have taken
-    // its default from a sequence.
+    // claim_values() records the sequence values that the transaction has used as allocated to this node. A
+    // subscription can use such values: a column that the publisher lacks gets its default, which may come from a
+    // sequence.
     const [, [answer]] = await this.connection.query(`SELECT multimaster.run_for_origin(${plainLiteral(statement)});
       SELECT multimaster.claim_values('{${sequences.nodes.join(',')}}', '{}')`);
     const { toSend, lost, due = [] } = readAllocations(answer) ?? {};

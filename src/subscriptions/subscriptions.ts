@@ -84,7 +84,8 @@ export class Subscriptions implements ClusterJobs {
       registry: node.registry,
       server: node.objects,
       connect: () => new ControlClient({ ...node.server, database, applicationName }),
-      // Suppress PostgreSQL's warning that the subscription is not connected. The proxy connects to the publisher.
+      // Suppress PostgreSQL's warning that the subscription is not connected. The warning would mislead, because the
+      // proxy connects to the publisher in PostgreSQL's place.
       notice: () => undefined,
     });
     try {

@@ -138,9 +138,9 @@ export class ClientStream {
    * that happened.
    */
   lookAhead(visit: (type: number, bytes: Buffer, start: number, end: number) => boolean): boolean {
-    // `#gather` copies all unread input into one buffer, which shifts offsets unless the position is 0. It therefore
-    // normally runs before the loop. For a large buffer at position 0, the costly copy can wait until the loop needs
-    // it.
+    // `#gather` copies all unread input to the start of one buffer. That would invalidate the loop's offsets, so it
+    // runs before the loop. If the position is already 0, the offsets stay valid, so the costly copy of a large buffer
+    // can wait until the loop needs more bytes.
     if (this.#position > 0 || this.bytes.length <= LARGE_MESSAGE) this.#gather();
     let at = this.#position;
     for (;;) {

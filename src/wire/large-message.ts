@@ -19,7 +19,10 @@ export class LargeMessage {
     this.#filled = beginning.copy(this.bytes);
   }
 
-  /** Appends a chunk. Returns undefined while the message is incomplete, and then the bytes that follow the message. */
+  /**
+   * Appends a chunk to the message. Returns undefined if the message is still incomplete. Otherwise returns the unused
+   * rest of the chunk, which may be empty.
+   */
   add(piece: Buffer): Buffer | undefined {
     const copied = piece.copy(this.bytes, this.#filled);
     this.#filled += copied;

@@ -50,8 +50,8 @@ export interface MirroredState {
   readonly migrating: readonly string[] | undefined;
   readonly inBlocks: boolean;
   /**
-   * The value of `SequenceMover.edition`. `ServedState` need not watch this field for changes, because the code that
-   * changes it invalidates the workers' caches itself.
+   * The value of `SequenceMover.edition`. `ServedState` does not check this field when it decides whether the workers'
+   * cached state is stale. The code that changes the value invalidates those caches directly.
    */
   readonly frontsEdition: number;
 }

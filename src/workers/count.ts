@@ -12,7 +12,10 @@ export interface Machine {
  * Below this number of CPUs, no workers are started, because PostgreSQL and the main process can keep all CPUs busy.
  */
 const MIN_CORES = 4;
-/** One CPU for the worker and two for PostgreSQL, where a short read takes about twice as much CPU time. */
+/**
+ * One CPU for the worker and two for PostgreSQL. A short read costs about twice as much CPU time in PostgreSQL as in
+ * the worker.
+ */
 const CORES_PER_WORKER = 3;
 /** The machine memory required for each worker. A busy worker itself uses about 140 MB. */
 const MEMORY_PER_WORKER = 512 * 2 ** 20;

@@ -88,7 +88,10 @@ export class WorkerPool implements Listener {
     return port;
   }
 
-  /** Starts to check the workers periodically. Throws if a worker exited during startup, for the reason `failure`. */
+  /**
+   * Starts to check the workers periodically. If a worker exited during startup, `failure` is the reason, and this
+   * method throws instead.
+   */
   #watch(failure: string | undefined): void {
     if (this.#isStopped) return;
     if (failure !== undefined) throw new Error(`a worker exited before it accepted clients: ${failure}`);

@@ -1,6 +1,9 @@
 import { statSync } from 'node:fs';
 
-/** The file that workers run. Detects a reinstallation, because a worker and its core must run the same version. */
+/**
+ * The program file that workers run. This class detects whether the file has been replaced, for example by an upgrade,
+ * because a worker and its core must run the same version.
+ */
 export class WorkerProgram {
   readonly path: string;
   readonly #installed: string;

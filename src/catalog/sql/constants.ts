@@ -1,9 +1,9 @@
 // Names and codes that both the proxy and its SQL use. The SQL files receive them through values.ts.
 
 /**
- * The prefix by which a session marks its own calls of functions that are reserved for the proxy. A client cannot forge
- * the mark: the session erases it from the client's SQL. Nor can the mark arise when the session splits that SQL into
- * statements, because it sends them without their semicolons.
+ * The prefix of statements in which the proxy calls functions that clients must not call. A client cannot forge it,
+ * because the proxy erases it from the start of the client's SQL. Hiding it before a later statement does not work
+ * either: when the proxy splits SQL into statements, it drops the semicolons, and the prefix begins with one.
  */
 export const PROXY_MARK = ';/*pgmm*/';
 
@@ -50,14 +50,15 @@ export const CRON_JOBS = '"cron"."job"';
 export const LOCKED_ROWS_CURSOR = 'pgmm_locked_rows';
 
 /**
- * A session setting that lists, by OID, the sequences whose values must be allocated to this node because deferred
- * triggers used them after the probe.
+ * A session setting with the OIDs of sequences that deferred triggers used after the probe. After the commit, the proxy
+ * allocates the used values to this node, so that no other node hands them out.
  */
 export const LATE_SEQUENCES = 'multimaster.late_sequences';
 
 /**
- * A setting that is on while schema `multimaster` is installed. It keeps the installation from waiting for a prepared
- * transaction that moves a sequence to another block, because that transaction can finish only after the installation.
+ * A setting that is on in the transaction that installs schema `multimaster`. Normally GRANT and REVOKE wait for any
+ * transaction that moves a sequence to another block. This setting skips that wait. The installation could otherwise
+ * wait for a prepared transaction, which the proxy cannot finish until the installation is done.
  */
 export const INSTALLING = 'multimaster.installing';
 

@@ -99,7 +99,8 @@ const FILES: readonly string[] = [
   'triggers/trigger-functions.sql',
 ];
 
-// The files are read when this module is loaded, because an upgrade may replace the package while the proxy runs.
+// Read all files as soon as this module is loaded. An upgrade may replace the package while the proxy runs, so a later
+// read could get another version's SQL.
 const library = new SqlLibrary(
   readSqlFiles(new URL('./', import.meta.url), FILES, { isBuilt: import.meta.url.endsWith('.js') }),
   VALUES,

@@ -7,7 +7,8 @@ import { OWN_SEARCH_PATH, startupOptions } from '../../postgres/own-session.ts';
 /**
  * Opens a connection for `pgmm check`. It differs from the proxy's own connections in two ways:
  * - default_transaction_read_only is not overridden, because the check must see the server's value.
- * - search_path is set only after login. Otherwise a login event trigger could fail, and prevent its own detection.
+ * - search_path is set only after login. A login event trigger could fail under the proxy's search_path, and the check
+ *   could then not connect to report that trigger.
  */
 export async function connectToCheck({ postgres }: Config, database?: string, isWalsender = false): Promise<pg.Client> {
   const client = new LosslessClient({

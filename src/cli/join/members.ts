@@ -115,8 +115,8 @@ async function introduceTo(other: NodeConfig, config: Config, entry: object): Pr
   const [theirs, ours] = [invitation, config].map(({ nodes }) =>
     formatNodeIds(nodes.map((one) => one.id).filter((one) => one !== node)),
   );
-  // Both nodes must list the same existing nodes. Otherwise this node would never become a voter, and its unfinished
-  // join would block all further changes to the node list.
+  // This node and `other` must agree on which nodes already exist. Otherwise this node would never become a voter, and
+  // its unfinished join would block all further changes to the node list.
   if (theirs !== ours) return new NodeListChanged(`node ${id} now has nodes ${theirs}, not ${ours}`);
   if (invitation.challenge === undefined) return 'its admin.join is "manual"';
   const url = `${admin}/nodes?${addNodeQuery(cluster.secret, invitation.challenge, entry)}`;

@@ -101,12 +101,12 @@ async function committedOn(config: Config, { id, postgres }: NodeConfig): Promis
 }
 
 /**
- * Whether, at the end of this node's log, the cluster could not commit without this node. That is so if the node was a
- * member, and the cluster was down to its minimum number of members, as when the proxies are stopped one by one. No
+ * Whether this node's log ends in a state in which the cluster cannot commit without this node. That is so if the node
+ * is a member, and the cluster is down to its minimum number of members, as when the proxies are stopped one by one. No
  * member can then be excluded until another node returns.
  *
- * The condition must hold at the index `decided` and at every entry after it. Those entries may never take effect: a
- * leader that is cut off from the majority still appends exclusions to its own log.
+ * The entries after the index `decided` may never take effect: a leader that is cut off from the majority still appends
+ * exclusions to its own log. The condition must therefore hold at `decided` and at every later entry.
  */
 function wasRequiredMember(config: Config, { snapshot, entries }: StoredLog, decided: LogIndex): boolean {
   const state = snapshot === undefined ? new LogState() : LogState.restore(snapshot);

@@ -18,9 +18,9 @@ export function listEvents(backup: BackupDescription, events: Iterable<WalEvent>
   for (const event of events) {
     if (event.kind === 'point') line(event.index, event.time, `restore point ${event.name}`);
     if (event.kind !== 'entry') continue;
-    // If a wrong clock dated the entry after its commit, print the commit time. To undo a statement, the operator
-    // chooses a --to-time just before the printed time. If that time were too late, the restore would include the
-    // statement.
+    // With a wrong clock, an entry's timestamp can be later than its commit time. Print the commit time then. To undo a
+    // statement, the operator chooses a --to-time just before the printed time. If that time were too late, the restore
+    // would include the statement.
     const time = isPostdated(event) ? event.committedAt : event.time;
     for (const text of event.statements.flatMap(shown)) line(event.index, time, text);
     if (event.index > (last?.index ?? 0)) last = { index: event.index, time };

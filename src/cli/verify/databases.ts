@@ -28,6 +28,6 @@ async function listDatabases(target: Target, databases: readonly string[]): Prom
   } catch (error) {
     throw failureAt(target, databases[0], error);
   } finally {
-    await client.end().catch(() => undefined); // The connection is already closed.
+    await client.end().catch(() => undefined); // Fails only if the connection is already closed.
   }
 }

@@ -29,7 +29,8 @@ export function fixesFor(differences: readonly Difference[], playground?: string
 
 /**
  * Returns one option for each version of the data: the reclone commands that copy that version to the other nodes. The
- * operator must choose. The majority can be wrong, because a change that failed to replicate exists on only one node.
+ * operator must choose. The version that most nodes have can be the wrong one, because a valid change that failed to
+ * replicate exists on only one node.
  */
 function recloneFixes(differences: readonly Difference[], playground?: string): string[] {
   const all = [...new Set(differences.flatMap(({ nodes }) => Object.keys(nodes)))];

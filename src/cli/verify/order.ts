@@ -56,9 +56,9 @@ export async function compareOrder(targets: readonly Target[], database: string)
 }
 
 /**
- * Corrects the first commit of each history whose WAL begins in the middle of a group. If only the group's last
- * transaction was read, the commit has that transaction's gid, whereas other nodes show the group's gid. To avoid a
- * false difference, the commit is replaced with the group's commit from another node.
+ * Corrects the first commit of each history whose WAL begins in the middle of a group. If that WAL has only the group's
+ * last transaction, the commit appears under that transaction's gid, but on other nodes under the group's gid. To avoid
+ * reporting that as a difference, the commit is replaced with another node's version of it.
  */
 export function completeFirstGroups(histories: readonly History[]): History[] {
   return histories.map((history) => {

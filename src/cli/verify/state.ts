@@ -4,9 +4,9 @@ import type { Snapshot } from './snapshot.ts';
 import { byNode } from './tables.ts';
 
 /**
- * The lag, in bytes, that a replication slot may have beyond --max-slot-lag, because the proxy stops reading the slot
- * of an idle database (replication/decode/live-reader.ts). This does not apply to the first database, whose slot is
- * always read.
+ * The extra lag in bytes that is tolerated on top of --max-slot-lag. The proxy stops reading the replication slot of an
+ * idle database (replication/decode/live-reader.ts), so some lag is normal. The first database gets no extra allowance,
+ * because its slot is always read.
  */
 const IDLE_SLOT_LAG = 1024 ** 3;
 

@@ -61,7 +61,7 @@ export class LockStandIn {
   readonly #held = new Map<string, Held>();
   #connection: Promise<LockConnection> | undefined;
   #lastSync: Promise<void> = Promise.resolve();
-  /** The log index as of which the stand-in's locks are up to date. */
+  /** The locks in `#held` reflect the decision log up to this index. */
   #syncedIndex = -1;
   /** Whether a `sync` is queued and has not started yet. */
   #isSyncQueued = false;
@@ -75,7 +75,10 @@ export class LockStandIn {
     return this.#held.size === 0;
   }
 
-  /** Whether the stand-in is up to date with the locks that other nodes are known to hold. */
+  /**
+   * Whether this object's locks in the local PostgreSQL are up to date with the advisory locks that other nodes are
+   * known to hold.
+   */
   get isReady(): boolean {
     return this.#syncedIndex === this.#options.changed() || (this.isIdle && this.#options.elsewhere().size === 0);
   }
@@ -88,7 +91,8 @@ export class LockStandIn {
     this.#isSyncQueued = true;
     const synced = this.#lastSync.then(() => this.#sync(grantedKey));
     this.#lastSync = synced.catch((error: unknown) => {
-      // The decision log enforces the locks even without the stand-in. Closing the connection releases its locks.
+      // Give up and close the connection, which releases the locks taken so far. That is safe, because the decision log
+      // still keeps two nodes from holding conflicting locks.
       this.#options.log.warn({ err: error }, 'could not take the advisory locks of other nodes in PostgreSQL');
       this.#disconnect();
     });
@@ -111,8 +115,9 @@ export class LockStandIn {
       const isWanted = wanted.get(key)?.exclusive === held.exclusive;
       if (isWanted) delete held.freeSince;
       else held.freeSince ??= index;
-      // Another node's release does not unlock at once. Keep the lock until that node's commits are visible here. If a
-      // local backend waits for the lock, also wait for the log's grant, or the backend would jump the cluster's queue.
+      // After another node has released a lock, keep holding it here until that node's commits are visible here. If a
+      // local backend waits for the lock, keep it until the decision log grants it to a local session. Otherwise that
+      // backend would get the lock ahead of earlier waiters on other nodes.
       if (held.freeSince === undefined || (key !== grantedKey && (awaited.has(key) || held.freeSince > committed())))
         continue;
       add(callOf('pg_advisory_unlock', key, held.exclusive), () => this.#held.delete(key));

@@ -101,8 +101,9 @@ export class NodeLocks implements ClusterLocks {
   }
 
   #deliver(number: number, answer: LockAnswer): void {
-    // A grant expires at `until`. Check that here, because the state machine's clock is stale if the process was
-    // paused. After `lock-late`, the grant is sent again once this node has confirmed its membership.
+    // Check the grant's expiry against the current time, because the state machine's clock is stale if the process was
+    // paused. An expired grant is reported as `lock-late`. The state machine then grants the lock again, once this node
+    // has confirmed that it is still a member.
     if (answer.type === 'granted' && performance.now() >= answer.until)
       this.#options.step({ type: 'lock-late', session: number });
     else this.#sessions.get(number)?.answer(answer);
@@ -173,7 +174,8 @@ export class NodeLocks implements ClusterLocks {
         const checks = [...this.#standIns.values()].map((standIn) => this.#enqueueWaiters(standIn));
         void Promise.all(checks).then(() => {
           this.#checkTimer = undefined;
-          // A statement that began during this poll could not start a timer of its own, so it is picked up here too.
+          // Check all sessions, including those whose statement began during this poll. They could not schedule a poll
+          // themselves, because `#checkTimer` was still set.
           if ([...this.#sessions.values()].some(({ runsUnforeseen }) => runsUnforeseen)) this.#checkWaits(count + 1);
         });
       },
@@ -236,13 +238,17 @@ interface SessionParts {
   readonly checkWaits: () => void;
 }
 
-/** Disables the proxy's timeouts for locks that a statement takes inside PostgreSQL, which enforces them itself. */
+/**
+ * No timeouts in the proxy. Used for locks that a statement takes inside PostgreSQL, because the server then enforces
+ * lock_timeout and statement_timeout itself.
+ */
 const NO_LIMITS = { lockTimeout: 0, statementTimeout: 0 };
 /** PostgreSQL's default deadlock_timeout, in milliseconds. */
 const DEADLOCK_TIMEOUT = 1000;
 /**
- * The deadlock timeout, in milliseconds, when a session asks the log for a lock that PostgreSQL has already granted it.
- * The log may have granted that lock to another local session, and the two sessions then wait for each other.
+ * The deadlock timeout, in milliseconds, for a session that already holds a lock in PostgreSQL and then requests it in
+ * the decision log. The log may have granted that lock to another local session, which then waits for it in PostgreSQL.
+ * The timeout is short to resolve that deadlock quickly.
  */
 const SHORT_DEADLOCK_TIMEOUT = 100;
 
@@ -393,8 +399,9 @@ class Session implements LockSession {
   }
 
   /**
-   * Whether the local PostgreSQL holds no advisory locks for other nodes in this database. If it holds some, a lock
-   * that the log grants to this session may have to be released there first.
+   * Whether this database's stand-in is idle. The stand-in holds other nodes' advisory locks in the local PostgreSQL.
+   * Unless it is idle, it may still hold a lock that the log has granted to this session, and must release that lock
+   * first.
    */
   get isStandInIdle(): boolean {
     return this.#parts.standIn().isIdle;

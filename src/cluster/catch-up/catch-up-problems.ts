@@ -35,7 +35,7 @@ export class CatchUpProblems {
     return this.#problems.values().next().value?.problem;
   }
 
-  /** If donors have discarded needed history of any database, the longest-standing such problem. */
+  /** The oldest case, among all databases, in which donors have discarded history that this node needs. */
   get lostHistory(): LostHistory | undefined {
     const all = [...this.#problems.values()].flatMap(({ lostHistory }) =>
       lostHistory === undefined ? [] : [lostHistory],

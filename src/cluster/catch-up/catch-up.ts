@@ -20,7 +20,7 @@ interface CatchUpSpool {
 }
 
 export interface CatchUpOptions {
-  /** Returns the keys of this node's databases. */
+  /** Returns the keys that identify this node's databases in the decision log. */
   readonly databases: () => readonly string[];
   /**
    * Resolves to true if catch-up must skip the database's log entries, because the configuration no longer lists it and
@@ -65,8 +65,9 @@ interface Wanted {
   readonly members: readonly Gid[] | undefined;
   readonly database: string;
   /**
-   * Set after the replay has violated a CHECK constraint. The retry waits until all earlier log entries are committed,
-   * because only then may a replay suspend the constraints of domains.
+   * Set after the replay has violated a CHECK constraint. If it is a domain's constraint, the retry has to disable it.
+   * That could deadlock with an earlier transaction's replay, so the retry waits until all earlier log entries are
+   * committed.
    */
   mustBeNext?: true;
 }
@@ -76,7 +77,7 @@ interface Cursor {
   after: LogIndex;
   /** The time of the last successful read, in monotonic milliseconds. */
   at: number;
-  /** Whether the donor must restart at `after`, because this node may lack some of the data already sent. */
+  /** Whether the donor must send its history again from `after`, because some of what it sent may have been lost. */
   fresh: boolean;
   /** The transaction that is only partly received, and the number of its bytes received so far. */
   partial: { readonly key: Gid; length: number } | undefined;
@@ -90,7 +91,7 @@ const READ_AHEAD = 1000;
 const IN_ORDER_DELAY = 3;
 /** Milliseconds before a failed read or replay is retried. */
 const RETRY_DELAY = 500;
-/** Milliseconds without a read of history, after which reading restarts at the committed index of this node. */
+/** If a history has not been read for this many milliseconds, the next read restarts at this node's committed index. */
 const STALE_AFTER = 10_000;
 
 /** The SQLSTATE with which a replay fails if it cannot read the spool. */
@@ -267,9 +268,9 @@ export class CatchUp {
         await pause(RETRY_DELAY);
         continue;
       }
-      // Pause if too many fetched transactions wait for replay, unless this database has yet to fetch one that is
-      // needed now. All databases share the limit and commit in one order, so the fetched transactions may be waiting
-      // for exactly that one.
+      // Pause if too many fetched transactions wait for replay. The limit counts all databases together. Do not pause
+      // if a requested transaction of this database is still missing: all databases commit in a single order, so the
+      // fetched transactions may be waiting for the missing transaction.
       if (this.#available.size > READ_AHEAD && !this.#isMissing(database)) {
         await pause(RETRY_DELAY / 10);
         continue;
@@ -466,8 +467,9 @@ export class CatchUp {
    */
   reset(): void {
     this.#wanted.clear();
-    // The replays in progress can be forgotten. Those that lost their connection never report a result. The others
-    // report before PostgreSQL's state has been read again, and until then NodeCore ignores their results.
+    // It is safe to forget the replays in progress, because their results are never used. A replay that lost its
+    // connection reports no result. Any other replay reports before PostgreSQL's state has been read again, and
+    // NodeCore ignores all results until then.
     this.#applying.clear();
     this.#problems.clear();
   }

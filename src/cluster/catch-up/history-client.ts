@@ -86,8 +86,9 @@ export class HistoryClient {
         this.#current.set(request.database, donor);
         return answer;
       } catch (error) {
-        // A reply may have been late or lost. Forget the donor, so that the next request makes it restart at `after`
-        // and not continue past that reply.
+        // The donor may have sent a reply that did not arrive in time. Forget the donor, so that the next request is
+        // `fresh`. The donor then reads from `request.after` again, instead of skipping the part that it has already
+        // sent.
         this.#current.delete(request.database);
         if (error instanceof DroppedDatabase) throw error;
         if (error instanceof Gone) gone.add(donor);

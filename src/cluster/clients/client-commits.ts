@@ -201,8 +201,9 @@ export class ClientCommits implements Commits {
 
   readRefusal(): PgError | undefined {
     if (!this.#options.refuseReads) return undefined;
-    // During an election, writes are accepted but reads are not. A write waits for the next leader and can still fail,
-    // whereas a read would already have returned stale data.
+    // During an election, writes are accepted but reads are not, because this node may have been cut off from the
+    // cluster. A write is safe: its commit waits for the next leader, and can still fail. A read would return at once,
+    // possibly with stale data.
     const reason = this.unwritable ?? (this.#node.core.hasLeader ? undefined : reports.NO_LEADER);
     return reason === undefined ? undefined : toPgError(reports.notReadable(reason, this.#options.self));
   }
@@ -424,8 +425,8 @@ export class ClientCommits implements Commits {
   }
 
   /**
-   * Records a vote in the commit's timeline. A yes for a group is recorded for each of its transactions. A no for a
-   * group is not recorded, because the transactions then get separate votes.
+   * Records a vote in the commit's timeline. If a node accepts a group, the vote is recorded for each transaction in
+   * it. If a node rejects a group, nothing is recorded, because each transaction is then voted on separately.
    */
   voted(gid: Gid, node: NodeId, isYes: boolean): void {
     for (const name of isYes ? this.#node.core.coordinator.gidsToCommit(gid) : [gid]) {

@@ -10,7 +10,10 @@ export interface CommitTimeline {
   readonly everywhere: boolean;
   /** The members when the commit began, this node included. */
   readonly members: readonly NodeId[];
-  /** The yes votes in order of arrival. A node can appear twice: for a group that failed, then for this transaction. */
+  /**
+   * The yes votes in order of arrival. A node can appear twice, because if the transaction's group fails, the members
+   * vote again on the transaction alone.
+   */
   readonly votes: { readonly node: NodeId; readonly at: number }[];
   /** The first node that could not prepare the transaction. */
   refusedBy?: NodeId;

@@ -147,8 +147,8 @@ export class Outcomes {
     const index = await this.readIndex();
     if (this.#options.applied() >= index) return;
     await new Promise<void>((resolve, reject) => {
-      // Without a timeout, a node that was cut off from the leader after receiving the index would wait for the entries
-      // until it reconnects.
+      // The node may be cut off from the leader after it has received the read index. Without a timeout, it would then
+      // wait for the missing entries until it reconnects.
       const giveUp = () => {
         this.#waiting.delete(reader);
         const known = `it has read the decision log up to entry ${this.#options.applied()}`;
@@ -160,8 +160,8 @@ export class Outcomes {
   }
 
   /**
-   * Returns a log index that covers every entry decided before the call. Rejects with OutcomeUnavailable if a change of
-   * leader takes too long, or immediately if no leader is expected.
+   * Returns a log index that covers every entry decided before the call. Waits a limited time for an election, and then
+   * rejects with OutcomeUnavailable. Rejects at once if there is no leader and no election is expected to succeed.
    */
   async readIndex(): Promise<LogIndex> {
     const { log, awaitsLeader, timeout } = this.#options;

@@ -42,7 +42,10 @@ export class Admission {
     this.#admittedAt = now;
   }
 
-  /** Records an exclusion. `slow` is true if the cause was a missing vote, which is the only case with a backoff. */
+  /**
+   * Records that this node was excluded. `slow` is true if the cause was that it did not vote in time. Only such
+   * exclusions delay the next request for admission.
+   */
   excluded(now: number, slow: boolean): void {
     if (!slow) return;
     const { voteTimeout } = this.#settings;

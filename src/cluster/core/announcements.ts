@@ -24,9 +24,14 @@ export interface GroupLimits {
   readonly conflicts: number;
 }
 
-/** How many of this node's decided entries may await their local commit without delaying the next group. */
+/**
+ * The next group is delayed if more than this many of this node's entries are decided but not yet committed locally.
+ */
 const MAX_UNCOMMITTED = 1;
-/** With fewer transactions in progress than this, grouping stops at a proportionally lower conflict rate. */
+/**
+ * Grouping stops when the conflict rate exceeds `GroupLimits.conflicts`. If fewer than this many transactions are in
+ * progress, that limit is lowered in proportion.
+ */
 const MANY_CLIENTS = 8;
 
 export const GROUP_LIMITS: GroupLimits = { members: 128, bytes: 1024 * 1024, maxDelay: 100, conflicts: 0.15 };

@@ -75,8 +75,8 @@ export class Decisions {
   }
 
   /**
-   * Passes the local committed index to the parts and peers that wait for it. The index advances with each commit, and
-   * also past log entries that commit nothing.
+   * Reports how far this node has committed the log, to the local components and the peers that wait for that index.
+   * The index advances with each commit, and also past log entries that commit nothing.
    */
   #onProgress(): void {
     const { membership, origin, peers, locks } = this.#parts;

@@ -27,8 +27,8 @@ export class Inquiries {
   }
 
   /**
-   * Asks about the transactions that were already undecided at the previous call. Their abort messages may have been
-   * lost when a link broke.
+   * Asks each origin for the outcome of its transactions that have been undecided since the previous call. The origin
+   * may have sent an abort message that was lost when a link broke.
    */
   ask(): void {
     const { participant, send } = this.#parts;

@@ -111,8 +111,9 @@ export class LeaderDuties {
   }
 
   /**
-   * Whether the proposer may move the lease to the node `to`. The lease holder may hand it over at any time. Requests
-   * by a node for itself (older protocol versions) are rate-limited; a refused node asks again.
+   * Whether the proposer may move the lease to the node `to`. The lease holder may hand it over at any time. In older
+   * protocol versions, a node proposes to take the lease for itself. Such proposals are rate-limited, and a refused
+   * node asks again.
    */
   mayMoveLease(proposer: NodeId, to: NodeId, now: number): boolean {
     if (proposer !== to) return proposer === this.#overlay.leaseHolder?.node;
@@ -175,8 +176,9 @@ export class LeaderDuties {
   }
 
   /**
-   * Subtracts a stall of the leader's process or machine from the members' silence, because the leader could not read
-   * heartbeats during it. Normal ticks are at most a third of `heartbeat.timeout` apart, so any excess is a stall.
+   * If the leader's own process or machine has stalled, it could not read heartbeats, so that time must not count
+   * toward the members' heartbeat timeouts. Normal ticks are at most a third of `heartbeat.timeout` apart; any time
+   * beyond that is treated as a stall.
    */
   #discountStall(now: number): void {
     const stall = now - this.#checkedAt - this.#settings.heartbeatTimeout / 3;
@@ -187,9 +189,9 @@ export class LeaderDuties {
   }
 
   /**
-   * Returns the ended epochs whose advisory locks may be freed. An epoch qualifies once the leader has known of its end
-   * for so long that the locks have expired on its node (`ADVISORY_LOCK_VALIDITY`). The caller must read the clock
-   * `now` after the last change to `applied`, or that time would be overestimated.
+   * Returns the ended epochs whose advisory locks may be freed. After the leader learns that an epoch has ended, it
+   * waits long enough for the locks to expire on that epoch's node (`ADVISORY_LOCK_VALIDITY`). The caller must read the
+   * clock `now` after the last change to `applied`, or the wait would start too early.
    */
   freeable(applied: LogState, now: number): { node: NodeId; epoch: Epoch }[] {
     const orphans = applied.endedEpochsWithLocks();

@@ -5,7 +5,10 @@ import type { LogIndex } from '../../runtime/ids.ts';
 /** How far this node has read the decision log, and how far its server has committed it. */
 export class LocalLog {
   readonly queue: CommitQueue;
-  /** The last log index on disk when the proxy started. An ADMIT up to this index admitted an earlier proxy process. */
+  /**
+   * The last log index on disk when the proxy started. Any admission of this node at or before that index belongs to an
+   * earlier proxy process.
+   */
   readonly startedAt: LogIndex;
   readonly #recentCommits: number | undefined;
   #state: LogState;
@@ -32,7 +35,7 @@ export class LocalLog {
     return !this.queue.isComplete;
   }
 
-  /** The index up to which every entry is known. Lags behind `state.index` while a Raft snapshot hides entries. */
+  /** The index up to which this node knows every entry. It stays behind `state.index` as long as `hasGap` is true. */
   get readUpTo(): LogIndex {
     return this.#readUpTo;
   }

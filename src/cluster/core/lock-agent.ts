@@ -42,8 +42,8 @@ export type LockAnswer =
   /**
    * The session has the lock.
    *
-   * - `until` is the deadline for passing the grant to the session. If it is missed, the caller returns the grant with
-   *   the event `lock-late`.
+   * - `until` is the deadline for passing the grant to the session. A caller that misses the deadline must hand the
+   *   grant back with a `lock-late` event.
    * - `doubtful` means that the statement may have read stale data: it took the lock in PostgreSQL before asking the
    *   cluster, and another node may have held the lock since the statement began.
    */
@@ -77,7 +77,7 @@ export interface LockAgentView {
   /** The log index up to which the local server has committed every entry. */
   readonly committed: () => LogIndex;
   readonly propose: (command: LogCommand) => void;
-  /** Whether the log has already recorded these waits. */
+  /** Whether the log has already recorded the lock waits that this `lock-waits` command reports. */
   readonly hasWaits: (waits: LockWaits) => boolean;
   /** Whether a session of another node blocks the waiting request. */
   readonly waitsForOthers: (waiting: Lock) => boolean;
@@ -101,7 +101,10 @@ interface Session {
   waitsFor: Lock | undefined;
   /** Set if the local server has already granted the lock of the session's latest request. */
   localGrant: LocalGrant | undefined;
-  /** The index of the entry that granted `waitsFor`, until the session is notified. */
+  /**
+   * The index of the log entry that granted the request in `waitsFor`. Cleared when the session is notified of the
+   * grant.
+   */
   granted: LogIndex | undefined;
   /** The last grant that was sent to the session. `onLate` takes it back if it had expired on arrival. */
   lastGrant: { readonly command: Lock; readonly granted: LogIndex } | undefined;
@@ -237,8 +240,9 @@ export class LockAgent {
   }
 
   /**
-   * Records in the log which sessions a waiting session blocks. The proposal is not retried, because the caller polls
-   * for deadlocks repeatedly. Sessions without advisory locks are omitted, because they cannot complete a cycle.
+   * For deadlock detection, records in the log that a session which waits for an advisory lock is itself blocking other
+   * sessions. Blocked sessions that hold no advisory lock are omitted, because they cannot complete a cycle. The
+   * proposal is not retried, because the caller polls for deadlocks repeatedly.
    */
   #blocks({ session: number, blocks }: Extract<LockRequest, { type: 'blocks' }>): void {
     const session = this.#sessions.get(number);
@@ -307,8 +311,8 @@ export class LockAgent {
   }
 
   /**
-   * Whether a session of another node may have held the lock after the index `since`. Releases before this node's
-   * current epoch are unknown, so an earlier index yields true.
+   * Whether a session of another node may have held the lock after the log index `since`. Always true if `since`
+   * precedes this node's current epoch, because the node does not know of earlier releases.
    */
   #wasHeldElsewhere(lock: string, { since }: LocalGrant): boolean {
     const left = Math.max(this.#releasedElsewhere.get(lock) ?? 0, this.#anyReleasedElsewhere, this.#view.epoch());
@@ -316,9 +320,9 @@ export class LockAgent {
   }
 
   /**
-   * Denies each request that would wait for another node although its statement has already taken the lock in the local
-   * PostgreSQL. If such a request waits only for a local session, it stays queued: that session must already have
-   * released the lock in PostgreSQL.
+   * Checks the waiting requests whose statement has already taken the lock in the local PostgreSQL. If a session of
+   * another node blocks such a request, it is denied. If only a local session blocks it, it stays queued: that session
+   * must already have released the lock in PostgreSQL, or the statement could not have taken it.
    */
   #denyBlockedLocalGrants(): void {
     for (const session of this.#sessions.values()) {

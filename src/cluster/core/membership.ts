@@ -53,7 +53,10 @@ export class Membership {
     return this.#state === 'recovering';
   }
 
-  /** Whether this node replays peers' transactions. A joining node does, because peers may read its admission first. */
+  /**
+   * Whether this node replays peers' transactions. This includes the state `joining`, because a peer may read this
+   * node's ADMIT entry, and start sending transactions, before this node has read it.
+   */
   get acceptsAnnouncements(): boolean {
     return this.#state === 'member' || this.#state === 'joining';
   }
@@ -93,8 +96,9 @@ export class Membership {
     if (this.#fenced !== undefined) return `fenced: ${this.#fenced}`;
     if (this.#isLeaving) return 'its proxy is being stopped';
     if (!this.hasLeader && !this.awaitsLeader) return NO_LEADER;
-    // A new member must first commit all entries before its admission. Those transactions hold no locks on the local
-    // server yet, so a new transaction could overwrite their changes.
+    // A new member accepts writes only once it has committed all log entries that precede its ADMIT, whose index is
+    // `#epoch`. The transactions of those entries hold no locks on the local server yet, so a new transaction could
+    // overwrite their changes.
     if (this.#state === 'member' && this.#node.log.queue.committed >= this.#epoch) return this.#unready;
     const pause = this.#admission.backoff(this.#node.now);
     if (pause > 0)
@@ -132,7 +136,10 @@ export class Membership {
     this.#admission.committed(this.#node.now);
   }
 
-  /** A leader sends itself no heartbeat, so it records its own membership at each tick. */
+  /**
+   * If this node is the leader, records that it is still a member. The leader learns that about other nodes from their
+   * heartbeats, but sends itself none.
+   */
   confirmToOwnLeader(): void {
     if (this.#state === 'member') this.#parts.proposals.duties?.onOwnTick(this.#epoch, this.#node.now);
   }
@@ -152,8 +159,8 @@ export class Membership {
    * that, and so does an ADMIT that arrives while the node already has an epoch.
    */
   onOwnEntry(index: LogIndex, command: LogCommand): boolean {
-    // Ignore an ADMIT that was requested before this proxy started, or before a reclone. The second case shows when the
-    // log still expects this node to have client-prepared transactions that the reclone removed.
+    // Ignore an ADMIT that was requested before this proxy started, or before a reclone. An ADMIT predates a reclone if
+    // the log still expects this node to have client-prepared transactions that the reclone removed.
     const isOld = index <= this.#node.log.startedAt || this.#parts.lostClientPrepared().length > 0;
     if (command.type === 'admit' && this.#state === 'joining' && !isOld) {
       this.#state = 'member';
@@ -211,7 +218,8 @@ export class Membership {
     if (!this.hasLeader || this.#fenced !== undefined || this.#isHistoryLost || this.#isLeaving) return;
     if (this.#state !== 'catching-up' && this.#state !== 'joining') return;
     // A node that has lost its log receives its old ADMIT entries again, and could mistake one for the answer to a new
-    // request. It therefore asks only after regaining its voting right, because that entry comes after all of them.
+    // request. So it asks for admission only after regaining its voting right. The VOTER entry that restores the right
+    // comes after all of the old ADMIT entries.
     if (voting.problem !== undefined) return;
     if (!this.#admission.tryRequest(this.#node.now, this.#node.log.queue.length)) return;
     this.#state = 'joining';

@@ -23,7 +23,7 @@ export class NodeContext {
     return this.#now;
   }
 
-  /** The wall clock at the last tick. It is only recorded in log entries. */
+  /** The wall clock at the last tick. Its only use is to timestamp log entries. */
   get wall(): number {
     return this.#wall;
   }

@@ -21,8 +21,9 @@ export class NodeCore {
   #lastAsk = -Infinity;
 
   /**
-   * `snapshot` and `lastIndex` describe the Raft log that was restored from disk. Epochs that began up to `lastIndex`
-   * are never resumed, because an earlier proxy process may have assigned gids in them.
+   * `snapshot` and `lastIndex` describe the Raft log that was restored from disk. If this node's epoch began at or
+   * before `lastIndex`, the node does not resume it, because an earlier proxy process may already have assigned gids in
+   * it.
    */
   constructor(settings: NodeSettings, snapshot?: LogSnapshot, lastIndex = 0 as LogIndex) {
     this.#node = new NodeContext(settings, new LocalLog(snapshot, lastIndex, settings.recentCommits));
@@ -98,8 +99,8 @@ export class NodeCore {
   }
 
   /**
-   * The reason, for operators, why this node has no voting right. Undefined if it has the right, and until the log on
-   * disk is confirmed to belong to this node.
+   * A message for operators that explains why this node has no voting right. Undefined if the node has the right. Also
+   * undefined until the log on disk is confirmed to belong to this node.
    */
   get votingRightProblem(): string | undefined {
     return this.#parts.voting.problem;

@@ -18,7 +18,10 @@ interface Parts {
   readonly recover: () => void;
 }
 
-/** Handles the transactions that originate on this node: announces them, and translates the coordinator's effects. */
+/**
+ * Handles the transactions that originate on this node. Announces them to the other members, and carries out the
+ * coordinator's requests, such as proposing a commit.
+ */
 export class Origin {
   readonly #node: NodeContext;
   readonly #parts: Parts;
@@ -78,12 +81,14 @@ export class Origin {
    */
   onDecoded({ gid, database, data, alone }: Extract<NodeEvent, { type: 'decoded' }>): void {
     const { membership, leases } = this.#parts;
-    // Besides those marked `alone`, two kinds of transaction stay out of groups. One of an ended epoch is about to be
-    // aborted, and would make its group fail. A long transaction must be replayed on the connections of its stand-ins.
+    // Besides those marked `alone`, two kinds of transaction stay out of groups. A transaction whose epoch has ended is
+    // about to be aborted, and would make its group fail. A long transaction must be replayed on the connections of its
+    // stand-ins.
     const isAlone = alone || parseGid(gid)?.epoch !== membership.epoch || leases.long.own.has(gid);
     if (!this.#coordinator.isUndecided(gid) || !this.#announcements.complete(gid, database, data, isAlone))
       this.#node.emit({ type: 'release', gid });
-    // The transaction may have been announced already: while partly decoded, or before it was decoded a second time.
+    // If the transaction was already announced, repeat the announcement. That is the case if it was announced when only
+    // partly decoded, or if it has just been decoded a second time.
     else if (this.#announcements.get(gid) !== undefined) this.#announceToAll(gid);
   }
 
@@ -92,7 +97,10 @@ export class Origin {
     this.step({ type: 'decided', gid, index });
   }
 
-  /** This node has committed up to `index`, so the next group need not wait for those entries. */
+  /**
+   * Records that this node has committed the log up to `index`. A group whose announcement was waiting for those
+   * commits can then be sent.
+   */
   releaseGroups(index: LogIndex): void {
     this.#announcements.committed(index, this.#node.instant, this.#node.idle);
   }
@@ -107,7 +115,10 @@ export class Origin {
     for (const gid of this.#announcements.gids()) if (this.#coordinator.isUndecided(gid)) this.#announce(gid, peer);
   }
 
-  /** Clears the timer's deadline, so that `announceReady` sets the timer again if it has fired early. */
+  /**
+   * Called when the `wake` timer fires. Clears its deadline, so that `announceReady` can set the same deadline again if
+   * the timer has fired early.
+   */
   onWake(): void {
     this.#wakeAt = undefined;
   }
@@ -195,7 +206,8 @@ export class Origin {
     const { membership, proposals, leases } = this.#parts;
     const { gid, members, database, dependsOn, notify, serializable, attempt, clientName } = effect;
     // Never propose a client's PREPARE TRANSACTION (a PARK entry) after its epoch has ended. The log may already have
-    // that entry and its ROLLBACK, both hidden by a Raft snapshot. A second PARK would revive the transaction.
+    // had that entry and its ROLLBACK. This node would have seen neither if it received a Raft snapshot in their place.
+    // A second PARK would revive the transaction.
     if (clientName !== undefined && parseGid(gid)?.epoch !== membership.epoch) return;
     const time = this.#node.wall;
     const command: LogCommand = {
@@ -209,8 +221,8 @@ export class Origin {
       }),
     };
     proposals.propose(effect.to, effect.term, command, effect.votes);
-    // The transactions can release the lease: every member has their locks, and a later move of the lease enters the
-    // log after this proposal.
+    // The transactions can release the lease before they commit. Their replays already hold their locks on every
+    // member, and any later change of lease holder enters the log after this proposal.
     for (const name of members ?? [gid]) leases.proposed(name);
   }
 }

@@ -52,8 +52,9 @@ export class PeerTransactions {
   }
 
   onNotActive(gid: Gid, asOf: LogIndex): void {
-    // The origin says that the transaction had ended by the log index `asOf`. That does not prove an abort while a Raft
-    // snapshot may hide its COMMIT. Ignore the message: this node asks again until it has the missing entries.
+    // The origin reports that the transaction had ended by log index `asOf`. If the log has no COMMIT for it up to that
+    // index, the participant rolls it back. That is unsafe if this node's log has a gap, because the COMMIT may be in
+    // the gap. So ignore the report. This node will ask the origin again.
     if (asOf > 0 && this.#node.log.hasGap) return;
     this.step({ type: 'not-active', gid, asOf });
   }
@@ -62,8 +63,9 @@ export class PeerTransactions {
     const { membership, origin } = this.#parts;
     switch (effect.type) {
       case 'vote':
-        // A vote carries the voter's epoch, so a non-member sends none; the participant votes again at admission. This
-        // node's own transactions from before a restart need no vote.
+        // A vote must carry this node's epoch. A non-member has no epoch, so it sends no vote now, and votes again when
+        // it is admitted. The vote is also dropped if it is for one of this node's own transactions from before a
+        // restart.
         if (membership.epoch !== 0 && effect.to !== this.#node.settings.self)
           this.#node.send(effect.to, { t: 'vote', gid: effect.gid, epoch: membership.epoch, error: effect.error });
         return;

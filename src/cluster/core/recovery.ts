@@ -93,7 +93,10 @@ export class Recovery {
     if (this.#parts.membership.isRecovering) this.#clientPreparedMeanwhile.set(gid, database);
   }
 
-  /** Called after a Raft snapshot. A recovery that already waits for missing log entries requests the wider range. */
+  /**
+   * Called after a Raft snapshot, which may have widened the gap in the log. If a recovery is already waiting for the
+   * missing entries, it requests them again for the new gap.
+   */
   onGapChanged(): void {
     if (this.#found !== undefined) this.#reconcile(this.#found);
   }
@@ -114,7 +117,10 @@ export class Recovery {
     this.#reconcile(this.#found);
   }
 
-  /** Compares the prepared transactions with the log. If a Raft snapshot hides entries, requests those first. */
+  /**
+   * Compares the prepared transactions with the log. If needed log entries are missing because a Raft snapshot has
+   * replaced them, requests those entries first.
+   */
   #reconcile(found: ReadonlyMap<Gid, string>): void {
     const { membership, origin, peers, decisions } = this.#parts;
     const prepared = new Map(

@@ -1,17 +1,20 @@
 /**
- * Limits how long a new group waits for the previous group's clients to commit again. The limit is this multiple of the
- * time that the previous group took from announcement to commit. Only the proxy's idle time counts, because clients
- * with many statements need longer, and keep the proxy busy meanwhile.
+ * Limits how long a new group waits for the previous group's clients to commit again. The limit is this factor times
+ * the previous group's duration, from announcement to commit. Only time in which the proxy is idle counts toward the
+ * limit. That gives more time to clients that are still running statements, since they keep the proxy busy.
  */
 const WAIT_FACTOR = 2;
 /** After a group has waited in vain for clients to commit again, up to this many groups are sent without waiting. */
 const MAX_BACKOFF_GROUPS = 128;
 /**
- * The backoff is reset when the expected clients have arrived in time for this many groups in a row. Clients that
- * commit at random times can do so for two or three groups by chance.
+ * The backoff is reset when the expected clients have arrived in time for this many groups in a row. A streak of two or
+ * three would prove nothing, because it also happens by chance when clients commit at random times.
  */
 const RESET_STREAK = 8;
-/** A group is sent even if one in this many expected clients is missing. That client joins the following group. */
+/**
+ * A group may be sent with one client missing for every this many expected clients. A missing client joins the
+ * following group.
+ */
 const CLIENTS_PER_STRAGGLER = 16;
 
 interface Awaited {
@@ -58,8 +61,8 @@ export class ReturningClients {
   }
 
   /**
-   * Records that the decided group is committed, so that its clients get their answers. `idle` is the total time in
-   * which the proxy has had no work.
+   * Called when the decided group has been committed. Its clients can then start new transactions, so this sets the
+   * deadlines for their next commits. `idle` is the proxy's total idle time so far.
    */
   committed(now: number, idle = now): void {
     const awaited = this.#awaited;

@@ -26,8 +26,8 @@ export interface NodeSettings extends CoordinatorSettings, LeaderSettings, Lease
 /**
  * The state of a node in the cluster:
  *
- * - `recovering`: the node does not know which commits its PostgreSQL lacks. The server is down or must be scanned
- *   again, or a Raft snapshot hides log entries.
+ * - `recovering`: the node does not know which commits its PostgreSQL lacks. The server is down, its state must be read
+ *   again, or the node has received a Raft snapshot in place of log entries.
  * - `catching-up`: PostgreSQL's state is known, and log entries remain to be committed.
  * - `joining`: the node has caught up, and has asked the leader for an ADMIT entry.
  * - `member`: the node votes and accepts writes.
@@ -77,10 +77,10 @@ export type NodeEvent =
   | { readonly type: 'postgres-down' }
   /**
    * Reports why this node must refuse its clients' writes, such as a missing replication slot. `problem` is undefined
-   * if they can be replicated. The event may arrive before `postgres-up`.
+   * if writes can be replicated. The event may arrive before `postgres-up`.
    *
-   * A problem must not prevent admission. Creating a slot waits for all prepared transactions, and those of the node's
-   * previous epoch may stay prepared until a new admission ends that epoch.
+   * The node must be admitted even with such a problem, or it could deadlock. Creating a slot waits for all prepared
+   * transactions, and those of the node's previous epoch may stay prepared until a new admission ends that epoch.
    */
   | { readonly type: 'readiness'; readonly problem: string | undefined }
   /**
@@ -125,7 +125,10 @@ export type NodeEvent =
   | { readonly type: 'lock-request'; readonly request: LockRequest }
   /** The grant of an advisory lock expired before it could be delivered to the session. */
   | { readonly type: 'lock-late'; readonly session: number }
-  /** Raft's read index, which `confirm-locks` requested at the time `sentAt` to keep the advisory locks valid. */
+  /**
+   * The answer to the effect `confirm-locks`, which checks that this node is still a member and may keep its advisory
+   * locks. `index` is Raft's read index, and `sentAt` is the time of the request.
+   */
   | { readonly type: 'locks-confirmed'; readonly sentAt: number; readonly index: LogIndex }
   /** The timer that the effect `wake` requested has fired. */
   | { readonly type: 'wake' }
@@ -141,14 +144,15 @@ export type NodeEffect =
   | { readonly type: 'append'; readonly term: number; readonly index: LogIndex; readonly command: LogCommand }
   /**
    * Runs COMMIT PREPARED after all earlier `commit` effects. For an unprepared transaction, its session runs COMMIT
-   * instead. If a group is prepared locally as several transactions, the entry counts as committed only with the last
-   * of them. The answer is `committed`.
+   * instead. A group may be prepared locally as several transactions; its entry counts as committed once they all are.
+   * The event `committed` reports completion.
    */
   | { readonly type: 'commit'; readonly entry: DueCommit }
   | From<CoordinatorEffect, 'answer' | 'confirm-held' | 'release' | 'rollback-prepared'>
   | From<ParticipantEffect, 'apply' | 'cancel-apply' | 'overrule-backend' | 'missing'>
   /**
-   * Scans PostgreSQL again, once this proxy runs nothing else there. The answer is `postgres-up` or `postgres-down`.
+   * Waits until this proxy has nothing running in PostgreSQL, and then reads again what is committed and prepared
+   * there. The result arrives as the event `postgres-up` or `postgres-down`.
    */
   | { readonly type: 'recover' }
   /**

@@ -50,8 +50,9 @@ export class VotingAgent {
   }
 
   /**
-   * Requests the voting right. The cluster may be new, so this node asks the other voters to found it together. It may
-   * also exist already, so this node asks the leader, if any, for a VOTER entry.
+   * Requests the voting right in two ways, because this node does not know whether the cluster exists yet. For a new
+   * cluster, it asks the other voters to create the cluster with it. For an existing cluster, it asks the leader, if
+   * any, for a VOTER entry.
    */
   ask(leader: NodeId | undefined): void {
     for (const voter of this.#voters) this.askOne(voter);

@@ -28,19 +28,20 @@ export interface Identity {
   readonly log: string;
   /** The PostgreSQL server that belongs to this decision log. Null until the node has accepted a server as its own. */
   readonly postgres: PostgresIdentity | null;
-  /** The last log index known to be decided. A log that ends before it has lost entries. */
+  /** The last log index known to be decided. If the log on disk does not reach this index, entries have been lost. */
   readonly decided: LogIndex;
   /**
-   * `counts` is whether this node has its voting right. If the node helped to found the cluster, `founders` names the
-   * logs of all founding voters. Undefined if the file predates voting rights.
+   * `counts` is whether this node has its voting right. If the node was among the voters that created the cluster,
+   * `founders` lists those voters, each with the random name of its log. `voice` is undefined if the file predates
+   * voting rights.
    */
   readonly voice?: { readonly counts: boolean; readonly founders: Founders | null };
   /**
-   * Set if the version that created this file checks clients against pg_hba.conf. If so, `session.unlisted_clients`
-   * defaults to `refuse`, and otherwise to `password`.
+   * Set if this file was created by a pgmm version that checks clients against pg_hba.conf. `session.unlisted_clients`
+   * defaults to `refuse` if this is set, and to `password` on older installations.
    */
   readonly judgesClients?: true;
-  /** The last known names and positions of the peers' logs. */
+  /** The last known state of each peer's decision log: its random name (see `log`) and its highest decided index. */
   readonly peers?: PeerLogRecords;
 }
 
@@ -185,8 +186,9 @@ export function newIdentity(cluster: string, node: NodeId): Identity {
 }
 
 /**
- * Returns the name of this node's decision log, and whether the node has its voting right. Older versions did not store
- * that right and let every node vote, so a log that such a version has used keeps the right.
+ * Returns the name of this node's decision log, and whether the node has its voting right. Older versions let every
+ * node vote, and did not store the right. So if identity.json lacks it, the node has the right provided that its log
+ * has been used.
  */
 export function voterStateOf(own: Identity, { hardState, snapshot, entries }: Restored): VoterState {
   const wasUsed = hardState.term > 0 || snapshot !== null || entries.length > 0;

@@ -40,8 +40,8 @@ export class NodeIdentity {
   readonly #isNew: boolean;
   #own: Identity;
   /**
-   * Whether PostgreSQL has shown that this node has not lost an earlier decision log: the server either stores the
-   * current log's name, or has never been part of a cluster.
+   * True once it is certain that the current decision log does not replace a lost one. That is the case if PostgreSQL
+   * stores the current log's name, or has never been part of a cluster.
    */
   #confirmed = false;
 

@@ -28,14 +28,14 @@ export const SUPERSEDED = Number.MAX_SAFE_INTEGER as LogIndex;
 /** A finding that a peer's decision log has reverted to an older state. */
 export interface LogRegression {
   readonly reason: string;
-  /** The index that the peer's log must reach to be accepted, unless the log is newly created. */
+  /** The peer is refused until it presents either a log that reaches this index or a newly created log. */
   readonly had: LogIndex;
 }
 
 /**
- * Tracks the peers' decision logs, to detect a log that was restored from an old copy. A node checks its own log
- * against identity.json, but a snapshot of the machine restores both together. Only its peers can detect that
- * (docs/internals/recovery.md).
+ * Tracks the peers' decision logs, to detect a log that was restored from an old copy. Each node checks its own log
+ * against its identity.json. That check passes if a machine snapshot has restored both files together, so only the
+ * node's peers can detect such a restore (docs/internals/recovery.md).
  */
 export class PeerLogs {
   readonly #known = new Map<NodeId, PeerLog>();
@@ -54,9 +54,9 @@ export class PeerLogs {
   }
 
   /**
-   * Returns a function that checks a connecting peer's description of its log, and returns undefined if the log is
-   * intact or new. The function ignores heartbeats that arrive after this call. They may be newer than the description,
-   * which would make the log appear to have lost entries.
+   * Returns a checker for the log that a connecting peer presents. The checker returns undefined if the log is intact
+   * or new. It compares with the state known at the time of this call. A later heartbeat may be newer than what the
+   * peer presents, and would make the log appear to have lost entries.
    */
   checkerFor(node: NodeId): (presented: PresentedLog | undefined) => LogRegression | undefined {
     const known = this.#known.get(node);
@@ -70,9 +70,10 @@ export class PeerLogs {
   }
 
   /**
-   * Updates the known state of a peer's log from a heartbeat. If the peer has a new log, its old log is refused from
-   * the moment the new one has the voting right (`votes`). If that happened any earlier, a second process that was
-   * given the same node ID by mistake would lock out the real node.
+   * Updates the known state of a peer's log from a heartbeat. `votes` is whether the peer has its voting right.
+   *
+   * If the peer presents a new log, its old log is refused from then on, but only once `votes` is true. Without that
+   * condition, a second process that was given the same node ID by mistake would lock out the real node.
    */
   onHeartbeat(node: NodeId, decided: LogIndex, votes: boolean): void {
     const log = this.#presented.get(node);

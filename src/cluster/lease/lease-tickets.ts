@@ -37,7 +37,14 @@ export interface LeaseTicketsOptions extends MigrationWaitsOptions, WaitSearchOp
 export interface LeaseStatus {
   /** The node ID of the lease holder, or null while the cluster has no members. */
   readonly holder: number | null;
-  /** The local transactions that wait for the lease or have lost it while open, with the age of their last request. */
+  /**
+   * The transactions of this node's clients that are in one of these states:
+   *
+   * - `waiting`: the transaction waits for scopes, or for this node to become the lease holder.
+   * - `revoked`: the transaction is still open, but has had to give up its scopes or the lease to another node.
+   *
+   * `seconds` is the time since the transaction last requested scopes or the lease.
+   */
   readonly transactions: readonly { gid: Gid; pid: number; state: TicketState; seconds: number }[];
   readonly tableWaits: readonly TableWaitStatus[];
 }

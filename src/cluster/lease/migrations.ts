@@ -117,8 +117,8 @@ export class MigrationWaits implements Migrations {
   }
 
   /**
-   * Waits for the end of the transactions that used the migration's tables at the first poll. Transactions that begin
-   * to use them afterwards are ignored: any that can write must take the lease first.
+   * Waits until the transactions that were using the migration's tables at the first poll have ended. Later users of
+   * the tables are ignored, because they cannot write without first taking the write lease.
    */
   async #waitForUsers(waiting: Waiting, poll: () => Promise<NodeUser[]>, holdsLocks: boolean): Promise<MigrationStep> {
     const { gid, limit = Infinity } = waiting.migration;

@@ -2,9 +2,9 @@ import type { LeaseRequest } from '../../ports/lease.ts';
 import type { LocalNode } from '../ports.ts';
 
 /**
- * Drops the stand-ins of each transaction that waits for an advisory lock while its stand-ins block another
- * transaction. That may be a deadlock, which would go undetected because proxies before protocol version 11 do not
- * report waits for advisory locks.
+ * Breaks possible deadlocks that cannot be detected, because proxies before protocol version 11 do not report waits for
+ * advisory locks. If a transaction waits for an advisory lock, and its stand-ins block another transaction, those
+ * stand-ins are dropped.
  */
 export function releaseAdvisoryWaiters(
   node: LocalNode,

@@ -31,7 +31,7 @@ export class TableUsers {
 
   /**
    * Returns the transactions on all members that conflict with `locks`. Never rejects. A member that does not answer is
-   * skipped; the migration then meets that member's transactions only when it is replayed there, and waits for them.
+   * skipped. The migration then waits for that member's transactions later, during its replay there.
    */
   async find(database: string, locks: readonly RelationLock[]): Promise<NodeUser[]> {
     const members = [...this.#options.node().core.logState.members.keys()];

@@ -74,7 +74,8 @@ export class WaitSearch {
   }
 
   /**
-   * Adds the waits for advisory locks. Omits a lock's owner unless it waits too, as it cannot otherwise be in a cycle.
+   * Adds the waits for advisory locks to the graph. A backend that owns a lock is added only if it is waiting itself,
+   * because only a waiting backend can be part of a deadlock.
    */
   #addAdvisoryWaits(graph: Map<Vertex, readonly Vertex[]>, open: readonly LeaseRequest[]): void {
     const { claims } = this.#options.node().core.leases;

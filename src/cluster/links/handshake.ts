@@ -132,8 +132,8 @@ export interface Greeting {
   /** The socket to use after the handshake. If TLS was started, this is the TLS socket, not the original one. */
   readonly socket: Socket;
   /**
-   * The hello and the challenge are kept to authenticate the peer's report, if it sends one, that this node's log has
-   * lost entries.
+   * The peer may later report that this node's log has lost entries. `hello` and `challenge` are needed to authenticate
+   * that report.
    */
   readonly hello: Hello;
   readonly challenge: string;
@@ -214,8 +214,9 @@ export async function receive(
     socket.end(`${JSON.stringify({ refused: reason })}\n`);
     throw new Error(reason);
   }
-  // Capture the known state of the peer's log before the peer describes it. A heartbeat that arrives during the
-  // handshake can be newer than that description, and the log would then appear to have lost entries.
+  // The peer is about to report its log position, which is compared with the position known here. Capture the known
+  // position now. Otherwise a heartbeat during the handshake could advance it beyond the reported position, and the
+  // peer would appear to have lost entries.
   const checkLog = logCheckFor(hello);
   const challenge = randomBytes(16).toString('hex');
   socket.write(`${JSON.stringify({ challenge, proof: proof(secret, 'acceptor', hello, challenge) })}\n`);

@@ -18,7 +18,10 @@ export interface Address {
 
 export interface LinkProtection {
   readonly encrypted: boolean;
-  /** Why the peer's certificate is invalid. Such a link is up only while certificates are not required. */
+  /**
+   * Why the peer's certificate is invalid. A link with an invalid certificate is allowed only if certificates are not
+   * required.
+   */
   readonly problem: string | null;
 }
 

@@ -100,8 +100,8 @@ export class PeerListener {
     }
     this.#loggedRefusals.delete(socket.remoteAddress ?? 'unknown');
     tuneSocket(socket, keepalive);
-    // From now on the peer's heartbeats arrive only on this connection, so they describe the decision log that the peer
-    // named in this handshake.
+    // Record which decision log the peer has named in this handshake. Its later heartbeats can be attributed to that
+    // log, because from now on they arrive only on this connection.
     if (hello.kind === 'control' && peerLog !== undefined) peerLogs.onHandshake(hello.node as NodeId, peerLog);
     this.#incoming.add(socket, hello);
   }

@@ -352,8 +352,9 @@ function describeIssue(issue: z.core.$ZodIssue, parent: readonly PropertyKey[] =
 }
 
 /**
- * Throws `Unreadable` for a malformed message. That closes only its connection, whereas an error in the message's
- * handler would end the process. Unknown fields and types of messages are valid, because newer proxies send some.
+ * Throws `Unreadable` for a malformed message. This error only closes the peer's connection, whereas an error in the
+ * message's handler would end the process. Unknown fields and unknown message types are accepted, because newer proxies
+ * may send them.
  */
 export function assertReadable(kind: LinkKind, message: unknown): void {
   const { error } = (kind === 'control' ? controlSchema(message) : bulkSchema(message)).safeParse(message);

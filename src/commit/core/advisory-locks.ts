@@ -58,8 +58,8 @@ interface Session {
   waiter: Waiter | undefined;
   /**
    * The sessions of the same node that block this session inside PostgreSQL, for example with a row lock. Each blocker
-   * is itself waiting for an advisory lock, and maps to the number of that request. Once that request has ended, the
-   * blocker is ignored.
+   * is itself waiting for an advisory lock. The map's value is the number of the blocker's lock request. Once that
+   * request has ended, the entry is ignored.
    */
   readonly blockers: Map<Session, number>;
 }
@@ -112,7 +112,10 @@ export class AdvisoryLocks {
     return this.#locks.size === 0;
   }
 
-  /** Whether any session is tracked. A session stays tracked without locks, so that duplicate requests are detected. */
+  /**
+   * Whether any session is tracked. A session stays tracked even when it holds no locks, so that duplicates of its
+   * requests are detected.
+   */
   get hasSessions(): boolean {
     return this.#sessions.size > 0;
   }
@@ -236,9 +239,9 @@ export class AdvisoryLocks {
   }
 
   /**
-   * Releases all locks of a session and forgets it. A session must not be forgotten merely because it holds no lock:
-   * its last request number is needed to ignore a late duplicate of a LOCK request, which would otherwise acquire a
-   * lock that the session no longer wants.
+   * Releases all locks of a session, and deletes its record. The record must not be deleted merely because the session
+   * holds no lock. Without its last request number, a late duplicate of a LOCK request would look new, and would
+   * acquire a lock that the session no longer wants.
    */
   #end(session: Session, outcomes: LockOutcome[]): void {
     for (const name of [...session.held.keys()]) {

@@ -6,13 +6,13 @@ import type { ClientName, LogCommand, Members, Rejection } from './types.ts';
 export interface ClientPrepared extends ClientName {
   readonly gid: Gid;
   readonly database: string;
-  /** The index of the PARK entry. */
+  /** The index of the PARK entry, which records the client's PREPARE TRANSACTION in the decision log. */
   readonly index: LogIndex;
   readonly time: number;
   readonly isSerializable: boolean;
   /**
-   * The nodes on which the transaction is prepared: the members at the time of the PARK entry, except those whose data
-   * were replaced since.
+   * The nodes on which the transaction is prepared. They are the nodes that were members when the log recorded its
+   * PREPARE TRANSACTION (the PARK entry), except those whose data has since been replaced.
    */
   readonly holders: readonly NodeId[];
 }
@@ -38,8 +38,8 @@ export const hasHolderAmong = ({ holders }: ClientPrepared, members: Members): b
 export class ClientPreparedTransactions {
   readonly #transactions: Map<Gid, ClientPrepared>;
   /**
-   * Tracks the members that had not prepared a client-prepared transaction when the log committed it. Each such member
-   * maps to the index of the latest COMMIT entry for which that happened in its current epoch.
+   * When the log commits a client-prepared transaction, some members may not have it prepared, and must fetch its
+   * changes. Maps each such member to the index of the latest COMMIT that it lacked in its current epoch.
    */
   readonly #lacked: Map<NodeId, LogIndex>;
 
@@ -80,11 +80,12 @@ export class ClientPreparedTransactions {
   }
 
   /**
-   * Returns a rejection if a commit by `origin` could overwrite the rows of a client-prepared transaction, even with
-   * the votes of all members. `committed` is the log index up to which the origin had committed. There are two cases:
+   * Rejects a commit by `origin` that could overwrite the rows of a client-prepared transaction. Normally that
+   * transaction's locks prevent this, but in two cases they do not, even if every member has voted:
    *
-   * - The log has committed the client-prepared transaction, but the origin does not have its changes yet.
-   * - No current member has the transaction prepared, so no member's locks protect its rows.
+   * - The log has committed the client-prepared transaction, but the origin does not have its changes yet. `committed`
+   *   is the log index up to which the origin had committed.
+   * - No current member has the transaction prepared.
    */
   checkWriter(origin: NodeId, committed: number, members: Members): Rejection | undefined {
     const index = this.#lacked.get(origin);
@@ -97,8 +98,9 @@ export class ClientPreparedTransactions {
   }
 
   /**
-   * Whether all client-prepared SERIALIZABLE transactions ran on this node, and are still prepared there. Only then
-   * does its PostgreSQL know what they have read, which it needs to detect serialization conflicts with them.
+   * Whether all client-prepared SERIALIZABLE transactions ran on `node`, and are still prepared there. Only then does
+   * that node's PostgreSQL know what they have read. Without that knowledge it cannot detect serialization conflicts
+   * with them.
    */
   areReadsKnownTo(node: NodeId): boolean {
     return this.list().every(

@@ -16,7 +16,7 @@ export interface Assigned {
 export class CommitLanes {
   readonly #lanes: number;
   #waiting: DueCommit[] = [];
-  /** The indexes that were released for commit, but that `done` has not reported yet, in log order. */
+  /** The indexes that have been assigned to a lane, but that `done` has not yet reported as committed, in log order. */
   #inProgress: LogIndex[] = [];
   /** The indexes that are committed, but cannot be reported until an earlier entry is committed too. */
   readonly #done = new Set<LogIndex>();

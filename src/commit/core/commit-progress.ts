@@ -13,15 +13,17 @@ export const COMMIT_WINDOW = 64;
 export type LanePositions = readonly LogIndex[];
 
 /**
- * Derives which log entries PostgreSQL has committed. Commits run in concurrent queues, called *lanes*. Each lane
- * commits in log order, and stores its last index, its *position*, in a replication origin. An entry is therefore
- * committed if the position of its lane has reached it.
+ * Determines from the replication origins which log entries PostgreSQL has committed.
  *
- * A change of `commit.order` or `commit.committers` changes the number of lanes, so PostgreSQL can have several sets of
- * positions. The rule holds for every set, because a lane skips an entry only if another set has committed it.
+ * Commits run in concurrent queues, called *lanes*. With n lanes, entry i belongs to lane i % n. Each lane commits in
+ * log order, and stores the last index that it committed, its *position*, in a replication origin. So entry i is
+ * committed if its lane's position is at least i.
  *
- * Strict order uses a set of just one lane, whose position covers all entries. Relaxed order also advances that
- * position periodically.
+ * Changing `commit.order` or `commit.committers` changes n, and each n has its own set of positions. An entry is
+ * committed if any set shows it as committed. This is safe because a lane skips only entries that were already
+ * committed under another n.
+ *
+ * With `commit.order: strict`, n is 1. With `relaxed`, the position for n = 1 is also advanced periodically.
  */
 export class CommitProgress {
   readonly #sets: readonly LanePositions[];
@@ -47,12 +49,13 @@ export class CommitProgress {
   }
 
   /**
-   * Returns the index up to which the replication origins would prove, after a restart, that no commit is missing.
-   * Infinity means that there is no limit. The node must have been committing strictly in log order since this object
-   * was created, and have reached `index`.
+   * Predicts how far the replication origins would prove, after a restart, that no commit is missing. Returns a log
+   * index, or Infinity if they would leave no doubt. Assumes that since this object was created, the node has committed
+   * strictly in log order, up to `index`.
    *
-   * There is a limit if the node committed out of order before. That leaves gaps below `highest`, and the replication
-   * origins do not show whether an entry in a gap was a COMMIT. The limit ends when `index` reaches `highest`.
+   * Doubt remains if the node committed out of order before that. Some entries below `highest` are then not shown as
+   * committed, and each could be either a missing COMMIT or an entry of another kind. Those gaps are closed when
+   * `index` reaches `highest`.
    */
   provenBy(index: LogIndex): LogIndex {
     const { contiguous, highest } = this;

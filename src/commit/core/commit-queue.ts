@@ -32,7 +32,7 @@ export function dueCommit(entry: DecidedCommit, names: readonly Gid[]): DueCommi
   return { index, gid, members, database, time, dependsOn, notify, names };
 }
 
-/** Returns all gids that a COMMIT entry decides: its own gid and, for a group, the gids of the transactions in it. */
+/** Returns all gids that a COMMIT entry decides: the entry's gid and, for a group, the gid of each transaction. */
 export const gidsIn = ({ gid, members }: { gid: Gid; members?: readonly Gid[] | undefined }): readonly Gid[] =>
   members === undefined ? [gid] : [gid, ...members];
 

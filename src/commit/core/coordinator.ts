@@ -59,7 +59,7 @@ export type CoordinatorEvent =
   | { readonly type: 'progress'; readonly gid: Gid; readonly now: number }
   /** PREPARE TRANSACTION failed, so PostgreSQL has already rolled the transaction back. */
   | { readonly type: 'prepare-failed'; readonly gid: Gid; readonly error: ErrorReport }
-  /** The connection broke during PREPARE TRANSACTION. The transaction is rolled back in case it was prepared. */
+  /** The connection broke during PREPARE TRANSACTION. The statement may have succeeded, so a rollback is needed. */
   | { readonly type: 'prepare-unknown'; readonly gid: Gid; readonly error: ErrorReport }
   /** The reply to `confirm-held`: the unprepared transaction is still open in its session. */
   | { readonly type: 'still-held'; readonly gid: Gid; readonly node: NodeId; readonly epoch: Epoch }
@@ -388,8 +388,9 @@ export class Coordinator {
   /**
    * Proposes the transaction if it has all votes and nothing else blocks it.
    *
-   * With `again`, an unanswered proposal is also repeated, even if a newly admitted member has not voted. Either the
-   * first proposal is already in the log, or the leader rejects the repetition and votes are collected again.
+   * If `again` is true, an unanswered proposal is repeated, even if a newly admitted member has not voted. That is
+   * safe: unless the first proposal is already in the log, the leader rejects the second for the missing vote, and
+   * votes are collected again.
    */
   #proposeIfReady(t: OwnTransaction, again: boolean): void {
     const leader = this.#leader;
@@ -400,8 +401,8 @@ export class Coordinator {
     if (!repeated && !this.#hasCommitted(this.#settings.self, this.#requiredIndex)) return;
     // An unprepared transaction would not survive a crash of this server, so another node must have prepared it.
     if (!repeated && t.isUnprepared && t.votes.size === 0) return this.#abort(t, reports.unpreparedWithoutPeer());
-    // Do not commit changes that PostgreSQL cannot decode, because an absent node could never catch up on them. The
-    // announcement, or another node's vote, proves that they were decoded.
+    // Propose only a transaction that has been decoded. If PostgreSQL cannot decode its changes, an absent node could
+    // never catch up on them. Both the announcement to the peers and a peer's vote prove that decoding succeeded.
     if (t.votes.size === 0 && !t.announced) return;
     t.phase = 'proposing';
     t.attempt = ++this.#attempts;
@@ -480,10 +481,11 @@ export class Coordinator {
     switch (reason.type) {
       case 'already-committed':
       case 'behind':
-        return; // Wait for the log entry, or repeat the proposal after reading more of the log.
+        return; // Keep reading the log. Either the COMMIT appears there, or the proposal is repeated later.
       case 'origin-lacks':
       case 'votes-missing':
-        // The leader rejected the proposal with the whole log in view, so it can never appear in the log.
+        // The leader checked the whole log before it rejected the proposal. The proposal can therefore never appear in
+        // the log, and aborting is safe again.
         t.phase = 'collecting';
         if (t.error !== undefined) this.#abort(t, t.error);
         else if (t.members.some(({ error }) => error !== undefined)) this.#dissolve(t);
@@ -554,8 +556,8 @@ export class Coordinator {
       if (t.phase === 'decided') {
         this.#finishIfCommitted(t);
       } else if (t.phase !== 'aborting' && members.get(this.#settings.self) !== t.parts.epoch) {
-        // This node's epoch ended before the log had a COMMIT of the transaction. None can follow, so the abort is safe
-        // even if the transaction was proposed.
+        // This node's epoch has ended, and the log has no COMMIT for the transaction. The log accepts no COMMIT from an
+        // ended epoch, so aborting is safe even if the transaction was proposed.
         if (t.phase === 'proposing') t.phase = 'collecting';
         this.#abortAll(t, reports.epochEnded);
       } else if (t.phase !== 'aborting') {
@@ -593,8 +595,8 @@ export class Coordinator {
     const winner = parseGid(by);
     const unit = t.group ?? t;
     if (winner === undefined || comparePriority(winner, unit.parts) > 0) return;
-    // If `by` is the group of `t`, some node already has the group's transactions prepared individually, and their
-    // locks block the group's replay there. Abort only the group, so that its transactions continue individually.
+    // A group can be blocked by its own transaction `t`. That happens on a node that has already prepared the group's
+    // transactions individually. Abort only the group then, so that its transactions continue individually.
     if (by === unit.gid) this.#abort(unit, reports.aborted(by));
     else this.#abort(t, reports.lostConflict(by, winner, table));
   }
@@ -612,7 +614,10 @@ export class Coordinator {
     if (t.prepared) this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
   }
 
-  /** Aborts a transaction, or all transactions of a group. (After `#abort` of a group, they continue individually.) */
+  /**
+   * Aborts a transaction, or every transaction of a group. In contrast, `#abort` only splits a group up, and lets its
+   * transactions continue individually.
+   */
   #abortAll(t: OwnTransaction, report: (gid: Gid) => ErrorReport): void {
     for (const one of clientsOf(t)) one.error ??= report(one.gid);
     this.#abort(t, t.error ?? report(t.gid));
@@ -647,8 +652,9 @@ export class Coordinator {
     // Split up a group whose votes are late, so that one blocked transaction does not delay the others.
     if (t.members.length > 0 && t.phase === 'collecting' && waited >= Math.min(voteTimeout / 2, GROUP_VOTE_TIMEOUT))
       return this.#dissolve(t);
-    // Request the exclusion of members that have not voted, at the latest when the transaction times out. If it were
-    // aborted first, a member that never votes would stay in the cluster, and every transaction would time out.
+    // Request the exclusion of members that have not voted. This must happen no later than `decisionTimeout`, which
+    // aborts the transaction. Otherwise a member that never votes would stay in the cluster, and every transaction
+    // would time out.
     if (t.phase === 'collecting' && t.announced && waited >= Math.min(voteTimeout, decisionTimeout) && !t.suspected) {
       t.suspected = true;
       for (const node of this.#missingVoters(t)) {
@@ -662,8 +668,8 @@ export class Coordinator {
     if (t.phase === 'aborting' && waited >= this.#settings.resendAfter)
       this.#answer(t, { type: 'aborted', error: t.error ?? reports.aborted(t.gid) });
     if (waited < decisionTimeout) return;
-    // Report `unknown` although the log has committed the transaction. After a success, the client would expect to see
-    // its changes, which may not be visible yet.
+    // The log has committed the transaction, but its changes may not be visible yet. Report `unknown`, because a client
+    // that gets a success would expect to see them.
     if (t.phase === 'decided') this.#answer(t, { type: 'unknown', error: reports.notCommittedLocally(t.gid) });
     if (t.phase === 'collecting') this.#abort(t, t.announced ? reports.noMajority(t.gid) : reports.notDecoded(t.gid));
     else if (t.phase === 'proposing')

@@ -13,8 +13,8 @@ export interface LeaseHolder {
    * The lease term, normally the log index at which this node became the lease holder. A SERIALIZABLE transaction can
    * commit only in the lease term in which it began.
    *
-   * Until a log entry first moves the lease explicitly, the value is the node's epoch. That value is unique too,
-   * because until then a node keeps the lease for the rest of its epoch.
+   * If no log entry has ever moved the lease, the value is the node's epoch instead. Without such entries, the lease
+   * moves only when its holder's epoch ends, so the epoch also identifies the lease term.
    */
   readonly term: LogIndex;
 }

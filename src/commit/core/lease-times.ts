@@ -34,13 +34,14 @@ export const LEASE_TIMES = {
    */
   shortPatience: ({ patience }: LeaseSettings): number => patience / 10,
   /**
-   * How long a request waits for scopes that stand-ins cannot hold, such as those of a running statement. The wait is
-   * limited because scopes can overlap although the actual locks do not.
+   * How long a request waits for a blocker whose scopes cannot be passed to stand-ins, for example because its
+   * statement is still running. There is a limit because the wait may be needless: scopes can overlap although the
+   * actual locks do not.
    */
   longPatience: ({ patience }: LeaseSettings): number => 5 * patience,
   /**
-   * How long a transaction must be idle before stand-ins for it are worth their cost. After such a pause, its client is
-   * probably doing work outside the database.
+   * How long a transaction must be idle before it gets stand-ins, which are costly to create. After such a pause its
+   * client is probably working outside the database, so the transaction is unlikely to end soon.
    */
   clientPause: ({ slice }: LeaseSettings): number => slice / 4,
   /**
@@ -53,8 +54,8 @@ export const LEASE_TIMES = {
   // ---- a waiting session (session/wait.ts)
 
   /**
-   * How long a session waits for the lease before it interrupts an extended-protocol batch to run statements of its
-   * own. Most requests are granted within this time.
+   * After a session has waited this long for the lease, the proxy interrupts the client's extended-protocol batch, so
+   * that it can run its own SQL during the wait. Most requests are granted sooner.
    */
   briefWait: 20,
   /**
@@ -68,11 +69,15 @@ export const LEASE_TIMES = {
    */
   shortTimeout: 2000,
   /**
-   * How long a statement waits in the proxy before its backend starts to run pg_sleep(), so that pg_cancel_backend()
-   * can end the wait. Short waits avoid this, because the statement cannot start until the current sleep ends.
+   * After a statement has waited this long in the proxy, its idle backend starts to run pg_sleep(), so that
+   * pg_cancel_backend() has a query to cancel. Shorter waits do without pg_sleep(), because it adds delay: the
+   * statement cannot start until the current sleep ends.
    */
   backendActiveAfter: 2000,
-  /** The duration of each pg_sleep() while a statement waits in the proxy. It limits the delay after the wait ends. */
+  /**
+   * The duration of each pg_sleep() that a backend runs while its statement waits in the proxy. After the wait ends,
+   * the statement is delayed by at most this long.
+   */
   backendSleep: 100,
 
   // ---- the arbiter
@@ -83,11 +88,14 @@ export const LEASE_TIMES = {
    */
   arbiterTimer: 10,
   /**
-   * The interval between the arbiter's passes over the waiting requests while a request has a short deadline. It is
-   * shorter than `arbiterTimer`, so that a timer that fires early still starts a pass.
+   * The interval at which the arbiter re-examines the waiting requests if any of them has a short deadline. It is
+   * shorter than the timer's period, `arbiterTimer`, so that the next pass is due even if the timer fires early.
    */
   fastRoundInterval: 5,
-  /** The interval between the arbiter's passes over the requests while no claim changes and no deadline is short. */
+  /**
+   * The interval at which the arbiter re-examines the waiting requests if no claim has changed and no request has a
+   * short deadline.
+   */
   roundInterval: 40,
   /**
    * Throttles the arbiter: each pair of transactions that it compares delays its next pass over the requests by this
@@ -95,7 +103,10 @@ export const LEASE_TIMES = {
    * however many transactions wait.
    */
   pairCost: 0.004,
-  /** How much `pairCost` may accumulate before the arbiter is throttled, so that a few waiters cause no delay. */
+  /**
+   * The arbiter is throttled only once the delays from `pairCost` add up to this many milliseconds. A few waiting
+   * transactions therefore cause no delay.
+   */
   roundCredit: 10,
   /**
    * How often the arbiter reports which transactions block a request. The reports are used for status output and
@@ -106,11 +117,14 @@ export const LEASE_TIMES = {
   // ---- lost messages and silent nodes
 
   /**
-   * How often a node repeats its request to become the lease holder, and the arbiter its request for a node's claims.
-   * The interval is short because clients are waiting.
+   * The interval at which two requests are resent: a node's request to become the lease holder, and the arbiter's
+   * request for a node's claims. The interval is short because clients are waiting.
    */
   requestInterval: ({ resendAfter }: PeerTimeouts): number => resendAfter / 5,
-  /** A request to become the lease holder expires after five missed repetitions, because no message withdraws it. */
+  /**
+   * A node cannot withdraw its request to become the lease holder; it only stops repeating it. The request expires
+   * after this time, which is five times `requestInterval`.
+   */
   requestExpiry: ({ resendAfter }: PeerTimeouts): number => resendAfter,
   /**
    * How long a node's proxy or PostgreSQL may be unresponsive before the node's claims are dropped. If the node is
@@ -118,9 +132,9 @@ export const LEASE_TIMES = {
    */
   claimExpiry: ({ heartbeatTimeout }: PeerTimeouts): number => 2 * heartbeatTimeout,
   /**
-   * How long a statement waits for a silent arbiter before it runs without its scopes. The time covers an election, an
-   * exclusion and `claimExpiry`. It is shorter on a node that refuses writes, where the statement could not commit
-   * anyway.
+   * How long a statement waits for an arbiter that does not answer. The statement then runs without its scopes. The
+   * timeout is long enough for an election, an exclusion and `claimExpiry`. It is shorter on a node that refuses
+   * writes, where the statement could not commit anyway.
    */
   arbiterTimeout: ({ heartbeatTimeout }: PeerTimeouts, acceptsWrites: boolean): number =>
     (acceptsWrites ? 6 : 1) * heartbeatTimeout,
@@ -138,24 +152,27 @@ export const LEASE_TIMES = {
    */
   soleWriterAfter: ({ patience }: LeaseSettings): number => patience,
   /**
-   * How long a node that has lost the lease waits before it asks again, if only long transactions need the lease. Such
-   * transactions are slow to give the lease up, so the other nodes first get as much time as this node last held it
-   * (`lastTerm`), up to a limit.
+   * How long a node that has lost the lease waits before it asks again, if only its long transactions need the lease.
+   * Such transactions are slow to give the lease up. For fairness, the pause therefore equals the time for which this
+   * node last held the lease (`lastTerm`), up to a limit.
    */
   longTicketPause: ({ patience }: LeaseSettings, lastTerm: number): number => Math.min(lastTerm, patience / 4),
   /**
-   * Before protocol version 7, the minimum time for which the leader leaves the lease with one node, so that each node
-   * makes progress.
+   * The minimum time before the leader moves the lease again, so that each lease holder makes progress. Applies only
+   * before protocol version 7.
    */
   shortestDirectTerm: 100,
-  /** Replaces `shortestDirectTerm` while the lease holder keeps committing, because a move aborts its transactions. */
+  /**
+   * The longer minimum that applies instead of `shortestDirectTerm` as long as the lease holder keeps committing.
+   * Moving the lease would abort that node's transactions.
+   */
   busyDirectTerm: 500,
 
   // ---- stand-ins
 
   /**
-   * How long the creation of stand-ins may delay a move of the lease, or the resolution of a cycle of waits. Failed
-   * stand-ins are retried after the same time.
+   * Moving the lease, or breaking a cycle of waits, may have to wait until stand-ins are created. This is the limit on
+   * that wait. It is also the delay before a failed creation is retried.
    */
   sharingPatience: ({ heartbeatTimeout }: PeerTimeouts): number => heartbeatTimeout,
   /**
@@ -181,8 +198,9 @@ export const LEASE_TIMES = {
    */
   requestStalledAfter: ({ patience }: LeaseSettings): number => patience / 2,
   /**
-   * How long idle or blocked transactions may delay a move of the lease before the lease holder starts to poll
-   * PostgreSQL for lock waits. The time is short enough to find a local deadlock before they lose the lease.
+   * If another node waits for the lease, and the transactions that hold it have made no progress for this long, the
+   * lease holder starts to poll PostgreSQL for lock waits. That is early enough to find a deadlock among those
+   * transactions before they lose the lease.
    */
   handoverStalledAfter: ({ patience }: LeaseSettings): number => patience / 4,
   /** The interval between polls for lock waits. A cycle through several nodes is found in about deadlock_timeout. */
@@ -211,16 +229,19 @@ export const LEASE_TIMES = {
    */
   migrationDeadlockTimeout: 1000,
   /**
-   * The age above which a transaction that uses a table is not waited for, because it may never end. Applies only to a
-   * statement that may or may not lock that table.
+   * If it is uncertain whether a statement will lock a table, the statement waits only for those of the table's
+   * transactions that are younger than this. An older transaction may never end.
    */
   oldestAwaitedUser: 5000,
   /**
-   * How long a migration still counts as pending after it has lost the lease. The time is limited because reads in all
-   * transaction blocks are slower while a migration is pending.
+   * How long a migration still counts as pending after it has lost the lease. There is a limit because a pending
+   * migration slows down the reads of every transaction block.
    */
   migrationStaysPending: ({ patience }: LeaseSettings): number => 2 * patience,
-  /** How long a peer's migrations count as pending after the peer last reported them, in case it has crashed. */
+  /**
+   * How long a peer's migrations count as pending after the peer last reported them. They must expire, because the peer
+   * may have crashed.
+   */
   migrationExpiry: ({ heartbeatTimeout, resendAfter }: PeerTimeouts): number => heartbeatTimeout + resendAfter,
   /**
    * How long a migration may wait for its table lock while another node waits for the lease. The migration leaves the

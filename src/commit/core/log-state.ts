@@ -28,8 +28,8 @@ export interface LogSnapshot {
   /** The last COMMIT entry up to `index`. */
   readonly lastCommit: LogIndex;
   /**
-   * For each voter, the random name of the log with which it last got its voting right from a VOTER entry. Absent in
-   * snapshots of older versions.
+   * For each voter, the random name that identifies its copy of the log. The name comes from the last VOTER entry that
+   * gave it the voting right. Absent in snapshots of older versions.
    */
   readonly voters?: readonly (readonly [NodeId, string])[];
   /** The advisory lock table. Absent if it tracks no session, and in snapshots of older versions. */
@@ -41,8 +41,9 @@ export interface LogSnapshot {
   /** The client-prepared transactions. */
   readonly parked?: ClientPreparedSnapshot;
   /**
-   * The highest clock values in the gids of compacted commits (cluster/compacted-commits.ts). Proxies before protocol
-   * version 13 neither read nor write this field.
+   * For each node, the highest clock readings in the gids of the commits that compaction has removed from the log. They
+   * prove that a later gid is not among those commits (cluster/compacted-commits.ts). Proxies before protocol version
+   * 13 neither read nor write this field.
    */
   readonly commitClocks?: readonly (readonly [node: NodeId, epoch: number, highest: readonly number[]])[];
 }
@@ -63,7 +64,10 @@ export class LogState {
   readonly #members = new Map<NodeId, Epoch>();
   /** The newest epoch of every node that was ever admitted, ended or not. */
   readonly #lastEpochs = new Map<NodeId, Epoch>();
-  /** For each voter, the random name of the log with which it last got its voting right from a VOTER entry. */
+  /**
+   * For each voter, the random name that identifies its copy of the log. The name comes from the last VOTER entry that
+   * gave it the voting right.
+   */
   readonly #voters = new Map<NodeId, string>();
   #lastCommit = 0 as LogIndex;
   #locks = new AdvisoryLocks();
@@ -140,7 +144,10 @@ export class LogState {
     return this.#recent.has(gid);
   }
 
-  /** Returns the random name of the log with which the node last got its voting right from a VOTER entry, if any. */
+  /**
+   * Each voter's copy of the log has a random name. Returns the name in the last VOTER entry that gave this node its
+   * voting right, or undefined if there is no such entry.
+   */
   logNameOf(node: NodeId): string | undefined {
     return this.#voters.get(node);
   }
@@ -173,8 +180,9 @@ export class LogState {
         if (this.#members.get(command.node) !== command.epoch) return { type: 'no-change' };
         return this.#members.size - 1 < minimumMembers ? { type: 'too-few-members' } : undefined;
       case 'admit':
-        // A node that asks for admission reports which of its client-prepared transactions its PostgreSQL has lost.
-        // That report is complete only if the node has read all their PARK entries.
+        // A node that asks for admission lists the client-prepared transactions that its PostgreSQL has lost. It learns
+        // which ones it should have from their PARK entries, so the list is complete only if it has read all those
+        // entries.
         if (this.#clientPrepared.heldBy(command.node).some(({ index }) => index > asOf)) return { type: 'behind' };
         return this.lastEpoch(command.node) === command.previous ? undefined : { type: 'no-change' };
       case 'voter':
@@ -288,8 +296,9 @@ export class LogState {
     const leaseHolder = this.#leaseHolder;
     if (leaseHolder !== undefined && this.#members.get(leaseHolder.node) === leaseHolder.epoch) return;
     const next = longestServingMember(this.#members);
-    // The new lease term is normally the successor's epoch. But once a log entry has moved the lease, the successor may
-    // have held it before in the same epoch. This entry's index then keeps the lease term unique.
+    // Each lease term needs a unique ID. That is normally the new holder's epoch, the log index of its admission. But
+    // if the lease has been moved explicitly, the new holder may already have had a term with that ID. In that case,
+    // use the index of the current entry.
     const wasTaken = leaseHolder !== undefined && leaseHolder.term !== (leaseHolder.epoch as number);
     this.#leaseHolder = next !== undefined && wasTaken ? { ...next, term: this.#index } : next;
   }
@@ -303,9 +312,9 @@ export class LogState {
 
   #commitClientPrepared(index: LogIndex, gid: Gid): void {
     const leaseHolder = this.#leaseHolder;
-    // Only the server that ran a client-prepared SERIALIZABLE transaction knows what it read. Any other lease holder
-    // cannot have checked its own running SERIALIZABLE transactions against those reads. Start a new lease term, so
-    // that those running transactions fail at commit.
+    // Only the server that ran a client-prepared SERIALIZABLE transaction knows what it read. If the lease holder is
+    // another node, the SERIALIZABLE transactions that are running there have not been checked against those reads.
+    // Start a new lease term, which makes them fail at commit.
     if (leaseHolder !== undefined && !this.#clientPrepared.areReadsKnownTo(leaseHolder.node))
       this.#leaseHolder = { ...leaseHolder, term: index };
     this.#clientPrepared.commit(index, gid, this.#members);

@@ -47,14 +47,20 @@ export interface OwnTransaction {
    * the transaction is still open. These nodes must not be excluded for a late vote.
    */
   unconfirmed?: Set<NodeId>;
-  /** Whether the transaction was announced to the members. Until then it waits only for this node's decoder. */
+  /**
+   * Whether the members have been asked to replay the transaction. Before that, the commit waits only for this node's
+   * decoder.
+   */
   announced: boolean;
   /** The time of the transaction's last progress, from which timeouts are measured. */
   lastProgressAt: number;
   /** When the resend timer last started. The announcement or proposal is resent because a broken link can lose it. */
   lastSentAt: number;
   readonly begun: number;
-  /** The attempt number of the latest proposal. Its rejection is final, because no later attempt is in flight. */
+  /**
+   * The attempt number of the latest proposal. If the leader rejects this attempt, the rejection is final, because no
+   * later attempt is in flight that could still succeed.
+   */
   attempt: number;
   suspected: boolean;
   answered: boolean;

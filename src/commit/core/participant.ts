@@ -27,8 +27,8 @@ export type ParticipantEvent =
       readonly members?: readonly Gid[] | undefined;
       readonly database: string;
       /**
-       * The highest log index whose COMMIT PREPARED the origin had sent when it sent PREPARE. The transaction cannot
-       * have seen any later commit.
+       * The log index of the latest commit that the transaction can have seen. The origin had sent COMMIT PREPARED for
+       * no higher index when it sent this transaction's PREPARE.
        */
       readonly dependsOn: LogIndex;
     }
@@ -53,14 +53,22 @@ export type ParticipantEvent =
       readonly index: LogIndex;
       readonly database: string;
       readonly dependsOn: LogIndex;
-      /** Whether this node was a member at that entry. If so, the transaction must be prepared here (I2). */
+      /**
+       * Whether this node was a member at log index `index`. If so, the commit needed its vote, so the transaction must
+       * already be prepared here (invariant I2).
+       */
       readonly member: boolean;
     }
-  /** A local client-prepared transaction has got its PARK entry, and passes from the coordinator to the participant. */
+  /**
+   * The log has the PARK entry that records a local transaction as client-prepared. From here on, the participant
+   * manages that transaction instead of the coordinator.
+   */
   | { readonly type: 'taken-over'; readonly gid: Gid; readonly database: string }
-  /** A transaction that the log committed without this node has been replayed from a donor, and is prepared. */
+  /** Catch-up has replayed and prepared a transaction that the cluster committed when this node was not a member. */
   | { readonly type: 'caught-up'; readonly gid: Gid; readonly index: LogIndex; readonly database: string }
-  /** This node is no longer a member. Catch-up will supply the transactions that it has not prepared. */
+  /**
+   * This node is no longer a member. Transactions that are not prepared here yet will arrive later through catch-up.
+   */
   | { readonly type: 'left' }
   /** The log has been applied up to `index`. */
   | { readonly type: 'log-applied'; readonly index: LogIndex }
@@ -72,18 +80,18 @@ export type ParticipantEvent =
 /** The holder of the lock that a replay waits for. */
 export type Holder =
   /**
-   * A backend with an open transaction, which may or may not be a client of the proxy. A replay normally aborts such a
-   * transaction. If the transaction runs under the write lease or locks whole tables, `precedence` is its gid, and the
-   * older of the two wins.
+   * A backend with an open transaction. The backend need not belong to a client of the proxy. A replay normally aborts
+   * such a transaction. If the transaction runs under the write lease or locks whole tables, `precedence` is its gid,
+   * and it is aborted only if it is younger than the replayed transaction.
    */
   | {
       readonly type: 'backend';
       readonly pid: number;
       readonly precedence?: Gid | undefined;
       /**
-       * Whether the replay waits for the backend instead of aborting it, unless the log has already committed the
-       * replayed transaction. This is set for PostgreSQL's own processes, and when the replay of a schema statement
-       * should wait for a client that is using the table.
+       * Whether the replay waits for this backend instead of aborting it. True for PostgreSQL's own processes, and when
+       * the replay of a schema statement should wait for a client that is using the table. Ignored once the log has the
+       * COMMIT of the replayed transaction.
        */
       readonly isAwaited?: boolean;
     }
@@ -293,7 +301,8 @@ export class Participant {
         if (t.cancelReason === undefined) this.#onBlocked(t, event.holder, event.table);
         return;
       case 'caught-up':
-        // Ignore a replay that was cancelled meanwhile. The next recovery finds its prepared transaction.
+        // Ignore the event if the replay was cancelled meanwhile. The transaction stays prepared in PostgreSQL, and the
+        // next `recovered` event reports it.
         if (t.state === 'missing' && t.index === event.index) this.#decide(t, event.index);
         return;
       case 'not-active':
@@ -336,9 +345,9 @@ export class Participant {
   }
 
   /**
-   * Rolls back one transaction of a newly announced group, if it arrived already prepared in a physical copy of the
-   * origin. Its locks would block the group's replay. The rollback is safe, because this node has not voted on `gid`,
-   * and the group was undecided when the copy was taken.
+   * Rolls back `gid`, a transaction of a newly announced group, if it is already prepared here. That happens if this
+   * node's data is a physical copy of the origin. The transaction's locks would block the group's replay. The rollback
+   * is safe, because this node has not voted on `gid`, and the group was undecided when the copy was taken.
    */
   #dropCopy(gid: Gid): void {
     const t = this.#transactions.get(gid);
@@ -355,8 +364,8 @@ export class Participant {
         if (isPrepared) this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
         else this.#transactions.delete(t.gid);
       } else if (t.state !== 'decided' && !isPrepared) {
-        // The transaction is not prepared in PostgreSQL. If this node voted yes and the log later commits it,
-        // `#onDecided` reports the violation of invariant I2.
+        // The transaction is not prepared in PostgreSQL, so forget it. If this node had voted yes and the log later
+        // commits it, a prepared transaction was lost. `#onDecided` then reports that as a violation of invariant I2.
         this.#forget(t);
       } else if (t.state !== 'decided') {
         t.state = 'prepared';
@@ -486,12 +495,12 @@ export class Participant {
   }
 
   /**
-   * Unblocks the replay of `t`, which the log has already committed, and for which all later commits wait. Aborts:
+   * Unblocks the replay of `t`. The log already has the COMMIT of `t`, and all later commits wait for it. Aborts:
    *
-   * - The backends between the replay and `holder` in the wait chain. They might wait indefinitely if `holder` is
-   *   client-prepared.
-   * - `holder` itself, if it is local and undecided. It can have locked the same rows if `t` was client-prepared while
-   *   this node was not a member.
+   * - The backends between the replay and `holder` in the chain of lock waits. They might wait indefinitely if `holder`
+   *   is client-prepared.
+   * - `holder` itself, if it is local and undecided. This conflict is possible if `t` was client-prepared when this
+   *   node was not a member, because `t` then held no locks here.
    */
   #abortBlockers(
     t: RemoteTransaction,

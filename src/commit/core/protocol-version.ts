@@ -1,9 +1,9 @@
 import type { LogCommand } from './types.ts';
 
 /**
- * The highest version of log entries and peer messages that this program can read. One version covers all additions of
- * one release, and docs/how-to/upgrade.md names the first commit of each. When you add a kind of entry or message,
- * raise this number and add a constant for the feature below.
+ * The highest version of log entries and peer messages that this program can read. All additions of one release share
+ * one version. docs/how-to/upgrade.md lists the first Git commit of each version. When you add a kind of entry or
+ * message, raise this number and add a constant for the feature below.
  */
 export const PROTOCOL_VERSION = 13;
 

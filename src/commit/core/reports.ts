@@ -156,7 +156,10 @@ export function lostToClientPrepared(winner: Gid, table?: string): ErrorReport {
   };
 }
 
-/** The error for a commit while a client-prepared transaction exists, but no current member has it prepared. */
+/**
+ * The error for a commit that is refused because the client-prepared transaction `name` is prepared on no current
+ * member. `holders` lists the absent nodes that have it.
+ */
 export function holdersAway(name: string, holders: readonly NodeId[]): ErrorReport {
   const message = `could not commit: no member of the cluster has prepared transaction "${name}"`;
   if (holders.length === 0) {

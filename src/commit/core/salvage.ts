@@ -44,7 +44,8 @@ export function planSalvage({ entries, clientPrepared, decided, hasCommitted, pr
       plan.push({ gid: command.gid, action: 'roll back', isInDoubt });
     if (command?.type !== 'commit') continue;
     const here = gidsIn(command).filter((gid) => open.delete(gid));
-    // A late announcement can leave a prepared duplicate of a transaction that is already committed.
+    // A delayed message from the origin can make this node prepare a transaction that it has already committed. Roll
+    // back such a duplicate.
     if (hasCommitted(index)) plan.push(...here.map((gid) => ({ gid, action: 'roll back' as const, isInDoubt: false })));
     else if (here.length === 0) plan.push({ gid: command.gid, action: 'lost', isInDoubt, index });
     else plan.push(...here.map((gid) => ({ gid, action: 'commit' as const, isInDoubt, index })));

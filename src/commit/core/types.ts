@@ -31,8 +31,9 @@ interface Proposed {
   /** The proposal's sequence number since the proxy started, which distinguishes repeated proposals. */
   readonly attempt?: number | undefined;
   /**
-   * The log index up to which the origin has committed. It is sent only if the log has committed a client-prepared
-   * transaction that the origin had not prepared. The leader then checks that the origin has caught up on it.
+   * The log index up to which the origin has committed. Sent only if the log has a COMMIT entry for a client-prepared
+   * transaction that was not prepared on this proposal's origin. The leader then checks that the origin has committed
+   * that entry.
    */
   readonly committed?: LogIndex | undefined;
 }
@@ -46,7 +47,10 @@ export type LogCommand =
       readonly members?: readonly Gid[] | undefined;
       readonly database: string;
       readonly time: number;
-      /** The last commit that the transaction can have seen. A node must commit this index before the replay. */
+      /**
+       * The log index of the last commit that the transaction may have seen. A node must commit up to this index before
+       * it replays the transaction.
+       */
       readonly dependsOn: LogIndex;
       /** Set when the origin's client waits until every member has committed (`remote_apply`). */
       readonly notify: boolean;
@@ -122,8 +126,9 @@ export type LogCommand =
       readonly attempt?: number | undefined;
     }
   /**
-   * Reports lock waits inside PostgreSQL, for deadlock detection. `session` is waiting on the advisory lock request
-   * `request`, while its transaction blocks other sessions. Replaces any earlier report for the same request.
+   * Reports lock waits inside PostgreSQL, for deadlock detection. The sessions in `blocks` wait for the transaction of
+   * `session`. That session in turn waits for an advisory lock, under the request number `request`. Replaces any
+   * earlier report for the same request.
    */
   | {
       readonly type: 'lock-waits';
@@ -156,9 +161,15 @@ export type Rejection =
   | { readonly type: 'epoch-ended' }
   /** These members have not voted for the transaction in their current epochs. */
   | { readonly type: 'votes-missing'; readonly nodes: readonly NodeId[] }
-  /** The transaction is SERIALIZABLE, and its origin is not the lease holder or has lost the lease since it began. */
+  /**
+   * The transaction is SERIALIZABLE, and its origin has not held the write lease continuously since the transaction
+   * began.
+   */
   | { readonly type: 'not-home' }
-  /** The origin must first commit entry `index`, a client-prepared transaction whose changes the origin lacks. */
+  /**
+   * The origin must first catch up to entry `index`. That entry commits a client-prepared transaction whose changes the
+   * origin lacks.
+   */
   | { readonly type: 'origin-lacks'; readonly index: LogIndex }
   /** The client-prepared transaction `name` exists only on `nodes`, and none of them is a member. */
   | { readonly type: 'holders-away'; readonly name: string; readonly nodes: readonly NodeId[] }
@@ -167,7 +178,8 @@ export type Rejection =
   /** The log has this COMMIT or PARK already. */
   | { readonly type: 'already-committed' }
   /**
-   * The proposer has read too little of the log for the leader to rule out a duplicate. This rejection is not final.
+   * The leader cannot rule out that the log already has this transaction: it remembers only recent commits, and the
+   * proposer has not yet read all of the older entries. This rejection is not final.
    */
   | { readonly type: 'behind' }
   /** The command would have no effect, such as an EXCLUDE of an epoch that has already ended. */

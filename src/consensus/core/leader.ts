@@ -108,7 +108,8 @@ export class Leader {
     if (progress === undefined) return;
     if (progress.learner !== memory) progress.restart(at(this.#log.lastIndex + 1));
     progress.learner = memory;
-    // A follower without a voting right is part of no majority, so it cannot infer the commit index from its own disk.
+    // A follower can infer that an entry is committed if its own copy and the leader's make a majority. This follower
+    // has no voting right, so its copy does not count.
     progress.infers = false;
     progress.silence = 0;
     switch (reply.type) {
@@ -241,8 +242,9 @@ export class Leader {
   }
 
   /**
-   * Returns the message field that reports the last index on the leader's disk, and records it as sent. The field is
-   * omitted unless the follower can infer the commit index from it.
+   * Returns the `stored` field for a message, and records it as sent. The field is the last index on the leader's disk.
+   * It is sent only if the leader and this follower make a majority: the follower can then infer that the entries on
+   * both disks are committed.
    */
   #stored(progress: Progress, stored: LogIndex): { readonly stored?: LogIndex } {
     if (!progress.infers) return {};

@@ -41,7 +41,10 @@ export class Progress {
   sentStored = at(0);
   /** Whether to send an append even without entries, to detect that an earlier append was lost. */
   needsEmptyAppend = false;
-  /** The highest heartbeat round that the follower has answered. Rounds confirm the leadership for reads. */
+  /**
+   * The highest heartbeat round that the follower has answered. Before it serves a read, the leader uses these answers
+   * to confirm that it is still the leader.
+   */
   round = 0;
   /**
    * The last index that the follower acknowledged while it had a voting right. The commit index is computed from this
@@ -49,7 +52,8 @@ export class Progress {
    */
   counted = at(0);
   /**
-   * Null if the follower has a voting right. Otherwise the random name of its log, which changes if it loses the log.
+   * Null if the follower has a voting right. Otherwise the random ID of the follower's copy of the log. A follower that
+   * loses its log gets a new ID.
    */
   learner: string | null = null;
 
@@ -74,7 +78,10 @@ export class Progress {
     return this.#inflight.length;
   }
 
-  /** Whether the follower has gained its voting right, and has not acknowledged its latest entries again since. */
+  /**
+   * Whether the follower has a voting right, but acknowledged its latest entries before it gained that right. It must
+   * acknowledge them again before they count toward a majority.
+   */
   get isUncounted(): boolean {
     return this.learner === null && this.counted < this.#match;
   }
@@ -91,7 +98,10 @@ export class Progress {
     }
   }
 
-  /** The commit index that the follower will infer once it has the entries on disk, if no message was lost. */
+  /**
+   * The commit index that the follower will work out by itself (see `infers`) once it has stored the entries sent to
+   * it. Assumes that no message was lost.
+   */
   get inferred(): LogIndex {
     return this.infers ? this.sentStored : at(0);
   }
@@ -154,8 +164,9 @@ export class Progress {
   }
 
   /**
-   * Records a heartbeat reply, after which earlier appends have either arrived or been lost. In state `probe`, the next
-   * append may be sent. In state `replicate`, an empty append checks for a loss.
+   * Records a heartbeat reply. Each append sent before that heartbeat has by now either arrived or been lost. In state
+   * `probe`, the leader may therefore send the next append. In state `replicate`, it sends an empty append to find out
+   * whether any was lost.
    */
   heartbeatAnswered(round: number): void {
     this.#probing = false;

@@ -5,7 +5,10 @@ export type VoteResult = 'won' | 'lost' | 'pending';
 
 export const majority = (voters: number): number => Math.floor(voters / 2) + 1;
 
-/** The highest value that a majority of voters has reached. Used for match indexes and for read rounds. */
+/**
+ * The highest value that a majority of voters has reached. The values are Raft's match indexes, or the numbers of the
+ * heartbeat rounds with which the leader confirms reads.
+ */
 export function reachedByMajority(values: readonly number[]): number {
   const descending = [...values].sort((a, b) => b - a);
   return descending[majority(values.length) - 1] ?? 0;

@@ -256,7 +256,8 @@ export class RaftCore {
       return;
     }
     if (message.term > this.#term) {
-      // Ignore a candidate while the leader is alive. The candidate was partitioned or removed (section 4.2.3).
+      // Ignore a vote request if the current leader is still alive. Such a request comes from a node that was
+      // partitioned or removed (Raft thesis, section 4.2.3).
       if (message.type === 'vote' && !message.transfer && this.#hasActiveLeader()) return;
       this.#becomeFollower(message.term, isFromLeader(message) ? from : null);
     } else if (message.term < this.#term) {
@@ -344,8 +345,8 @@ export class RaftCore {
 
   #heartbeat(from: NodeId, message: Heartbeat): void {
     this.#follow(from);
-    // Without a voting right, ignore the heartbeat's commit index. This node may have lost its log, while the leader
-    // assumes that it still has the entries that it once acknowledged.
+    // Without a voting right, ignore the heartbeat's commit index. This node may have lost its log. The leader may not
+    // know that, and could send an index that refers to the lost entries.
     if (this.#learner === null) {
       if (message.commit > this.lastIndex) return this.#forceNewTerm(from);
       if (message.commit > this.commitIndex) this.#log.commitTo(message.commit);

@@ -18,8 +18,8 @@ export class RefereePosition {
   #keptUp = -Infinity;
 
   /**
-   * `timeout` is how many milliseconds the follower may be silent or behind before the leader reports entries to the
-   * referee that the follower lacks. All `now` arguments must come from one monotonic clock.
+   * If the follower is silent or behind for `timeout` milliseconds, the leader stops waiting for it, and reports its
+   * own last durable entry to the referee. All `now` arguments must come from one monotonic clock.
    */
   constructor(timeout: number) {
     this.#timeout = timeout;
@@ -38,7 +38,7 @@ export class RefereePosition {
     if (this.#isPeerUpToDate) this.#keptUp = now;
   }
 
-  /** Records that the other node has acknowledged the entries up to `match` to the leader of `term`. */
+  /** Records the other node's acknowledgement, sent in `term`, that it has the entries up to index `match`. */
   accepted(term: number, match: LogIndex, now: number): void {
     if (match > this.#accepted.index || term > this.#accepted.term) {
       this.#accepted = { term, index: match };
@@ -51,7 +51,10 @@ export class RefereePosition {
     return now - this.#lastReplyAt < this.#timeout && now - this.#keptUp < this.#timeout;
   }
 
-  /** Returns the position to report to the referee. `leadRequest` uses it only if it is of the leader's term. */
+  /**
+   * Returns the log position to report to the referee. `leadRequest` ignores it unless the entry belongs to the
+   * leader's current term.
+   */
   at(now: number): DurableEntry {
     if (!this.peerKeepsUp(now)) return this.#stored;
     const { term, index } = this.#accepted;

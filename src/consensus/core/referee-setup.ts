@@ -30,14 +30,15 @@ export type SetupStep =
   /** Persist a new random id on this node, and then replace the referee's state with a new state that has this id. */
   | 'create'
   /**
-   * Switch to the state that the other node has created in Redis, in three steps:
+   * Switch to the referee state that the other node has created in Redis, in three steps:
    *
    * 1. Forget the id of the previous state.
    * 2. Write this node's log position to the new state. That clears `sealed`, the flag that lets the referee vote.
    * 3. Persist the new id.
    *
-   * In any other order, a crash could leave a stale `sealed` flag. This node might trust the flag from its earlier use
-   * of the state, or the other node might trust it while this node uses a different state.
+   * In any other order, a crash between the steps could make a node trust `sealed` wrongly. If 3 came before 2, this
+   * node might trust a flag left over from its earlier use of the same state. If 2 came before 1, the other node might
+   * seal and use the new state although this node still uses the previous state.
    */
   | 'join'
   | 'seal'

@@ -91,7 +91,8 @@ export function requestOf(message: Message, durable: DurableEntry): RefereeReque
  *
  * - The entry must be of the leader's own term. It then supersedes any older position, just as it would overwrite a
  *   follower's conflicting entries.
- * - The entry must be on the leader's disk. If no node had it after a crash, the referee would refuse every candidate.
+ * - The entry must be on the leader's disk, or a crash could leave no node with it. Every candidate's log would then be
+ *   behind the referee's position, and the referee would vote for no candidate.
  */
 export function leadRequest(term: number, durable: DurableEntry, round: number): RefereeRequest {
   return { op: 'lead', term, index: durable.term === term ? durable.index : (0 as LogIndex), round };

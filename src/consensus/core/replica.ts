@@ -77,8 +77,8 @@ export class LogReplica {
   }
 
   /**
-   * Buffers the messages until storage has caught up, and returns those that can be sent at once. Call this after
-   * `takeUnsaved` in the same step.
+   * Returns the messages for sending if all writes so far are durable. Otherwise buffers them until then, and returns
+   * none. Within a step, call `takeUnsaved` first, so that the step's own writes count.
    */
   sendAfterSync(outgoing: readonly Outgoing[]): readonly Outgoing[] {
     return this.#durability.sendAfterSync(outgoing);

@@ -53,9 +53,9 @@ export interface RaftConfig {
    */
   readonly retainEntries: number;
   /**
-   * Set only while this voter has no voting right, to the random name of its log (voting-right.ts). Such a *learner*
-   * follows the leader, but neither campaigns nor votes, and its acknowledgements commit nothing. The `counts` event
-   * makes it a full voter.
+   * Set only if this voter is a *learner*, which has no voting right yet. The value is the random name that identifies
+   * its log (voting-right.ts). A learner follows the leader, but neither campaigns nor votes, and its acknowledgements
+   * do not count toward a commit. The `counts` event makes it a full voter.
    */
   readonly learner?: string | undefined;
 }
@@ -88,14 +88,18 @@ export type RaftEvent =
   | { readonly type: 'transferLeadership'; readonly to: NodeId }
   /** Starts an election as if the election timeout had passed, beginning with the pre-vote. */
   | { readonly type: 'campaign' }
-  /** The process of `voter` has ended. The event repeats while it is down. A false report only causes an election. */
+  /**
+   * The process of `voter` has ended. The event is repeated for as long as that voter is down. A false report is
+   * harmless: at worst it causes an election.
+   */
   | { readonly type: 'stopped'; readonly voter: NodeId }
   /** This voter has gained its voting right, and has persisted that fact. */
   | { readonly type: 'counts' }
   /**
-   * Changes the set of voters. Nodes get this event at different times, and a restart may undo or apply the change.
-   * Only one voter may therefore be added or removed until all nodes use the same list. Every majority of the old list
-   * then overlaps every majority of the new list, as Raft requires (section 4.1).
+   * Changes the set of voters. Nodes may disagree about the set for a time: they get this event at different moments,
+   * and may restart with either list. So add or remove only one voter, and make no further change until all nodes use
+   * the same list. Every majority of the old list then overlaps every majority of the new list, as Raft requires
+   * (section 4.1).
    */
   | { readonly type: 'voters'; readonly voters: readonly NodeId[]; readonly observers: readonly NodeId[] };
 
@@ -124,8 +128,9 @@ export interface Leadership {
   readonly term: number;
   readonly role: Role;
   /**
-   * Whether this node is the leader and accepts proposals. That begins when the state machine has received the no-op
-   * entry that opens the leader's term, and with it every entry of earlier terms that can ever commit.
+   * Whether this node is the leader and accepts proposals. A new leader is ready once its state machine has received
+   * the no-op entry that opens its term. By then, the state machine has also received every entry of earlier terms that
+   * can ever commit.
    */
   readonly ready: boolean;
 }
@@ -177,7 +182,10 @@ export type ReadAnswer =
 export interface Effects {
   readonly messages: readonly Outgoing[];
   readonly persist: PersistBatch | null;
-  /** A snapshot to store after a `compact` event. Later entries are kept. The core needs no confirmation. */
+  /**
+   * A snapshot to store after a `compact` event. Entries after the snapshot are kept. Storage need not confirm this
+   * write with a `persisted` event.
+   */
   readonly compact: Snapshot | null;
   /** A durable snapshot from the leader. It must replace the state machine before `committed` is applied. */
   readonly install: Snapshot | null;

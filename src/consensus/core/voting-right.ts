@@ -1,14 +1,15 @@
 /**
  * Decides whether this voter has a voting right. A voter whose disk was emptied has lost its votes and its entries. It
- * could vote twice in a term, or help to elect a leader that lacks an entry that it acknowledged. Each log therefore
- * gets a random *log name* when it is created, and a voter with a new log is a *learner*: it follows the leader, but
- * does not count toward any majority. A learner gains its voting right in one of two ways:
+ * could vote twice in a term, or help to elect a leader that lacks an entry that the voter had acknowledged. Each log
+ * therefore gets a random *log name* when it is created, and a voter with a new log is a *learner*: it follows the
+ * leader, but does not count toward any majority. A learner gains its voting right in one of two ways:
  *
  * - *Founding*: at the first start, all voters exchange their log names, and each confirms the complete list. A voter
- *   that already has a voting right confirms no list but its own. No lost log can therefore have formed a majority with
- *   a log in the list.
- * - *A VOTER entry* names the new log. The learner does not count, so a majority without it has that entry on disk, and
- *   from then on refuses every candidate that campaigned earlier.
+ *   that already has a voting right confirms only the list with which it founded the cluster. So if all voters confirm
+ *   a list, none of its logs has ever formed a majority with a log that was later lost.
+ * - *A VOTER entry* names the new log. The learner does not count, so the entry commits only when a majority has it on
+ *   disk without the learner. From then on, that majority refuses every candidate that campaigned earlier, so the
+ *   learner's forgotten votes cannot elect a leader.
  *
  * docs/internals/recovery.md has the full argument.
  */
@@ -34,7 +35,10 @@ export type VotingRightMessage =
   | { readonly t: 'memories'; readonly known: Founders }
   | {
       readonly t: 'memory';
-      /** The random name of the requester's log. If the requester has a new log by now, it ignores this reply. */
+      /**
+       * The random name that identified the requester's log when it asked. If that log has been lost and created again
+       * since, the name differs, and the requester ignores this reply.
+       */
       readonly asker: string;
       /** The sender's voter state. */
       readonly memory: VoterState;
@@ -52,7 +56,10 @@ export class VotingRight {
   /** The random name of each voter's log as far as known, including this voter's own. */
   readonly #known = new Map<NodeId, string>();
   readonly #confirmed = new Set<NodeId>();
-  /** The voters that already have a voting right, in a cluster that started without this voter's current log. */
+  /**
+   * The other voters that already have a voting right. Their replies show that the cluster was founded without this
+   * voter's current log.
+   */
   readonly #ahead = new Set<NodeId>();
 
   constructor(self: NodeId, voters: readonly NodeId[], memory: VoterState) {

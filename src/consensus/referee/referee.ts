@@ -68,7 +68,7 @@ const RECONNECT_DELAY = 500;
 const MAX_STEPS = 5;
 /** How long the referee ignores candidates after a leader's request, as a fraction of the election timeout. */
 const LEADER_STICKINESS = 0.9;
-/** How long the other node may be silent or behind before the leader relies on the referee, in election timeouts. */
+/** The leader relies on the referee once the other node has been silent or lagging for this many election timeouts. */
 const PEER_SILENCE = 0.6;
 
 /**
@@ -144,7 +144,8 @@ export class Referee {
     }
     const { term, round } = request;
     this.#leading = { term, round: this.#leading?.term === term ? Math.max(this.#leading.round, round) : round };
-    // While the other node keeps up, the two nodes form a majority, so the referee is updated only at heartbeats.
+    // If the other node keeps up, the two nodes form a majority without the referee. It is then enough to update the
+    // referee at each heartbeat.
     if (message.type === 'heartbeat' || !this.#position.peerKeepsUp(now)) this.#scheduleLeadRequest();
   }
 
@@ -207,7 +208,10 @@ export class Referee {
     }
   }
 
-  /** Records the state found in Redis. Returns false if its term or position has gone back under the same id. */
+  /**
+   * Records the referee's state as found in Redis. Returns false if the state has the same ID as before but a lower
+   * term or log position, which means that Redis has lost writes.
+   */
   #observe(found: FoundReferee): boolean {
     if (found.id !== this.#seen.id) return true;
     if (hasRegressed(this.#seen, found)) return false;
@@ -251,8 +255,8 @@ export class Referee {
       const { verdict, found } = await connection.run(this.#key, this.#owner, { op: 'look' });
       if (verdict === 'foreign') throw new RefereeRefused(this.#foreign());
       const step = nextStep(this.#isKeeper, this.#seen, found);
-      // Stop using the referee's answers before its state is initialized again. The new state starts from this node's
-      // log position, which must include every entry that the old state helped to commit.
+      // Stop using the referee before its state is reinitialized. The new state starts from this node's log position.
+      // If answers from the old state still counted, they could commit entries beyond that position.
       if (step !== 'ready') this.#active = undefined;
       if (step === 'ready') {
         this.#observe(found);

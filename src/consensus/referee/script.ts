@@ -5,12 +5,13 @@ import type { LogIndex } from '../../runtime/ids.ts';
 /**
  * The Lua script that makes every change to the referee's state, atomically. The state is one Redis hash, KEYS[1]. ARGV
  * has the operation, the owner token, the state's id, and the further arguments from `argumentsOf`. The script returns
- * a verdict and the resulting state. A test compares it with a TypeScript model,
+ * a verdict and the resulting state. A test compares the script with a TypeScript model,
  * `test/unit/consensus/referee-model.ts`.
  *
- * The field `voted` is a node ID, empty before the term's vote, or `*` if no vote may be granted in this term. The
- * field `lease` is the time, on the Redis clock, until which the leader is assumed to be alive. It can only withhold
- * votes, so a wrong clock delays an election but is never unsafe.
+ * The field `voted` is the ID of the node that got this term's vote. It is empty before the vote, and `*` if no vote
+ * may be granted in this term. The field `lease` is the time, on the Redis clock, until which the leader is assumed to
+ * be alive. Its only effect is that the referee refuses votes until then, so a wrong clock can delay an election but is
+ * never unsafe.
  */
 export const SCRIPT = `
 local fields = {'owner', 'id', 'joined', 'sealed', 'term', 'voted', 'last_term', 'last_index', 'lease'}
@@ -117,7 +118,8 @@ export type RefereeCommand =
  * The script's result. There are two verdicts in addition to those of RefereeAnswer:
  *
  * - `foreign`: the Redis key belongs to another cluster, or to another pair of nodes.
- * - `moved`: the state with the requested id no longer exists, or the two nodes have not finished initializing it.
+ * - `moved`: the referee's state in Redis does not have the ID that the request expects, or the two nodes have not
+ *   finished initializing that state.
  */
 export type Verdict = RefereeAnswer['verdict'] | 'foreign' | 'moved';
 

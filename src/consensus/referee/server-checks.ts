@@ -65,8 +65,8 @@ function aofProblem(info: ServerFacts['info']): ServerProblem | undefined {
 
 /**
  * Whether Redis is rewriting its append-only file. After `appendonly` is switched on, nothing is durable until the
- * first rewrite ends. That rewrite cannot be distinguished from later rewrites, so no server is newly accepted during
- * any rewrite. A server that was already accepted stays in use.
+ * first rewrite ends. The proxy cannot tell the first rewrite from later ones, so it does not start to use a server
+ * during any rewrite. A server that is already in use stays in use.
  */
 export function isRewriting({ info }: ServerFacts): boolean {
   return info.get('aof_rewrite_in_progress') === '1' || info.get('aof_rewrite_scheduled') === '1';

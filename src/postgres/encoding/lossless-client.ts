@@ -55,7 +55,8 @@ export class LosslessClient extends pg.Client {
   }
 
   async #useEncoding(encoding: string): Promise<void> {
-    // Switch to the database's own encoding, because COPY would not validate its input under SQL_ASCII.
+    // The connection starts with client_encoding SQL_ASCII, under which COPY would not validate its input. Switch to
+    // the database's own encoding.
     await this.query(`SET client_encoding = ${literal(encoding)}`);
     if (encoding === 'UTF8') return;
     this.codec = await loadCodec(this, encoding);

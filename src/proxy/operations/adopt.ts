@@ -15,9 +15,9 @@ import { SavedSequencePositions } from '../../sequences/saved-positions.ts';
 const APPLICATION_NAME = 'pgmm adopt';
 
 /**
- * Selects the prepared transactions that change a sequence's position, so that they can be rolled back. Otherwise their
- * locks would block this node's startup forever, because only the running node could end them. They never belong to a
- * group, so they cannot be part of a half-finished commit.
+ * Selects the prepared transactions that change a sequence's position, so that they can be rolled back. Otherwise
+ * startup would wait forever for their locks, because the node can end them only after it has started. The rollback
+ * cannot leave a group half committed, because these transactions never belong to a group.
  */
 const MOVING_SEQUENCES = `
 SELECT p.gid FROM pg_catalog.pg_prepared_xacts p

@@ -88,10 +88,7 @@ async function saveSequencePositions(config: Config, log: Logger): Promise<void>
   }
 }
 
-/**
- * Marks the installed copy as this node's data, and removes the file that requested the reclone. That file is normally
- * removed when the copy completes, but an error or a crash can leave it behind.
- */
+/** Marks the installed copy as this node's data, and removes the file that requested the reclone, if there is one. */
 async function adopt(config: Config, log: Logger): Promise<void> {
   for (const line of await adoptLocked(config, false)) log.info(line);
   await rm(join(config.dataDir, REQUEST_FILE), { force: true });

@@ -153,8 +153,9 @@ export class Reloader {
   }
 
   /**
-   * Marks the addition or removal of a node as reloadable. If that change is not possible now, a restart would not help
-   * either, so this method throws and no setting is applied.
+   * If `changes` adds or removes a node, marks that change as one that a reload can apply. Throws if the cluster cannot
+   * accept the change now, so that the whole reload fails. Reporting it as needing a restart would be wrong, because a
+   * restart would not help.
    */
   #withNodeChange(changes: Change[]): Change[] {
     const { file, objection } = this.#options;

@@ -5,7 +5,10 @@ import type { CopiedTable, CopyHeader, DatabaseDefinition } from './frames.ts';
 import { grantStatements, type Acl, type CopiedRole, type Membership, type RoleSetting } from './roles.ts';
 import type { SchemaDump } from './schema-dump.ts';
 
-/** The donor's queries for the parts of a database that a schema dump omits, or writes in an unusable form. */
+/**
+ * Queries that the donor runs to read the parts of a database that a schema dump either omits or describes in an
+ * unusable form.
+ */
 
 type Row = Readonly<Record<string, unknown>>;
 
@@ -203,8 +206,8 @@ export async function readProxyTables(connection: ServerConnection): Promise<rea
  * Returns setval() calls for the current positions of the sequences. Sequences ignore snapshots, so a position may be
  * newer than the copied rows, but never older.
  *
- * Each sequence is locked while it is read, so that a user cannot replace it with a view of the same name. That happens
- * on the connection `writable`, which must not be in a transaction.
+ * Each sequence is locked and read on the connection `writable`, which must not be in a transaction. The lock keeps a
+ * user from replacing the sequence with a view of the same name.
  */
 export async function sequencePositions(connection: ServerConnection, writable: ServerConnection): Promise<string> {
   const rows = await ask<{ oid: string; schema: string; name: string }>(
@@ -242,7 +245,10 @@ export async function largeObjects(connection: ServerConnection): Promise<string
     .join('\n');
 }
 
-/** The pages of all large objects. They are sent as a table, from which the receiver writes them into the objects. */
+/**
+ * The pages of all large objects. They are sent as the rows of a table. The receiver then copies each page from that
+ * table into its large object.
+ */
 export const LARGE_OBJECT_PAGES: SourceTable = {
   schema: 'multimaster',
   name: 'copied_page',

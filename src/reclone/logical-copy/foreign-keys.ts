@@ -31,8 +31,8 @@ WITH RECURSIVE part (id) AS (
 UPDATE pg_catalog.pg_constraint SET convalidated = true WHERE oid IN (SELECT id FROM part);`;
 
 /**
- * Rewrites a dump's post-data section so that it creates foreign keys without checking the rows. Rows that were written
- * while the checks were disabled may have no referenced row, and must be copied all the same.
+ * Rewrites a dump's post-data section so that it creates foreign keys without checking the rows. The donor may have
+ * rows that violate a foreign key, if they were written with the checks disabled. Such rows must still be copied.
  */
 export async function withoutKeyChecks(connection: ServerConnection, script: string): Promise<string> {
   const keys = (await connection.query(VALID_KEYS)) as [whole: string, part: string, table: string, name: string][];

@@ -208,8 +208,9 @@ export class CopyLoader {
       for (const statement of grantStatements(object, owner, acl)) await client.ask(statement);
       if (comment !== null) await client.ask(`COMMENT ON ${object} IS ${literal(comment)}`);
       await installCatalog(client, { nodeId: self, stride });
-      // Store the donor's identity in the first database, where a physical copy would have it too. In other databases,
-      // only assign a transaction ID. Either way the commit is synchronous, so it flushes the whole load to disk.
+      // End with a synchronous commit, which flushes the whole load to disk. In the first database, that transaction
+      // stores the donor's identity, which a physical copy would contain too. In other databases it only gets a
+      // transaction ID, so that it writes a commit record.
       await client.ask('SET session_replication_role = replica');
       if (name === databases[0]) await markPostgres(client, { cluster, node, log: 'copy' });
       else await client.ask('SELECT pg_catalog.pg_current_xact_id()');

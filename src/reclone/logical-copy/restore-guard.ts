@@ -17,8 +17,8 @@ import { descendants, fieldsOf, stringsOf } from '../../sql/tree.ts';
  */
 
 /**
- * Returns the SQL that sets up this protection (catalog/sql/security/restore-guard.sql). With `trustsRoles`, the
- * functions of ordinary roles stay callable.
+ * Returns the SQL that keeps the code of ordinary roles from running during a restore
+ * (catalog/sql/security/restore-guard.sql). With `trustsRoles`, the functions of those roles stay callable.
  */
 export const installGuard = (trustsRoles: boolean): string => fragment('install_restore_guard', String(trustsRoles));
 
@@ -60,7 +60,10 @@ export function guardPostData(script: string): string {
   return [...parts, BLOCK].join('\n');
 }
 
-/** Whether calls of ordinary roles' functions must fail during a statement; undefined if it calls no function. */
+/**
+ * Whether the functions of ordinary roles must be blocked during this statement. Returns undefined if it does not
+ * matter, because the statement calls no function.
+ */
 function mustBlock({ name, node }: RawStatement): boolean | undefined {
   if (name === 'CommentStmt' || name === 'VariableSetStmt') return undefined;
   if (name === 'IndexStmt') return false;
@@ -71,8 +74,9 @@ function mustBlock({ name, node }: RawStatement): boolean | undefined {
 const constraintOf = (node: RawStatement['node']): Constraint => [...descendants(node, 'Constraint')].at(0) ?? {};
 
 /**
- * If the statement adds a CHECK constraint, returns SQL to append to it, which marks the constraint as validated
- * without checking rows. pg_dump adds a valid CHECK constraint in a statement of its own to break a dependency cycle.
+ * If the statement adds a CHECK constraint, returns a suffix for the statement. The suffix skips the check of existing
+ * rows with NOT VALID, and then marks the constraint as validated in the catalog. pg_dump normally puts a valid CHECK
+ * constraint inside CREATE, but adds it separately if it has to break a dependency cycle.
  */
 function withoutCheck(statement: RawStatement): string {
   const { name, node } = statement;

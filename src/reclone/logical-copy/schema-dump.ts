@@ -79,8 +79,8 @@ async function runTool(
 
 /**
  * Filters the output of `pg_restore --list`. It removes the proxy's event triggers and publication, and the internal
- * constraint triggers of partitions. pg_dump lists those triggers if the proxy has enabled them for replay, but their
- * names contain the donor's OIDs.
+ * constraint triggers of partitions. pg_dump lists those constraint triggers if the proxy has enabled them for replay.
+ * Their entries cannot be restored on another node, because the triggers' names contain the donor's OIDs.
  */
 export function wantedEntries(list: string): string {
   const unwanted = [

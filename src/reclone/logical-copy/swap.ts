@@ -75,8 +75,8 @@ export async function dropCopies(server: TargetServer): Promise<void> {
  * Replaces the local databases with those of a complete copy, and makes the roles match the donor's. The proxy must not
  * be running. After a failure or interruption at any point, another call resumes the work.
  *
- * The first database is replaced before the others. Its copy identifies the server as the donor's, so this node's proxy
- * refuses to use a server that is only partly replaced.
+ * The first database is replaced before the others, because its copy contains the donor's identity. If the swap stops
+ * halfway, this node's proxy finds another node's identity, and refuses to use the partly replaced server.
  */
 export async function swapDatabases(server: TargetServer, header: CopyHeader, time: string): Promise<void> {
   const { index, roles, memberships, settings, databases, keys = databases, former = [] } = header;
@@ -95,8 +95,8 @@ export async function swapDatabases(server: TargetServer, header: CopyHeader, ti
       faultPoint('copy.first-replaced');
     }
   });
-  // A retry of this function connects to the database `maintenance`, so a database of that name must always exist. Both
-  // of its renames therefore happen in one transaction.
+  // A retry of this function connects to the database `maintenance`, so a database of that name must always exist. One
+  // transaction therefore renames both the old database and the copy that takes its name.
   if (databases.includes(maintenance))
     await withClient(server, databases[0], async (client) => {
       await client.ask('BEGIN');
@@ -123,11 +123,11 @@ SELECT d.datname AS name FROM pg_catalog.pg_database d WHERE d.datname = ANY ($1
   WHERE pg_catalog.starts_with(o.roname, 'pgmm_commit_' || d.oid || '_'))`;
 
 /**
- * Returns the local databases that the cluster has dropped or renamed while this node was absent.
+ * Returns the local databases that the cluster has dropped or renamed during this node's absence.
  *
- * A database belonged to the cluster if this server has stored a permanent key for it. A database that predates the
- * cluster has no stored key, and is recognized by its name and its replication origin. The name alone could also match
- * an unreplicated local database.
+ * Unreplicated local databases must be left out. A replicated database normally has a key stored on this server: a
+ * permanent identifier that survives renames. A database that predates the cluster has no stored key. It counts as
+ * replicated if the cluster knows its name and it also has the proxy's replication origin.
  */
 async function findObsolete(
   client: ControlClient,

@@ -15,7 +15,10 @@ interface AccessChecks extends Record<TableLock, readonly Statement[]> {
 
 const checks = new WeakMap<TableAccess, AccessChecks>();
 
-/** Returns the checks for a table. Their lock prevents changes to its definition until the transaction ends. */
+/**
+ * Returns the statements that lock a table and check that `access` is up to date. The lock then keeps the table's
+ * definition from changing until the transaction ends.
+ */
 export function accessChecks(access: TableAccess): AccessChecks {
   let known = checks.get(access);
   if (known === undefined) checks.set(access, (known = buildChecks(access)));
@@ -23,8 +26,8 @@ export function accessChecks(access: TableAccess): AccessChecks {
 }
 
 /**
- * The checks test the roles at every execution. Testing them at planning time would not suffice, because ALTER ROLE can
- * run in any database and invalidates no cached plan.
+ * Builds the checks so that they test role attributes, such as SUPERUSER, each time they run. A test at planning time
+ * could go stale, because ALTER ROLE can run in any database and invalidates no cached plan.
  */
 function buildChecks(access: TableAccess): AccessChecks {
   const { columns, types, ownerId } = access;

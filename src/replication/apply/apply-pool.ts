@@ -37,7 +37,9 @@ interface Running {
   /** Resolves when the session has finished the replay. */
   finished?: Promise<ApplyResult>;
   done: boolean;
-  /** True while the transaction's stand-in is replacing the idle session that was chosen for the replay. */
+  /**
+   * True during `#takeOver`, which moves the replay from an idle session to the session of the transaction's stand-in.
+   */
   isTakingOver: boolean;
   isCancelled: boolean;
   /**
@@ -241,8 +243,8 @@ export class ApplyPool {
   }
 
   /**
-   * Requeues postponed replays on a timer. While replays are still blocked, the postponed ones are tried one at a time
-   * in rotation, because each may need a different lock.
+   * Requeues postponed replays on a timer. As long as a running replay waits for a lock, the postponed replays take
+   * turns, one at a time. They are still worth trying, because they may not need that lock.
    */
   #resumeLater(): void {
     if (this.#postponed.length === 0 || this.#ended) return;

@@ -57,8 +57,8 @@ export interface ApplySessionOptions {
 }
 
 /**
- * The settings of an apply session. They override those of the database and the role, which must not affect the rows
- * that are written. Lock waits are monitored from another connection (replay-watch.ts).
+ * The settings of an apply session. They override the defaults of the database and the role, so that those cannot
+ * affect the replayed rows. Lock waits are monitored from another connection (replay-watch.ts).
  */
 export const APPLY_SETTINGS = {
   session_replication_role: 'replica',
@@ -84,7 +84,10 @@ const ERROR_REPLACED = 'a replay failed, and the rest of its changes could not b
 
 const SESSION_UNKNOWN = new PgError('40001', 'a transaction was replayed without the settings of its session');
 
-/** Releases session-level advisory locks, which survive ROLLBACK. A user's function may have left some by failing. */
+/**
+ * Releases session-level advisory locks, which survive ROLLBACK. A user's function may have taken such a lock and then
+ * failed before releasing it.
+ */
 const UNLOCK = 'SELECT pg_catalog.pg_advisory_unlock_all()';
 const ROLLBACK = `ROLLBACK; ${UNLOCK}`;
 
@@ -113,12 +116,12 @@ export class ApplySession {
    */
   #origin: string | undefined;
   /**
-   * How many more attempts must begin by setting `multimaster.slot`, which selects the session's helper tables for
-   * switching roles. A former stand-in starts at 2, because its first SET runs in the stand-in's transaction, which may
-   * be rolled back.
+   * The number of upcoming replay attempts that must first SET `multimaster.slot`. That setting selects the helper
+   * tables with which the session switches roles. When a stand-in takes over a replication origin, the count is 2: the
+   * first SET runs inside the stand-in's open transaction, so a rollback could undo it.
    */
   #slotChanges = 0;
-  /** True while a stand-in's transaction is open, and no replay has continued it. */
+  /** True while this session is a stand-in: its transaction is open to hold locks, and no replay has begun in it. */
   #isHolding = false;
   #isEnded = false;
   #stale = false;
@@ -142,7 +145,8 @@ export class ApplySession {
 
   /** Opens a session. Without a replication origin it is a stand-in, and must call `takeOrigin` before it replays. */
   static async connect(options: ApplySessionOptions, origin?: string): Promise<ApplySession> {
-    // search_path is not set at startup, because an extension's script may read its reset value, as PostGIS does.
+    // Omit search_path, because a startup parameter also becomes the setting's reset_val. An extension's script may
+    // read that value, as PostGIS does, and should not find the proxy's path there.
     const settings = { ...APPLY_SETTINGS, [SLOT]: slotOf(undefined), search_path: undefined };
     const connection = await ServerConnection.connect({ ...options.connection, settings });
     try {
@@ -241,9 +245,9 @@ export class ApplySession {
   }
 
   /**
-   * Invalidates the cached table definitions. Call this twice for a schema change: with `pending` before it commits,
-   * and without afterwards. A replay in progress then checks its tables again, because it may have read their
-   * definitions and then waited for the schema change's locks.
+   * Invalidates the cached table definitions. Call this twice for a schema change: with `pending` true before it
+   * commits, and with false afterwards. A replay in progress then checks its tables again. It may have read the old
+   * definitions just before the schema change's locks blocked it.
    */
   schemaChanged(pending = false): void {
     this.#stale = true;
@@ -280,7 +284,10 @@ export class ApplySession {
     }
   }
 
-  /** An error is ignored here, because its cause also fails the attempt that follows. */
+  /**
+   * Sets `multimaster.slot` to match the session's replication origin. If the SET fails, the replay that follows fails
+   * for the same reason, so the error is ignored here.
+   */
   async #changeSlot(): Promise<void> {
     this.#slotChanges--;
     await this.#tryQuery(`SET ${SLOT} = ${slotOf(this.#origin)}`);
@@ -319,7 +326,8 @@ export class ApplySession {
       await changes.feed(replay, () => this.#onPiece(gid));
       await replay.finish(formatGidList(gid, source.members));
       if (this.#cancelled !== undefined) throw this.#cancelled;
-      // Check the results of all changes before PREPARE. Other replays save this round trip, and check afterwards.
+      // In these cases, wait for the results of all changes before sending PREPARE. Otherwise save that round trip, and
+      // check the results after PREPARE.
       if (careful || large || replay.changesSchema) error = await this.#pipeline.settle();
       if (error === undefined && role.missedSession) {
         this.#expectsSessions = true;
@@ -376,7 +384,7 @@ export class ApplySession {
 
   /**
    * Returns the transaction's session messages, which carry the client's settings and role. Most large transactions
-   * have none, so they are not scanned until one of them has turned out to have such messages.
+   * have none. So the scan of large transactions is skipped until a replay on this connection has met such a message.
    */
   async #scanForSessions(source: RecordSource): Promise<Buffer[] | PgError> {
     try {
@@ -424,7 +432,7 @@ export class ApplySession {
     try {
       return await replay.tablesChanged();
     } catch {
-      return true; // The rollback that follows detects a lost connection.
+      return true; // If the connection was lost, the caller's rollback will detect that.
     }
   }
 

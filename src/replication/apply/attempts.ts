@@ -13,10 +13,10 @@ export interface Attempt {
 }
 
 /**
- * The attempts to replay a transaction, in order. The error of the last attempt is final.
+ * The options for each attempt to replay a transaction, in order. The error of the last attempt is final.
  *
- * Merely trying again can help. In a table with duplicate rows, a concurrent transaction may have changed the copy that
- * the replay picked, and the next attempt picks another copy.
+ * A retry can help regardless of its options. If a table has identical rows, the replay picks any one of them, and a
+ * concurrent transaction may have changed that row. The next attempt then picks another.
  */
 export const ATTEMPTS: readonly Attempt[] = [
   { careful: false, batching: 'all', writer: 'client' },
@@ -70,14 +70,16 @@ const INDEPENDENT_OF_SETTINGS = /^(2350[35]|08|40|5[3-8])/;
 
 /** The first matching rule decides. The order matters, because the methods of FailedAttempt have side effects. */
 const RETRY_RULES: readonly RetryRule[] = [
-  // A deferrable key was temporarily duplicated, and a security-restricted operation cannot defer the check.
+  // A deferrable key had a temporary duplicate. Replay as the table's owner is a security-restricted operation, in
+  // which PostgreSQL cannot defer the key's check.
   { applies: (failed) => failed.waiveKeys(), retry: 'same' },
   // Combined changes can hit a duplicate key that the same changes do not hit when applied one by one.
   { applies: ({ error, usedBulk }) => usedBulk && DUPLICATE.test(error.sqlstate), retry: 'next' },
-  // An UPDATE may have missed its row by assuming an identity column unchanged. That row then keeps its old key, with
-  // which a later change collides.
+  // An UPDATE assumed that an identity column was unchanged. If that was wrong, the UPDATE found no row. The row then
+  // kept its old key, and a later change may have collided with that key.
   { applies: ({ error, assumedIdentity }) => assumedIdentity && DUPLICATE.test(error.sqlstate), retry: 'next' },
-  // The client may have written the row under another role, in a SECURITY DEFINER function.
+  // The replay used the client's role, but on the origin a SECURITY DEFINER function may have written the row under
+  // another role.
   { applies: ({ error, usedClientRole }) => usedClientRole && DEPENDS_ON_ROLE.test(error.sqlstate), retry: 'next' },
   // The client's settings are sent after its rows, so a large replay may have failed before it read those settings.
   { applies: (failed) => !INDEPENDENT_OF_SETTINGS.test(failed.error.sqlstate) && failed.findSessions(), retry: 'same' },

@@ -10,7 +10,7 @@ function processorTime(stat: string): number {
   return Number(fields[11]) + Number(fields[12]);
 }
 
-/** Detects whether backends make progress in a long statement. A backend that hangs uses no CPU time. */
+/** Detects whether backends make progress in a long statement, by checking that their CPU time increases. */
 export class BackendProgress {
   #before: ReadonlyMap<number, number> = new Map();
 

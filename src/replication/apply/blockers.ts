@@ -103,7 +103,7 @@ export async function readAllWaits(client: ControlClient): Promise<Map<number, r
   return new Map(rows.map(({ pid, blockers }) => [pid, blockers]));
 }
 
-/** Errors and metrics name a table as the default search_path shows it. */
+/** Removes the prefix `public.` from a table name for errors and metrics, as PostgreSQL does by default. */
 const withoutPublic = (table: string): string => table.replace(/^public\./, '');
 
 interface Waits {

@@ -71,11 +71,11 @@ export class CopyText {
   }
 
   /**
-   * Copies a value four bytes at a time, without escaping, which most values do not need. Returns false if the value
-   * must be copied byte by byte with `#value`.
+   * A shortcut for the common case that a value needs no escaping: copies it four bytes at a time. Returns false if the
+   * value must be copied byte by byte with `#value`.
    */
   #plainValue(source: DataView, start: number, end: number): boolean {
-    // The last word can extend up to three bytes past the value, in both the source and the destination.
+    // The loop copies four bytes at a time, so it can read and write up to three bytes past the end of the value.
     if (end + 3 > source.byteLength) return false;
     this.#reserve(end - start + 3);
     const view = this.#view;

@@ -8,8 +8,8 @@ export interface TableRecord {
 }
 
 /**
- * Called if a row that is inserted into partition `target` may have moved there, but its INSERT cannot be paired with a
- * DELETE for certain. `sources` are the OIDs of the partitions that it may have come from.
+ * Called if an INSERT into partition `target` may be the second half of a row's move between partitions, but the
+ * matching DELETE cannot be identified. `sources` are the OIDs of the partitions that the row may have come from.
  */
 type OnPossibleMove = (sources: readonly string[], target: TableStatements) => void;
 
@@ -65,8 +65,8 @@ export class DelayedDeletes {
     const follows = deleted !== undefined && (deleted.record === previous || beforeInsert === true);
     const isMove = type === Message.insert && follows && deleted.table.info.oid !== oid;
     if (deleted !== undefined && !isMove) this.#writeUnpaired(root, deleted);
-    // Even if `isMove` is true, the row may come from an earlier DELETE, because a BEFORE INSERT trigger may have run
-    // the latest DELETE.
+    // Report other possible source partitions even if `isMove` is true. The latest DELETE may have been run by a BEFORE
+    // INSERT trigger, and the INSERT then belongs to an earlier DELETE.
     if (type === Message.insert) this.beforeInsert(change.table);
     if (isMove) return deleted;
     if (type === Message.delete) this.#delayed.set(root, change);
@@ -74,7 +74,10 @@ export class DelayedDeletes {
     return undefined;
   }
 
-  /** Call this before an INSERT into `table`. Reports, once each, the partitions that the row may have moved from. */
+  /**
+   * Call this before an INSERT into partition `table`. Reports the partitions that the row may have moved from, except
+   * those already reported for `table`.
+   */
   beforeInsert(table: TableStatements): void {
     const { root, oid, beforeInsert, writers } = table.info;
     if (typeof root !== 'string' || (beforeInsert !== true && typeof writers?.ofCheck !== 'string')) return;
@@ -97,7 +100,10 @@ export class DelayedDeletes {
     this.#delayed.clear();
   }
 
-  /** Resets the state between the transactions of a group, because a move cannot span two transactions. */
+  /**
+   * Flushes the delayed DELETEs and forgets the unpaired ones. Called between the transactions of a group: when a row
+   * moves to another partition, its DELETE and its INSERT are always in the same transaction.
+   */
   endTransaction(): void {
     this.flush();
     this.#unpaired.clear();

@@ -14,8 +14,8 @@ export interface ForeignKeyCheck {
   /** The values of the columns at `placed.positions`. */
   readonly values: readonly (Buffer | null)[];
   /**
-   * True once a row is known to have been inserted with this value or changed to it. PostgreSQL neither checks nor
-   * locks the parent of an unchanged value.
+   * True once an INSERT or UPDATE is known to have given a row this value. This matters because PostgreSQL neither
+   * checks nor locks the parent row if an UPDATE leaves the value unchanged.
    */
   isNew: boolean;
 }
@@ -138,7 +138,10 @@ export class ForeignKeyChecks {
     return this.#checks.values();
   }
 
-  /** Collects the keys that must be checked for a row change. Call `probe` before the change is sent. */
+  /**
+   * Collects the keys that must be checked for a row change. The caller must call `probe` before it sends the change to
+   * PostgreSQL, because `probe` reads the old row.
+   */
   add(table: TableStatements, change: RowChange): void {
     if (change.row === undefined) return;
     const before = change.old ?? change.row;

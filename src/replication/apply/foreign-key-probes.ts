@@ -8,8 +8,8 @@ import { needsOwner } from './table-access.ts';
 
 /**
  * A query that tests whether an UPDATE changes a foreign key, which logical decoding does not show. It compares the new
- * value with the stored row, so it must run before the UPDATE. Other changes of the row may be replayed between the
- * query and the UPDATE, because the values that they write are checked separately.
+ * value with the stored row, so it must run before the UPDATE. It need not run immediately before: if another change of
+ * the row is replayed in between, that change gets its own foreign key check.
  */
 export interface Probe {
   /** The row's key, and then the values of the foreign key. */

@@ -5,12 +5,15 @@ import { tableName } from './statements.ts';
 import { Message, readRelation, readRelationId } from '../pgoutput/messages.ts';
 import { readRowChange } from '../pgoutput/tuples.ts';
 
-/** After a conflict on a table, the keys of its changed rows are compared for this many milliseconds. */
+/**
+ * How long a table is watched after a conflict on it, in milliseconds. During that time, row keys are compared to find
+ * transactions that change the same row of the table.
+ */
 const HOT_FOR = 10_000;
 /** Transactions with more bytes of changes than this are not scanned for keys. */
 const MAX_SCANNED_BYTES = 64 * 1024;
 
-/** A table on which a replay was found waiting. */
+/** A table in which a replay has had to wait for a lock. */
 export interface ContendedTable {
   /** The qualified and quoted name, as `tableName` returns it. */
   readonly quoted: string;

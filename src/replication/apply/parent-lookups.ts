@@ -55,8 +55,8 @@ export class ParentLookups {
   }
 
   /**
-   * Returns the checks of inserted or changed foreign key values. First waits for any queries that test whether an
-   * UPDATE has changed a value.
+   * Returns only the checks whose foreign key value was inserted or changed. For an UPDATE, a query may still be
+   * determining whether the value changed, so this first waits for such queries.
    */
   async #newKeys(): Promise<ForeignKeyCheck[]> {
     const checks = [...this.#checks];

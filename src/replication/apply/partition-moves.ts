@@ -16,9 +16,10 @@ export function asUpdate(deleted: TableRecord, inserted: TableRecord): RowChange
 /**
  * Decides how to replay a row's move between partitions, which is decoded as a DELETE and an INSERT.
  *
- * On a single server, a statement that waits for the moved row fails with 40001. After a plain DELETE, it would
- * silently skip the row. So the move is replayed as an UPDATE of the partitioned table. If that is impossible, the
- * replay locks the source partition, so that other writers take their snapshots after the commit.
+ * On a single server, a concurrent statement that waits for the moved row fails with 40001. If the replay ran a plain
+ * DELETE, that statement would silently skip the row instead. So the move is replayed as an UPDATE of the partitioned
+ * table. If that is impossible, the replay locks the source partition. Other writers then take their snapshots after
+ * the replay has committed, and find the row in its new partition.
  */
 export class PartitionMoves {
   readonly #role: ReplayRole;
@@ -50,7 +51,8 @@ export class PartitionMoves {
     const route = this.#routes.get(key);
     const count = (this.#counts.get(source) ?? 0) + 1;
     this.#counts.set(source, count);
-    // Limit the UPDATEs of a keyless partition, because each may have to read the whole partition.
+    // If the source partition has no key, replay only a limited number of moves as UPDATEs, because each UPDATE may
+    // have to scan the whole partition.
     if (route !== undefined && (source.relation.identity !== 'f' || count <= MIN_BATCH_ROWS)) return route;
     this.#locked.add(source);
     this.#role.asProxy.once(`LOCK TABLE ${source.only} IN EXCLUSIVE MODE`);
@@ -58,9 +60,9 @@ export class PartitionMoves {
   }
 
   /**
-   * Locks the partitions (by OID) from which rows may have moved to the given table, if a trigger or CHECK constraint
-   * of that table can write. Such writes separate a move's DELETE from its INSERT, so it cannot be replayed as an
-   * UPDATE.
+   * Locks the partitions `sources` (OIDs), from which rows may have moved to the given table. Does so only if a trigger
+   * or CHECK constraint of that table can write. Such writes are decoded between a move's DELETE and its INSERT, so the
+   * two cannot be combined into an UPDATE.
    */
   lockSources(sources: readonly string[], { info }: TableStatements): void {
     const values = `'{${sources.join(',')}}', ${info.oid}, ${typeof info.writers?.ofCheck === 'string'}`;
@@ -92,10 +94,11 @@ export class PartitionMoves {
       columns.set(column.name, {
         ...column,
         identityAlways: above.columns.get(column.name)?.identityAlways === true,
-        // Setting a unique column can lock the row FOR UPDATE, but a move takes that lock in any case.
+        // A replayed UPDATE may avoid setting `unique` columns, because that can lock the row FOR UPDATE. There is no
+        // need to avoid it here: moving a row takes that lock anyway.
         unique: false,
-        // Also search by the partition key. Skip columns of a domain type, because the equality operator of enums does
-        // not accept a domain.
+        // Also use the partition key's columns to find the row. Skip columns of a domain type: if the domain is over an
+        // enum, the enum's equality operator would not accept it.
         indexed: column.indexed || (operators.has(column.name) && column.bare === null),
         equals: column.equals ?? operators.get(column.name) ?? null,
       });

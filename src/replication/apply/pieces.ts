@@ -20,7 +20,10 @@ export type RecordSource = {
 /** Whether this is the empty transaction that catch-up commits in place of a transaction in a dropped database. */
 export const isPlaceholder = (source: RecordSource): boolean => source.type === 'inline' && source.data.length === 0;
 
-/** Piece sizes in bytes. Large pieces cost both proxies less, but could exceed the vote timeout on a slow link. */
+/**
+ * The sizes in bytes of the pieces in which a transaction's changes are fetched. Large pieces mean less work for sender
+ * and receiver, but on a slow link one piece could take longer than the vote timeout.
+ */
 const PIECE = 256 * 1024;
 const LARGE_PIECE = 1024 * 1024;
 /** If a piece arrives within this many milliseconds, the next request asks for a large piece. */
@@ -55,7 +58,10 @@ export async function* pieces(source: RemoteSource, start = 0): AsyncIterable<Bu
   }
 }
 
-/** Throws a failed read as io_error. A peer that cannot supply the changes sends an error text without its SQLSTATE. */
+/**
+ * Rethrows the error of a failed read, as io_error if it has no SQLSTATE. A peer that cannot supply the changes sends
+ * only an error text.
+ */
 function unreadable(error: Error): never {
   throw error instanceof PgError ? error : new PgError('58030', error.message);
 }

@@ -25,7 +25,8 @@ const MAX_REQUESTS = 3;
 
 /**
  * Pipelines statements on one connection, in as few socket writes as possible. Each statement is prepared once per
- * session. An error skips the rest of its request, and `settle` returns the first error.
+ * session. A _request_ is a batch of statements up to a Sync. After an error, the server skips the rest of that
+ * request. `settle` returns the first error.
  */
 export class StatementPipeline {
   readonly #connection: ServerConnection;
@@ -39,8 +40,9 @@ export class StatementPipeline {
    */
   #unconfirmed: string[] = [];
   /**
-   * The statement names that `nameOf` has returned since the last call of `value`. The next call may EXECUTE them. If
-   * the cache evicts such a name meanwhile, it goes to `#evicted`, and its statement is closed after that call.
+   * The names that `nameOf` has returned since the last call of `value`. These statements must stay prepared, because
+   * the SQL of the next `value` call may EXECUTE them. If the cache evicts one earlier, its name goes to `#evicted`,
+   * and it is closed only after that call.
    */
   readonly #named = new Set<string>();
   readonly #evicted: string[] = [];
@@ -80,7 +82,8 @@ export class StatementPipeline {
   }
 
   /**
-   * Like `prepared`, for a statement that returns one value. It may EXECUTE the statements that `nameOf` has prepared.
+   * Adds a statement as `prepared` does, and passes the single value that it returns to `onValue`. The statement may
+   * use EXECUTE to run other statements, by the names that `nameOf` has returned.
    */
   value(statement: Statement, onValue: (value: string) => void): void {
     this.#writer

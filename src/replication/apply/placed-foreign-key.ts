@@ -62,7 +62,8 @@ export function parentSql(placed: PlacedForeignKey, placeholders: readonly strin
   const values = placed.key(placeholders);
   const parent = lockParentSql(placed.foreignKey, values);
   if (!placed.hasGenerated) return parent;
-  // A NULL needs no parent. Only the server can compute a generated value, so the query must test for NULL.
+  // A foreign key that contains a NULL needs no parent row. The proxy cannot tell whether a generated column is NULL,
+  // because only the server can compute it, so the query makes that test.
   return `SELECT WHERE ${values.map((value) => `${value} IS NULL`).join(' OR ')} OR EXISTS (${parent})`;
 }
 

@@ -8,12 +8,13 @@ function enable(methods: Readonly<Record<string, boolean>>): string {
 }
 
 /**
- * Multi-row statements are replanned each time. A plan cached for a small table would compare each row with each value.
+ * Makes PostgreSQL plan multi-row statements at each execution. A plan that was cached when the table was small would
+ * compare every table row with every value in the statement, which is slow once the table has grown.
  */
 export const USE_CUSTOM_PLANS = 'SET LOCAL plan_cache_mode = force_custom_plan';
 export const USE_GENERIC_PLANS = 'SET LOCAL plan_cache_mode = force_generic_plan';
 
-/** Forces hash joins. The planner would choose nested loops if stale statistics show a full table as empty. */
+/** Forces hash joins. The planner would choose nested loops if stale statistics say that a large table is empty. */
 export const USE_HASH_JOINS = enable({ hashjoin: true, nestloop: false });
 export const USE_NESTED_LOOPS = enable({ hashjoin: false, nestloop: true });
 

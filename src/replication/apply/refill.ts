@@ -23,8 +23,9 @@ export class Refill {
   }
 
   /**
-   * Empties the relation and hides its changes from logical decoding. Does nothing if no outside consumer has a slot.
-   * Once the statement has completed, `isOpen` shows whether the changes are hidden.
+   * Queues a statement that empties the relation and hides its changes from logical decoding. The statement does
+   * nothing unless a consumer other than pgmm has a replication slot. Once it has completed, `isOpen` shows whether the
+   * changes are hidden.
    */
   begin(id: number, table: string, isView: boolean): void {
     const name = Buffer.from(table);
@@ -33,7 +34,10 @@ export class Refill {
     });
   }
 
-  /** Whether this record comes after the last replacement row: it is not about the scratch table with those rows. */
+  /**
+   * Whether this record ends the refill. The new rows arrive as inserts into the origin's scratch table, so the first
+   * record about anything else marks the end.
+   */
   isEndedBy(record: Buffer): boolean {
     if (this.#open === undefined || record[0] === Message.type) return false;
     const isOfTable = record[0] === Message.insert || record[0] === Message.relation;

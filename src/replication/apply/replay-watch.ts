@@ -17,8 +17,8 @@ export interface ReplayWatchOptions {
   readonly databases: () => Iterable<DatabaseReplica>;
   readonly victim: (pid: number) => ConflictVictim | undefined;
   /**
-   * Whether a replay may wait for this backend. True only for a client's backend that is not waiting for an advisory
-   * lock, because such a wait could be part of an undetected deadlock with the replay.
+   * Whether a replay may wait for this backend. True only for a client's backend, and only if it is not waiting for an
+   * advisory lock. A wait for an advisory lock could form a deadlock with the replay that nothing would detect.
    */
   readonly mayBeAwaited: (pid: number) => boolean;
   readonly events: Pick<ReplicaEvents, 'blocked' | 'progress'>;
@@ -178,7 +178,8 @@ export class ReplayWatch {
 
   /**
    * Whether the replay should wait for this backend's table lock. If not, the two transactions conflict. For example,
-   * if only the local transaction runs under the write lease, the replay does not wait, and loses the conflict.
+   * suppose that the backend's transaction runs under the write lease and the replayed one did not. The replay then
+   * does not wait, and loses the conflict.
    */
   #awaits(gid: Gid, pid: number, kinds: Kinds): boolean {
     const { victim, mayBeAwaited } = this.#options;
@@ -214,8 +215,8 @@ export class ReplayWatch {
       if (precedence !== undefined && isOlder(precedence, gid))
         return events.blocked(gid, { type: 'backend', pid, precedence }, table);
     }
-    // The replay waits for a server process such as autovacuum, which cannot retry as a client can. Such a process is
-    // terminated only if the replayed transaction is already committed.
+    // If the blocker is a server process such as autovacuum, let the replay wait, because that process cannot retry as
+    // a client can. The process is terminated only if the replayed transaction is already committed.
     const reportBackend = (pid: number): void => {
       const isAwaited = isOfServer(pid, kinds);
       if (isAwaited) database.pool.markWaiting(gid);
@@ -228,8 +229,8 @@ export class ReplayWatch {
       events.blocked(gid, { type: 'transaction', gid: other, between: clients }, table);
       if (!isOlder(gid, other)) return;
     }
-    // Also report the clients ahead of the replay in the lock queue. Each would get the row next, block the replay, and
-    // be aborted then.
+    // Also report the clients that are ahead of the replay in the lock queue. Otherwise each in turn would get the row
+    // and block the replay, and would have to be aborted anyway.
     for (const pid of clients) reportBackend(pid);
   }
 }

@@ -32,8 +32,10 @@ export function lockedRelation(schema: string, { table, columns, byKey }: RowLoc
 
 /**
  * Returns a statement that locks rows by key, with an array parameter for each key column. Returns undefined if a
- * column has no suitable array type. A subquery with a locking clause is planned separately, so it uses the key's index
- * regardless of the statistics.
+ * column has no suitable array type.
+ *
+ * The locking clause is in a LATERAL subquery, which PostgreSQL then plans separately. Each lookup therefore uses the
+ * key's index, regardless of the statistics.
  */
 function lockByKeys(table: TableStatements, { columns, mode }: RowLocks): string | undefined {
   const arrays: string[] = [];

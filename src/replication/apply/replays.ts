@@ -60,7 +60,8 @@ export class Replays {
   }
 
   /**
-   * Registers a decoded transaction of this node, and reports the replays that change the same rows as blocked by it.
+   * Records the rows that one of this node's own transactions has changed. Each replay that changes the same rows is
+   * reported as blocked by that transaction.
    */
   ownDecoded(gid: Gid, database: string, data: Uint8Array): void {
     for (const { gid: replayed, table } of this.#findConflicts(gid, database, data))
@@ -80,7 +81,10 @@ export class Replays {
     }
   }
 
-  /** Removes a decided or aborted transaction from early conflict detection, even if it still holds its locks. */
+  /**
+   * Forgets which rows a transaction changes, so that `begin` no longer reports conflicts with it. Called once the
+   * transaction is decided or aborted. PostgreSQL may not have released its locks yet.
+   */
   release(gid: Gid): void {
     this.#hot.remove(gid);
   }
@@ -117,7 +121,7 @@ export class Replays {
   onApplied(gid: Gid, result: ApplyResult): void {
     this.#watch.forget(gid);
     if (result.type !== 'prepared') this.release(gid);
-    // The proxy determines whether the transaction is prepared after it has reconnected to PostgreSQL.
+    // The connection was lost. After reconnecting, the proxy checks whether the transaction was prepared.
     if (result.type === 'lost') return;
     const { open, events } = this.#options;
     const begun = open.get(gid)?.since;

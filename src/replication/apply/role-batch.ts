@@ -45,7 +45,10 @@ function constant(value: Buffer | null): Buffer[] {
 
 export const numbersOf = (array: string): number[] => (array.match(/\d+/g) ?? []).map(Number);
 
-/** Adds RETURNING to a write, because inside a function EXECUTE counts only the rows that a statement returns. */
+/**
+ * Adds RETURNING to a write, so that its rows can be counted. When a function runs a prepared statement with EXECUTE,
+ * the row count covers only returned rows.
+ */
 const returningRows = (sql: string): string => (parse(sql)?.at(0)?.name === 'SelectStmt' ? sql : `${sql} RETURNING 1`);
 
 /**
@@ -58,9 +61,12 @@ export class RoleBatch implements TableSink {
   readonly #pipeline: StatementPipeline;
   readonly #statements = new ArrayText();
   readonly #checks: (RowCheck | undefined)[] = [];
-  /** The tables whose owners were checked. */
+  /** The tables for which `use` has already queued the check of the table's owner. */
   readonly #used = new Set<TableAccess>();
-  /** By table name, the views created for owners who cannot access all rows directly. `send` drops them. */
+  /**
+   * Maps a table's name to the view through which this batch accesses it. A view is needed if the table's owner cannot
+   * access all rows directly. `send` drops the views.
+   */
   readonly #views = new Map<string, string>();
   /** The current table and its view, if the next statements must go through a view. */
   #viewed: { readonly table: string; readonly view: string } | undefined;
@@ -75,7 +81,10 @@ export class RoleBatch implements TableSink {
     return this.#statements.length;
   }
 
-  /** Selects the table for the next statements. Checks its owner, and creates its view if it needs one. */
+  /**
+   * Selects the table for the next statements. Queues a check that the cached facts about its owner are still true. If
+   * the owner cannot access all rows directly, also creates a view for the statements to use.
+   */
   use(access: TableAccess): void {
     const { name, owner, needsView } = access;
     if (!this.#used.has(access)) this.#pipeline.prepared(accessChecks(access).owner);
@@ -84,7 +93,8 @@ export class RoleBatch implements TableSink {
     if (!needsView) return;
     let view = this.#views.get(name);
     if (view === undefined) {
-      // Use a random name. A prepared transaction keeps the name of its view reserved, so a fixed name would collide.
+      // Use a random name. A fixed name could collide with the view of another replayed transaction, which keeps that
+      // name reserved for as long as it is prepared.
       view = `multimaster."view ${randomBytes(8).toString('hex')}"`;
       this.#views.set(name, view);
       this.#pipeline.once(`SELECT multimaster.create_owner_view(${[view, name, owner].map(literal).join(', ')})`);
@@ -113,8 +123,8 @@ export class RoleBatch implements TableSink {
   }
 
   /**
-   * Adds a statement. If it has no parameters, the batch's role also parses it, so it may safely contain a user's
-   * expression.
+   * Adds a statement to the batch. A statement without parameters is both parsed and executed as the batch's role, so
+   * it may safely contain an expression that a user wrote.
    */
   once(sql: string, parameters: readonly (Buffer | null)[] = [], check?: RowCheck): void {
     if (parameters.length > 0) return this.prepared({ key: sql, sql, parameters }, check);

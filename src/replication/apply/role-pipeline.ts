@@ -11,8 +11,8 @@ export interface Writer {
   readonly role: string | null;
   readonly sessionRole: string | null;
   /**
-   * A statement on a superuser's table runs as the client's role only if that role has these privileges (an array
-   * literal). Null means that it never runs as the client's role.
+   * The privileges that the client's role needs on a table owned by a superuser, as an array literal. A statement on
+   * such a table runs as the client's role only if the role has them, and never if this is null.
    */
   readonly privileges: string | null;
 }
@@ -85,7 +85,8 @@ export class RolePipeline {
     if (this.#batch === undefined) return;
     this.#batch.send();
     this.#batch = undefined;
-    // User-defined code in the batch may have altered tables, so they must be checked again.
+    // User-defined code in the batch may have altered tables, so each table's cached TableAccess must be verified
+    // again.
     this.#checked.clear();
   }
 
@@ -95,7 +96,10 @@ export class RolePipeline {
     this.#pipeline.prepared(statement, check);
   }
 
-  /** Adds one of the proxy's own statements without caching it. It may be DDL, so all tables must be checked again. */
+  /**
+   * Adds one of the proxy's own statements, without caching it as a prepared statement. The statement may be DDL, so
+   * each table's cached TableAccess must be verified again afterwards.
+   */
   once(sql: string, parameters?: readonly (Buffer | null)[], check?: RowCheck): void {
     this.#sendBatch();
     this.#pipeline.once(sql, parameters, check);

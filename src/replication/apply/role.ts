@@ -13,7 +13,7 @@ import type { TableStatements } from './statements.ts';
 import { needsOwner } from './table-access.ts';
 
 /**
- * The role that writes to a table that a superuser owns:
+ * Selects the role under which rows are replayed if their table belongs to a superuser:
  *
  * - 'client': the original client's role, if the origin has sent it.
  * - 'proxy': always the table's owner.
@@ -111,7 +111,8 @@ export class ReplayRole {
   }
 
   /**
-   * True if the replay has met a message with client settings that `begin` did not get, and so wrote rows without them.
+   * True if rows were replayed without their client's settings, because the message with those settings was not passed
+   * to `begin`.
    */
   get missedSession(): boolean {
     return this.#at > this.#sessions.length;
@@ -146,7 +147,8 @@ export class ReplayRole {
     const { access } = table.info;
     const { parentAccess } = placed.foreignKey;
     if (!needsOwner(access)) {
-      // Lock and check the child table too, because the query names the types of its columns.
+      // The query contains the type names of the child table's columns. So lock that table too, and verify that the
+      // cached names are still current.
       if (access.types !== '') this.#pipeline.forTable(access, 'ROW SHARE');
       const writer = needsOwner(parentAccess) ? this.#reader : undefined;
       return this.#pipeline.forTable(parentAccess, 'ROW SHARE', writer).prepared(table.parent(placed, values), onRows);
@@ -157,7 +159,7 @@ export class ReplayRole {
     else sink.prepared(table.parent(placed, values), onRows);
   }
 
-  /** Adds the query for a referencing row with a foreign key value. */
+  /** Adds to the pipeline a query that searches the referencing table for a row with the given foreign key values. */
   findChild({ table, placed, values }: ForeignKeyCheck, onRows: RowCheck): void {
     const { access } = table.info;
     if (!needsOwner(access))
@@ -179,14 +181,14 @@ export class ReplayRole {
     return lockRows(this.#pipeline, table, locked);
   }
 
-  /** Adds a client's schema statement, as catalog/ddl-message.ts expands it. */
+  /** Adds to the pipeline the statements that replay one schema statement. catalog/ddl-message.ts generates them. */
   runSchemaStatement(statements: readonly string[]): void {
     for (const sql of statements) this.#pipeline.once(sql);
   }
 
   /**
-   * Adds a follow-up statement that the origin sent after DDL, for example to set the value that 'now' had there
-   * (catalog/sql/ddl/rows.sql).
+   * Adds to the pipeline a statement that the origin sent after DDL, so that the DDL has the same result here. For
+   * example, it sets the value that 'now' had on the origin (catalog/sql/ddl/rows.sql).
    */
   runForOrigin(statement: Buffer | null): void {
     this.#pipeline.once(RUN_FOR_ORIGIN, [statement]);
@@ -200,8 +202,8 @@ export class ReplayRole {
   }
 
   /**
-   * Switches to the next client's settings. Call this on reaching a message with client settings, because that message
-   * ends the rows that it applies to.
+   * Switches to the next client's settings. The message with a client's settings comes after that client's rows, so
+   * call this when replay reaches such a message.
    */
   nextSession(): void {
     this.resetSettings();

@@ -108,7 +108,8 @@ export class RowChanges {
     let statement = table.build(change, this.#careful);
     if (statement.identity !== undefined) {
       // An UPDATE needs a temporary trigger to set an identity column, and adding that trigger can lock a row of
-      // pg_class. During catch-up, the lock could block a replay that must commit first, so use DELETE and INSERT then.
+      // pg_class. During catch-up (`#isDecided`), that lock could block another replay that must commit before this
+      // one. So catch-up uses DELETE and INSERT instead.
       if (this.#isDecided) statement = table.replace(change, this.#careful);
       else this.identity.open(table);
     }

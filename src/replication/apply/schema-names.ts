@@ -7,7 +7,7 @@ export interface SchemaRename {
 
 /** Returns the old and new name of an ALTER SCHEMA ... RENAME TO, or undefined for any other statement. */
 export function schemaRename(statement: string): SchemaRename | undefined {
-  // Most statements need not be parsed. A statement that is nested too deeply to parse is no rename either.
+  // This cheap test avoids parsing most statements, including some that are nested too deeply for the parser.
   if (!/\bschema\b/i.test(statement)) return undefined;
   const only = parse(statement)?.at(0);
   if (only?.name !== 'RenameStmt' || only.node.renameType !== 'OBJECT_SCHEMA') return undefined;
@@ -22,7 +22,8 @@ export class SchemaNames {
   rename({ from, to }: SchemaRename): void {
     const before = [...this.#names].find(([, name]) => name === from)?.[0];
     if (before !== undefined) this.#names.set(before, to);
-    // If `from` already has an entry, the transaction has reused that name for a new schema, which needs no entry.
+    // If `from` is already a key, the original schema was renamed earlier, and the transaction then created another
+    // schema named `from`. New schemas are not tracked.
     else if (!this.#names.has(from)) this.#names.set(from, to);
   }
 

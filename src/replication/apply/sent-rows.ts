@@ -9,13 +9,13 @@ import { SENT_ROWS, SENT_STATEMENTS } from '../decode/transaction-records.ts';
  */
 export class SentRows {
   readonly #awaited = new Map<number, Relation>();
-  /** The origin's OID of the table whose rows carry statements to run. */
+  /** The origin can send SQL statements as rows of multimaster.replayed_statement. This is that table's OID there. */
   #statements: number | undefined;
   #relation: Pick<Relation, 'schema' | 'name'> | undefined;
 
   /**
-   * Records which relation the origin is about to send in full. Any role can emit this message, so malformed content is
-   * ignored.
+   * Handles the logical message in which the origin announces that it will send all rows of a relation. Any role can
+   * emit this message, so malformed content is ignored.
    */
   message(content: Buffer): void {
     const relation = readRelationName(content);
@@ -67,12 +67,17 @@ export class SentRows {
     return key.startsWith(SENT_ROWS) ? `${JSON.stringify(this.#relation)} ${key}` : key;
   }
 
-  /** Whether a result of `key` denotes a scratch table that carries another relation's rows. */
+  /**
+   * Whether a cache key from `key()` belongs to a scratch table through which the origin sends another relation's rows.
+   */
   isRewritten(key: string): boolean {
     return key.includes(` ${SENT_ROWS}`);
   }
 
-  /** Parses a RELATION message. A scratch table gets the name of the relation whose rows it carries. */
+  /**
+   * Parses a RELATION message. If it describes a scratch table, through which the origin sends the rows of another
+   * relation, the result has that other relation's name.
+   */
   read(bytes: Buffer): Relation {
     const relation = readRelation(bytes);
     if (!bytes.toString('latin1', 5, 5 + SENT_ROWS.length).startsWith(SENT_ROWS)) return relation;

@@ -13,8 +13,8 @@ export interface OriginSession {
 const isText = (value: unknown): boolean => typeof value === 'string';
 
 /**
- * Matches a search path that lists pg_catalog, which the origin's proxy never sends. If pg_catalog came after another
- * schema, that schema could override built-in names in the replay's statements.
+ * Matches a search path that lists pg_catalog. The origin's proxy never sends such a path, and it is unsafe: a schema
+ * listed before pg_catalog could override built-in names in the replay's statements.
  */
 const NAMES_CATALOG = /(?:^|[\s",])pg_catalog(?:$|[\s",])/i;
 

@@ -38,7 +38,8 @@ export class SignedStatements {
   }
 
   /**
-   * Decodes the record of a schema statement that ran inside a function, and signs a DDL message for this node's WAL.
+   * Decodes the record of a schema statement that ran inside a function. Also returns the statement as a signed DDL
+   * message. The replay writes that message to the WAL, for nodes that later catch up from this node.
    */
   nestedDdl(gid: Gid, body: Buffer, ordinal: number): ReplayedDdl & { readonly message: Buffer } {
     const ddl = readNestedStatement(body.toString());
@@ -56,8 +57,9 @@ export class SignedStatements {
 }
 
 /**
- * Builds the replay of a schema statement. Statements such as CREATE TABLE AS get WITH NO DATA, because their rows are
- * replicated. The origin has not added that clause if the statement ran inside a function.
+ * Builds the replay of a schema statement. Statements such as CREATE TABLE AS need WITH NO DATA, because their rows are
+ * replicated separately. The clause is added here because the origin does not add it to a statement that ran inside a
+ * function.
  */
 const replayed = (ddl: DdlStatement): ReplayedDdl => ({
   statements: replayStatements({ ...ddl, statement: withoutRows(ddl.statement) }),

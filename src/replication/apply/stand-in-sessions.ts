@@ -3,7 +3,10 @@ import { LEASE_TIMES } from '../../commit/core/lease-times.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { ApplySession } from './apply-session.ts';
 
-/** Only this many of the newest spare sessions are reused, so that the others time out after a burst. */
+/**
+ * Only this many of the newest spare sessions are reused. The surplus sessions from a burst of load thus stay unused,
+ * and their idle timers close them.
+ */
 const ROTATION = 8;
 
 /**
@@ -68,8 +71,8 @@ export class StandInSessions {
   }
 
   #takeSpare(): ApplySession | undefined {
-    // Prefer the session that has been idle longest. A running query for lock waits may have seen a recently used
-    // session's old locks, which would then be attributed to the new stand-in.
+    // Prefer the session that has been idle longest. If a session was used just now, a query for lock waits that is
+    // still in progress may report its old locks. They would then be mistaken for locks of the new stand-in.
     for (const [session, idle] of [...this.#spares].slice(-ROTATION)) {
       clearTimeout(idle);
       this.#spares.delete(session);

@@ -176,8 +176,9 @@ export class TableStatements {
     );
     const assignments = written.map((i): Assignment => [i, parameters.add(row[i])]);
     const { condition, shape } = this.match(old ?? row, byKey, parameters, careful);
-    // Require identity columns to be unchanged. If one has changed, no row is found, and the replay is retried with
-    // `careful`, which sets them.
+    // Decoding does not show whether these identity columns have changed, so the WHERE clause checks that they have
+    // not. If one has changed, the UPDATE finds no row. The replay is then retried in `careful` mode, which sets these
+    // columns.
     const hidden = setsIdentity ? [] : this.#hiddenIdentity;
     const unchanged = hidden.map((i) => `${this.#quoted(i)} = ${parameters.add(row[i])}`);
     const complete = written.length === this.writtenColumns.length;
@@ -256,7 +257,8 @@ export class TableStatements {
 
   /**
    * Returns a statement that applies an UPDATE as DELETE and INSERT. Values that were not sent are taken from the
-   * deleted row. This is unsafe with concurrent writers, because a statement that waits for the row would skip it.
+   * deleted row. This is unsafe with concurrent writers: a statement that waits for the row's lock would find the row
+   * deleted, and would not see its replacement.
    */
   replace({ old, oldIsKey, row = [] }: RowChange, careful: boolean): Statement {
     const parameters = new Parameters();
@@ -281,8 +283,8 @@ export class TableStatements {
   }
 
   /**
-   * Returns a query that finds a row only if its foreign key columns have the given values. `values` lists the row's
-   * key first, and then those values.
+   * Returns a query that looks up a row by its key, and finds it only if its foreign key columns have the expected
+   * values. `values` has the key's values, followed by the expected foreign key values.
    */
   rowWith(placed: PlacedForeignKey, values: readonly (Buffer | null)[]): Statement {
     const placeholders = values.map((_, at) => `$${at + 1}`);
@@ -298,7 +300,10 @@ export class TableStatements {
     return `SELECT FROM ${this.only} t WHERE ${this.#keySql(placeholders)} AND ${sameImage(here, sent)}`;
   }
 
-  /** Finds the parent and takes FOR KEY SHARE on it, as PostgreSQL's own trigger does. */
+  /**
+   * Returns a query that finds the row to which a foreign key refers, and locks it FOR KEY SHARE, as PostgreSQL's own
+   * foreign key trigger does.
+   */
   parent(placed: PlacedForeignKey, values: readonly (Buffer | null)[]): Statement {
     return this.#statement(`p${placed.foreignKey.name}`, values, () =>
       parentSql(
@@ -361,9 +366,9 @@ export class TableStatements {
   }
 
   /**
-   * Returns the condition that finds one row of a keyless table by binary equality. Equal values can differ in their
-   * bytes: an array that once contained NULL keeps its null bitmap. So with `careful`, the condition falls back to
-   * comparing the text form, which is all that the origin has sent.
+   * Returns the condition that finds one row of a keyless table by binary equality. The origin sends values as text,
+   * and a parsed value can differ in its bytes from the stored one: an array that once contained NULL keeps its null
+   * bitmap. So if `careful` is true, the condition falls back to comparing the values as text.
    */
   #imageSql(before: Tuple, first: number, careful: boolean): string {
     const names: string[] = [];

@@ -8,8 +8,8 @@ export interface TableAccess {
   readonly ownerId: string;
   readonly isOfSuperuser: boolean;
   /**
-   * The OIDs of all superusers when these facts were read. The facts assume that tables, types and C functions of these
-   * roles can be trusted.
+   * The OIDs of all superusers at the time this object was built. Its other fields assume that the tables, types and C
+   * functions owned by these roles can be trusted.
    */
   readonly superusers: readonly string[];
   /** True if a statement about the table can call a function that is not known to be harmless. */

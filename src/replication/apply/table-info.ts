@@ -73,7 +73,10 @@ export interface TableInfo {
   readonly deferrable: boolean;
   /** True for a materialized view. */
   readonly isView: boolean;
-  /** Only subscriptions send changes for a partitioned table. Other nodes send the changes of its partitions. */
+  /**
+   * True for a partitioned table. Changes name such a table only if they come from a subscription: changes from other
+   * nodes name its partitions.
+   */
   readonly isPartitioned?: boolean;
   /** The OID of the root of the partition tree, if the table is a partition. */
   readonly root?: string | null;

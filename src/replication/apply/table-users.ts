@@ -8,7 +8,10 @@ import { PROCESS_KIND, type ProcessKind } from './process-kinds.ts';
 export interface ResolvedLocks {
   /** The locks that the migration's transaction does not hold yet. */
   readonly all: readonly RelationLock[];
-  /** The locks in `all` that the statement takes first, in its order. Omits relations that LOCK TABLE cannot lock. */
+  /**
+   * The subset of `all` that the statement acquires first, in the order of acquisition. Omits relations that LOCK TABLE
+   * cannot lock.
+   */
   readonly named: readonly RelationLock[];
   /** True if the transaction or its session holds a lock that another session could wait for. */
   readonly holdsLocks: boolean;

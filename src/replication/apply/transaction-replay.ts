@@ -174,7 +174,8 @@ export class TransactionReplay {
     const relation = known?.relation ?? this.#sent.read(bytes);
     if (known === undefined && hasInvalidName(relation, bytes)) throw notUtf8(`a name in table ${tableName(relation)}`);
     this.#relations.set(id, { relation, key });
-    // Do not look up the table yet, because the extension's script may have dropped it again.
+    // During an extension's script, postpone looking up the table. It may not exist here, because the script may have
+    // created and then dropped it.
     if (this.#scripts.running) return undefined;
     if (known === undefined) return this.#load(id);
     this.#use(id, known);
@@ -211,8 +212,8 @@ export class TransactionReplay {
   }
 
   /**
-   * Registers a table for this transaction, and defers constraints if it has deferrable keys. One statement of the
-   * origin is replayed row by row, so keys may be duplicated temporarily.
+   * Registers a table for this transaction, and defers constraints if the table has deferrable keys. Replay turns one
+   * statement of the origin into many row changes, and duplicate keys may exist until the last of them.
    */
   #use(id: number, table: TableStatements): void {
     this.#tables.set(id, table);
@@ -224,7 +225,8 @@ export class TransactionReplay {
 
   /**
    * Runs the deferred constraint checks now, because PostgreSQL refuses TRUNCATE and ALTER TABLE while checks are
-   * pending. A check that fails stays pending, because the origin may have deferred it too.
+   * pending. A violation is not yet an error, and its check stays pending: the origin may have deferred that check too,
+   * and removed the violation later.
    */
   #checkDeferred(): void {
     if (!this.#deferred) return;
@@ -268,7 +270,8 @@ export class TransactionReplay {
   }
 
   /**
-   * Runs a follow-up statement of the preceding DDL. The origin sends it as a row that it inserts and deletes at once.
+   * Runs an extra statement that the origin has generated for the preceding DDL. To send the statement, the origin
+   * inserts a row with its text into multimaster.replayed_statement, and deletes that row at once.
    */
   #runForOrigin({ type, row }: RowChange): void {
     if (type !== 'insert') return;
@@ -329,8 +332,8 @@ export class TransactionReplay {
    * Takes the locks that the origin holds on tables and unchanged rows, so that no local transaction can hold a
    * conflicting lock.
    *
-   * The origin lists the locks under the schema names from before the transaction, so renamed schemas are translated.
-   * Their tables cannot just be skipped, because renaming a schema does not lock them.
+   * If the transaction has renamed a schema, the origin's list still has the old name, which is mapped to the new one
+   * here. That schema's tables need their locks like any others, because renaming a schema does not lock them.
    */
   async #lock({ tables, rows }: Locks): Promise<void> {
     const role = this.#role;
@@ -403,8 +406,8 @@ export class TransactionReplay {
   }
 
   #runDdl(content: Buffer): Promise<void> {
-    // A DDL message's signature covers its ordinal in the transaction. Forcing the ordinals to increase makes a copy of
-    // an earlier message fail verification.
+    // A DDL message's signature covers the message's ordinal within the transaction. Each message is verified with a
+    // higher ordinal than the previous one, so a copy of an earlier message fails verification.
     const ordinal = Math.max(unverifiedOrdinal(content) ?? 0, this.#nextOrdinal);
     this.#nextOrdinal = ordinal + 1;
     return this.#runStatement(this.#context.ddl(content, ordinal), content);
@@ -468,7 +471,8 @@ export class TransactionReplay {
     if (this.#changesCronJobs) role.asProxy.once(RELOAD_CRON_JOBS);
     if (this.#digest !== undefined && !this.#isDecided) role.asProxy.once(COMPARE_DIGEST, [this.#digest]);
     role.asProxy.prepared({ key: 'emit', sql: EMIT, parameters: [Buffer.from(GID_PREFIX), Buffer.from(names)] });
-    // Drain the pipeline before the caller's ROLLBACK. Statements left in it would run outside the transaction.
+    // After a mismatch, the caller sends ROLLBACK. Drain the pipeline first, or its remaining statements would run
+    // outside the transaction.
     if (this.changes.rowCountMismatch !== undefined) await this.#settled();
   }
 
@@ -481,7 +485,10 @@ export class TransactionReplay {
     this.#checks.keepOnly(await this.#parents.missing());
   }
 
-  /** True if a table's definition differs from the cached one. The replay's locks now prevent further changes. */
+  /**
+   * True if the definition of a table that the replay has used differs from the cached one. The result stays valid,
+   * because the replay has locked those tables by now.
+   */
   async tablesChanged(): Promise<boolean> {
     for (const { info, relation } of this.#tables.values()) {
       const now = await loadTableInfo(this.#role.catalog, relation, info.access.columns);

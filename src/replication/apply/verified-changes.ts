@@ -5,7 +5,10 @@ import { bufferOf, isPlaceholder, pieces, type RecordSource } from './pieces.ts'
 import { RecordReader } from './record-reader.ts';
 import type { TransactionReplay } from './transaction-replay.ts';
 
-/** Lost connections, conflicts, cancellations and failures of a machine do not result from damaged changes. */
+/**
+ * The SQLSTATE classes that corrupted change data cannot cause: lost connections, conflicts, cancellations and failures
+ * of a machine.
+ */
 const INDEPENDENT_OF_CHANGES = /^(08|40|5[378])/;
 
 /** Reads a transaction's changes for one replay attempt, and verifies their checksum while passing them on. */
@@ -21,8 +24,9 @@ export class VerifiedChanges {
   }
 
   /**
-   * Passes all records to the replay. Changes that are in memory are verified first. A large transaction is verified
-   * after its last piece, and `onPiece` can throw to stop it.
+   * Passes all records to the replay. If all changes are in memory, their checksum is verified first. A large
+   * transaction arrives in pieces, and is verified only after the last piece. `onPiece` is called for each piece, and
+   * can throw to stop the replay.
    */
   async feed(replay: TransactionReplay, onPiece: () => void): Promise<void> {
     const { source } = this;

@@ -41,8 +41,8 @@ export class WaivedChecks {
   }
 
   /**
-   * Marks deferrable keys to be disabled in later attempts, if the error says that a security-restricted operation
-   * cannot defer their checks. Returns whether a retry may now succeed.
+   * Handles PostgreSQL's error "cannot fire deferred trigger within security-restricted operation". Deferrable keys are
+   * checked by such triggers, so later attempts disable those keys. Returns whether a retry may now succeed.
    */
   waiveKeys({ fields }: PgError): boolean {
     if (this.#keys !== undefined || fields['R'] !== 'afterTriggerMarkEvents') return false;
@@ -65,7 +65,10 @@ export class WaivedChecks {
     if (this.#domains === 'open') this.#domains = 'waived';
   }
 
-  /** Disables domain constraints if they are waived. Call this before any value is converted to its column's type. */
+  /**
+   * Disables domain constraints if `waive` has asked for that after a failed attempt. Call this before any value is
+   * converted to its column's type.
+   */
   openDomains(): void {
     if (this.#domains !== 'waived') return;
     this.#domains = 'open';

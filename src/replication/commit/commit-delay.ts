@@ -7,8 +7,9 @@ const DELAY_FRACTION = 1 / 6;
 const MAX_DELAY = 2;
 
 /**
- * Computes `commit_delay` for the sessions that commit a group's transactions in parallel. Without a delay, the first
- * session flushes the WAL alone while the others wait, so each commit takes the time of two flushes.
+ * Computes `commit_delay` for the sessions that commit a group's transactions in parallel, so that they share one WAL
+ * flush. Without a delay, the first session flushes alone. The others must wait for that flush and then for a second
+ * one.
  */
 export class CommitDelay {
   readonly #times: number[] = [];

@@ -95,7 +95,8 @@ export async function prepareLanes(control: ControlClient, oid: string, lanes: n
   );
   const [{ isOver, isOlder }] = rows;
   if (!isOver && !isOlder) return false;
-  // Record the success as another dummy replication origin, because the XID comparison is invalid after wraparound.
+  // Create a second marker to record that the check has passed. Later starts rely on that marker, because the XID
+  // comparison above becomes invalid after wraparound.
   await create(control, [marker('_used')]);
   return true;
 }
@@ -114,15 +115,15 @@ export async function hasRoomForLanes(control: ControlClient, lanes: number, dat
   );
   const taken = rows.filter(({ name }) => name !== null);
   const existing = taken.filter(({ name }) => parseCommitOrigin(name!)?.lanes === lanes).length;
-  // `persistCommitted` also uses the replication origin of the commit order "strict". Count it if it is not tracked
-  // yet.
+  // Even with several lanes, `persistCommitted` uses the single-lane replication origin. Leave room for that origin,
+  // unless PostgreSQL already tracks it.
   const extra = taken.some(({ name }) => parseCommitOrigin(name!)?.lanes === 1) ? 0 : 1;
   return rows[0].most - taken.length >= lanes * databases - existing + extra;
 }
 
 /**
- * Whether a node with this many committers still needs this replication origin, which may be a dummy origin of
- * `prepareLanes`.
+ * Whether the replication origin `name` is still needed when the node runs the given number of committers. Also works
+ * for the dummy origins that `prepareLanes` creates as markers.
  */
 export function isInUse(name: string, committers: number): boolean {
   const lanes = parseCommitOrigin(name)?.lanes ?? /^pgmm_lanes_\d+_(\d+)/.exec(name)?.[1];
@@ -138,9 +139,9 @@ async function create(control: ControlClient, origins: readonly string[]): Promi
 }
 
 /**
- * Durably records that all entries up to `index` are committed. With parallel committers, their own replication origins
- * may not show that, because an idle committer's position lags behind. The index is stored in the replication origin of
- * the commit order "strict", which parallel committers leave unused.
+ * Durably records that all entries up to `index` are committed. The replication origins of parallel committers may not
+ * show that, because an idle committer's position does not advance. So the index is stored in the origin meant for a
+ * single committer (`commit.order: strict`), which is otherwise unused in parallel mode.
  */
 export async function persistCommitted(control: ControlClient, oid: string, index: LogIndex): Promise<void> {
   const origin = commitOrigin(oid, 0, 1);

@@ -9,14 +9,16 @@ import { FrontendWriter } from '../../wire/frontend.ts';
 import { SET_POSITION } from './origins.ts';
 
 /**
- * Flushes the table statistics at once. The backend that runs COMMIT PREPARED counts the transaction's rows, and would
- * otherwise keep the counts for up to ten seconds. If a client ran ANALYZE meanwhile, the rows would be counted twice.
+ * Flushes the table statistics at once. The backend that runs COMMIT PREPARED adds the transaction's row counts to its
+ * local statistics, and would otherwise publish them up to ten seconds later. If a client ran ANALYZE meanwhile, the
+ * rows would be counted twice.
  */
 const FLUSH_COUNTS = 'pg_catalog.pg_stat_force_next_flush()';
 
 /**
- * Returns SQL that sets commit_delay and commit_siblings; NULL resets them. A delay needs commit_siblings = 0, because
- * a session that runs COMMIT PREPARED has no transaction ID and so does not count as a sibling.
+ * Returns SQL that sets commit_delay and commit_siblings; NULL resets them. PostgreSQL applies the delay only if at
+ * least commit_siblings other sessions have a transaction ID. A session that runs COMMIT PREPARED has none, so
+ * commit_siblings must be 0.
  */
 const setDelay = (delay: string, siblings: string): string =>
   `pg_catalog.set_config('commit_delay', ${delay}, false),
@@ -79,7 +81,10 @@ export class CommitStatements {
     });
   }
 
-  /** Commits each entry's last prepared transaction, and advances the replication origin to the entry's log index. */
+  /**
+   * Commits one prepared transaction for each log entry, and advances the replication origin to the entry's index. If
+   * an entry has several, this commits the last; `commitMembers` commits the others.
+   */
   commitEntries(entries: readonly DueCommit[], done: (index: LogIndex) => void): Promise<void> {
     for (const [at, { index, gid, members, names, time }] of entries.entries()) {
       const last = names[names.length - 1];

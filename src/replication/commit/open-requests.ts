@@ -42,14 +42,17 @@ export interface ServerCommitState {
 }
 
 /**
- * Returns a log entry whose commit may have been interrupted, with only its uncommitted transactions left in `names`.
+ * Takes a log entry whose commit may have been interrupted. Returns a copy in which `names` lists only the transactions
+ * that still have to be committed.
  *
- * The entry counts as fully committed only if a replication origin's position shows that. The absence of its prepared
- * transactions proves nothing. Returns undefined if the entry is neither committed nor prepared, which must not happen.
+ * The entry counts as fully committed only if a replication origin has recorded it. It is not enough that its
+ * transactions are no longer prepared. Returns undefined if the entry is neither committed nor prepared, which must not
+ * happen.
  */
 export function remainder(entry: DueCommit, { progress, prepared }: ServerCommitState): DueCommit | undefined {
   if (progress.has(entry.index)) return { ...entry, names: [] };
   const names = entry.names.filter((name) => prepared.has(name));
-  // The entry's last transaction must still be prepared, because its commit would have shown in `progress`.
+  // Committing the entry's last transaction records the entry in `progress`. It is not recorded there, so that
+  // transaction must still be prepared.
   return names.at(-1) === entry.names.at(-1) ? { ...entry, names } : undefined;
 }

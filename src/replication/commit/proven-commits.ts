@@ -18,7 +18,7 @@ export class ProvenCommits {
   readonly #options: ProvenCommitsOptions;
   /** The log index up to which this process has seen all entries commit. */
   #last = 0 as LogIndex;
-  /** The last index that was passed to `persist`. Only parallel committers need that. */
+  /** The last index that was passed to `persist`. Indexes are persisted only if several committers run in parallel. */
   #persisted = 0 as LogIndex;
   /** The commit progress that was last read from PostgreSQL's replication origins. */
   #found = new CommitProgress([]);
@@ -34,8 +34,8 @@ export class ProvenCommits {
   }
 
   /**
-   * The log index up to which a restarted proxy could tell from the replication origins that all entries are committed.
-   * Infinity if the origins account for every commit.
+   * After a restart, the replication origins would prove that all entries up to this log index are committed. Infinity
+   * if they would prove every commit.
    */
   get proven(): LogIndex {
     return this.#options.lanes() === 1 ? this.#found.provenBy(this.#lastOfSingleLane) : this.#persisted;
@@ -74,7 +74,9 @@ export class ProvenCommits {
     return committed;
   }
 
-  /** Persists the observed index, so that it is still known after a restart. */
+  /**
+   * Persists the log index up to which this process has seen all entries commit, so that it is known after a restart.
+   */
   persistLast(): Promise<void> {
     return this.#persist(this.#last);
   }

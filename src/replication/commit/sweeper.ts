@@ -26,8 +26,8 @@ export class Sweeper {
   async sweep(): Promise<void> {
     const { isAbandoned, log } = this.#options;
     const databases = new Map(this.#options.databases());
-    // While PostgreSQL is unavailable, keep the previous sweep's findings. A rollback needs two sweeps that find the
-    // transaction, so otherwise repeated connection losses could let it keep its locks forever.
+    // PostgreSQL is unavailable, so keep the previous sweep's suspects. A transaction is rolled back only after two
+    // sweeps have found it. If every lost connection cleared the suspects, it might keep its locks forever.
     if (databases.size === 0) return;
     const found = new Map([...this.#suspects].filter(([, name]) => !databases.has(name)));
     try {

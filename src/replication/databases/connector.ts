@@ -237,7 +237,8 @@ export class Connector {
     this.#up = false;
     for (const database of [...this.#databases.values(), ...this.#opening.values()]) database.close();
     if (!wasUp) return; // #connect is running, and will retry
-    // Stop the committer, so that no later commit is sent while earlier ones may have been lost.
+    // Commits in flight may have been lost with the connection. Stop the committer, so that no later commit overtakes
+    // them.
     this.#owner.stopCommits();
     if (isLost && !this.#owner.isRecovering())
       this.#reconnectWindow = new ReconnectWindow(this.#owner.commits.keys(), this.#options.reconnectTimeout, () =>

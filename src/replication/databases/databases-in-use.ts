@@ -38,8 +38,8 @@ export class DatabasesInUse {
   }
 
   /**
-   * Returns the database with this key. If it was dropped, returns the first database, where an empty transaction is
-   * prepared and committed in place of each transaction of the dropped database.
+   * Returns the database with this key, or the first database if that one was dropped. Each remaining transaction of a
+   * dropped database is replaced by an empty transaction, which is prepared and committed in the first database.
    */
   getOrFirst(key: string): DatabaseReplica | undefined {
     return this.get(key) ?? this.firstDatabase;

@@ -89,7 +89,10 @@ export interface FoundDatabases {
   readonly pendingDrop: readonly string[];
 }
 
-/** Reads the server's databases, and the facts about them that the proxy stores in names of replication origins. */
+/**
+ * Reads the server's databases and the proxy's records about them, such as their keys. Each record is stored as the
+ * name of a replication origin.
+ */
 export async function findDatabases(client: Pick<ControlClient, 'ask'>): Promise<FoundDatabases> {
   const { rows } = await client.ask<Omit<FoundDatabase, 'key'> & { label: string | null }>(FOUND);
   const others = (await client.ask<{ name: string }>(NAMES)).rows.map(({ name }) => name);

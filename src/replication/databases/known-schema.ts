@@ -10,7 +10,7 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 
 export interface KnownSchemaOptions {
   readonly control: ControlClient;
-  /** Returns an LSN that precedes all future writes. */
+  /** Returns a position that the WAL has already reached, so that every future write has a higher LSN. */
   readonly received: () => Lsn;
   /** Called before and after a schema change commits. `isChanging` is true while any such commit is in progress. */
   readonly changed: (isChanging: boolean) => void;
@@ -61,8 +61,8 @@ export class KnownSchema {
   }
 
   /**
-   * Loads the parts of the schema that determine what statements lock. They are loaded on demand, to avoid a reload
-   * after every schema change.
+   * Loads the schema information needed to predict a statement's locks. It is loaded on demand, to avoid a reload after
+   * every schema change.
    */
   lockSchema(): Promise<LockSchema> {
     // Concurrent callers share one query. The result is not cached here, because the core and each worker cache it.
@@ -95,7 +95,8 @@ export class KnownSchema {
 
   /**
    * Called just before COMMIT PREPARED is sent. Marks the cached schema as stale if the transaction changes the schema.
-   * After the commit would be too late: sessions and replays that wait for the transaction's locks continue at once.
+   * This cannot wait until after the commit: the sessions and replays that the transaction blocks resume at once, and
+   * would use the stale cache.
    */
   committing(gid: Gid): void {
     if (!this.#ddl.has(gid)) return;

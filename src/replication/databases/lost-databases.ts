@@ -5,7 +5,8 @@ import type { KnownDatabase } from './known-databases.ts';
 export interface LostDatabase {
   readonly known: KnownDatabase;
   /**
-   * The closed replica. Its cached state stays valid, because nothing commits in the database until it is reconnected.
+   * The database's `DatabaseReplica`, whose connections are closed. Its cached state stays valid, because nothing
+   * commits in the database until it is reconnected.
    */
   readonly replica: DatabaseReplica;
 }
@@ -18,8 +19,9 @@ export interface LostDatabasesOptions {
 }
 
 /**
- * Reconnects idle databases in the background while the node continues to work. The node cannot wait for them: each
- * takes a fraction of a second, and with dozens of databases the other nodes would time out waiting for its votes.
+ * Reconnects, in the background, the databases that were idle when their connections were lost. The node keeps working
+ * meanwhile. Each reconnection takes a fraction of a second, so if the node waited for dozens of them, the other nodes
+ * would time out waiting for its votes.
  *
  * A database that is needed is reconnected immediately. The rest follow one at a time, the most recently used first.
  */

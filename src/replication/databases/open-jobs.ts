@@ -16,8 +16,8 @@ export class OpenJobs {
   }
 
   /**
-   * Reloads the list of unfinished jobs. Must be called before replays begin: only replayed transactions keep the list
-   * up to date, so it lacks the updates by this node's own transactions.
+   * Reloads the list of unfinished jobs. Must be called before replays begin, because the list may be stale: it follows
+   * the changes of replayed transactions, but not those of this node's own transactions.
    */
   async read(): Promise<void> {
     const { rows } = await this.#control.ask<{ id: string }>('SELECT id FROM multimaster.job WHERE NOT ended');

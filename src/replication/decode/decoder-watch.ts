@@ -31,8 +31,8 @@ export async function readSenderPosition(client: ControlClient, slot: string): P
 
 /**
  * Polls a walsender's position, to distinguish a silent but busy walsender from a hung one. A walsender sends nothing
- * while it reads WAL of other databases, index builds or replays. A new walsender also first rereads all WAL since the
- * start of the oldest open transaction.
+ * for WAL that comes from other databases, from index builds or from replays. A new walsender is also silent at first,
+ * because it rereads all WAL since the start of the oldest open transaction.
  */
 export class DecoderWatch {
   readonly #options: DecoderWatchOptions;

@@ -24,7 +24,7 @@ import { isCausedByChanges, UNKNOWN_TABLES } from './undecodable.ts';
 import { Walsender, type WalsenderOptions } from './walsender.ts';
 
 interface DecoderHandlers {
-  /** Whether this proxy began the transaction since it last started, and still needs the transaction's changes. */
+  /** Whether the transaction was begun by the current proxy process, and its changes are still needed. */
   wants(gid: Gid): boolean;
   /**
    * Receives the next records of a transaction, in the format of `TransactionRecords`. Returning false pauses the
@@ -68,8 +68,8 @@ interface DecoderHandlers {
    */
   undecodable(error: PgError, xid: number, gid: Gid | undefined): void;
   /**
-   * Called repeatedly while pgoutput's `streaming` option is off in order to get past the undecodable transaction
-   * `xid`. Unprepared transactions need that option, and cannot be decoded meanwhile.
+   * To get past the undecodable transaction `xid`, the decoder has turned off pgoutput's `streaming` option. Called
+   * repeatedly until the option is on again. Unprepared transactions need streaming, and cannot be decoded meanwhile.
    */
   notStreaming(xid: number): void;
   /** The replication stream has ended, and the decoder has stopped. */
@@ -90,7 +90,7 @@ export interface DecoderOptions extends WalsenderOptions {
 /** The number of decoded bytes between two calls of `handlers.decoding`. */
 const PROGRESS_BYTES = 1024 * 1024;
 
-/** The size in bytes from which it pays to begin a transaction's replay before it is fully decoded. */
+/** Once a transaction reaches this size in bytes, it is worth starting its replay before it is fully decoded. */
 const WORTH_OFFERING = 4 * PROGRESS_BYTES;
 
 const isOurs = (gid: string) => gid.startsWith('pgmm:');
@@ -131,7 +131,9 @@ export class Decoder {
   readonly #streamed: StreamedTransactions;
   /** The transaction being decoded, if it was committed without being prepared. */
   #plain: { readonly xid: number; hasOrigin: boolean } | undefined;
-  /** The messages that wait until PostgreSQL has answered a query about subtransactions; undefined if no query runs. */
+  /**
+   * Buffers the WAL messages that arrive during a query about subtransactions. Undefined if no such query is running.
+   */
   #postponed: Buffer[] | undefined;
   /** An error that arrived while messages were postponed. It is handled after them. */
   #postponedError: PgError | undefined;
@@ -195,8 +197,8 @@ export class Decoder {
     const { handlers } = this.#options;
     const streamed = this.#streamed.current;
     if (streamed !== undefined) {
-      // Skipping the transaction needs its end LSN, which is not known yet. So turn streaming off: PostgreSQL then
-      // decodes the transaction only at its end, and not at all if it aborts.
+      // An undecodable transaction is skipped by its end LSN, but a streamed transaction has not ended yet. So turn
+      // streaming off: PostgreSQL then decodes the transaction only at its end, and not at all if it aborts.
       handlers.undecodable(error, streamed.xid, streamed.hasGid ? streamed.name : undefined);
       this.#walsender.restartWithoutStreaming(streamed.xid);
     } else if (this.#current !== undefined) {

@@ -42,8 +42,8 @@ const SUSPEND_AFTER = 10_000;
  */
 const SUSPENSION_TIME = 30_000;
 /**
- * Even if a database's statistics show no changed rows, its decoding resumes after this many consecutive suspensions,
- * or when MAX_UNREAD bytes of WAL are unread.
+ * Even if a database's statistics show no changed rows, its decoding resumes after this many suspension periods
+ * (SUSPENSION_TIME) in a row, or when MAX_UNREAD bytes of WAL are unread.
  */
 const MAX_SUSPENSIONS = 20;
 const MAX_UNREAD = 32n * 1024n * 1024n;
@@ -73,7 +73,7 @@ export class LiveReader {
   #suspendedUntil = 0;
   /** The database's count of changed rows just before the decoder was last started. */
   #changedRows: string | null = null;
-  /** The number of consecutive suspensions since the decoder last ran. */
+  /** The number of suspension periods (SUSPENSION_TIME) that have begun since the decoder last ran. */
   #suspensions = 0;
   #timer: NodeJS.Timeout | undefined;
   #closed = false;

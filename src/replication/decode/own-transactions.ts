@@ -15,7 +15,7 @@ export class OwnTransactions {
   readonly #options: OwnTransactionsOptions;
   /** The transactions that are fully decoded. A restarted decoder skips them. */
   readonly #decoded = new Set<Gid>();
-  /** The key of each transaction's database. */
+  /** For each transaction, the key that identifies its database in the decision log. */
   readonly #databaseOf = new Map<Gid, string>();
   /** The transactions that may have locked rows or tables, each with an LSN that precedes its locks. */
   readonly #locksSince = new Map<Gid, Lsn>();

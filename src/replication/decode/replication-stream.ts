@@ -45,7 +45,10 @@ export class ReplicationStream {
   #stopped = false;
   /** The number of row changes since the last message of another type. */
   #rows = 0;
-  /** Counts the row changes that followed a long series of row changes. Batched reads continue while it grows. */
+  /**
+   * The total number of row changes received with `#rows` at or above BATCH_THRESHOLD. Batched reading ends as soon as
+   * a read does not increase this number.
+   */
   #rowsOfRuns = 0;
   #isPaused = false;
   #isBatching = false;
@@ -82,8 +85,8 @@ export class ReplicationStream {
   }
 
   /**
-   * Marks the stream as started. This must run synchronously with the server's first message, because the end of the
-   * stream can arrive in the same read.
+   * Marks the stream as started. Call this directly from the handler of the server's first message, not after an await,
+   * because the same socket read may also contain the end of the stream.
    */
   #begin(statusInterval: number): void {
     this.#timer = setInterval(() => this.#sendStatus(), statusInterval);

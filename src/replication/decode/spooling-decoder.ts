@@ -116,7 +116,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
   return decoder;
 }
 
-/** The handlers that fail a transaction because of its values. */
+/** Returns the decoder callbacks that fail a transaction whose changes cannot be decoded or sent to the peers. */
 function refusals(
   options: SpoolingDecoderOptions,
 ): Pick<DecoderOptions['handlers'], 'escapes' | 'undecodable' | 'notStreaming'> {

@@ -49,7 +49,7 @@ export interface Streamed {
   /** The transaction's name in the store: a provisional name, or the gid once that is known. */
   name: Gid;
   hasGid: boolean;
-  /** The number of leading bytes that no rollback to a savepoint can undo, not counting the last entry of `spans`. */
+  /** The value that `stableLength` had just before the last entry of `spans` was added. */
   stable: number;
   readonly records: TransactionRecords;
   readonly spans: Span[];
@@ -132,8 +132,8 @@ export class StreamedTransactions {
   }
 
   /**
-   * Lets peers read a transaction under its gid, as far as no rollback to a savepoint can undo its changes. Returns
-   * false if `wants` refuses the transaction, or if it has ended in the meantime.
+   * Lets peers read a running transaction's changes under its gid. They get only the changes that no rollback to a
+   * savepoint can undo. Returns false if `wants` returns false for the gid, or if the transaction has already ended.
    */
   offer(xid: number, gid: Gid, wants: (gid: Gid) => boolean): boolean {
     const streamed = this.#streamed.get(xid);
@@ -187,11 +187,13 @@ export class StreamedTransactions {
   }
 
   /**
-   * Drops the changes of subtransactions whose abort PostgreSQL has not reported. PostgreSQL omits STREAM ABORT if it
-   * read more than 4,096 changes of the subtransaction back from disk, as it does for a value of 8 MB.
+   * Drops the changes of subtransactions whose abort PostgreSQL has not reported. PostgreSQL omits STREAM ABORT for a
+   * subtransaction that has spilled more than 4,096 changes to disk. A single value of 8 MB is enough for that, because
+   * each TOAST chunk is a change.
    *
-   * Call this before each STREAM START and before the transaction's end. An abort can only follow a STREAM STOP, so the
-   * aborted changes are then the last ones received. If a promise is returned, pass in no message until it resolves.
+   * Call this before each STREAM START and before the transaction's end. Aborts occur only between streamed blocks, so
+   * at these points any aborted changes are the last ones received. If a promise is returned, pass in no message until
+   * it resolves.
    */
   dropAborted(xid: number): Promise<void> | undefined {
     const streamed = this.#streamed.get(xid);

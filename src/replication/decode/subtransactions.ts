@@ -2,7 +2,7 @@ import { formatLsn, lsn, type Lsn } from '../../runtime/ids.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { LONG_HEADER, SHORT_HEADER, WAL_PAGE } from '../row-locks/wal-reader.ts';
 
-/** Queries for the facts about a streamed transaction's subtransactions that pgoutput does not send. */
+/** Queries PostgreSQL about the subtransactions of a streamed transaction. pgoutput does not send these facts. */
 export interface Subtransactions {
   /** Returns the ID of the transaction or subtransaction that wrote each of these logical messages. */
   writersOf(messages: readonly Lsn[]): Promise<number[]>;

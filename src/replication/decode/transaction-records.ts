@@ -19,21 +19,22 @@ const OWN_SCHEMA = 'multimaster';
 const STATEMENTS = 'multimaster.statement';
 const LARGE_OBJECTS = 'multimaster.large_object';
 /**
- * The type byte that marks a schema statement which ran inside a function (catalog/nested-statement.ts), among the
- * changes sent to peers. Clients cannot forge it: pgoutput has no such message type, and the proxy emits it only for
- * rows of a table that its event triggers alone can write to.
+ * The type byte of a record, sent to peers, for a schema statement that ran inside a function
+ * (catalog/nested-statement.ts). Clients cannot forge such a record. pgoutput has no message of this type, and the
+ * proxy builds the record only from rows of a table that only the proxy's event triggers can write to.
  */
 export const STATEMENT_RECORD = 0x4e; // N
 /**
- * The type byte that marks a change of a large object (catalog/sql/large-objects/capture.sql), among the changes sent
- * to peers. Only the proxy emits it. It is followed by a description in JSON, a zero byte, and the content.
+ * The type byte of a record, sent to peers, for a change of a large object (catalog/sql/large-objects/capture.sql).
+ * Only the proxy emits such records. The byte is followed by a description in JSON, a zero byte, and the content.
  */
 export const LARGE_OBJECT_RECORD = 0x47; // G
 
 /**
- * The names of the tables in the proxy's schema whose rows are replicated (catalog/sql/ddl/rows.sql), in the format of
- * a RELATION message. SENT_ROWS is the name prefix of scratch tables that carry another relation's rows.
- * SENT_STATEMENTS is the table of statements for the other nodes to run.
+ * The proxy's own tables whose rows are replicated (catalog/sql/ddl/rows.sql), named as in a RELATION message.
+ *
+ * - SENT_ROWS: the name prefix of scratch tables, which are used to send another relation's rows.
+ * - SENT_STATEMENTS: the table of statements that the other nodes must run.
  */
 export const SENT_ROWS = `${OWN_SCHEMA}\0rows of `;
 export const SENT_STATEMENTS = `${OWN_SCHEMA}\0replayed_statement\0`;
@@ -210,7 +211,8 @@ export class TransactionRecords {
   add(bytes: Buffer, at: number, end: number): void {
     switch (bytes[at]) {
       case Message.relation:
-        // Copy with Buffer.alloc, because a copy in Node.js's buffer pool would keep 8 kB alive for each relation.
+        // Copy with Buffer.alloc, which bypasses Node.js's buffer pool. The copy is long-lived, and a pooled copy would
+        // keep a whole 8 kB pool buffer from being freed.
         return this.#onRelation(Buffer.alloc(end - at, bytes.subarray(at, end)));
       case Message.insert:
       case Message.update:

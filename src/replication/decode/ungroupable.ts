@@ -3,9 +3,11 @@ import { GID_PREFIX } from '../../postgres/message-prefixes.ts';
 import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
 
 /**
- * Whether a transaction must stay out of groups (docs/internals/groups.md), because it has more than row changes:
+ * Whether a transaction must stay out of groups (docs/internals/groups.md), because it contains something other than
+ * row changes:
  *
- * - Schema statements and sequence allocations are signed for the transaction's gid, and a group has a different gid.
+ * - Schema statements and sequence allocations have a signature that is valid only for the transaction's own gid. A
+ *   group has a different gid.
  * - TRUNCATE and explicit locks block more than the changed rows.
  */
 export function isUngroupable(records: Buffer): boolean {

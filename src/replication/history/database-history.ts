@@ -36,7 +36,7 @@ WHERE database = pg_catalog.current_database() AND slot_name LIKE 'pgmm%' AND re
 /** The WAL that one database retains, so that other nodes can catch up from it. */
 export class DatabaseHistory {
   readonly #options: DatabaseHistoryOptions;
-  /** The part of `preparedAtStart` that may still be prepared. */
+  /** The transactions of `preparedAtStart` that may still be prepared. */
   #stillPrepared: ReadonlySet<string>;
 
   constructor(options: DatabaseHistoryOptions) {

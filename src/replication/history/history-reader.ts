@@ -186,8 +186,9 @@ export class HistoryReader {
   }
 
   /**
-   * Returns the current transaction, or the group that ends with it. A group whose first transactions were not read is
-   * reported as an error, unless it is being skipped anyway (`index` is undefined).
+   * Returns the current transaction, or the group that ends with it. If reading began in the middle of the group, some
+   * of its transactions are missing. That is reported as an error, unless the caller skips the group anyway (`index` is
+   * undefined).
    */
   #complete(index: LogIndex | undefined): CommittedEntry | undefined {
     try {

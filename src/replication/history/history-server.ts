@@ -74,7 +74,7 @@ export class DatabaseDropped extends Error {
 type Reader = Pick<HistoryReader, 'start' | 'resume' | 'stop'>;
 type OpenReader = (options: HistoryReaderOptions) => Reader;
 
-/** Bytes read ahead for one reader. */
+/** The size in bytes of the read-ahead buffer for one node that reads a database's history. */
 const READ_AHEAD = 4 * 1024 * 1024;
 /** A request waits up to LONG_POLL milliseconds for data. An unused cursor is closed after IDLE_TIMEOUT. */
 const LONG_POLL = 500;
@@ -241,8 +241,9 @@ export class HistoryServer {
     if (source === undefined) throw new Error(`database "${database}" is not available here`);
     if (after < source.from) throw new HistoryGone(`the history kept here begins after log index ${source.from}`);
     let cursor = this.#cursors.get(key);
-    // Start reading again if the requesting node has missed an answer. Comparing positions does not always show that,
-    // hence `fresh`: the position stays the same within a transaction, and can stall with the commit order "relaxed".
+    // Start reading again if the requesting node has missed an answer. Its position then usually differs from the
+    // cursor's. But the position does not advance between the pieces of one transaction, and can stall with the commit
+    // order "relaxed". So the node can also ask for a restart with `fresh`.
     if (cursor !== undefined && (fresh === true || cursor.position !== after || cursor.headersOnly !== headersOnly)) {
       this.#end(key, cursor);
       cursor = undefined;

@@ -10,7 +10,7 @@ import { addSample, type Sample } from './wal-samples.ts';
 export interface Retention {
   /** Bytes of WAL. */
   readonly wal: number;
-  /** Milliseconds. */
+  /** How long history is retained, in milliseconds. */
   readonly time: number;
 }
 
@@ -88,7 +88,8 @@ export class HistorySlot {
   #restored: readonly Sample[] = [];
   #recordedAt = -Infinity;
   /**
-   * Whether `advance` is running. Calls could otherwise overlap, because re-creating the slot waits for transactions.
+   * Whether `advance` is running. This flag prevents overlapping calls: a call can take long, because re-creating the
+   * slot waits for running transactions to end.
    */
   #busy = false;
   /** The time before which the slot should not advance again, in monotonic milliseconds. */
@@ -129,7 +130,8 @@ export class HistorySlot {
    * file must never state that the history begins earlier.
    */
   async #recreate(committed: () => Promise<LogIndex>): Promise<void> {
-    // Remove the old state file durably first. After a crash, it would describe history that the new slot lacks.
+    // Remove the old state file durably first. Otherwise a crash could leave it in place, describing history that the
+    // new slot lacks.
     await removeDurably(this.#file);
     await this.#create(this.name);
     const from = await committed();
@@ -238,7 +240,9 @@ export class HistorySlot {
     this.#recordedAt = performance.now();
   }
 
-  /** Returns the newest sampled WAL position that exceeds a retention limit, by age or by bytes of WAL since. */
+  /**
+   * Returns the newest sample that exceeds a retention limit: it is too old, or too much WAL has been written after it.
+   */
   #overdue(newest: Sample, { wal, time }: Retention): Sample | undefined {
     const limit = newest.position - BigInt(wal);
     const old = this.#samples.filter(({ at, position }) => position <= limit || at <= newest.at - time).at(-1);

@@ -14,8 +14,9 @@ export interface HistoryState {
 }
 
 /**
- * A sampled WAL position, stored as [age in milliseconds, log index, LSN]. With a timestamp in place of the age, a
- * clock jump or a weekend of downtime would make the history expire before the other nodes could ask for it.
+ * A sampled WAL position, stored as [age in milliseconds, log index, LSN]. History expires by the age of these samples.
+ * If they had timestamps instead, a clock jump or a weekend of downtime would expire the history before the other nodes
+ * could ask for it.
  */
 const SAMPLE = z.tuple([count, count, z.string().regex(/^[\dA-F]{1,8}\/[\dA-F]{1,8}$/i)]);
 /** Older proxies store no samples. */

@@ -4,7 +4,7 @@ import type { LogIndex, Lsn } from '../../runtime/ids.ts';
 export interface Sample {
   /** When the sample was taken, in monotonic milliseconds. */
   readonly at: number;
-  /** A log index such that the commits of all later entries come after `position` in the WAL. */
+  /** Every log entry after this index has its commit record after `position` in the WAL. */
   readonly index: LogIndex;
   readonly position: Lsn;
   /** The next transaction ID at the time of the sample. All transactions then in progress have lower IDs. */
@@ -12,7 +12,10 @@ export interface Sample {
 }
 
 const MAX_SAMPLES = 1000;
-/** This many of the newest samples are always kept, because the slot advances to them while no node is absent. */
+/**
+ * The number of newest samples that `addSample` never removes. When no node is absent, the history slot advances to the
+ * positions of these recent samples.
+ */
 const RECENT = 200;
 
 /**

@@ -17,7 +17,7 @@ export interface LockCompletionOptions {
   readonly key: string;
   readonly own: Pick<OwnTransactions, 'onDecoded'>;
   readonly events: Pick<ReplicaEvents, 'decoding'>;
-  /** Receives the connection, which the caller has to close. */
+  /** Called with the connection that `LockCompletion` opens. The receiver is responsible for closing it. */
   readonly connected: (connection: ServerConnection) => void;
   readonly isClosed: () => boolean;
   readonly log: Logger;
@@ -44,7 +44,7 @@ export class LockCompletion {
     try {
       const survey = await this.#opened();
       const records = await survey.findLocks(target, () => events.decoding(key));
-      // After a reconnect, the transaction is decoded and completed again.
+      // It is safe to stop here: after a reconnect, the transaction is decoded again and this method runs again.
       if (isClosed()) return;
       let checksum = decoded;
       for (const record of records) {

@@ -107,7 +107,10 @@ export class LockedFile {
   #lasting = 0;
   /** The subtransactions that have inserted or updated a row. */
   readonly #writing = new Set<number>();
-  /** The subtransaction whose INSERT ... ON CONFLICT has yet to confirm or withdraw its row. */
+  /**
+   * The subtransaction with a pending speculative insertion: a row that INSERT ... ON CONFLICT has written, but will
+   * remove again if it finds a conflict.
+   */
   #speculating: number | undefined;
 
   constructor(file: RelationFile, transaction: TransactionState) {
@@ -231,8 +234,9 @@ const areEqual = (a: RowState, b: RowState): boolean =>
   a.xid === b.xid && a.round === b.round && a.before === b.before && holdSame(a, b);
 
 function rowLock(at: Ctid, { locked, changed, held, multixacts }: RowState, withChanged: boolean): RowLock | undefined {
-  // Do not list a row that moved to another partition. A statement that waits for such a row must fail. But an older
-  // proxy replays the move as DELETE and INSERT, so a statement that waited there would silently skip the row.
+  // Omit a row that moved to another partition, so that no statement on another node waits for its lock. In PostgreSQL,
+  // a statement that has waited for a moved row fails. But an older proxy replays the move as DELETE and INSERT, so on
+  // its node the waiting statement would silently skip the row.
   if (changed === LEFT_PARTITION) return undefined;
   const mayExceedChange = locked > changed || (multixacts !== undefined && changed < 3);
   return withChanged || mayExceedChange ? { ctid: at, strength: held, multixacts } : undefined;

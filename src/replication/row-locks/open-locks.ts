@@ -15,8 +15,8 @@ export interface ListedLocks {
   /** The tables in which the transaction may have inserted or updated a row. */
   readonly written: readonly string[];
   /**
-   * The relations that count as locked in full: tables with too many locked rows to list, and materialized views. A
-   * stand-in cannot lock a materialized view.
+   * The relations that count as locked in full. A table is listed if it has too many locked rows to send. A
+   * materialized view is listed because a stand-in cannot lock it.
    */
   readonly whole: readonly string[];
 }
@@ -26,7 +26,10 @@ export interface ListedLocks {
  * locks alone exceed it, a table lock is listed instead.
  */
 const MAX_ROWS = 50_000;
-/** Limits how often all row locks are sent again: with N times this many locked rows, every Nth list is complete. */
+/**
+ * Limits how often a list repeats all row locks instead of only the new ones. Up to 1000 locked rows, every list does.
+ * Up to 2000, every second list does, and so on.
+ */
 const REPEATED_ROWS = 1000;
 
 const ALL_ROWS: RowChoice = { withChanged: true, sinceRound: 0 };
@@ -34,7 +37,8 @@ const EXCLUSIVE_ROWS: RowChoice = { ...ALL_ROWS, onlyExclusive: true };
 
 /**
  * Lists the locks of an open transaction incrementally, for its stand-ins. Each call reads only the new WAL and lists
- * the newly locked rows. A node may have missed a list, so all rows are repeated as often as `REPEATED_ROWS` allows.
+ * the newly locked rows. A node may have missed a list, so some lists contain all locked rows again. `REPEATED_ROWS`
+ * limits how often.
  */
 export class OpenTransactionLocks {
   readonly #surveys: () => SurveyPool | undefined;
@@ -87,7 +91,8 @@ export class OpenTransactionLocks {
       whole.push(relation);
       if (await hasTooMany(file, EXCLUSIVE_ROWS)) tables.push(tableLock({ ...relation, mode: 'EXCLUSIVE' }));
     }
-    // After ROLLBACK TO, a table may be under the limit again, and its omitted rows must then be listed.
+    // ROLLBACK TO releases row locks, so a table may be under MAX_ROWS again. The rows that earlier lists omitted must
+    // then be listed.
     const hasShrunk = [...this.#overLimit].some((file) => !overLimit.has(file));
     const records = await this.#encode(survey, tables, overLimit, isComplete || hasShrunk);
     this.#overLimit = overLimit;
@@ -100,7 +105,8 @@ export class OpenTransactionLocks {
     const found = this.#found;
     if (found === undefined) return true;
     const withRows = relations.filter(({ kind, mode }) => kind === 'r' && mode.startsWith('ROW '));
-    // The rest of the WAL adds nothing once the stand-in has to lock each of these tables as a whole.
+    // Stop reading the WAL once each of these tables has more than MAX_ROWS locked rows. The stand-in then locks the
+    // whole tables, so further row locks do not matter.
     const isEnough = (): boolean =>
       withRows.every(({ node }) => found.files.some(({ file, lasting }) => file.node === node && lasting > MAX_ROWS));
     const isRead = await survey.read(found, this.#from, to, { isEnough });

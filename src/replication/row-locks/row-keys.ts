@@ -12,8 +12,8 @@ import type { TransactionLocks } from './transaction-locks.ts';
 export type LockedTable = Omit<RowLocks, 'mode' | 'rows'>;
 
 /**
- * The target size in bytes of a lock record for a keyless table. It is large because each record costs peers a table
- * scan.
+ * The target size in bytes of a lock record for a table without a key. It is large because a peer must scan the table
+ * once for each record.
  */
 const KEYLESS_SIZE = 4 * 1024 * 1024;
 const MULTIXACTS_AT_ONCE = 1000;

@@ -14,8 +14,8 @@ const XLOG_SWITCH = 0x40;
 const aligned = (length: number): number => (length + 7) & ~7;
 
 /**
- * Splits WAL pages into complete records, each with its 24-byte header. A record is a view into the pushed page, or
- * into a copy if records span pages.
+ * Splits WAL pages into complete records, each with its 24-byte header. The records share memory with the page passed
+ * to `push`. Data is copied only when a record spans pages.
  */
 export class WalReader {
   /** The LSN of the page that must be pushed next. */

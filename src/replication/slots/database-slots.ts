@@ -118,8 +118,8 @@ export class DatabaseSlots {
 
   /**
    * Creates a slot for a new database, which has no old slot to drop. PostgreSQL first waits for all write transactions
-   * on the server. That blocks the control connection, but nothing else uses it yet. Its lock_timeout interrupts the
-   * wait periodically, to check whether the database is still wanted.
+   * on the server. The wait blocks the control connection, which nothing else needs yet. Each time the connection's
+   * lock_timeout expires, the loop checks that the database is still wanted, and tries again.
    */
   async #createNow(name: string, twoPhase: boolean): Promise<void> {
     const { control, database, isUnwanted = () => false, log } = this.#options;

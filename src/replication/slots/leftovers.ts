@@ -8,7 +8,7 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 interface Origin {
   readonly name: string;
   readonly position: string | null;
-  /** Whether the origin's database has been dropped. */
+  /** Whether the database of this replication origin has been dropped. */
   readonly unused: boolean;
 }
 

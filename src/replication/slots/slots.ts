@@ -66,8 +66,9 @@ export interface SlotWaits {
 const POLL_INTERVAL = 500;
 
 /**
- * Creates slots. PostgreSQL first waits for all write transactions on the server to end, including prepared ones. The
- * code that resolves this node's prepared transactions must therefore never wait for a slot.
+ * Creates replication slots. Before PostgreSQL creates a slot, it waits for all write transactions on the server to
+ * end, including prepared ones. The code that resolves this node's prepared transactions must therefore never wait for
+ * a new slot, or the two would deadlock.
  */
 export class SlotCreator {
   readonly #connect: () => Promise<ServerConnection>;

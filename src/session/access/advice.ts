@@ -110,7 +110,10 @@ function adviceOn({ problem, own, applied, users, isForAll }: Finding, { postgre
 
 const UNSUPPORTED_METHOD_FIX = 'Let the line ask for scram-sha-256, or let those clients connect to PostgreSQL itself.';
 
-/** Warns that clients without a matching line are admitted, unless some line covers all addresses. */
+/**
+ * Warns that the proxy admits clients that match no line of pg_hba.conf. The warning is omitted if some line covers all
+ * addresses.
+ */
 function adviseOnUnlisted(rules: readonly HbaRule[]): Advice[] {
   if (rules.some(({ type, address }) => type === 'host' && address === 'all')) return [];
   const found =

@@ -30,8 +30,8 @@ export function proofFor({ method, options }: HbaRule): Proof | undefined {
 }
 
 /**
- * Whether the rule `applied` is at least as strict as the rule `own`. `own` matches the client's connection. `applied`
- * matches the proxy's connection, so it is the rule that PostgreSQL makes the client satisfy.
+ * Whether the pg_hba.conf rule `applied` is at least as strict as the rule `own`. `own` would apply if the client
+ * connected directly. PostgreSQL enforces `applied` instead, because the connection comes from the proxy.
  */
 export function isStrictEnough(applied: HbaRule, own: HbaRule): boolean {
   const proof = proofFor(own);
@@ -39,8 +39,8 @@ export function isStrictEnough(applied: HbaRule, own: HbaRule): boolean {
   if (proof === 'nothing') return true;
   if (EXTERNAL_METHODS.has(own.method)) return applied.method === own.method && sameOptions(applied, own);
   const asked = PASSWORD_METHODS.get(applied.method);
-  // Method md5 may satisfy scram-sha-256, because PostgreSQL uses SCRAM if the role's password is stored in that
-  // format. `Authentication` checks later which exchange has really taken place.
+  // Accept an `applied` rule with md5 even if `own` requires scram-sha-256. Under md5, PostgreSQL still uses SCRAM if
+  // the role's password is stored in that format. `Authentication` checks later which exchange has really taken place.
   return asked !== undefined && !isWeaker(asked, proof === 'sasl' ? 'md5' : proof);
 }
 

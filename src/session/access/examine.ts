@@ -25,13 +25,15 @@ export interface Finding {
 
 export interface AccessSetup {
   readonly rules: readonly HbaRule[];
-  /** Every login role with every listed database, including a placeholder for roles that are created later. */
+  /**
+   * All pairs of a login role and a listed database. A placeholder role represents the roles that are created later.
+   */
   readonly applicants: readonly Applicant[];
   readonly proxy: Origin;
   readonly clientOrigins: ClientOrigins;
   /** Whether the proxy offers TLS to clients. */
   readonly offersTls: boolean;
-  /** The role of the proxy's own connections, which often has a line of its own. */
+  /** The role that the proxy itself connects as. pg_hba.conf often has a separate line for this role. */
   readonly ownRole: string;
 }
 
@@ -49,7 +51,10 @@ export function examineRules(setup: AccessSetup): Finding[] {
 
 type ApplicantProblem = { readonly applicant: Applicant } & ReturnType<typeof problemOf>;
 
-/** Merges into one finding the roles that share both a problem and the line that matches the proxy's connection. */
+/**
+ * Groups roles into findings. Two roles share a finding if they have the same problem, and PostgreSQL applies the same
+ * pg_hba.conf line when the proxy connects for them.
+ */
 function group(results: readonly ApplicantProblem[]): Omit<Finding, 'own' | 'isForAll'>[] {
   const found = new Map<string, { problem: Finding['problem']; applied: HbaRule | undefined; users: string[] }>();
   for (const { problem, applied, applicant } of results) {

@@ -114,7 +114,10 @@ const FACTS: NamedStatement = {
       ${settingOf('default_transaction_read_only')}, ${settingOf('default_transaction_isolation')}`,
 };
 
-/** Reads a client's role memberships, matching patterns and transaction defaults in one query. */
+/**
+ * Reads three things in one query: a client's role memberships, the regular expressions in pg_hba.conf that match its
+ * user and database, and its transaction defaults.
+ */
 export async function readFacts(
   connection: Queries,
   { user, database, physical }: Pick<Applicant, 'user' | 'database' | 'physical'>,

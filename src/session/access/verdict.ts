@@ -20,9 +20,9 @@ export interface Parties {
 }
 
 /**
- * Checks a client against pg_hba.conf. The rule that matches the client should be enforced, but PostgreSQL applies the
- * rule that matches the proxy's connection. So the client is admitted only if the proxy's rule is at least as strict as
- * the client's.
+ * Checks a client against pg_hba.conf. PostgreSQL sees only the proxy's connection, so it applies the rule that matches
+ * the proxy, not the rule that matches the client. The client is therefore admitted only if the proxy's rule is at
+ * least as strict as the client's.
  */
 export function checkClient(rules: readonly HbaRule[], parties: Parties, unlisted: Unlisted): Verdict {
   const { applicant, client, proxy } = parties;

@@ -25,8 +25,8 @@ class TemporaryState {
   /** True if the schema statement in progress changes a temporary object. */
   isChanged = false;
   /**
-   * True if the temporary schema is renamed for the duration of the current statement, which may create a sequence in
-   * it. Under its usual name, the schema would not accept the unlogged relations that emulate temporary ones.
+   * True while the temporary schema is renamed, because the current statement may create a sequence in it. The proxy
+   * emulates temporary relations with unlogged ones, which PostgreSQL refuses to create in a schema named pg_temp_N.
    */
   isSchemaRenamed = false;
 

@@ -16,7 +16,10 @@ const NAME = '_pgmm';
 /** Bytes to reserve for the message headers around a statement's text. */
 const FRAMING = 128;
 
-/** Creates a new writer. In a shared one, an exception could leave half a message for another session to send. */
+/**
+ * Creates a new writer for each use. If sessions shared a writer, an exception could leave half a message in its
+ * buffer, and the next session would send that fragment.
+ */
 const writerFor = (text: Text = ''): FrontendWriter => new FrontendWriter(FRAMING + Math.min(text.length, 4096));
 const closeReserved = (writer: FrontendWriter): FrontendWriter => writer.closePortal(NAME).closeStatement(NAME);
 

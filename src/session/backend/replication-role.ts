@@ -13,7 +13,7 @@ export const namesReplicationRole = (bytes: Buffer, start = 0, end = bytes.lengt
   PARTS.some((part) => part.find(bytes, start, end) >= 0) &&
   /session_replication_role/i.test(bytes.toString('latin1', start, end));
 
-/** Matches DO and set_config(), with which a single statement can change a setting twice. */
+/** Matches DO and set_config(). With either, a single statement can change a setting and then change it back. */
 const SETS_WITHIN = /(?:^|[;\n]|\*\/)\s*do\b|set_config/i;
 
 /** Whether a statement may disable foreign key checks and enable them again before the proxy reads the setting. */

@@ -5,7 +5,7 @@ import { editError, readErrorFields } from '../../wire/backend-messages.ts';
 /** Matches an error's internal query (field q) if the proxy built that query by prefixing the client's text. */
 const PROXY_PREFIX = /^CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|^\/\* pgmm \*\//;
 /**
- * Matches the first line of an error's CONTEXT that belongs to the proxy. The lines before it are the client's calls.
+ * Finds the first of the proxy's own stack frames in an error's CONTEXT. Earlier lines are frames of the client's code.
  */
 const PROXY_FRAME = /^.*(?:"CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|"\/\* pgmm \*\/|\bmultimaster\.)/m;
 
@@ -36,8 +36,8 @@ function clientsPart(stack: string): string | null {
 }
 
 /**
- * Corrects the error "cannot run inside a transaction block" for a statement that a function ran. The client knows
- * nothing of the block, which the proxy opened, so it gets the message that PostgreSQL gives outside a block.
+ * Changes "cannot run inside a transaction block" to "cannot be executed from a function" if the error came from a
+ * function. The proxy opened the block, not the client, so the client gets the error that it would get without a block.
  */
 export function withoutOwnBlock(message: Buffer): Buffer {
   if (readErrorFields(message)['W'] === undefined) return message;

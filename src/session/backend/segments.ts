@@ -55,7 +55,10 @@ export abstract class Segment {
    * collects ErrorResponse, ReadyForQuery and ParameterStatus.
    */
   abstract wants(type: number): boolean;
-  /** Handles a message that is streamed without being collected. Returns true to forward it to the client. */
+  /**
+   * Handles a message whose body is streamed instead of buffered, so that only its type is known. Returns true to
+   * forward it to the client.
+   */
   abstract stream(type: number): boolean;
   /** Handles a complete message. Returns true to forward it to the client unchanged. */
   abstract whole(type: number, message: Buffer): boolean;
@@ -162,7 +165,10 @@ export class ClientSegment extends Segment {
   readonly after: InjectedSegment | undefined;
   /** The number of characters that precede this statement in the client's Query. It is added to error positions. */
   readonly offset: number;
-  /** True if the statement is retried after a lost conflict, so that the client must not get that error. */
+  /**
+   * True if the proxy will retry the statement should it lose a conflict. The conflict's error is then withheld from
+   * the client.
+   */
   readonly repeatable: boolean;
   /** True if the statement has lost a conflict, and the error was withheld from the client. */
   withheld = false;

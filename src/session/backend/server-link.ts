@@ -242,11 +242,11 @@ export class ServerLink implements ServerSink {
     for (let i = segment.parsed; i < segment.parses.length; i++) this.#statements.withdraw(segment.parses[i]);
     if (this.status === 'I') {
       this.idleAt = performance.now();
-      // Forget the portals of the finished transaction. The exception is a statement of the proxy with more requests
-      // queued behind it: the recorded portals belong to those requests, which have yet to run.
+      // Forget the portals of the finished transaction. Skip this if the completed request was the proxy's own and more
+      // requests are queued. The recorded portals then belong to the queued requests, which have yet to run.
       if (segment.isFromClient || this.queue.length === 0) this.#statements.endTransaction();
-      // The proxy handles every COMMIT that can succeed. If a forwarded statement has ended the transaction block, it
-      // was therefore a rollback.
+      // The proxy never simply forwards a COMMIT that can succeed. So if a forwarded statement has ended the
+      // transaction block, the block was rolled back. Undo any change that it made to the client's read-only default.
       if (segment instanceof PassSegment) this.undoReadOnly();
     }
     if (segment.isFromClient || this.status !== 'E') this.#ownFailure = undefined;
@@ -256,8 +256,9 @@ export class ServerLink implements ServerSink {
   }
 
   /**
-   * Forgets the prepared statements that a completed DEALLOCATE or DISCARD ALL has dropped. This cannot wait for
-   * ReadyForQuery: the drop survives a later error, and must not remove a statement that is prepared afterwards.
+   * Forgets the prepared statements that a completed DEALLOCATE or DISCARD ALL has dropped. This is done at once,
+   * because a later error does not undo the drop. Doing it at ReadyForQuery could also forget a statement that the
+   * client has prepared in between.
    */
   #acknowledgeCommand(segment: Segment, message: Buffer): void {
     const forgets = segment.forgets.at(0);
@@ -291,8 +292,9 @@ export class ServerLink implements ServerSink {
     switch (name) {
       case READ_ONLY_SETTING: {
         this.serverReadOnly = value === 'on';
-        // Only the client turns the setting off, for example in a function. A change to "on" comes from the proxy or
-        // from a rollback, and does not affect the client's value.
+        // The proxy keeps this setting on in the backend, and tracks the client's value separately. So "off" must come
+        // from the client, for example through a function. "on" comes from the proxy or from a rollback, and does not
+        // affect the client's value.
         if (!this.serverReadOnly) this.clientReadOnly = false;
         this.reportReadOnly();
         return false;

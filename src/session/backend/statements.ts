@@ -32,20 +32,23 @@ export interface Prepared extends Demand {
   readonly name: string;
   /** Changes from read to write if the statement turns out to write. */
   kind: StatementKind;
-  /** The version of `UnsafeSince`, the list of names whose use may write, at which `kind` was last checked. */
+  /**
+   * The value of `UnsafeSince.edition` when `kind` was last checked. That number grows whenever another function,
+   * relation or operator becomes able to cause writes, which can turn a read into a write.
+   */
   edition?: number;
   /** True if the statement may lock rows or tables. */
   locks: boolean;
   /** The statement's text. Kept only for schema statements, temporary objects, jobs and calls, which need it later. */
   readonly text: ClientText | undefined;
   /**
-   * The text of a read. It is kept because the functions that it calls may be replaced later; see
-   * session/features/advisory-locks/unchecked-calls.ts.
+   * The statement's text, if it is a read. A function that it calls may later be redefined to take advisory locks, so
+   * the calls are checked at execution; see session/features/advisory-locks/unchecked-calls.ts.
    */
   readonly readText?: Buffer | undefined;
   /**
-   * The hashes of the words in the text, for side-effect analysis. Empty for BEGIN and COMMIT, and otherwise undefined
-   * unless the statement is a query that the lexer understands.
+   * The hashes of the words in the text, for side-effect analysis. Set for a query that the lexer understands, empty
+   * for BEGIN and COMMIT, and undefined for all other statements.
    */
   readonly words?: WordHashes | undefined;
   /** The tables that the statement inserts into, and the sequences that it names; see sql/sequence-targets.ts. */
@@ -93,7 +96,10 @@ export class Statements {
   /** Each unacknowledged Parse that reuses the name of a statement that the proxy must intercept, such as COMMIT. */
   readonly #shadowing = new Set<Prepared>();
 
-  /** True if an unacknowledged Parse reuses the name of a statement such as COMMIT. If it fails, the COMMIT stays. */
+  /**
+   * True if an unacknowledged Parse reuses the name of a statement that the proxy must intercept, such as COMMIT. The
+   * name could then mean either statement, because the old statement remains if the Parse fails.
+   */
   get isAmbiguous(): boolean {
     return this.#shadowing.size > 0;
   }

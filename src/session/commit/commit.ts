@@ -210,8 +210,8 @@ function* probeAgain(
 }
 
 /**
- * Whether lock_timeout and statement_timeout must be read before PREPARE TRANSACTION, which discards the values of SET
- * LOCAL. That is the case if the session uses SET LOCAL for them, or if the replay will lock tables.
+ * Whether lock_timeout and statement_timeout must be read before PREPARE TRANSACTION, because it discards the values of
+ * SET LOCAL. They are read early if the session uses SET LOCAL for them, or if the replay will lock tables.
  */
 const readsTimeoutEarly = ({ transaction, gate, backend }: Context): boolean =>
   (backend.usesLocalTimeouts || (transaction.lease.hasPriority && transaction.hasTableLockPriority)) &&

@@ -64,15 +64,15 @@ const modesSql = ({ isolation, readOnly, deferrable }: Modes): string =>
 export function* restoreChainedModes(context: Context, style: Style, before: TransactionStatus): Coroutine {
   const { link } = context;
   if (link.status !== 'T') return;
-  // If the previous transaction did not fail, the server has chained the modes itself. It keeps such modes even after a
-  // failure, so the proxy can forget its copy.
+  // If the previous transaction did not fail, the server has carried its modes over to the new transaction. The server
+  // remembers those modes even if the new transaction fails, so the proxy can forget its copy.
   if (before !== 'E') context.modes.endChain();
   else if (context.modes.chained !== undefined)
     yield* answered(context.inject(style, `SET TRANSACTION ${modesSql(context.modes.chained)}`));
   else if (!link.clientReadOnly) yield* answered(context.injectFixed(style, 'SET TRANSACTION READ WRITE'));
 }
 
-/** Handles a Query in a transaction block that consists of a single COMMIT, without AND CHAIN. */
+/** Handles a Query whose only statement is COMMIT, without AND CHAIN, when a transaction block is open. */
 export function* commitQuery(context: Context, sql: Buffer): Coroutine {
   yield* settled(context);
   const { link } = context;

@@ -115,7 +115,10 @@ function sendShortProbe(context: Context, style: Style): Probe {
   return link.add(new OidSegment(backend), statement(style, sql));
 }
 
-/** A backend's first call of multimaster.probe(). Moves the function's OID from the result row to `probeOid`. */
+/**
+ * Receives the reply to a backend's first call of multimaster.probe(). Removes the function's OID from the result row,
+ * and saves it in `probeOid`.
+ */
 class OidSegment extends InjectedSegment {
   readonly #backend: Context['backend'];
 
@@ -222,7 +225,8 @@ export function readProbe(context: Context, probe: Probe): ProbeResult {
 function readShort(context: Context, commit: string | null): ProbeResult {
   if (commit === '') return READ_ONLY;
   const isProbedOnFastPath = context.transaction.fastPath.isReliedOn;
-  // Check the fast path again, because a statement may have waited for a concurrent CREATE TRIGGER.
+  // Check again that the fast path applies. A statement may have been blocked by a concurrent CREATE TRIGGER, and then
+  // fired the new trigger.
   if (commit === null || (isProbedOnFastPath && !isFastPath(context))) return { type: 'inconclusive' };
   return {
     type: 'written',
@@ -263,8 +267,9 @@ const levelOf = ({ commits }: Context, commit: string | null): CommitLevel =>
 const isMarkedUnprepared = (commit: string | null): boolean => commit?.startsWith('held ') === true;
 
 /**
- * Returns the statements that declared the transaction's cursors WITH HOLD. The probe lists them only if it may have
- * made the transaction read-only, in which case their queries cannot write at COMMIT.
+ * Returns the statements that declared the transaction's cursors WITH HOLD. COMMIT runs the queries of such cursors,
+ * and a query that writes fails if the probe has made the transaction read-only. The probe lists the statements only
+ * when it may have done so.
  */
 export function readCursors(probe: Probe): Buffer[] | undefined {
   const commit = probe.rows[0].at(1);

@@ -13,7 +13,7 @@ export function* abortWith(context: Context, style: Style, error: CommitError): 
   return error ?? errorResponse(new PgError('XX000', 'could not determine whether the transaction wrote'));
 }
 
-/** Rolls back the open transaction, if any, after all outstanding replies and cancel requests. */
+/** Waits for all outstanding replies and cancel requests, and then rolls back the open transaction, if any. */
 export function* rollBack(context: Context, style: Style): Coroutine {
   const lost = context.phase.aborted?.isReported === true;
   if (lost) {
@@ -24,11 +24,12 @@ export function* rollBack(context: Context, style: Style): Coroutine {
   yield* settled(context);
   while (context.link.status !== 'I' && !context.backend.isLost) {
     yield* answered(context.injectFixed(style, 'ROLLBACK'));
-    // A transaction can lose a conflict at any time, so a cancel request can hit even the ROLLBACK.
+    // The proxy sends a cancel request when the transaction loses a conflict, which can happen at any time. The request
+    // may cancel the ROLLBACK itself, hence the loop.
     yield* awaitOwnCancel(context);
   }
-  // Leave the phase `aborted` only after the rollback. Until then the transaction still blocks the winner of the
-  // conflict, which would abort it a second time.
+  // End the phase `aborted` only after the rollback. Until then the transaction's locks still block the winner of the
+  // conflict, so in any other phase the proxy would abort the transaction a second time.
   if (lost) context.phase.abortEnded();
   // A function may have taken or released session-level advisory locks, which a rollback does not undo.
   if (context.advisoryIfUsed?.isTracking === true && !context.backend.isLost) context.advisory.dirty = true;

@@ -9,8 +9,8 @@ export const showsRow = ({ sqlstate, detail }: PgError): boolean => sqlstate.sta
 
 /**
  * Removes the DETAIL from a constraint violation that another node has found, unless the client can read every row and
- * column of the table. PostgreSQL applies the same rule, but also accepts privileges on just the key's columns. Call
- * this after the transaction has ended.
+ * column of the table. PostgreSQL's own rule is slightly looser: it also shows the DETAIL to a client that can read
+ * only the key's columns. Call this after the transaction has ended.
  */
 export function* redactDetail(context: Context, style: Style, error: PgError): Coroutine<PgError> {
   const { sqlstate, message, hint, fields } = error;

@@ -67,8 +67,8 @@ export function* examineCall(
 }
 
 /**
- * Whether the call would stop at a gate before every release of an advisory lock. Gates can be added only to the
- * statement itself and to `procedures`.
+ * Whether a gate can be placed before every advisory unlock that the CALL or DO may run. Only the statement itself and
+ * `procedures` are rewritten, so an unlock in any other function would have no gate.
  */
 function unlocksAtGates(
   { classifier }: Context,
@@ -213,8 +213,9 @@ function* serveGates(context: Context, gate: Gate, options: CallOptions, cancels
 }
 
 /**
- * Has the cluster confirm the procedure's advisory locks before the procedure unlocks one. The cluster releases that
- * lock only after the transaction, so that the next session to take it sees the transaction's writes.
+ * Runs just before a procedure releases an advisory lock, and acquires cluster-wide the locks that it has taken
+ * locally. The cluster-wide lock is kept until the transaction ends, so that the next session to take it sees the
+ * transaction's writes.
  */
 function* confirmBeforeUnlock(context: Context, gate: Gate, style: Style): Coroutine<CommitError> {
   const { advisory, classifier } = context;

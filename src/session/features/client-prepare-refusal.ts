@@ -7,7 +7,8 @@ const ADVISORY_LOCKS = refused(
   'Lock a row instead, or take the advisory lock for the session.',
 );
 /**
- * PostgreSQL's own error. ADVISORY_LOCKS would mislead here: it suggests a session-level lock, which the client has.
+ * PostgreSQL's own error for a key that is locked at both levels. The hint of ADVISORY_LOCKS would mislead in that
+ * case, because it suggests a session-level lock, which the client already holds.
  */
 const MIXED_LOCKS = new PgError(
   '0A000',
@@ -30,8 +31,9 @@ const NAMES_IN_USE = new PgError(
  *
  * - A client cannot prepare a transaction with transaction-level advisory locks. The cluster releases them when the
  *   session ends, and a prepared transaction may outlive its session.
- * - A rename of a schema, role or enum label cannot be prepared, or committed while client-prepared transactions exist.
- *   A node that has missed such a transaction replays it only after its commit, and would use the old names.
+ * - A client cannot prepare a transaction that renames a schema, role or enum label. Nor can such a rename commit as
+ *   long as any client-prepared transaction exists. A node that has missed a client-prepared transaction replays it
+ *   only after COMMIT PREPARED, and the replay would use the names from before the rename.
  */
 export function clientPrepareRefusal({ transaction, advisory, commits }: Context): PgError | undefined {
   if (transaction.clientPrepared === undefined)

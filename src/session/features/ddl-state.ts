@@ -13,7 +13,10 @@ export class SchemaChanges {
     return this.#count > 0;
   }
 
-  /** True if a statement has renamed a schema, a role or an enum label. Such a rename waits for no writer. */
+  /**
+   * True if a statement has renamed a schema, a role or an enum label. Unlike the rename of a table, this does not wait
+   * for concurrent writers to finish.
+   */
   get renames(): boolean {
     return this.#renames;
   }
@@ -24,8 +27,8 @@ export class SchemaChanges {
   }
 
   /**
-   * The count of changed rows in shared catalogs, such as pg_authid, up to which the changes have been sent to the
-   * other nodes. A higher result of multimaster.shared_rows() means that there is more to send.
+   * How many row changes in shared catalogs, such as pg_authid, have already been sent to the other nodes. If
+   * multimaster.shared_rows() returns a higher count, there is more to send.
    */
   get sharedRows(): string | undefined {
     return this.#sharedRows;

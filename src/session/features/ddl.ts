@@ -46,8 +46,8 @@ const ENCODING_CHANGED = refused(
 export function* describeDdl(context: Context, style: Style, text: ClientText): Coroutine<AnnouncedDdl | Buffer> {
   const ascii = isAscii(text.bytes);
   const known = ascii || text.encoding === 'UTF8';
-  // The client may have pipelined the change of client_encoding with the statement, so the proxy cannot know in which
-  // encoding the server has read the text.
+  // Refuse non-ASCII text if client_encoding has changed since the text arrived. The client may have sent the change
+  // and the statement in one pipeline, so the proxy cannot know in which encoding the server has read the text.
   const changed = !ascii && text.encoding !== context.link.encoding;
   const refusal = context.commits.refusal() ?? (changed ? ENCODING_CHANGED : undefined);
   if (refusal !== undefined) {
@@ -95,7 +95,10 @@ export function* announceDdl(context: Context, style: Style, text: ClientText): 
   }
 }
 
-/** With default settings, PostgreSQL raises the same error at about the same nesting depth. */
+/**
+ * The error for a statement that is nested too deeply for the proxy's parser. With default settings, PostgreSQL raises
+ * the same error at about the same depth.
+ */
 const TOO_DEEP = new PgError('54001', 'stack depth limit exceeded', {
   detail: 'The schema statement is nested too deeply for the proxy to send it to the other nodes.',
   hint: 'Divide it into several, such as views that use one another.',
@@ -158,8 +161,11 @@ const WITH_TRIGGERS =
   `CASE WHEN pg_catalog.current_setting('session_replication_role') = 'replica' ` +
   `THEN multimaster.switch_triggers('origin') END`;
 /**
- * The query that follows a schema statement. It also flushes this backend's pending statistics. COMMIT PREPARED runs in
- * another backend, so pending counts for a dropped table or index would keep its statistics entry alive.
+ * The query that follows a schema statement.
+ *
+ * It also flushes this backend's pending statistics. A normal COMMIT discards the pending counts of a dropped table or
+ * index, but COMMIT PREPARED runs in another backend and cannot. The counts would keep the dropped object's statistics
+ * entry alive.
  */
 const END_SQL =
   'SELECT multimaster.shared_rows(), pg_catalog.pg_stat_force_next_flush(), ' +

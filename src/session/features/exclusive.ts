@@ -25,7 +25,10 @@ export interface ExclusiveStatement {
   readonly locks: boolean;
 }
 
-/** The limit includes the first attempt. Retries keep their conflict priority, so each is more likely to win. */
+/**
+ * The maximum number of attempts, including the first. A retry keeps the first attempt's conflict priority. Older
+ * transactions win conflicts, so each retry is more likely to win.
+ */
 const MAX_ATTEMPTS = 10;
 
 type Attempt = { readonly done: true } | { readonly done: false; readonly lost: Buffer };
@@ -39,7 +42,7 @@ type Attempt = { readonly done: true } | { readonly done: false; readonly lost: 
  */
 export function* exclusive(context: Context, statement: ExclusiveStatement): Coroutine {
   const began = performance.now();
-  // The reply is not buffered, so a retry skips the notices that the client already has.
+  // Notices go to the client as they arrive. Count them, so that a retry does not send them again.
   const sent = { notices: 0 };
   const last: { attempt?: Attempt } = {};
   let tries = 0;
@@ -84,7 +87,8 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, sent: { n
   // The statement may have succeeded although the transaction has lost a conflict. The commit detects that.
   if (segment.failed === undefined) return yield* commit(context, segment);
   if (segment.withheld) return yield* lose(context);
-  // The client already has the statement's own error, so there is no retry even if a conflict was also lost.
+  // The statement's error has already been sent to the client. It is therefore too late to retry, even if the
+  // transaction has also lost a conflict.
   yield* rollBack(context, 'simple');
   return { done: true };
 }

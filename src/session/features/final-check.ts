@@ -18,8 +18,8 @@ const HAS_UNKNOWN_TRIGGERS = `pg_catalog.pg_stat_get_xact_tuples_inserted(2620) 
   OR ${HAS_HAD_TEMPORARY} AND multimaster.has_pending_triggers()`;
 
 /**
- * Returns the probe's expression that queues the final check, which repeats the probe after the deferred triggers
- * (catalog/sql/commit/final-check.sql). The expression evaluates to NULL.
+ * Returns an SQL expression to include in the probe. It evaluates to NULL, and as a side effect queues the final check,
+ * which repeats the probe after the deferred triggers (catalog/sql/commit/final-check.sql).
  */
 export function finalCheckExpression({ classifier, commits, gate }: Context): string {
   // At a procedure's gate, the deferred triggers have already run.
@@ -32,7 +32,10 @@ export function finalCheckExpression({ classifier, commits, gate }: Context): st
   return `CASE WHEN ${HAS_UNKNOWN_TRIGGERS} THEN ${withTemporary} ELSE ${defers ? check : 'NULL'} END`;
 }
 
-/** True if a deferred trigger may take advisory locks. Side-effect analysis does not cover temporary tables. */
+/**
+ * True if a deferred trigger may take advisory locks. Any temporary table is assumed to have deferred triggers, because
+ * side-effect analysis does not cover such tables.
+ */
 export const mayDeferLocks = ({ classifier, backend, gate, queriesMayLock }: Context): boolean =>
   gate === undefined &&
   (queriesMayLock || (classifier.hidesAdvisoryLocks && (classifier.defersTriggers !== false || backend.temporary.any)));

@@ -11,10 +11,10 @@ interface Injected {
 }
 
 /**
- * Receives the server's replies to a CALL or DO that ends transactions itself (catalog/sql/transactions/gate.sql).
- * While the procedure waits at a gate, it executes the proxy's statements, which are passed to `inject`. Its
- * transactions can therefore take the usual commit path. Injecting COMMIT lets the procedure continue to its next gate,
- * and ROLLBACK terminates it.
+ * Receives the server's replies to a CALL or DO that ends transactions itself (catalog/sql/transactions/gate.sql). When
+ * the procedure has stopped at a gate, its backend executes the statements that the proxy passes to `inject`. The
+ * procedure's transactions can therefore take the usual commit path. Injecting COMMIT lets the procedure continue to
+ * its next gate. Injecting ROLLBACK terminates the procedure.
  */
 export class Gate extends Segment {
   readonly isFromClient = true;

@@ -15,9 +15,9 @@ const SHOWS_NOTICES = `pg_catalog.current_setting('client_min_messages') OPERATO
 const TAGS = new Set(['CREATE INDEX', 'DROP INDEX', 'ALTER TABLE', 'REINDEX']);
 
 /**
- * Checks whether a job's statement should fire a user's event trigger. Jobs fire none, because the trigger's writes
- * would stay on one node. Returns 'in transaction' if the statement must therefore run as an ordinary schema change, or
- * an ErrorResponse if that would block writes for too long.
+ * Checks whether a user has an event trigger for a statement that would run as a job. Jobs do not fire such triggers,
+ * because the trigger's writes would stay on one node. Returns 'in transaction' if the statement must run without
+ * CONCURRENTLY instead, so that the trigger fires. Returns an ErrorResponse if that would block writes for too long.
  */
 export function* checkEventTriggers(
   context: Context,

@@ -20,8 +20,8 @@ interface SubmittedJob {
 }
 
 /**
- * The client's backend runs await_job() only if lock_timeout and statement_timeout allow this many milliseconds. The
- * job may have to wait briefly for that backend, and a shorter timeout could then make the job fail.
+ * If the client's lock_timeout or statement_timeout is below this many milliseconds, its backend does not run
+ * await_job(). That call can block the job briefly, which could make the job exceed such a short timeout.
  */
 const SHORTEST_TIMEOUT = 1000;
 
@@ -85,8 +85,9 @@ function* keepBackendActive(
 }
 
 /**
- * Returns the statement's text for display. Outside UTF-8, non-ASCII bytes become "?", because in some encodings a
- * multibyte character can contain the byte of a backslash.
+ * Returns the statement's text for display. If the encoding is not UTF-8, non-ASCII bytes become "?". In some encodings
+ * a multibyte character can contain the byte of a backslash, which would break the escaping when the text is quoted as
+ * an SQL literal.
  */
 const readable = ({ bytes, encoding }: ClientText): string =>
   encoding === 'UTF8' ? bytes.toString() : bytes.toString('latin1').replaceAll(/[\x80-\xff]/g, '?');

@@ -21,7 +21,7 @@ const NO_JOBS = refused('this statement cannot be run on every node here', 'Run 
 const READ_ONLY = (tag: string): PgError => new PgError('25006', `cannot execute ${tag} in a read-only transaction`);
 
 const TIMEOUTS = ['lock_timeout', 'statement_timeout'];
-/** The session's settings that apply to a job in addition to those of any schema statement. */
+/** The session settings that are passed to a job, in addition to the settings passed with every schema statement. */
 const JOB_SETTINGS = [...TIMEOUTS, 'client_min_messages'];
 /**
  * Reads the job's settings, and the timeouts in milliseconds. Also flushes this backend's pending statistics, which

@@ -44,8 +44,9 @@ export const keepsCursors = ({ backend }: Context): boolean =>
 export function* keepCursors(context: Context, style: Style): Coroutine<readonly KeptCursor[] | Buffer> {
   if (!keepsCursors(context)) return [];
   const { holdsCursors } = context.backend;
-  // Cursors usually need saving only if the transaction has written. Otherwise the proxy makes it read-only before
-  // COMMIT, so that their queries cannot write. That does not work inside a savepoint, whose end undoes the mode.
+  // Cursors usually need saving only if the transaction has written. If it has not, the proxy sets it to READ ONLY
+  // before COMMIT, so the cursors' queries cannot write either. That does not work inside a savepoint, because READ
+  // ONLY is reset when the savepoint ends.
   const mayWrite = holdsCursors === 'writing' || context.transaction.isMarked('savepoints') || context.readsMayWrite;
   const cursors = context.injectFixed(style, NEW_CURSORS + (mayWrite ? '' : HAS_WRITTEN));
   yield* answered(cursors);

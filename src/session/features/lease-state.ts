@@ -13,7 +13,7 @@ export class TransactionLease {
   #needsOneTerm = false;
   #leaseTerm: LogIndex | undefined;
 
-  /** The transaction's request that this node be the lease holder. */
+  /** The transaction's request for the whole lease, which is granted once this node is the lease holder. */
   get ticket(): LeaseTicket | undefined {
     return this.#ticket;
   }
@@ -33,12 +33,15 @@ export class TransactionLease {
     return this.#hasPriority;
   }
 
-  /** True if the transaction has requested the lease as SERIALIZABLE, and so cannot outlast the lease term. */
+  /**
+   * True if the transaction has requested the lease because it is SERIALIZABLE. It can then commit writes only if the
+   * lease has stayed on this node throughout.
+   */
   get needsOneTerm(): boolean {
     return this.#needsOneTerm;
   }
 
-  /** The lease term in which `admit` has allowed the commit. */
+  /** The lease term during which `admit` allowed this SERIALIZABLE transaction to commit. */
   get leaseTerm(): LogIndex | undefined {
     return this.#leaseTerm;
   }
@@ -48,8 +51,9 @@ export class TransactionLease {
   }
 
   /**
-   * Called before a request for the lease. `usesLease` is false if the session has turned the lease off, and needs it
-   * only for SERIALIZABLE. Such a transaction gets no advantage in conflicts.
+   * Called before a request for the lease. `usesLease` is false if the session has turned the lease off, but must
+   * request it anyway because the transaction is SERIALIZABLE. Holding the lease then gives the transaction no priority
+   * in conflicts.
    */
   willRequest(usesLease: boolean): void {
     this.#hasPriority = usesLease;

@@ -27,7 +27,10 @@ export function* dueListening(context: Context, style: Style): Coroutine<readonl
 
 const RESET_ALL: Rewrite = { sql: perform('multimaster.reset_all_but_listening()'), tag: 'RESET' };
 
-/** Rewrites RESET ALL so that it keeps the setting in which the transaction's LISTEN and UNLISTEN wait for COMMIT. */
+/**
+ * A transaction's LISTEN and UNLISTEN statements are stored in a setting until COMMIT. This rewrites RESET ALL so that
+ * it does not clear that setting.
+ */
 export const keepListening = ({ transaction }: Context, kind: StatementKind): Rewrite | undefined =>
   transaction.isMarked('listens') && resetsAll(kind) ? RESET_ALL : undefined;
 

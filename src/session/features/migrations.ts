@@ -135,7 +135,8 @@ class TableWait {
     if (context.activity.isCancelledSince(this.#cancelsSince) || context.link.status !== 'T')
       return ended[0].error ?? CANCELLED;
     if (leaves && error?.sqlstate === CANCELLED.sqlstate) return { type: 'ask-again' };
-    // Errors such as a timeout go to the client. For the others, run the client's statement, which raises its own.
+    // An error that ends the wait, such as a timeout, goes to the client. After any other error, run the client's
+    // statement anyway, so that the client gets that statement's error instead of the proxy's.
     return error !== undefined && endsWait(error) ? error : { type: 'run' };
   }
 }

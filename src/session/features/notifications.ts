@@ -6,10 +6,12 @@ const CHANNEL_AT = 9;
 const OWN_CHANNEL = Buffer.from(`${SENDER_CHANNEL}\0`);
 
 /**
- * Restores the sender's process ID in one client's notifications, because applications recognize their own
- * notifications by it. They arrive with the ID of the proxy's backend that delivers them. That backend therefore first
- * sends the original ID, in an extra notification on SENDER_CHANNEL. This works because PostgreSQL never interleaves
- * the notifications of different transactions.
+ * Restores the original sender's process ID in the notifications for one client. Applications use that ID to recognize
+ * their own notifications.
+ *
+ * Notifications are delivered by a backend of the proxy, so they arrive with that backend's ID. That backend therefore
+ * first sends the original ID, in an extra notification on SENDER_CHANNEL. This works because PostgreSQL never
+ * interleaves the notifications of different transactions.
  */
 export class Senders {
   #named: { readonly deliverer: number; readonly sender: number } | undefined;

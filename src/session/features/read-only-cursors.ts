@@ -29,7 +29,8 @@ export function* cursorRefusal(context: Context, declarations: readonly Buffer[]
   }
   if (!context.readsMayWrite) return undefined;
   if (backend.temporary.hasViews) return MAY_WRITE;
-  // The schema has just changed. If `keepCursors` ran, the change came after COMMIT began and can be ignored: that
-  // function would otherwise have saved these cursors.
+  // The schema has just changed, so the classification above may be outdated. That can be ignored if the change came
+  // after COMMIT began. If `keepCursors` has run, it must have: after an earlier change, that function would have saved
+  // these cursors, and they would not be checked here.
   return keepsCursors(context) && context.gate === undefined ? undefined : NOT_ANALYZED;
 }

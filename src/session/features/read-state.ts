@@ -50,7 +50,10 @@ export class ReadState {
     return this.#texts;
   }
 
-  /** True if the transaction in progress keeps its first snapshot; undefined while its isolation level is unknown. */
+  /**
+   * Whether the current transaction uses one snapshot for all statements, as under REPEATABLE READ. Undefined until its
+   * isolation level is known.
+   */
   get keepsSnapshot(): boolean | undefined {
     return this.#keepsSnapshot;
   }

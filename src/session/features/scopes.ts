@@ -9,7 +9,8 @@ import { findOtherKeys } from './other-keys.ts';
 import { isInUsableBlock, waitFor } from '../wait.ts';
 
 /**
- * Builds a request for the lease. Also assigns the gid, which is backdated to win conflicts if the lease is turned on.
+ * Builds a request for the lease, and assigns the gid if there is none yet. Unless the session has turned the lease
+ * off, the gid's clock is backdated, so that it wins conflicts against transactions without the lease.
  */
 export function leaseRequest(context: Context): LeaseRequest {
   context.transaction.lease.willRequest(context.usesLease);
@@ -86,7 +87,10 @@ export function* awaitScopes(
   return new PgError('55P03', `could not obtain lock on row in relation "${table}"`);
 }
 
-/** Reports to the arbiter that no statement is running, and which rows exactly the waiting statement needs. */
+/**
+ * Called while a statement waits for its scopes. Reports to the arbiter that the transaction's earlier statements have
+ * ended. Also looks up the other unique keys of the wanted rows, so that the arbiter can compare scopes more precisely.
+ */
 function* refineClaim(context: Context, style: Style): Coroutine<PgError | undefined> {
   context.transaction.lease.claim?.statementsEnded();
   return isInUsableBlock(context) ? yield* findOtherKeys(context, style) : undefined;

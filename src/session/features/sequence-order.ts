@@ -6,7 +6,10 @@ import { waitFor } from '../wait.ts';
 
 /** The rate limit for each table or sequence. Statements beyond it run without waiting for a sequence handover. */
 const [BURST, PER_SECOND] = [50, 5];
-/** How many statements may wait for the same handover. More indicate a high rate, so the others do not wait. */
+/**
+ * How many statements may wait for the same handover. A longer queue would mean that the sequence is in heavy use, so
+ * further statements run without waiting.
+ */
 const MAX_WAITING = 3;
 const MAX_TARGETS = 10_000;
 
@@ -71,7 +74,10 @@ export function* awaitSequences(context: Context): Coroutine<PgError | undefined
   return error;
 }
 
-/** Combines `lacksSequences` and `awaitSequences`, for a statement that is not dispatched again after the wait. */
+/**
+ * Starts a sequence handover if necessary, and waits for it. Use this if the caller runs the statement directly after
+ * the wait, without calling `lacksSequences` a second time.
+ */
 export function* sequencesFor(context: Context, names: readonly string[]): Coroutine<PgError | undefined> {
   if (!lacksSequences(context, names)) return undefined;
   const error = yield* awaitSequences(context);

@@ -61,7 +61,10 @@ export function* renewBlocks(context: Context, { due, apart }: SequenceAllocatio
   );
 }
 
-/** Allocates, in separate transactions, the sequence values that the client's transaction cannot allocate itself. */
+/**
+ * Allocates the sequence values listed in `allocations.apart`, in separate transactions. The client's transaction
+ * cannot allocate them itself, because its snapshot may be too old.
+ */
 function* allocateSeparately(context: Context, allocations: SequenceAllocations): Coroutine<SequenceAllocations> {
   const { sequences } = context.ddl;
   for (const { apart, sequence, set } of allocations.apart) {
@@ -111,7 +114,10 @@ export function* moveSequenceAfterDuplicate(context: Context): Coroutine<boolean
   return yield* waitForResult(context, 'sequence allocation', hasMoved);
 }
 
-/** Whether a statement failed by using another node's sequence values, and a retry would get values of this node. */
+/**
+ * Whether a statement failed because it used sequence values allocated to another node, and a retry would get values
+ * allocated to this node.
+ */
 export function* valuesMoved(context: Context): Coroutine<boolean> {
   return context.sequenceFailures.takeLoss() || (yield* moveSequenceAfterDuplicate(context));
 }

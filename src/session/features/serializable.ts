@@ -9,8 +9,8 @@ import { leaseForSerializable } from './lease.ts';
 
 /**
  * Takes the lease before a statement that switches the transaction to SERIALIZABLE. PostgreSQL allows that switch only
- * before the first snapshot, so the transaction can still wait for the lease, as if its BEGIN had named the level. No
- * statement may be in progress. Returns the error, if any.
+ * before the first snapshot, so waiting for the lease here is as good as waiting at BEGIN. Must not be called during a
+ * statement. Returns the error, if any.
  */
 export function* becomeSerializable(context: Context, style: Style): Coroutine<Buffer | undefined> {
   if (context.link.status === 'E') return undefined;
@@ -28,7 +28,8 @@ export function* becomeSerializable(context: Context, style: Style): Coroutine<B
 
 /** Checks the lease for a SERIALIZABLE transaction that wrote. Returns the reason, if any, why it must not commit. */
 export function admitSerializable({ commits, gate, link, transaction }: Context): PgError | undefined {
-  // A procedure that commits needs no check here, because multimaster.ready_to_hold() always refuses SERIALIZABLE.
+  // A procedure's COMMIT (`gate`) needs no check here. It commits unprepared, and multimaster.ready_to_hold() refuses
+  // that for every SERIALIZABLE transaction.
   if (gate !== undefined || transaction.clientPrepared?.onlyReads === true) return undefined;
   return transaction.lease.admit(commits.lease, link.idleAt);
 }

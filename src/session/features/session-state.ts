@@ -9,9 +9,9 @@ const reportSessionSql = (names = 'NULL', ofUser = 'NULL'): string =>
   `multimaster.tell_session(${names}, ${ofUser}, pg_catalog.current_schemas(false))`;
 
 /**
- * Sends the session's settings to the other nodes if the transaction has written generated columns that they verify by
- * checksum (catalog/sql/replay/generated-columns.sql). The test is in SQL, because the proxy does not know of a table
- * that the transaction itself has created.
+ * The other nodes verify some generated columns by checksum (catalog/sql/replay/generated-columns.sql). If the
+ * transaction has written such columns, this expression sends those nodes the session's settings. The server evaluates
+ * the condition, because the proxy does not yet know the tables that the transaction itself has created.
  */
 const REPORT_FOR_CHECKSUMS = `CASE WHEN pg_catalog.current_setting('multimaster.checksums', true)
   OPERATOR(pg_catalog.<>) '' THEN ${reportSessionSql()} END`;
@@ -49,8 +49,8 @@ const REPORT_CHECKS = `multimaster.emit_message(CASE
   THEN 'pgmm:unchecked' ELSE 'pgmm:checked' END, '')::pg_catalog.text`;
 
 /**
- * Records that a statement may skip foreign key checks. The other nodes are informed only at COMMIT, because a query at
- * this point would take a snapshot.
+ * Records that a statement may skip foreign key checks. The other nodes are informed only at COMMIT. Informing them
+ * takes a query, which at this point could make the transaction take its snapshot too early.
  */
 export function recordSkippedChecks({ transaction }: Context): void {
   transaction.mark('may skip checks');
@@ -94,15 +94,18 @@ export function reportBeforeChange(context: Context, message: Buffer): void {
   reportSessionState(context, 'simple', ofChecks, ofSession);
 }
 
-/** Sends the other nodes the session's settings before a RESET ALL, in a Query that runs statement by statement. */
+/**
+ * Sends the session's settings to the other nodes before a RESET ALL discards them. Called by `Script`, which runs the
+ * statements of a Query one at a time.
+ */
 export function reportBeforeReset(context: Context, kind: StatementKind): void {
   if (resetsAll(kind) && context.link.status === 'T' && context.transaction.hasRun)
     reportSessionState(context, 'simple', true, true);
 }
 
 /**
- * If the transaction has written, reports to the other nodes whether foreign keys were checked (`ofChecks`), and the
- * session's settings (`ofSession`).
+ * Reports the session's state to the other nodes, if the transaction has written. `ofChecks` includes whether foreign
+ * keys were checked, and `ofSession` includes the session's settings.
  */
 function reportSessionState(context: Context, style: Style, ofChecks: boolean, ofSession: boolean): void {
   const session = ofSession ? settingsExpression(context) : undefined;

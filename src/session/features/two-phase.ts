@@ -79,8 +79,9 @@ export function* finishPrepared(context: Context, style: Style, { name, tag }: F
   yield* answered(query);
   if (query.failed !== undefined) return query.failed;
   const [hexName, hexRole, superuser, level] = query.rows[0];
-  // The session may have lost a conflict just as the query above finished. Wait for the proxy's cancel request, and
-  // clear the abort: no transaction is open, so there is nothing to roll back.
+  // The session may have lost a conflict just as the query above finished, in which case the proxy is cancelling that
+  // query. Wait for the cancel request to complete, so that it cannot hit a later statement. Then clear the abort: no
+  // transaction is open, so there is nothing to roll back.
   yield* awaitOwnCancel(context);
   context.phase.abortEnded();
   context.phase.beginCommit();

@@ -24,7 +24,8 @@ export function staysUnprepared(
 ): boolean {
   if (gate !== undefined) return true;
   if (transaction.clientPrepared !== undefined) return false;
-  // The mark and `mayNotPrepare` can be false positives. So if an unprepared commit is impossible, try PREPARE anyway.
+  // Both the 'unpreparable' mark and `mayNotPrepare` only predict that PREPARE will fail, and can be wrong. So if an
+  // unprepared commit is impossible, try PREPARE anyway.
   return (
     (transaction.isMarked('unpreparable') || mayNotPrepare) &&
     !isSerializable &&
@@ -142,8 +143,9 @@ export class UnpreparedInSession implements UnpreparedTransaction {
   }
 
   /**
-   * Commits under the committer's replication origin, and returns whether the transaction has committed. The server is
-   * asked for the transaction's status, because a procedure's error does not show whether its COMMIT took effect.
+   * Commits under the committer's replication origin, and returns whether the transaction has committed. If the COMMIT
+   * runs inside a stored procedure, an error does not show whether it took effect. So the transaction's status is
+   * queried afterwards.
    */
   *#commit({ name, position, time, seal }: LentOrigin): Coroutine<boolean> {
     const [context, style] = [this.#context, this.#style];
@@ -163,5 +165,8 @@ export class UnpreparedInSession implements UnpreparedTransaction {
   }
 }
 
-/** release_origin() may need several attempts, because the client's statement_timeout applies again after COMMIT. */
+/**
+ * The maximum number of calls of release_origin(). It runs after COMMIT, when the client's statement_timeout applies
+ * again and can cancel it.
+ */
 const RELEASE_TRIES = 3;

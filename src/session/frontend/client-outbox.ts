@@ -24,7 +24,10 @@ export class ClientOutbox extends Outbox {
   /** Called for each notice that the server sends. */
   onNotice: (() => void) | undefined;
 
-  /** Starts to buffer the output. Beyond `limit` bytes, it is sent and buffering stops. Call only between messages. */
+  /**
+   * Starts to buffer the output. If the buffer exceeds `limit` bytes, it is sent and buffering stops. Call this only at
+   * a message boundary.
+   */
   startBuffering(limit: number): void {
     this.#buffered = [];
     this.#available = limit;

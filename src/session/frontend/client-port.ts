@@ -18,12 +18,15 @@ export interface ClientAddress {
  */
 const LONGEST_PATH = 103;
 
-/** An event-loop iteration shorter than this, in milliseconds, is unlikely to have missed a new connection. */
+/**
+ * Before the port closes, it accepts all queued connections. The queue counts as empty once an event-loop iteration
+ * accepts none and takes less than this many milliseconds. During a longer iteration, a client may have connected.
+ */
 const SHORT_ITERATION = 0.2;
 /** Milliseconds after which the port closes even though clients keep connecting. */
 const CLOSE_LIMIT = 500;
 
-/** The sockets on which the proxy listens for clients. Each new connection is passed to `accept` paused. */
+/** The sockets on which the proxy listens for clients. `accept` receives each new connection as a paused socket. */
 export class ClientPort {
   readonly #accept: (socket: Socket) => void;
   readonly #servers: Server[] = [];

@@ -29,8 +29,9 @@ export class ClientTls {
       secured.on('error', () => secured.destroy()).once('secure', () => done(secured));
       return;
     }
-    // Only a tls.Server reports whether a client certificate is valid. A separate server for each client prevents TLS
-    // session resumption, so every connection presents its certificate, as PostgreSQL also requires.
+    // Use a tls.Server, because a bare TLSSocket does not report whether the client's certificate is valid. Each client
+    // gets its own server, which prevents TLS session resumption. Every connection must then present its certificate,
+    // as with PostgreSQL.
     createServer({ ...this.#options, requestCert: true, rejectUnauthorized: false, ALPNProtocols: [ALPN] })
       .once('secureConnection', (secured) => done(secured.on('error', () => secured.destroy())))
       .once('tlsClientError', () => socket.destroy())

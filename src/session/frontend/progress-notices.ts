@@ -4,9 +4,9 @@ import type { ClientOutbox } from './client-outbox.ts';
 const NOTICE_DELAY = 1000;
 
 /**
- * Sends a statement's notices early, while the rest of its reply is buffered for a possible retry. The notices of a
- * long statement report its progress, and would be useless at its end. A retry omits its nth notice if that equals the
- * nth notice that the client already has.
+ * Sends a statement's notices early, even though the rest of its reply is buffered for a possible retry. The notices of
+ * a long statement report its progress, and would be useless at its end. A retry may raise the same notices again, so a
+ * notice is omitted if the client has already received it at the same position.
  */
 export class ProgressNotices {
   readonly #client: ClientOutbox;
@@ -17,7 +17,10 @@ export class ProgressNotices {
   #delay: number;
   #timer: NodeJS.Timeout | undefined;
 
-  /** `retries` says whether conflicts are retried. If not, a second attempt is so rare that notices are not delayed. */
+  /**
+   * `retries` says whether the proxy retries after a conflict. Notices are delayed only in that case, because a
+   * statement otherwise rarely runs twice.
+   */
   constructor(client: ClientOutbox, retries: boolean, wake: () => void) {
     this.#client = client;
     this.#wake = wake;

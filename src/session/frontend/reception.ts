@@ -59,7 +59,7 @@ export interface ReceptionOptions {
   readonly server: ServerAddress;
   /**
    * Finds the key that identifies a database in the decision log, or undefined if the cluster does not replicate that
-   * database. Rejects with the error for the client.
+   * database. If the promise rejects, the client is refused.
    */
   readonly databases: { find(name: string): Promise<string | undefined> };
   readonly accessCheck: Pick<AccessCheck, 'check'>;
@@ -72,7 +72,7 @@ export interface ReceptionOptions {
   readonly registry: VictimRegistry;
   /**
    * Returns the catalog data needed to classify a database's statements, such as the names of functions that may write.
-   * A change replaces the object.
+   * The returned object is never modified: after the data has changed, the call returns a new object.
    */
   readonly safety: (database: string) => SafetyNames;
   /** The limits may change at any time. New values apply to clients that connect afterwards. */
@@ -323,7 +323,8 @@ export class Reception {
       maxInput: this.#limits.maxInput,
       statementRetries: this.#limits.statementRetries,
       onKey: ({ pid, key }) => {
-        // The proxy may already have refused the client at AuthenticationOk, which can arrive together with this key.
+        // The session may already have ended. The proxy can refuse a client on receiving AuthenticationOk, and
+        // BackendKeyData can arrive in the same read.
         if (!this.#sessions.has(session)) return;
         this.#keys.set(keyOf(pid, key), session);
         registry.add(pid, session.engine);
@@ -369,7 +370,8 @@ export class Reception {
   }
 
   /**
-   * Releases the classifiers of dropped databases. In a worker, calling `safety` also frees their cached catalog data.
+   * Releases the classifiers of dropped databases. In a worker, the call of `options.safety` has a side effect: it
+   * frees the cached catalog data of a dropped database.
    */
   #releaseClassifiers(): void {
     for (const [database, classifier] of this.#classifiers) {

@@ -127,8 +127,9 @@ const AUTHENTICATION_SASL = 10;
 const CHANNEL_BINDING = 'SCRAM-SHA-256-PLUS';
 
 /**
- * Removes the channel binding mechanism from an AuthenticationSASL message, for a client that has not seen PostgreSQL's
- * certificate. Returns the same buffer if there is nothing to remove.
+ * Removes the channel binding mechanism from an AuthenticationSASL message. Channel binding cannot work unless the
+ * client's TLS connection to the proxy uses PostgreSQL's certificate. Returns the same buffer if there is nothing to
+ * remove.
  */
 export function withoutChannelBinding(message: Buffer): Buffer {
   if (message.length < 10 || message.readInt32BE(5) !== AUTHENTICATION_SASL) return message;

@@ -165,8 +165,8 @@ export class BatchExecutor {
     const bind = context.backend.statements.bindMessageOf(portal);
     if (!(yield* this.#sender.awaitReplies())) return true;
     const call = yield* examineCall(context, 'extended', { sql: textOf(prepared).bytes, kind: prepared.kind });
-    // With a gate, the procedure's last transaction must end when the call returns. If more statements follow before
-    // the Sync, PostgreSQL would keep that transaction open for them, so a gate cannot be used.
+    // A gate works only if the procedure's last transaction ends when the call returns. That rules out a pipeline with
+    // more statements before its Sync, because PostgreSQL would keep the transaction open for them.
     if (call === undefined || (yield* continuesPipeline(context))) return false;
     this.#sender.sendBuffered();
     yield* rollBack(context, 'extended');
@@ -202,7 +202,8 @@ export class BatchExecutor {
     const refusal = kind.type === 'write' && kind.certain ? context.commits.refusal() : undefined;
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
     context.hooks.count('wrapped');
-    // The later statements of a pipeline are not known yet, so assume that they create a temporary table.
+    // Create the temporary schema before BEGIN if the transaction may need it. The later statements of a pipeline are
+    // not known yet, so assume that they do.
     openIfNeeded(context, 'extended', isTemporary(kind) || !executesOnce(context));
     if (mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
     this.#sender.begin = context.injectBegin('extended');
@@ -381,7 +382,10 @@ export class BatchExecutor {
   }
 }
 
-/** Returns the text of a prepared statement. Throws unless its kind is one whose text is kept, such as DDL. */
+/**
+ * Returns the text of a prepared statement. The text is kept only for some kinds of statement, such as DDL. Throws for
+ * the other kinds.
+ */
 function textOf({ kind, text }: Prepared): ClientText {
   if (text === undefined) throw new Error(`the text of a statement of type "${kind.type}" was not kept`);
   return text;

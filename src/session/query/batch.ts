@@ -36,12 +36,12 @@ export class Batch {
   readonly #sender: BatchSender;
   readonly #executor: BatchExecutor;
   #over = false;
-  /** True while the batch has only prepared, described and closed statements. */
+  /** True as long as the batch has done nothing but prepare, describe or close statements. */
   #hasOnlyPrepared: boolean;
 
   /**
-   * `open` is given if the dispatcher has already forwarded the first messages of this batch, and tracks their replies.
-   * `recorded` receives every message, so that the batch can be retried.
+   * If the dispatcher has already forwarded the first messages of this batch, `open` is the segment that tracks their
+   * replies. `recorded` receives every message, so that the batch can be retried.
    */
   constructor(context: Context, open: Segment | undefined, repetition?: Repetition, recorded?: RecordedBatch) {
     this.#context = context;
@@ -69,7 +69,10 @@ export class Batch {
     this.#block.syncWithServer();
   }
 
-  /** Runs the batch. With `current`, its first message is the one that the caller has already read from the stream. */
+  /**
+   * Runs the batch. If `current` is true, the batch begins with the message that the caller has already read from the
+   * stream.
+   */
   *run(current: boolean): Coroutine {
     const { stream } = this.#context;
     if (this.#sender.segment === undefined) yield* settled(this.#context);
@@ -203,8 +206,8 @@ export class Batch {
     const context = this.#context;
     const lost = context.phase.aborted;
     if (this.#block.state === 'none' || lost === undefined) {
-      // Leave the phase `aborted` first, which stops the proxy's cancel requests. They would otherwise continue until
-      // ReadyForQuery, and the client may not have sent its Sync yet.
+      // End the `aborted` phase before waiting for the proxy's cancel requests. In that phase they are repeated until
+      // ReadyForQuery, which cannot arrive if the client has not sent its Sync yet.
       context.phase.abortEnded();
       yield* awaitOwnCancel(context);
       return;
@@ -234,8 +237,9 @@ export class Batch {
 }
 
 /**
- * Whether a commit's error comes from the client's own constraints or triggers. Only then does the client get the
- * statement's CommandComplete before the error. In other cases it might mistake that message for success.
+ * Whether a commit failed because of the client's own constraints or triggers. Only in that case does the client get
+ * the last statement's CommandComplete before the error, as in PostgreSQL. For other errors, CommandComplete is
+ * dropped, because the client might mistake it for success.
  */
 const isViolation = (error: Buffer): boolean => /^(2[23]|42|P0)/.test(readSqlState(error));
 

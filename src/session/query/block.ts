@@ -54,7 +54,10 @@ export type Forward = () => void;
 export interface LockSteps {
   readonly forward: Forward;
   readonly queryKeys: () => InjectedSegment;
-  /** Runs the statement so that the lock calls whose numbers are in `denied` return false. */
+  /**
+   * Runs the statement with each denied advisory lock call replaced by `false`. `denied` contains the positions of
+   * those calls among the statement's lock calls.
+   */
   readonly runWithout: (denied: ReadonlySet<number>) => Coroutine;
 }
 
@@ -158,7 +161,8 @@ export class Block {
     const context = this.#context;
     const protocol = this.#protocol;
     if (this.state !== 'implicit') {
-      // Wait for earlier statements, because the chained transaction's modes depend on whether any has failed.
+      // Before ROLLBACK AND CHAIN, wait for the replies to earlier statements. The modes of the next transaction depend
+      // on whether one of those statements has failed.
       if (chain && this.state === 'explicit' && !(yield* protocol.awaitReplies())) return;
       return yield* this.#leaveToServer(forward);
     }
@@ -236,7 +240,10 @@ export class Block {
     else protocol.fail(error);
   }
 
-  /** Runs a statement whose text names its advisory locks. The locks are acquired from the cluster first. */
+  /**
+   * Runs a statement that takes advisory locks whose keys can be computed before it runs. The locks are acquired from
+   * the cluster first.
+   */
   *lock(statement: LockStatement, steps: LockSteps): Coroutine {
     const context = this.#context;
     const protocol = this.#protocol;
@@ -279,8 +286,9 @@ export class Block {
   }
 
   /**
-   * Runs a query that reads default_transaction_read_only. The proxy keeps that setting on, but the query must see the
-   * client's value. SET LOCAL applies that value, so that later autocommit reads still cannot write.
+   * Runs a query that reads default_transaction_read_only. The proxy keeps that setting on, so that an autocommit
+   * statement that it treats as a read cannot write. This query must see the client's own value, so SET LOCAL applies
+   * that value temporarily.
    */
   *withClientsDefault(run: Coroutine): Coroutine {
     const { link } = this.#context;

@@ -10,8 +10,9 @@ import { retry, type Retryable } from './retry.ts';
  */
 const RETRYABLE_ERRORS = new Set(['40001', '40P01']);
 /**
- * The maximum number of retries after a statement has used up this node's sequence block. They do not count as retries
- * after conflicts. Few are needed, because the next block is as large as the failed attempt required.
+ * The maximum number of retries after a statement has used up this node's sequence block. They are counted separately
+ * from retries after conflicts. Few are needed, because the size of the next block is based on how many values the
+ * failed attempt needed.
  */
 const MAX_SEQUENCE_RETRIES = 3;
 /**
@@ -84,7 +85,8 @@ class BufferedStatement implements Retryable {
   /** Counts a retry against the limit for this kind of failure. Returns false if none is left. */
   *#takeRetry(sqlstate: string): Coroutine<boolean> {
     const advisory = this.#context.advisoryIfUsed;
-    // Session-level advisory locks survive the rollback, so a further attempt may run into the same deadlock.
+    // Give up at the second deadlock if the session holds advisory locks. Session-level locks survive the rollback, so
+    // every retry could run into the same deadlock.
     if (sqlstate === '40P01' && this.#hasDeadlocked && advisory?.any === true) return false;
     this.#hasDeadlocked ||= sqlstate === '40P01';
     const lostLock = advisory?.takeUndone() === true || this.#alwaysRetries();

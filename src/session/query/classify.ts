@@ -192,9 +192,9 @@ const MISREAD = refused(
 );
 
 /**
- * Whether the proxy would run a corrupted version of the statement. Before parsing, `readable` masks the bytes that the
- * parser would misread. That does harm if the proxy reuses the parsed text: in a rewritten statement, or as the name of
- * a prepared transaction.
+ * Whether the proxy would run a corrupted version of the statement. Before parsing, `readable` replaces the bytes that
+ * the parser would misread. The altered text is a problem only if the proxy reuses it: in a rewritten statement, or as
+ * the name of a prepared transaction.
  */
 function isMisread({ link }: ClassifyState, { kind, start, end }: Statement, text: Buffer): boolean {
   if (rewriteOf(kind) === undefined && kind.type !== 'prepare-transaction' && kind.type !== 'finish-prepared')
@@ -204,8 +204,8 @@ function isMisread({ link }: ClassifyState, { kind, start, end }: Statement, tex
 }
 
 /**
- * Returns false for an EXECUTE of a statement that needs special handling by the proxy. EXECUTE can name a statement
- * that was prepared with a Parse message, and PostgreSQL allows any statement there, even COMMIT.
+ * Returns false for an EXECUTE of a statement that needs special handling by the proxy. PREPARE accepts only queries,
+ * but EXECUTE can also run a statement from a Parse message, which can be anything, even COMMIT.
  */
 function isExecutable(state: ClassifyState, { executes }: Statement): boolean {
   if (executes === undefined) return true;

@@ -62,7 +62,10 @@ export type Dispatched = 'passed' | 'wait' | Coroutine;
 export class Dispatcher {
   readonly #context: Context;
   readonly #retryBytes: number;
-  /** True if the backend already has the cluster data, as for multimaster.nodes, that the next request reads. */
+  /**
+   * Views such as multimaster.nodes show data that the proxy must first store in the backend. True if that has already
+   * been done for the next request.
+   */
   #answered = false;
   /** True if the next request has already waited until this node is as current as multimaster.read_level requires. */
   #hasAwaitedReadLevel = false;
@@ -85,8 +88,9 @@ export class Dispatcher {
     if (type === undefined) return 'wait';
     if (this.#context.phase.mustFailBlock && executesStatement(this.#context, type)) return failDoomed(this.#context);
     if (link.open === undefined && isStatement(type)) {
-      // An unanswered Parse may have reused the name of a statement such as COMMIT. Wait for its result: if it fails,
-      // the server skips messages only up to the Sync, and this request could then execute the old statement.
+      // An unanswered Parse may have reused the name of a prepared statement such as COMMIT. If that Parse fails, the
+      // name keeps its old meaning, and this request still runs because it comes after the Sync. Wait for the result,
+      // to know which statement the request would execute.
       if (link.queue.length > 0 && this.#context.backend.statements.isAmbiguous) return 'wait';
       const refusal = link.status === 'E' ? undefined : this.#context.commits.readRefusal();
       if (refusal !== undefined) return this.refuse(refusal);
@@ -176,7 +180,8 @@ export class Dispatcher {
   }
 
   /**
-   * Fails the client's next statement. Resets the flags for its completed waits, so that no other statement skips them.
+   * Fails the client's next statement. Also clears the flags that record which waits that statement has completed.
+   * Otherwise the following statement would skip those waits.
    */
   refuse(error: PgError): Coroutine {
     this.#hasAwaitedReadLevel = this.#answered = false;
@@ -255,7 +260,8 @@ export class Dispatcher {
   }
 
   /**
-   * Requests the scopes, or the whole lease, for a statement in a transaction block. Returns true if it has to wait.
+   * Requests what a statement in a transaction block needs from the write lease: either its scopes, or that this node
+   * become the lease holder. Returns true if the statement has to wait.
    */
   #lacksLease(demand: Demand): boolean {
     return !takeLease(this.#context, demand, routeLease(this.#context, demand));
@@ -464,8 +470,8 @@ export class Dispatcher {
     const { stream } = context;
     const { statements } = context.backend;
     const { bytes, start, end } = stream;
-    // An earlier statement before the Sync has changed a setting such as multimaster.read_level, so this message may
-    // have to wait for more current data.
+    // A statement earlier in this batch may have changed a setting such as multimaster.read_level. This message may
+    // then have to wait until this node has committed more of the log, which `Batch` handles.
     if (context.reads.changed && context.link.open !== undefined)
       return new Batch(context, context.link.open).run(true);
     switch (type) {

@@ -67,7 +67,10 @@ export function* abortBlock(context: Context, error: PgError): Coroutine {
   yield* replaceWithFailedBlock(context);
 }
 
-/** Fails the empty transaction that the proxy opened after it rolled back the loser of a conflict. */
+/**
+ * When a client's transaction loses a conflict, the proxy rolls it back and opens an empty transaction in its place.
+ * This function puts that empty transaction into the failed state.
+ */
 export function* failDoomed(context: Context): Coroutine {
   if (!context.phase.mustFailBlock) return;
   context.phase.blockFailed();

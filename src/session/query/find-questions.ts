@@ -16,8 +16,9 @@ const GID = /pgmm:[a-z0-9_-]+:\d+:[0-9a-z]+:[0-9a-z]+:[0-9a-z]+/g;
 export const SEARCHED_BYTES = 64 * 1024;
 
 /**
- * The cluster data that the client's next request reads, for example through multimaster.outcome() or
- * multimaster.nodes. Only the proxy has this data, and features/questions.ts supplies it to the backend.
+ * Describes which information about the cluster the client's next request needs, for example because it uses
+ * multimaster.outcome() or multimaster.nodes. Only the proxy has this information, and features/questions.ts supplies
+ * it to the backend.
  */
 export interface Questions {
   /**
@@ -59,8 +60,9 @@ export function findQuestions({ stream, backend }: Context): Questions | undefin
         if (asksProxy(bytes, start, end)) scan(bytes, start, end);
         return false;
       case Frontend.bind:
-        // The statement may have been prepared in an earlier request, so its text is not at hand. If it uses any of the
-        // proxy's functions or views, assume that it also reads the monitoring views.
+        // The statement may have been prepared in an earlier request, so its text is not available here. Its
+        // `asksProxy` flag shows only that it uses some function or view of the proxy. If the flag is set, assume that
+        // the statement reads the monitoring views.
         if (names === undefined) {
           const name = readBind(bytes, start, end)?.statement ?? '';
           const statement = backend.statements.find(name);

@@ -63,7 +63,8 @@ function register(
   { kind, text, locks, query, setsReads }: ParsedText,
 ): RegisteredParse {
   const { name, nameEnd, textStart, textEnd } = fields;
-  // Keep the rewritten text of a schema statement, because the other nodes must run the same text as this one.
+  // If the proxy has rewritten a schema statement, keep the rewritten text. The other nodes must run the same text as
+  // this node.
   const kept = kind.type === 'ddl' ? (kind.instead?.sql ?? text) : text;
   const needsText = kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) || concernsSession(kind);
   // Avoid spread syntax here: V8 would create a hidden class per object, and some clients send a Parse for every query.

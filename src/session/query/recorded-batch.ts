@@ -8,8 +8,9 @@ import { InjectedSegment } from '../backend/segments.ts';
 const STATEMENT = 0x53; // 'S': a Close of a statement, not of a portal
 
 /**
- * Stores a client's extended-protocol messages up to a Sync, so that they can be retried. A retry requires a single
- * Execute, of a statement that is safe to run again. A Flush rules it out, because replies can then not be withheld.
+ * Stores a client's extended-protocol messages up to a Sync, so that they can be retried. A batch can be retried only
+ * if it has exactly one Execute, and the statement is safe to run again. It must also have no Flush, because a Flush
+ * forces the proxy to send the replies at once.
  */
 export class RecordedBatch {
   readonly #context: Context;
@@ -32,8 +33,8 @@ export class RecordedBatch {
     if (this.#isAbandoned) return;
     this.#messages.push(bytes.subarray(start, end));
     this.#length += end - start;
-    // After an error the Bind may have been skipped too, so the statement of an Execute is unknown. Accept the Execute;
-    // the next attempt checks whether its statement may be retried.
+    // If an Execute is skipped after an error, its Bind may have been skipped too, and then its statement is unknown.
+    // Accept the Execute anyway. The next attempt will check whether the statement may be retried.
     const isAllowed =
       (isSkipped && type === Frontend.execute && !this.#executed) || this.#allows(type, bytes, start, end);
     if (this.#length <= this.#context.retryBytes && isAllowed) return;
@@ -75,7 +76,8 @@ export class RecordedBatch {
         return first && repeatable;
       }
       case Frontend.close:
-        // After a Bind, a Close may remove the very statement that a retry would have to bind again.
+        // A batch that closes a prepared statement after a Bind cannot be retried, because the retry may have to bind
+        // the closed statement again.
         return !this.#bound || bytes[start + 5] !== STATEMENT;
       case Frontend.describe:
       case Frontend.sync:

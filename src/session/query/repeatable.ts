@@ -32,8 +32,8 @@ export const textAllowsRetry = (context: Context, bytes: Buffer, start: number, 
   end - start <= context.retryBytes && !OTHER_CONNECTION.test(bytes.toString('latin1', start, end));
 
 /**
- * Whether a single query may be retried after a conflict. Side effects inside functions are not visible in the text.
- * They happen once per attempt, as they would if the client retried.
+ * Whether a single query may be retried after a conflict. Only its text is checked for side effects that survive a
+ * rollback. If a called function has such effects, they happen once per attempt, as they would if the client retried.
  */
 export function isRepeatable(context: Context, bytes: Buffer, start: number, end: number): boolean {
   if (!mayRepeat(context) || end - start > context.retryBytes) return false;

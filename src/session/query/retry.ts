@@ -3,7 +3,10 @@ import { awaitOwnCancel } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { waitFor } from '../wait.ts';
 
-/** A statement that is alone in an implicit transaction, and whose failed attempts the client does not see. */
+/**
+ * A statement that the proxy can retry without the client seeing the failed attempts. It must be the only statement of
+ * an implicit transaction.
+ */
 export interface Retryable {
   /** Whether retries go through the queue that limits how many of this node's sessions retry at once. */
   readonly queues: boolean;

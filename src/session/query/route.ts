@@ -49,8 +49,8 @@ export type Route =
   /** Run the write, and then check for advisory locks that its triggers have taken. */
   | { readonly type: 'locking'; readonly write: Plain }
   /**
-   * Let the server parse the text but not run it, because it may contain transaction control that the proxy cannot
-   * parse.
+   * Let the server parse the text without running it. The proxy could not parse the text, which may hide a COMMIT or
+   * other transaction control.
    */
   | { readonly type: 'check' }
   | { readonly type: 'refuse'; readonly error: PgError };
@@ -88,8 +88,8 @@ export function routeQuery(state: RouteState, query: Classified): Route {
     case 'several': {
       const { statements } = query;
       if (statements.some(makesSerializable)) return { type: 'serializable', statements };
-      // Schema statements are retried too, because migration tools send several in one Query, and may run on two nodes
-      // at once.
+      // Allow a retry after a conflict even if the Query has schema statements. Migration tools send several of them in
+      // one Query, and two such tools may run on different nodes at once.
       const isTransaction = statements.every((one) => !one.setsReads && (one.query || one.kind.type === 'ddl'));
       return script(statements, !inBlock && isTransaction ? 'if repeatable' : 'never');
     }
@@ -146,7 +146,7 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
     case 'prepare-transaction':
       return script([statement]);
     default:
-      // In a failed block PostgreSQL refuses everything else itself.
+      // In a failed transaction block, any other statement can be forwarded, because PostgreSQL will refuse it.
       return state.link.status === 'T' ? script([statement]) : PASS;
   }
 }
@@ -186,9 +186,9 @@ export function routeLease(
   if (!usesLease) return 'nothing';
   const need = commits.lease.claims !== undefined ? 'scopes' : mayAsk ? 'whole' : 'nothing';
   if (locksTables(kind)) return need;
-  // A statement may skip the lease only if it can be retried, which is impossible once its result overflows the reply
-  // buffer. Expect that after an earlier overflow, and for a locking statement such as SELECT FOR UPDATE on a queue
-  // table, which may return many rows.
+  // A statement may skip the lease only if the proxy can retry it. A retry is impossible once the result has overflowed
+  // the reply buffer. An overflow is likely if the session has had one before, or if the statement takes locks: SELECT
+  // FOR UPDATE on a queue table, for example, may return many rows.
   const mayReturnMuch = need === 'scopes' && (demand.locks || context.client.hasOverflowed);
   if (isOptimistic && !isSerializable && kind.tables === undefined && !mayReturnMuch) return 'nothing';
   return writes || (inBlock && (readsBeforeMigration(context, kind) || takesDeferredLocks(context, kind)))
@@ -204,9 +204,9 @@ function mayWrite({ transaction, link }: Context, { kind, locks }: Demand): bool
 }
 
 /**
- * Whether a read in a transaction block must wait for the lease because this database has a migration in progress.
- * Otherwise the transaction could read a table and then be unable to write to it, because the migration has locked it
- * on another node in between.
+ * Whether a read in a transaction block must wait for the lease, because a migration is in progress in this database.
+ * Without the wait, the transaction could read a table just before the migration locks it on another node. It would
+ * then be unable to write to that table.
  */
 function readsBeforeMigration({ commits, database, transaction, link }: Context, kind: StatementKind): boolean {
   if (commits.lease.migrations?.databases.includes(database) !== true) return false;
@@ -273,7 +273,7 @@ export function needsSettingsReport({ classifier, transaction }: RouteState, { k
   );
 }
 
-/** True if a statement may run a trigger or function that takes advisory locks, whatever its text says. */
+/** True if even a statement that does not mention advisory locks may take them, through a trigger or function. */
 export const mayTakeHiddenLocks = ({ classifier, link, queriesMayLock }: RouteState): boolean =>
   (classifier.hidesAdvisoryLocks || queriesMayLock === true) && !link.clientReadOnly;
 

@@ -343,8 +343,8 @@ export class Script {
   *#begin(readWrite: string, unchanged: string): Coroutine {
     const segment = this.#context.clientSegment();
     if (this.#block.state === 'implicit') segment.suppressed = IN_TRANSACTION;
-    // The proxy normally adds READ WRITE to BEGIN, because the backend's default is read-only. It does not inside a
-    // transaction block, where READ WRITE can fail once a query has run.
+    // The proxy normally adds READ WRITE to BEGIN, because the backend's default is read-only. Inside a transaction
+    // block, send BEGIN unchanged, because READ WRITE can fail once a query has run.
     yield* this.#send(
       segment,
       this.#context.link.clientReadOnly || this.#block.state !== 'none' ? unchanged : readWrite,

@@ -15,10 +15,11 @@ interface ForwardableBatch {
 }
 
 /**
- * Scans an extended-protocol batch outside a block, before any of it is sent. Returns:
+ * Scans an extended-protocol batch outside a transaction block, before any of it is sent. Returns:
  * - the batch, if it has arrived up to its Sync and runs only reads and session-local statements;
  * - 'wait', if the Sync has yet to arrive and fewer than `limit` bytes are buffered;
- * - 'attend', if `Batch` must handle it. That includes a Flush, after which the client waits for replies.
+ * - 'attend', if the class `Batch` must handle the messages. This includes any batch with a Flush, because the client
+ *   may wait for replies before it sends the Sync.
  */
 function batch(context: Context, limit: number): ForwardableBatch | 'wait' | 'attend' {
   const { stream, link } = context;
@@ -53,7 +54,8 @@ function isForwardable(
   end: number,
 ): boolean {
   const { statements } = context.backend;
-  // After a change of a setting such as multimaster.read_level, a message may have to wait for more current data.
+  // The batch changes a setting such as multimaster.read_level. Later messages cannot simply be forwarded, because the
+  // new value may require them to wait until this node has more current data.
   if (segment.setsReads && type !== Frontend.close) return false;
   switch (type) {
     case Frontend.parse: {

@@ -146,9 +146,9 @@ export function* withCopyData(context: Context, statement: ClientSegment): Corou
 }
 
 /**
- * Answers a Query that the proxy cannot parse and that may contain a COMMIT. A later version of PostgreSQL might accept
- * the text, so it must not run. It is sent as a Parse only, so that a real syntax error still gets PostgreSQL's
- * message.
+ * Answers a Query that the proxy cannot parse and that may contain a COMMIT. The text must not run: a PostgreSQL that
+ * is newer than the proxy's parser might accept it, and commit on this node only. The proxy sends only a Parse message,
+ * so that the client still gets PostgreSQL's own message for a real syntax error.
  */
 export function* checkOnly(context: Context, check: Buffer): Coroutine {
   yield* settled(context);

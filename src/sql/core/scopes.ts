@@ -24,7 +24,10 @@ export interface Scope {
   readonly index?: string;
   /** The conditions that select the rows or keys. If there are none, the scope is the whole table or index. */
   readonly equalities: readonly Equality[];
-  /** Whether the statement locks every row that matches: the equalities are whole unique keys, or its only filter. */
+  /**
+   * Whether the statement locks every row that matches `equalities`. That is assumed if they cover all columns of a
+   * unique key, or if the statement has no other filter.
+   */
   readonly isExact: boolean;
   /** For a scope of one row: its other unique keys, such as the email of a row selected by ID, once looked up. */
   readonly otherKeys?: readonly Equality[];
@@ -70,12 +73,13 @@ export function overlap(wanted: Scope, held: Scope): Overlap {
   if (wanted.table !== held.table || !modesConflict(wanted, held)) return Overlap.none;
   if (contradicts(wanted.equalities, held)) return Overlap.none;
   const isNested = bindsAllOf(wanted.equalities, held) || bindsAllOf(held.equalities, wanted);
-  // A row's other unique keys may have changed since they were looked up. Rule out an overlap by them only if the
-  // scopes select by different columns, such as ID and email.
+  // `otherKeys` has the row's other unique keys, which may have changed since they were looked up. So rely on them to
+  // rule out an overlap only if the scopes select by different columns, such as one by ID and one by email.
   if (!isNested && (contradicts(wanted.otherKeys, held) || contradicts(held.otherKeys, wanted))) return Overlap.none;
   if (wanted.isExact && held.isExact && (isNested || bindsAllOf(wanted.otherKeys, held))) return Overlap.certain;
-  // Inserting a key waits for a row lock only if the overlap is certain. Otherwise every DELETE would delay every
-  // INSERT. At worst the INSERT finds the old row, as if it had run before the DELETE.
+  // An INSERT of a key waits for another transaction's row lock only if the overlap is certain, which is handled above.
+  // Otherwise every DELETE would delay every INSERT. If both do concern the same key, the INSERT at worst finds the old
+  // row, as if it had run before the DELETE.
   if (wanted.mode === 'key' && held.mode !== 'key') return Overlap.none;
   return wanted.isWeak === true || held.isWeak === true ? Overlap.weak : Overlap.possible;
 }
@@ -96,7 +100,8 @@ export function overlapOfAll(wanted: readonly Scope[], held: readonly Scope[]): 
 
 /**
  * Whether `held` includes `wanted`, so that a transaction need not request `wanted`. The whole-database scope does not
- * include `key` scopes: a long transaction gives up the former, but must keep its keys.
+ * include `key` scopes. A long transaction gives up the whole-database scope once stand-ins hold its locks. Stand-ins
+ * cannot protect new keys, so those need scopes of their own.
  */
 export function covers(held: Scope, wanted: Scope): boolean {
   if (wanted.mode === 'use') return true;

@@ -28,7 +28,8 @@ export interface StatementSource {
 
 const MAX_SHAPES = 1000;
 /**
- * The size, in characters, of a scope plan plus its SQL text above which the plan goes into a separate, smaller cache.
+ * A scope plan goes into a separate cache with fewer entries if the plan and its SQL text together exceed this many
+ * characters.
  */
 const LARGE_PLAN = 16 * 1024;
 const MAX_LARGE_PLANS = 64;
@@ -77,7 +78,10 @@ export class ScopeAnalyzer {
     return lookupOf(this.#database.tables, scope);
   }
 
-  /** Separates a long text from its constants. The result is cached: Parse, Bind, Execute and each retry need it. */
+  /**
+   * Splits a long SQL text into its constants and the text around them. The result is cached, because Parse, Bind,
+   * Execute and each retry all need it.
+   */
   #longShape(text: Buffer, reading: LexicalSettings): Shape | undefined {
     if (text.length > MAX_SCANNED) return undefined;
     const known = this.#longShapes.get(text.buffer);
@@ -98,7 +102,8 @@ export class ScopeAnalyzer {
     const plan = statements && planOf(statements, this.#database);
     if (plan === undefined) return undefined;
     const plans = shape.length + plan.size > LARGE_PLAN ? this.#largePlans : this.#plans;
-    // The key is a copy, because a slice of a string keeps the whole string in memory.
+    // Build the key from `bytes`, not `shape`. `shape` may be a slice of a larger string, which it would keep in
+    // memory.
     plans.set(charset + bytes.toString('latin1'), plan);
     return plan;
   }

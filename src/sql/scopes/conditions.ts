@@ -11,9 +11,9 @@ export interface Selection {
   /**
    * How well `values` describes the selected rows:
    *
-   * - `complete`: the values are the only conditions.
-   * - `partial`: there are further conditions, but a row whose whole unique key is listed counts as selected.
-   * - `loose`: the values are only an upper bound, even if they list a whole unique key.
+   * - `complete`: the statement has no conditions besides `values`.
+   * - `partial`: it has further conditions. If `values` gives a whole unique key, that row still counts as selected.
+   * - `loose`: a row that matches `values` may not be selected, even if `values` gives a whole unique key.
    */
   readonly fit: 'complete' | 'partial' | 'loose';
 }

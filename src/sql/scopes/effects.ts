@@ -27,7 +27,8 @@ export interface Manner {
   readonly isAmbiguous?: boolean;
   readonly isDeferred?: boolean;
   /**
-   * With `isAmbiguous`: the OID of the table being considered. Set only if the client wrote the name, not a routine.
+   * An ambiguous table name is analyzed once for each table that it may mean, and this is the current candidate's OID.
+   * Undefined if the name is not ambiguous, or if it appears in a routine's body instead of the client's statement.
    */
   readonly target?: number;
   /** The statement's NOWAIT or SKIP LOCKED option. It applies only to row locks on `table`. */
@@ -40,7 +41,10 @@ export interface Conflict {
   readonly changes: ((excluded: Row) => Row) | undefined;
 }
 
-/** A pseudo-column whose value is the schema, to distinguish tables of the same name. No real column name is empty. */
+/**
+ * The name of a pseudo-column in a scope's conditions. Its value is the table's schema, which distinguishes tables of
+ * the same name. The empty name cannot clash with a real column.
+ */
 export const SCHEMA_COLUMN = '';
 
 export const uncertain = (manner: Manner): Manner => ({ ...manner, isUncertain: true });
@@ -54,7 +58,10 @@ const isFresh = (key: Key, row: Row): boolean => key.columns.some((name) => row.
 const across = (table: Table, row: Row, from: readonly string[], to: readonly string[]): Row =>
   new Map(to.map((name, at) => [name, cast(row.get(from[at]) ?? UNKNOWN, table.columns.get(from[at])?.kind)]));
 
-/** Collects what PostgreSQL locks for operations on tables, through keys, foreign keys, views and triggers. */
+/**
+ * Collects the locks that PostgreSQL takes for operations on tables. Includes the indirect locks that result from
+ * unique keys, foreign keys, views and triggers.
+ */
 export class Effects {
   readonly budget = new Budget();
   readonly plan = new Plan(this.budget);

@@ -8,7 +8,8 @@ import type { Values } from './values.ts';
 export interface StatementScope extends Scope {
   /**
    * Set if several schemas have a table of this name, and the client's statement names it directly rather than through
-   * a routine or view. PostgreSQL then checks the client's own privileges on the table.
+   * a routine or view. PostgreSQL then checks the client's own privileges, so the scope can be narrowed to the schemas
+   * in which the client may use the table (privileges.ts).
    */
   readonly isDirect?: boolean;
 }
@@ -31,7 +32,10 @@ const LARGEST_PLAN = 512 * 1024;
 /** Represents NULL under NULLS NOT DISTINCT. No real value in a scope equals it, because none ends with a space. */
 const NULL_VALUE = 'NULL ';
 
-/** The scopes of a statement, apart from its constants and parameters. `scopesWith` adds those for each execution. */
+/**
+ * The scopes of a statement, with placeholders for its constants and parameters. `scopesWith` fills in the values for
+ * each execution.
+ */
 export class Plan {
   writes = false;
   isUnbounded = false;
@@ -84,7 +88,8 @@ function known(values: Values, term: Term, nullsAreEqual: boolean): string[] | u
 function merged(template: Template, tuples: readonly Tuple[]): Scope[] {
   if (tuples.length < 2) return tuples.map((tuple) => filled(template, tuple));
   const columns = template.columns.map((_name, at) => tuples.map((tuple) => tuple[at]));
-  // Merging rows by column is exact only if they differ in at most one: (1, 2) and (3, 4) would also admit (1, 4).
+  // A merged scope has one set of values for each column. That is exact only if the rows differ in at most one column.
+  // For example, the merged scope of (1, 2) and (3, 4) also matches (1, 4).
   const isFaithful = columns.filter((column) => new Set(column.map((one) => one?.join('\0'))).size > 1).length < 2;
   if (!isFaithful && tuples.length <= MAX_SEPARATE_ROWS) return tuples.map((tuple) => filled(template, tuple));
   const union = columns.map((column) => (column.includes(undefined) ? undefined : column.flatMap((one) => one ?? [])));

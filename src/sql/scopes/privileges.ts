@@ -27,9 +27,9 @@ export class Privileges {
   }
 
   /**
-   * Restricts the scopes on tables that `user` has no privilege to lock. Such a scope loses its values and gets
-   * `isWeak`, which keeps waits short. It is not dropped, because another role's trigger, function or constraint may
-   * still take the locks.
+   * Weakens the scopes on tables that `user` has no privilege to lock. The column values are removed from such a scope,
+   * and it is marked `isWeak`, so that other transactions wait for it only briefly. The scope is still needed, because
+   * a trigger, function or constraint may take the locks under another role.
    */
   limit(scopes: readonly StatementScope[], user: string): readonly Scope[] {
     const roles = this.#memberships.get(user) ?? this.#rolesOf(user);
@@ -41,16 +41,17 @@ export class Privileges {
       if (allowed.length === named.length) return this.#forAll(scope, allowed);
       if (!isDirect || allowed.length === 0 || allowed.length > MAX_VALUES)
         return { ...withoutValues(scope), isWeak: true };
-      // Several schemas have a table of this name. Keep only those where the user has privileges: if the name resolves
-      // to another schema, PostgreSQL refuses the statement.
+      // Several schemas have a table of this name. Limit the scope to the schemas in which the user has privileges on
+      // that table. If the name resolves to any other schema, PostgreSQL refuses the statement anyway.
       const { equalities } = this.#forAll(scope, allowed);
       return { ...scope, equalities: [[SCHEMA_COLUMN, allowed.map((one) => one.schema)], ...equalities] };
     });
   }
 
   /**
-   * Removes the values from a scope that covers several tables, unless the same roles may write all of them. Otherwise
-   * a writer of one table could learn from its waits which values are being written to another table.
+   * Removes the column values from a scope that covers several tables, unless the same roles may write all of those
+   * tables. Otherwise a user who may write only one table could try different values and see which make it wait. That
+   * would reveal the values being written to another table.
    */
   #forAll(scope: Scope, tables: readonly Relation[]): Scope {
     return tables.every((one) => this.#writersOf(one) === this.#writersOf(tables[0])) ? scope : withoutValues(scope);

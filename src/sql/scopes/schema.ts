@@ -4,7 +4,7 @@ export type ValueKind = 'integer' | 'boolean' | 'uuid' | 'text';
 /** Functions that never return a value twice. */
 export const FRESH_FUNCTIONS = /^(?:nextval|gen_random_uuid|uuidv[47]|uuid_generate_v(?:1|1mc|4))$/;
 
-/** The longest text, in bytes, that the analysis parses. Nothing else runs on the thread meanwhile. */
+/** The longest text, in bytes, that the analysis parses. There is a limit because parsing blocks the event loop. */
 export const MAX_PARSED = 16 * 1024;
 
 /** The functions and relations that a stored expression or query refers to, by OID. */
@@ -32,7 +32,7 @@ export interface Key {
   readonly columns: readonly string[];
   /** The columns whose change can create a new index entry. */
   readonly inputs: readonly string[];
-  /** True if equality in `columns` is also sufficient for a conflict, unlike in a partial index. */
+  /** True if two rows with equal `columns` always conflict. False for a partial index, for example. */
   readonly isExact: boolean;
   /** True if a foreign key could reference this index. An UPDATE of its columns then locks the row FOR UPDATE. */
   readonly isReferable: boolean;
@@ -117,7 +117,10 @@ export interface LockSchema {
   /** The names of compiled functions that lock no row. */
   readonly harmlessFunctions: readonly string[];
   readonly operators: readonly (readonly [name: string, routine: number])[];
-  /** The types whose casts leave a value of the same `kind` unchanged, as `::bigint` does with an integer. */
+  /**
+   * The types for which a cast can be ignored if the value already has the type's `kind`. For example, `::bigint`
+   * leaves an integer unchanged.
+   */
   readonly types: readonly (readonly [oid: number, name: string, kind: ValueKind])[];
   /** The objects used by casts and domain constraints. */
   readonly typeUses?: Uses;

@@ -188,7 +188,7 @@ class Walker {
     else for (const { oid } of called) this.effects.call(oid, manner);
   }
 
-  /** Follows the functions that field selection can call: PostgreSQL accepts `t.f` for `f(t)`. */
+  /** Treats each field name as a possible function call, because PostgreSQL accepts `t.f` for `f(t)`. */
   #selectFields(names: readonly string[], manner: Manner): void {
     for (const name of names)
       for (const { oid, takesRow } of this.#database.routines.named(name) ?? [])

@@ -7,7 +7,10 @@ import type { ValueKind } from './schema.ts';
 /** A constant or parameter of the statement. `kind` is present if its type is known, as from a cast. */
 export type Supplied = { readonly kind?: ValueKind; readonly isArray?: boolean } & (
   | { readonly type: 'constant'; readonly text: string }
-  /** The nth literal or parameter, counted from 1. A negative number means that the literal is negated. */
+  /**
+   * `number` is the position among the statement's literals or parameters, counted from 1. A negative `number` refers
+   * to the same literal with a minus sign before it.
+   */
   | { readonly type: 'literal' | 'parameter'; readonly number: number }
 );
 
@@ -38,8 +41,8 @@ export const hasAlternatives = (term: Term): boolean =>
 
 export interface TermSource {
   /**
-   * True for a client's statement, in which ordinal numbers have replaced the constants. False for a routine's body,
-   * which has its real constants, and parameters whose values are unknown.
+   * True for a client's statement, which is analyzed with each constant replaced by its ordinal number. False for a
+   * routine's body, which keeps its real constants. The values of a routine's parameters are unknown.
    */
   readonly isShape: boolean;
   readonly budget: Budget;

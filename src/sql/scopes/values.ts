@@ -111,7 +111,8 @@ export class Values {
     if (!/^e?'/i.test(written)) return undefined;
     if (written.includes('\\') && !(this.#reading.standardStrings && written.startsWith("'"))) return undefined;
     const parts = written.slice(written.indexOf("'") + 1, -1).split("''");
-    // An undoubled quote means that the constant continues on another line, so treat its value as unknown.
+    // SQL joins quoted strings that are separated by a newline into one constant. A quote that is not doubled indicates
+    // such a constant. Treat its value as unknown.
     return parts.some((part) => part.includes("'")) ? undefined : parts.join("'");
   }
 

@@ -31,8 +31,8 @@ interface Committing {
 }
 
 /**
- * Implements `Commits` in a worker. Reads and ordinary writes need no synchronous call, which would block the whole
- * worker.
+ * Implements `Commits` in a worker by calling the core. A synchronous call blocks the whole worker, so reads and
+ * ordinary writes avoid such calls.
  */
 export class RemoteCommits implements Commits {
   readonly reads: Reads;
@@ -44,7 +44,7 @@ export class RemoteCommits implements Commits {
   readonly #committing = new Map<Gid, Committing>();
   #sequence = 0;
   #gidsLeft = 0;
-  /** The last ID assigned to a wait in the core, either before a read or before a retry. */
+  /** A counter for the IDs of requests that wait in the core until a session may read or retry. */
   #number = 0;
 
   constructor(core: ToCore, mirror: Mirror) {

@@ -5,7 +5,7 @@ import type { SafetyNames } from '../../sql/names.ts';
 import type { Readings, Report, Settings, MirroredState, ToCore } from '../calls.ts';
 import type { Stamp } from '../stamp.ts';
 
-/** A worker's cached SafetyNames for one database. */
+/** A worker's copy of the catalog facts that it needs to classify statements in one database. */
 interface CachedSafety {
   readonly number: number;
   readonly safety: SafetyNames;
@@ -40,7 +40,8 @@ export class Mirror {
   }
 
   /**
-   * Makes the next access check whether the cache is current. Must be called after input arrives, before it is handled.
+   * Marks the cache as possibly stale, so that the next read verifies it. Must be called whenever input arrives, before
+   * the input is handled.
    */
   invalidate(): void {
     this.#isChecked = false;

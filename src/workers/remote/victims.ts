@@ -15,7 +15,7 @@ export class RemoteVictims implements VictimRegistry {
   readonly #victims = new Map<number, ReportedState>();
   /**
    * The backends whose `precedence` is set, which protects them from being aborted by younger transactions. They must
-   * be polled, because an idle transaction can lose that protection through time alone.
+   * be polled, because the protection of an idle transaction can expire without any event.
    */
   readonly #withPriority = new Set<number>();
 

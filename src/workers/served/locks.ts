@@ -73,8 +73,8 @@ class ServedSession {
   }
 
   /**
-   * Whether the session certainly still holds its locks. `#isLost` is needed because the worker asks synchronously, and
-   * may get the answer before an earlier `locksLost` message.
+   * Whether the session certainly still holds its locks. A loss is reported to the worker with `locksLost`, but the
+   * reply to this synchronous call can overtake that message. So the reply must reflect `#isLost` too.
    */
   get areLocksValid(): boolean {
     return !this.#isLost && this.locks.areLocksValid;

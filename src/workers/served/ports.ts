@@ -5,7 +5,8 @@ import type { SafetyNames } from '../../sql/names.ts';
 import type { Epoch } from '../../runtime/ids.ts';
 
 /**
- * The interfaces with which the core answers its workers' calls. They extend those that sessions use without workers.
+ * The interfaces that the core uses to answer calls from workers. They extend the interfaces that sessions call
+ * directly in a proxy without workers.
  */
 export interface CorePorts extends Pick<
   ListenerOptions,

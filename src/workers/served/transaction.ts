@@ -12,7 +12,10 @@ export class ServedTransaction {
   readonly #worker: ToWorker;
   readonly #gid: Gid;
   readonly #pending: PendingCommit;
-  /** The callbacks passed to `UnpreparedTransaction.confirm`. The worker's reply names the index of the one to call. */
+  /**
+   * The callbacks passed to `UnpreparedTransaction.confirm`. The worker replies with an index into this array, which
+   * selects the callback to run.
+   */
   readonly #confirmations: (() => void)[] = [];
   readonly #onEnd: () => void;
   /** Whether the session has reported the result of PREPARE TRANSACTION. */

@@ -59,8 +59,9 @@ BEGIN
           RAISE insufficient_privilege USING MESSAGE = 'permission denied for function pg_logical_emit_message';
         END IF;
         IF starts_with($2 COLLATE "C", '{{RESERVED_PREFIX}}') THEN
-          -- Refuse a reserved prefix, except after a downgrade: an older proxy emits its own messages here, under the
-          -- role of the client. Installing that version revokes access to emit_message(), which is tested here.
+          -- Refuse a reserved prefix, unless the proxy was downgraded. An older proxy emits its own messages through
+          -- this function, under the role of the client. The test below detects a downgrade, because installing the
+          -- older version revokes public access to emit_message().
           IF has_function_privilege(
             'public', to_regprocedure('multimaster.emit_message(text, bytea)')::oid, 'EXECUTE'
           ) THEN
@@ -129,9 +130,9 @@ END
 $do$;
 
 -- @define may_emit_gid
--- Whether the logical message with the transaction's gid may be emitted: true only outside triggers. This keeps a
--- client from overriding the gid. The last such message counts, and after the session has emitted the real gid, a
--- client's code can run only in a deferred trigger.
+-- Whether the logical message with the transaction's gid may be emitted: true only outside triggers. If there are
+-- several such messages, the last one wins. A client could therefore override the gid by emitting a message after the
+-- session's. At that point, client code can run only in a deferred trigger, which this test rules out.
 pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0
 
 -- @define emit_originals

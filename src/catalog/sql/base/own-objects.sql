@@ -1,9 +1,9 @@
 -- Protects the proxy's objects by making them members of extension plpgsql. PostgreSQL then refuses to drop them, even
--- for a superuser or with CASCADE, and pg_dump omits them. No command adds a publication to an extension, but a row
--- inserted into pg_depend has the same effect.
+-- for a superuser or with CASCADE, and pg_dump omits them. ALTER EXTENSION cannot add a publication, so the proxy adds
+-- its publication by inserting a row into pg_depend.
 --
--- Members of an extension can still be altered. An event trigger refuses that, and a trigger protects each table's
--- rows.
+-- PostgreSQL still allows members of an extension to be altered. An event trigger refuses that for the proxy's objects,
+-- and a trigger on each of the proxy's tables protects the rows.
 
 -- @install
 
@@ -73,7 +73,8 @@ BEGIN
   IF NOT {{has_superuser_privileges}} THEN
     RAISE insufficient_privilege USING MESSAGE = format('permission denied for table %s', tg_table_name);
   END IF;
-  -- The call stack must be in English. lc_messages is set after the check above, because only a superuser can set it.
+  -- The pattern below needs the call stack in English. Only a superuser can set lc_messages, so this must come after
+  -- the privilege check above.
   context := set_config('lc_messages', 'C', true);
   GET DIAGNOSTICS context = PG_CONTEXT;
   messages := set_config('lc_messages', messages, true);
@@ -97,9 +98,9 @@ BEGIN
       'CREATE TRIGGER multimaster_own BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
       'WHEN (%s) EXECUTE FUNCTION multimaster.on_own_rows()', own, $when${{needs_check}}$when$);
   END LOOP;
-  -- Copy the current WHEN condition from the scratch table's trigger to the existing triggers, and set them to ENABLE
-  -- ALWAYS. The catalog is updated directly, because ALTER TABLE would wait for prepared transactions, which can finish
-  -- only after the installation.
+  -- Triggers from an earlier installation may have an outdated WHEN condition. Copy the current one from the trigger
+  -- just created on the scratch table "model", and set the triggers to ENABLE ALWAYS. The catalog is updated directly,
+  -- because ALTER TABLE would wait for prepared transactions, which can finish only after the installation.
   WITH changed AS (
     UPDATE pg_trigger t SET tgqual = model.tgqual, tgenabled = 'A' FROM pg_trigger model
     WHERE model.tgrelid = 'multimaster.model'::regclass AND t.tgfoid = model.tgfoid
@@ -111,7 +112,8 @@ END
 $do$;
 
 -- @define owning_extension
--- The OID of the extension that the proxy's objects are added to. Every database has plpgsql, and pg_dump omits it.
+-- The OID of the extension that the proxy's objects are added to. That extension is plpgsql, because every database has
+-- it and pg_dump omits it.
 (SELECT x.oid FROM pg_catalog.pg_extension x WHERE x.extname = 'plpgsql')
 
 -- @define own_objects

@@ -1,5 +1,5 @@
--- Determines whether the current transaction wrote a row. That is true of a visible row if its `xmin` is in progress
--- and the row is not frozen.
+-- Determines whether the current transaction wrote a row. Other transactions' uncommitted rows are invisible, so a
+-- visible row is this transaction's if its `xmin` is in progress, unless the row is frozen.
 --
 -- Frozen rows need care. Freezing sets a flag that SQL does not show, and leaves the 32-bit `xmin` unchanged. That
 -- value appears to be in the future after 2^31 transactions, and is assigned to a new transaction after 2^32.
@@ -42,7 +42,7 @@ DECLARE
   tuple integer;
 BEGIN
   IF length(page) IS DISTINCT FROM block_size OR item + 4 > block_size THEN RETURN false; END IF;
-  -- The item identifier must be below pd_lower, and LP_NORMAL.
+  -- The line pointer must lie below pd_lower, and must have the state LP_NORMAL.
   tuple := {{uint16(item)}} - 32768;
   IF item >= {{uint16(12)}} OR get_byte(page, item + 2) & 1 = 1
     OR tuple NOT BETWEEN 0 AND block_size - 24 THEN RETURN false; END IF;
@@ -70,10 +70,11 @@ BEGIN
       RETURN false;
     END;
   END IF;
-  -- Skip the test for a frozen row in two cases:
+  -- After wraparound, an old frozen row can have the same xmin. is_frozen_row() detects that, but is skipped in two
+  -- cases:
   --
-  -- - Before transaction 2^32, no ID has been reused, so the row cannot be an old one with the same xmin.
-  -- - The test reads the relation's file. Any role can call this function, so it must not do that for a user's table.
+  -- - Before transaction 2^32, because no ID has been reused yet.
+  -- - For a user's table, because is_frozen_row() reads the table's file, and any role can call is_own_row().
   IF full_xid < 4294967296 OR catalog >= 16384 THEN RETURN true; END IF;
   RETURN multimaster.is_frozen_row(writer, catalog, place) IS NOT TRUE;
 END
@@ -81,7 +82,7 @@ $function$;
 
 -- @grants
 
--- Functions that run as the session's role, or as a table's owner, call these.
+-- These are called by functions that run as the session's role or as a table's owner.
 GRANT EXECUTE ON FUNCTION multimaster.future_xid() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.is_own_row(xid, oid, tid) TO PUBLIC;
 
@@ -101,9 +102,9 @@ CASE WHEN age({{xmin}}) > 0 THEN false
 {{is_own_version({{row}}.xmin, {{row}}.tableoid, {{row}}.ctid)}}
 
 -- @define may_be_own_row(row)
--- Whether this transaction may have written a row of a user's table. The frozen flag is ignored, because COPY FREEZE
--- sets it on new rows. An old frozen row whose `xmin` has been reused therefore matches too, so use the result only to
--- raise an error. A retry then succeeds, because it has a different transaction ID.
+-- Whether this transaction may have written a row of a user's table. Frozen rows count too, because COPY FREEZE freezes
+-- new rows. That allows a false positive: after wraparound, an old frozen row can have this transaction's ID as its
+-- `xmin`. So use the result only to raise an error. A retry then succeeds, because it has a different transaction ID.
 {{is_own_version({{row}}.xmin, NULL, NULL)}}
 
 -- @export full_xid(xid, first)

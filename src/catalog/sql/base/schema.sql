@@ -57,7 +57,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
 $function$;
 
 -- Runs a statement in replica mode, so that ordinary event triggers do not fire, whether the proxy's or a user's. The
--- trigger on_ddl_end() fires even in that mode, and may itself be the caller, so multimaster.quiet tells it to return.
+-- trigger on_ddl_end() fires even in that mode, and would recurse if it is the caller. The setting multimaster.quiet
+-- makes it return at once.
 CREATE OR REPLACE FUNCTION multimaster.execute_quietly(statement text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET session_replication_role = replica SET multimaster.quiet = on AS $function$
@@ -66,9 +67,9 @@ BEGIN
 END
 $function$;
 
--- Takes a client's session out of replica mode, so that the event triggers fire for one schema statement, or puts it
--- back afterwards. Any role can call this function, so it enters replica mode only to undo an earlier call in the same
--- transaction.
+-- With mode 'origin', takes a client's session out of replica mode, so that the event triggers fire for one schema
+-- statement. With 'replica', restores replica mode. Any role can call this function, but must not gain replica mode by
+-- it. So 'replica' works only after an 'origin' call has left that mode in the same transaction.
 CREATE OR REPLACE FUNCTION multimaster.switch_triggers(mode text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

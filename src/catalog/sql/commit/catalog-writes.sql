@@ -85,8 +85,8 @@ BEGIN
           WHEN l.locktype = 'relation' THEN pg_table_is_visible(l.relation) IS NULL
           WHEN l.classid = ANY ({{SCHEMA_CATALOGS}}) THEN pg_describe_object(l.classid, l.objid, 0) IS NULL END)
         AND bool_or(CASE l.mode
-          -- Raise no error if a schema statement has run and RESET ALL has since cleared multimaster.dropped_rows. That
-          -- statement may have dropped the object.
+          -- Raise no error if a schema statement may have dropped the object. The lock on multimaster.begun shows that
+          -- such a statement has run. The empty setting shows that RESET ALL has erased the count of its drops.
           WHEN 'AccessShareLock' THEN l.relation = 'multimaster.begun'::regclass
             AND coalesce(current_setting('multimaster.dropped_rows', true), '') = ''
           -- Raise no error after DROP EVENT TRIGGER or CLUSTER, which legitimately drop objects without firing an event
@@ -108,7 +108,7 @@ BEGIN
       ELSE l.relation = l.catalog AND {{changedRows(l.catalog)}} > e.rows AND l.catalog <> 'pg_class'::regclass
         AND {{statements_begun}} = current_setting('multimaster.begun', true)
         AND (l.catalog <> 'pg_depend'::regclass OR NOT {{has_discarded}})
-        -- lo_unlink() also deletes the comment of the large object from pg_description.
+        -- Ignore changes of pg_description after lo_unlink(), which deletes the comment of the large object there.
         AND (l.catalog <> 'pg_description'::regclass
           OR pg_stat_get_xact_tuples_deleted('pg_largeobject_metadata'::regclass) = 0) END
     AND ({{explained_locks}} ? l.catalog::text OR NOT EXISTS (

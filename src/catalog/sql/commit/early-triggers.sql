@@ -2,10 +2,10 @@
 -- TRANSACTION would fire them too late, as when they take advisory locks.
 --
 -- SET CONSTRAINTS ALL IMMEDIATE alone would also check deferred foreign and unique keys as soon as a trigger writes a
--- row. The triggers are therefore set to IMMEDIATE by name, while the keys remain deferred.
+-- row. So only the triggers are set to IMMEDIATE, by name, and the keys remain deferred.
 --
--- These triggers then stay immediate. The transaction is therefore refused if one deferred trigger changes rows that
--- activate another.
+-- These triggers then stay immediate. If one of them changes rows that activate another, the second trigger fires too
+-- early, so the transaction is refused.
 
 -- @install
 
@@ -30,11 +30,12 @@ BEGIN
 END
 $function$;
 
--- For each initially deferred trigger in `list`, counts the row changes that activate it. The statistics cannot show
--- whether an UPDATE met a trigger's condition, so updates are not counted for:
+-- For each initially deferred trigger in `list`, counts the row changes that activate it. The counts come from the
+-- transaction's table statistics, which cannot show whether an UPDATE met a trigger's condition. So updates are not
+-- counted for:
 --
 -- - a trigger with a WHEN clause or a column list;
--- - a trigger that updates its own table, because it must test some condition to end the recursion.
+-- - a trigger that updates its own table. Its function must contain a condition, or it would recurse forever.
 CREATE OR REPLACE FUNCTION multimaster.deferred_events(list text) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

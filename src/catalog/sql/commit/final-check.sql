@@ -1,9 +1,10 @@
 -- The final check ("last look" in SQL names) repeats the probe's checks after deferred triggers have run.
 --
--- Deferred triggers run inside PREPARE TRANSACTION, which is after the probe. Firing them earlier with SET CONSTRAINTS
--- would check their writes immediately, whereas they may rely on deferred constraints. The session therefore queues a
--- deferred trigger of its own after the user's triggers. If those triggers wrote anything, they may have queued further
--- triggers, so the proxy's trigger queues itself again. Once nothing more was written, it runs the checks.
+-- Deferred triggers run inside PREPARE TRANSACTION, which is after the probe. SET CONSTRAINTS could fire them earlier,
+-- but it would also make constraints immediate, and the triggers' own writes may need them deferred. The session
+-- therefore queues a deferred trigger of its own after the user's triggers. If those triggers wrote anything, they may
+-- have queued further triggers, so the proxy's trigger queues itself again. When it finds no new writes, it runs the
+-- checks.
 --
 -- Writes are detected by the transaction's command counter, which is read from the `cmin` of a new row.
 
@@ -60,8 +61,9 @@ DECLARE
   command bigint := multimaster.write_last_look(NULL);
   obstacle text;
 BEGIN
-  -- Since this check was queued, write_last_look() has used four command IDs, for two inserts and two deletes. If more
-  -- were used, another trigger has written rows and may have queued further triggers, so queue the check behind those.
+  -- Our own two calls of write_last_look() account for four command IDs since `new.command`: an insert and a delete
+  -- each. A larger difference means that another trigger has written rows, which may have queued further triggers.
+  -- Queue this check again, so that it runs after them.
   IF command > new.command + 4 THEN
     PERFORM multimaster.write_last_look((command, true, new.catalog_rows, new.shared_rows));
     RETURN NULL;

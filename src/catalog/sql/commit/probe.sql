@@ -126,12 +126,14 @@ GRANT EXECUTE ON FUNCTION multimaster.probe(text, boolean, oid[]) TO PUBLIC;
 pg_catalog.pg_stat_get_xact_blocks_fetched({{sequence}}) OPERATOR(pg_catalog.>) 0
 
 -- @define may_be_used
--- Whether the transaction may have used sequence `s`. Using a cached value leaves no trace in the counters.
+-- Whether the transaction may have used sequence `s`. A sequence with CACHE above 1 always counts, because the
+-- statistics counters do not show the use of a cached value.
 {{was_read(s.seqrelid)}} OR s.seqcache OPERATOR(pg_catalog.>) 1
 
 -- @define check_sequence_range
--- Sets FOUND if the commit need not allocate values of the sequence in the variable `one`. That is so while its last
--- value is between quiet_low and quiet_high. As a side effect of this read, later checks consider the sequence used.
+-- Checks the sequence whose OID is in the variable `one`. Sets FOUND if its last value is between quiet_low and
+-- quiet_high, in which case the commit needs no allocation for it. This check reads the sequence's page, so later
+-- `was_read` tests consider the sequence used.
 PERFORM FROM multimaster.sequence_run k
 WHERE k.sequence OPERATOR(pg_catalog.=) one AND k.filenode OPERATOR(pg_catalog.=) pg_catalog.pg_relation_filenode(one)
   AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.>=) k.quiet_low
@@ -151,7 +153,7 @@ pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'r
 {{has_had_temporary}} OR {{uses_postgres_fdw}}
 
 -- @define emit_gid(answer)
--- Writes the gid to the WAL, and yields `answer`. PL/pgSQL evaluates such an expression faster than a PERFORM
--- statement, for which it has to start a query.
+-- An expression that writes the gid to the WAL, and evaluates to `answer`. It is an expression because PERFORM would be
+-- slower: PL/pgSQL has to start a query for each PERFORM.
 CASE WHEN NOT ({{may_emit_gid}}) OR {{hide_prepare}} IS NULL THEN NULL
   WHEN pg_catalog.pg_logical_emit_message_here(true, 'pgmm:gid', gid) IS NOT NULL THEN {{answer}} END

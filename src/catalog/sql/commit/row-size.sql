@@ -1,8 +1,8 @@
 -- Refuses rows that PostgreSQL can store but cannot decode, because their text exceeds 1 GB: a bytea above 512 MB, or
 -- several values of that total length. Such a row stops PostgreSQL's own subscriptions permanently.
 --
--- The check applies to every transaction that wrote, and the statistics counters show which tables to scan. An updated
--- row counts twice under REPLICA IDENTITY FULL, because the old row is sent too.
+-- The check applies to every transaction that wrote, and the statistics counters show which tables to scan. Under
+-- REPLICA IDENTITY FULL, the length of an updated row is doubled, because the old row is sent too.
 
 -- @install
 

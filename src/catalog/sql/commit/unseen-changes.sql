@@ -66,8 +66,8 @@ BEGIN
   IF {{changedRows(1260, 1262)}} > 0 OR current_setting('track_counts') <> 'on' THEN
     PERFORM multimaster.refuse_lockout(); END IF;
   IF multimaster.changed_shared_objects(announced) THEN RETURN 'shared objects'; END IF;
-  -- After the RETURN above, the session sends the changed roles and calls this function again. Large objects are sent
-  -- below that RETURN, so that they are sent only once, and after any new roles that own them.
+  -- This must come after the RETURN above, which makes the session send the changed roles and call this function again.
+  -- That way, large objects are sent only once, and after any new roles that own them.
   IF {{LARGE_OBJECT_ROWS}} > 0 OR current_setting('track_counts') <> 'on' THEN
     PERFORM multimaster.tell_large_objects();
   END IF;
@@ -80,7 +80,7 @@ BEGIN
     PERFORM set_config('transaction_read_only', 'on', true);
     RETURN 'temporary tables';
   END IF;
-  -- Replica mode skips foreign key checks on the origin, so the other nodes must skip them too.
+  -- In replica mode, the origin has skipped foreign key checks, so the other nodes must skip them too.
   IF current_setting('session_replication_role') = 'replica' THEN
     PERFORM multimaster.emit_message('pgmm:unchecked', '');
   END IF;
@@ -96,9 +96,9 @@ GRANT EXECUTE ON FUNCTION multimaster.changed_shared_objects(bigint) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.unseen_change(bigint) TO PUBLIC;
 
 -- @define unseen_rows(plus)
--- The count of changed rows in the catalogs of large objects and shared objects. A count of fetched blocks would miss
--- changes: from PostgreSQL 16 on, inserting a catalog's first row fetches no block. `plus` is the + operator, qualified
--- if the caller's search_path requires that.
+-- The number of changed rows in the catalogs of large objects and shared objects. This counts rows rather than fetched
+-- blocks, because from PostgreSQL 16 on, inserting a catalog's first row fetches no block. `plus` is the + operator,
+-- schema-qualified if the caller's search_path requires that.
 {{LARGE_OBJECT_ROWS}} {{plus}} {{SHARED_ROWS}}
 
 -- @define unreported_rows

@@ -9,14 +9,14 @@
 -- @install
 
 -- Returns the indexes, constraints, sequences and statistics objects that the transaction has created on the tables of
--- the current schema statement. Several transactions can create indexes on one table at once; for the other kinds, the
--- table's lock prevents two objects with the same name.
+-- the current schema statement. On a single table, only indexes can compete for a name, because several transactions
+-- can create them at once. The table's lock rules that out for the other kinds of object.
 CREATE OR REPLACE FUNCTION multimaster.names_made() RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   RETURN (
-    -- OFFSET 0 and the scalar subqueries force index lookups. The planner expects hundreds of commands, and would
-    -- otherwise scan whole catalogs.
+    -- OFFSET 0 and the scalar subqueries force index lookups. The planner expects hundreds of rows from
+    -- pg_event_trigger_ddl_commands(), and would otherwise scan whole catalogs.
     WITH named AS (
       SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = c.objid), c.objid) AS oid
       FROM pg_event_trigger_ddl_commands() c
@@ -33,8 +33,8 @@ BEGIN
       SELECT 'index' AS kind, c.relname AS name, false AS not_null
       FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
       WHERE i.indrelid = t.oid AND {{is_own_row(c)}}
-        -- An index is new only if the transaction wrote its pg_attribute rows too. CLUSTER or REINDEX inside a function
-        -- updates the pg_class row of an existing index, and does so only on this node.
+        -- An index is new only if the transaction wrote its pg_attribute rows too. The pg_class row alone proves
+        -- nothing: CLUSTER or REINDEX inside a function updates that row for an existing index, and only on this node.
         AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND {{is_own_row(a)}} OFFSET 0)
       UNION ALL
       SELECT 'constraint', k.conname, k.contype = 'n' FROM pg_constraint k

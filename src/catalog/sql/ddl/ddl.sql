@@ -74,9 +74,9 @@ BEGIN
 END
 $function$;
 
--- Sends the other nodes a schema statement that the proxy has not sent itself, typically one inside a function. The
--- message has the call stack, from which replay extracts the SQL. If that SQL has several statements, it is sent once
--- for each, with a number that selects the statement.
+-- Sends a schema statement to the other nodes. This is for statements that the proxy has not sent itself, typically
+-- those inside a function. The message contains the call stack, from which replay extracts the SQL. If that SQL has
+-- several statements, each gets its own message, with a number that says which statement to replay.
 CREATE OR REPLACE FUNCTION multimaster.tell_statement(tag text, stack text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -84,7 +84,8 @@ DECLARE
   body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
   sources text[];
   texts jsonb := coalesce(nullif(multimaster.get_sealed('ddl_texts', transaction_timestamp()), ''), '{}')::jsonb;
-  -- The variant of `body` for SQL that is generated from the catalogs, which always has standard-conforming strings.
+  -- Used instead of `body` when the SQL to send is generated from the catalogs. Such SQL must be replayed with
+  -- standard_conforming_strings on, whatever the session's setting.
   described jsonb := jsonb_set(body, '{settings,standard_conforming_strings}', '"on"');
 BEGIN
   IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN
@@ -103,8 +104,8 @@ BEGIN
     WHERE l.lanname = 'sql' AND p.proname = substring(called FROM '^SQL function "([^\n]*)" statement');
   END IF;
   -- The other nodes cannot run CREATE TABLE ... (LIKE a temporary table), so send the definition of the new table. A
-  -- call stack of one line also means this case: the proxy leaves even a top-level statement of this kind to the event
-  -- triggers.
+  -- call stack of one line means a top-level statement. That must be such a LIKE too, because the proxy itself sends
+  -- every other top-level CREATE TABLE.
   IF tag = 'CREATE TABLE' AND (strpos(stack, E'\n') = 0 OR multimaster.copies_temporary(concat(called, sources[1])))
   THEN
     PERFORM multimaster.write_statement(
@@ -321,8 +322,8 @@ DECLARE
   relation oid;
 BEGIN
   PERFORM multimaster.note_owners();
-  -- The stack is empty after a statement that commits internally, such as CREATE INDEX CONCURRENTLY. Such a statement
-  -- cannot be nested.
+  -- A statement that commits internally, such as CREATE INDEX CONCURRENTLY, loses the stack at that commit. It always
+  -- runs at top level, so no outer statement's entry is lost.
   IF stack = '' THEN RETURN; END IF;
   PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp(), left(stack, -1));
   IF tg_tag = 'ALTER TABLE' THEN
@@ -342,14 +343,15 @@ BEGIN
     WHERE c.classid = 'pg_type'::regclass;
   ELSIF tg_tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
     PERFORM multimaster.refuse_firing_on_replay(tg_tag);
-    -- Mark the end of the extension's script in the WAL. The proxy emits this message only for top-level statements.
+    -- Mark the end of the extension's script in the WAL. The proxy emits the same message after a top-level statement,
+    -- but cannot do so for a statement inside a function.
     PERFORM pg_logical_emit_message(true, 'pgmm:end', '');
   END IF;
 END
 $function$;
 
--- For a statement that the event triggers must send, records in `multimaster.ddl_stack` what it has dropped: d for
--- permanent objects, or m for a mix of permanent and temporary objects.
+-- Records in `multimaster.ddl_stack` what a statement has dropped: d for permanent objects, or m for a mix of permanent
+-- and temporary objects. Applies only to statements that the proxy has not already sent to the other nodes.
 CREATE OR REPLACE FUNCTION multimaster.on_drop_check() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -395,8 +397,9 @@ DECLARE
   touched record;
   names jsonb;
 BEGIN
-  -- Take a lock that conflicts with replays that rely on the old definitions. This must precede the early return for
-  -- multimaster.quiet, because any role can set that parameter.
+  -- These statements can rename a schema or type, or add a user's expression to a table. Take a lock that keeps them
+  -- from overlapping with a replay that relies on the old state. Do so before the early return below, or any role could
+  -- skip the lock by setting multimaster.quiet.
   IF tg_tag IN ('CREATE INDEX', 'CREATE STATISTICS', 'ALTER SCHEMA', 'ALTER TYPE', 'ALTER EXTENSION') THEN
     PERFORM multimaster.exclude_lockers(tg_tag);
   END IF;
@@ -416,8 +419,8 @@ BEGIN
   THEN
     PERFORM multimaster.refuse_nested(tg_tag);
   END IF;
-  -- On the origin, refuse unsupported objects, and send the names that PostgreSQL has generated. Skip this inside an
-  -- extension's script ('e'), which names its objects explicitly.
+  -- On the origin, refuse unsupported objects, and send the other nodes the object names that PostgreSQL has generated.
+  -- Skip this inside an extension's script ('e' on the stack), which names its objects explicitly.
   IF multimaster.is_origin() AND right(current_setting('multimaster.ddl_stack', true), 1) IS DISTINCT FROM 'e' THEN
     IF {{has_had_temporary}} THEN
       PERFORM multimaster.refuse_temporary_parent(r.oid) FROM pg_event_trigger_ddl_commands() c
@@ -442,7 +445,8 @@ BEGIN
     PERFORM multimaster.explain_locks('{pg_publication}');
   END IF;
   FOR touched IN
-    -- The subquery forces index lookups. The planner expects hundreds of commands, and would scan all of pg_class.
+    -- Use a subquery to force index lookups. With a join, the planner would scan all of pg_class, because it expects
+    -- hundreds of rows from pg_event_trigger_ddl_commands().
     SELECT o.objid::regclass AS relation, (
       SELECT r.relkind FROM pg_class r
       WHERE r.oid = o.objid AND r.relkind IN ('r', 'p', 'S') AND r.relpersistence <> 't'
@@ -481,8 +485,9 @@ DECLARE
   relation regclass;
 BEGIN
   IF NOT multimaster.is_active() THEN RETURN; END IF;
-  -- A scan of multimaster.begun tells refuse_catalog_writes() that a schema statement has run in this transaction. The
-  -- ddl_command_start trigger does that too, but for DROP INDEX CONCURRENTLY it fired in an earlier transaction.
+  -- Scan multimaster.begun, which shows refuse_catalog_writes() that a schema statement has run in this transaction.
+  -- The ddl_command_start trigger normally does this scan. But DROP INDEX CONCURRENTLY spans several transactions, and
+  -- that trigger fired in the first.
   IF tg_tag = 'DROP INDEX' THEN PERFORM FROM multimaster.begun; END IF;
   FOR dropped IN
     SELECT d.classid, d.objid, d.object_type, d.address_names FROM pg_event_trigger_dropped_objects() d

@@ -1,6 +1,6 @@
 -- Implements REFRESH MATERIALIZED VIEW CONCURRENTLY. PostgreSQL's implementation uses a temporary table, so its
--- transaction cannot be prepared. This version deletes and inserts only the rows that differ, and blocks readers on no
--- node. The other nodes receive ordinary row changes (replication/apply/filled-views.ts).
+-- transaction cannot be prepared. This version deletes and inserts only the rows that differ, and does not block
+-- readers on any node. The other nodes receive ordinary row changes (replication/apply/filled-views.ts).
 
 -- @install
 
@@ -15,8 +15,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   )
 $function$;
 
--- Whether a security-restricted operation is in progress. In that case, DEALLOCATE fails with a privilege error before
--- PostgreSQL notices that the prepared statement does not exist.
+-- Whether a security-restricted operation is in progress. The test runs DEALLOCATE on a name that does not exist.
+-- Inside such an operation, that fails with a privilege error instead of the usual "does not exist".
 CREATE OR REPLACE FUNCTION multimaster.is_restricted() RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -71,7 +71,8 @@ BEGIN
   UPDATE pg_class SET relkind = 'r', relhasrules = false, relreplident = 'f', relacl = NULL WHERE oid = view;
   PERFORM multimaster.execute_quietly(format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', view));
   -- Create a scratch table for the new rows, and a plain view with the materialized view's query. The query is copied
-  -- as a stored tree, because parsing its text could run user code: the domain constraints of its constants.
+  -- as a stored tree, not as text. Parsing the text could check constants against domain constraints, which are user
+  -- code.
   PERFORM multimaster.execute_quietly(format(
     'CREATE UNLOGGED TABLE %s AS TABLE %s WITH NO DATA; CREATE VIEW %s WITH (security_invoker) AS TABLE %1$s', fresh,
     view, query));

@@ -125,7 +125,8 @@ RETURNS SETOF pg_attribute
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT a.* FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
   LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum,
-    -- If the statement has already dropped the default, treat the stored value as a constant of the column type.
+    -- The statement may have dropped the default again, leaving only its value in attmissingval. Represent that value
+    -- as a constant of the column type, which has_moment() can find.
     LATERAL (SELECT concat(coalesce(d.adbin, t.typdefaultbin)::text,
       CASE WHEN a.atthasmissing AND d.adbin IS NULL THEN format(' :consttype %s', a.atttypid) END) AS expression) e
   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped
@@ -133,7 +134,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     AND (a.atthasmissing OR NOT only_stored)
     AND (a.attidentity <> '' OR multimaster.expression_volatility(e.expression) <> 'i'
       OR CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(e.expression) END
-      -- After ADD COLUMN and SET DEFAULT in one statement, the catalog no longer has the default that filled the rows.
+      -- If one statement has both ADD COLUMN and SET DEFAULT, the new default may have replaced the default that filled
+      -- the existing rows. So check the text of the statement too.
       OR CASE WHEN {{running_text}} ~* '\madd\M.*\mset\s+default\M'
         THEN NOT multimaster.text_is_predictable({{running_text}}) END)
 $function$;
@@ -149,8 +151,9 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text
     AND CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(d.adbin::text) END
 $function$;
 
--- Sends the origin's version of a domain's default if it may contain 'now' or 'today'. Each node would otherwise store
--- a different time, and use it for the columns that are added later.
+-- Sends a domain's default, as the origin stored it, to the other nodes if it may contain 'now' or 'today'. These
+-- literals become constants when the default is defined. Each node would otherwise store a different time, and fill new
+-- columns of the domain with it.
 CREATE OR REPLACE FUNCTION multimaster.check_domain_default(domain regtype) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text_settings}} AS $function$
   SELECT multimaster.run_on_others_as(pg_get_userbyid(t.typowner),
@@ -175,7 +178,8 @@ BEGIN
     FROM pg_attribute a WHERE a.attrelid = relation AND a.attname = column_name;
     model := (SELECT a FROM pg_attribute a WHERE a.attrelid = model_table::regclass AND a.attnum = 1);
     {{end_rolled_back}}
-  -- Compare the types too, because the owner's code may have altered the scratch table.
+  -- Copy the value only if its type matches. Parsing it may have run code of the table owner, and that code could have
+  -- altered the scratch table.
   UPDATE pg_attribute a SET attmissingval = model.attmissingval
   WHERE a.attrelid = relation AND a.attname = column_name AND a.atthasmissing
     AND model.atthasmissing AND model.atttypid = a.atttypid;
@@ -218,8 +222,8 @@ BEGIN
   SELECT c.relpersistence INTO persistence FROM pg_class c
   WHERE c.oid = relation AND c.relnamespace <> pg_my_temp_schema();
   IF NOT FOUND OR NOT multimaster.is_active() OR NOT multimaster.has_rows(relation) THEN RETURN; END IF;
-  -- The bits of `reason` are 1 for a change of persistence, 2 for a new default and 4 for a change of type. The rows of
-  -- an unlogged table must be sent, because they have not been replicated so far.
+  -- The bits of `reason` are 1 for a change of persistence, 2 for a new default and 4 for a change of type. When an
+  -- unlogged table becomes logged, its rows must be sent, because they have not been replicated so far.
   IF reason & 1 <> 0 AND persistence = 'u'
     -- A rewrite for a change of type also copies the stored defaults (attmissingval) of new columns into the rows.
     OR reason & 6 <> 0 AND EXISTS (SELECT FROM multimaster.unpredictable_columns(relation, reason & 2 = 0))
@@ -228,8 +232,9 @@ BEGIN
   THEN
     PERFORM multimaster.set_sealed('rewritten', statement_timestamp(),
       ltrim(concat(multimaster.get_sealed('rewritten', statement_timestamp()), ' ', relation::oid)));
-    -- Save the count of inserted rows before the statement's first rewrite. on_second_run() refuses the statement if
-    -- the count has grown, because the other nodes would insert those rows again.
+    -- Save the count of inserted rows before the statement's first rewrite. If the count grows, a function has inserted
+    -- rows during the rewrite. on_second_run() then refuses the statement, because the other nodes would insert those
+    -- rows again when they replay it.
     PERFORM set_config('multimaster.inserted',
       coalesce(nullif(current_setting('multimaster.inserted', true), ''), {{inserted_rows}}), true);
   END IF;

@@ -105,14 +105,15 @@ BEGIN
 END
 $function$;
 
--- After a schema statement, makes unlogged relations logged, and sends rows and defaults that replay cannot reproduce.
+-- Runs after a schema statement. Converts unlogged relations to logged ones. Also sends the rows and column defaults
+-- that other nodes cannot reproduce by replaying the statement.
 CREATE OR REPLACE FUNCTION multimaster.on_rows() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   rewritten oid[] :=
     string_to_array(nullif(multimaster.get_sealed('rewritten', statement_timestamp()), ''), ' ')::oid[];
-  -- Whether the statement runs inside a function. Such a statement reaches the WAL only when it has finished. The rows
-  -- of a CREATE TABLE AS then precede the statement that creates their table, and must be sent again.
+  -- Whether the statement runs inside a function. The text of such a statement is written to the WAL only after it has
+  -- run. For CREATE TABLE AS, replay would then get the rows before their table exists, so the rows must be sent again.
   nested boolean := coalesce(current_setting('multimaster.ddl_stack', true), '') ~ '[ud]$';
   touched record;
 BEGIN

@@ -84,7 +84,8 @@ END
 $function$;
 
 -- Returns the objects whose catalog rows this transaction has written. Generic plans are forced, because planning would
--- take longer than execution. OFFSET 0 keeps the plans from scanning whole catalogs.
+-- take longer than execution. Each OFFSET 0 keeps the planner from turning a subquery into a join that scans a whole
+-- catalog.
 CREATE OR REPLACE FUNCTION multimaster.changed_objects() RETURNS TABLE (kind text, name text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off
 SET plan_cache_mode = force_generic_plan AS $function$
@@ -202,7 +203,8 @@ GRANT EXECUTE ON FUNCTION multimaster.tell_digest() TO PUBLIC;
 (SELECT {{changedRows('{{catalog}}'::regclass)}} > 0 OR current_setting('track_counts') <> 'on')
 
 -- @define has_changed_part(catalog, column)
--- Whether the transaction wrote a row of `catalog` that belongs to relation `c`. `column` has the relation's OID.
+-- Whether the transaction wrote a row of `catalog` that belongs to relation `c`. `column` names the catalog's column
+-- that contains the relation's OID.
 EXISTS (SELECT FROM {{catalog}} x WHERE x.{{column}} = c.oid AND {{is_own_row(x)}} OFFSET 0)
 
 -- @define relations_of(oids)

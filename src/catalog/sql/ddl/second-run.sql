@@ -10,7 +10,8 @@
 CREATE OR REPLACE FUNCTION multimaster.new_bound(tag text) RETURNS text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET extra_float_digits = 3 AS $function$
   SELECT pg_get_expr(c.relpartbound, c.oid) FROM pg_class c WHERE c.oid = (
-    -- OFFSET 0 sorts the rows first, so that the costly test below stops at the newest match.
+    -- OFFSET 0 forces the subquery to sort its rows before the outer WHERE filters them. That costly filter then sees
+    -- the newest rows first, and stops at the first match.
     SELECT p.inhrelid FROM (
       SELECT x.tableoid, x.ctid, x.xmin, x.inhrelid, x.cmin::text::bigint AS command
       FROM pg_event_trigger_ddl_commands() d JOIN pg_inherits x

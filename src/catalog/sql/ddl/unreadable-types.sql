@@ -15,7 +15,8 @@ DECLARE
 BEGIN
   IF changes IS NULL THEN RETURN; END IF;
   -- In PostgreSQL 18, the ALTER TABLE below keeps a lock on pg_depend, which would be mistaken for a direct catalog
-  -- write. Record the lock as legitimate here. The event triggers do so too, but in a setting that run_as() reverts.
+  -- write. Record the lock as legitimate here. The event triggers also record it, but their record is lost: it is
+  -- stored in a setting, which run_as() reverts after the statement.
   PERFORM multimaster.explain_locks('{pg_depend}');
   PERFORM multimaster.execute_quietly_as(multimaster.owner_of(relation),
     format('ALTER TABLE %s %s', relation, changes));

@@ -9,8 +9,9 @@
 
 -- @install
 
--- Locks a relation and its catalog rows, so that the qualified `name` refers to it until the transaction ends. The name
--- is then verified both in the locked rows and through the catalog caches, which the statement will use.
+-- Locks a relation and its catalog rows, so that the qualified `name` refers to it until the transaction ends. After
+-- locking, the name is checked twice: against the locked rows, and with to_regclass(). The second check goes through
+-- the catalog caches, as the job's statement will.
 CREATE OR REPLACE FUNCTION multimaster.pin_relation(relation regclass, name text, mode text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -51,9 +52,9 @@ BEGIN
 END
 $function$;
 
--- Whether parsing a constant of this type can never run an ordinary role's code, even if the owner alters the type.
--- Domains and composite types do not qualify: the owner can add a constraint to a domain, or a domain attribute to a
--- composite type.
+-- True if parsing a constant of this type cannot run an ordinary role's code, even after the owner alters the type.
+-- False for a domain, because the owner can add a constraint that calls a function. Also false for a composite type,
+-- because the owner can add an attribute of such a domain.
 CREATE OR REPLACE FUNCTION multimaster.has_plain_input(type oid) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -130,8 +131,9 @@ BEGIN
 END
 $function$;
 
--- Records that an index build is about to begin, so that replay assumes from now on that the table can run user code
--- (has_user_code). The no-op update of pg_class makes every session replan its statements on the table.
+-- Records that an index build is about to begin. The new index may call a user's function, so replay assumes from now
+-- on that writing to the table can run user code (has_user_code). The no-op update of pg_class makes every session
+-- replan its statements on the table.
 CREATE OR REPLACE FUNCTION multimaster.announce_index(name text, role name) RETURNS oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -61,9 +61,10 @@ BEGIN
 END
 $function$;
 
--- Runs after a replayed schema statement. Raises an error if the statement changed a table while a job is detaching one
--- of the table's partitions. The nodes detach at different times, as each waits for its own readers. The change would
--- therefore reach the partition on some nodes only, which could not be undone.
+-- Runs after a replayed schema statement. Raises an error if the statement changed a table from which a job is
+-- detaching a partition. Each node waits for its own readers, so the nodes finish the detach at different times. The
+-- change would apply to the partition only on nodes where it is still attached, and that difference could not be
+-- undone.
 CREATE OR REPLACE FUNCTION multimaster.refuse_beside_detach() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -146,7 +147,8 @@ BEGIN
         BEGIN
           SET LOCAL lock_timeout = '50ms';
           IF is_of_database THEN PERFORM pg_catalog.pg_advisory_xact_lock_shared({{job_lock_key}}); END IF;
-          -- No job holds the lock on this server. Roll back the subtransaction, to release the lock again.
+          -- Nothing blocked this backend, so there is no lock holder to wait for. Raise an error to roll back the
+          -- subtransaction, which releases the lock if it was just acquired.
           RAISE no_data_found;
         EXCEPTION
           WHEN no_data_found THEN PERFORM pg_catalog.pg_sleep(0.05);

@@ -131,9 +131,9 @@ $function$;
 
 -- Marks a large object as changed after ALTER, GRANT or COMMENT ON LARGE OBJECT.
 --
--- The other nodes cannot replay these statements, because they receive a new object only at the end of its transaction.
--- At that point they also receive the owner, privileges and comment of each object whose metadata row was written.
--- COMMENT does not write that row, hence the no-op update.
+-- The other nodes cannot replay these statements, because the object may not exist there yet: new objects are sent only
+-- at the end of the transaction. Instead, the owner, privileges and comment are sent at the end too, for each object
+-- whose pg_largeobject_metadata row was written. COMMENT does not write that row, hence the no-op update.
 CREATE OR REPLACE FUNCTION multimaster.note_large_object(tag text, object oid) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

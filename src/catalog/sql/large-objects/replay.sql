@@ -25,8 +25,8 @@ BEGIN
     PERFORM multimaster.define_large_object(object, change ->> 'owner', change ->> 'acl', change ->> 'comment');
     RETURN;
   END IF;
-  -- Update the metadata row, so that concurrent changes conflict. This function runs for every batch of pages, but one
-  -- update per transaction is enough.
+  -- Make a no-op update of the metadata row, so that concurrent changes to the same object conflict. This function runs
+  -- for every batch of pages, but one update per transaction is enough.
   SELECT {{is_own_row(m)}} INTO is_marked FROM pg_largeobject_metadata m WHERE m.oid = object;
   IF NOT is_marked THEN
     UPDATE pg_largeobject_metadata m SET lomowner = m.lomowner WHERE m.oid = object;
@@ -87,8 +87,8 @@ BEGIN
     SELECT m.lomacl AS acl, known.comment INTO known FROM pg_largeobject_metadata m WHERE m.oid = object;
   END IF;
   IF known.acl::text IS DISTINCT FROM acl THEN
-    -- REVOKE and GRANT maintain the dependencies on roles, but cannot reproduce the grantors or the order of the
-    -- entries. The ACL is therefore overwritten afterwards.
+    -- REVOKE and GRANT are run to keep the object's dependencies on roles (pg_shdepend) correct. They cannot reproduce
+    -- the origin's grantors or the order of its ACL entries, so the ACL is overwritten afterwards.
     FOR command IN
       SELECT DISTINCT format('REVOKE ALL ON LARGE OBJECT %s FROM %s CASCADE', object,
         multimaster.grantee_name(x.grantee)) FROM aclexplode(known.acl) x
@@ -99,8 +99,8 @@ BEGIN
     LOOP
       PERFORM multimaster.execute_quietly(command);
     END LOOP;
-    -- An empty ACL is left as the REVOKE above produced it. PostgreSQL rejects an empty array literal as an ACL,
-    -- because that array has no dimension.
+    -- Skip the UPDATE if the ACL is to be empty, which the REVOKE above has already achieved. PostgreSQL rejects an
+    -- empty array literal as an ACL, because that array has no dimension.
     UPDATE pg_largeobject_metadata m SET lomacl = acl::aclitem[] WHERE m.oid = object AND acl IS DISTINCT FROM '{}';
   END IF;
   IF known.comment IS DISTINCT FROM comment THEN

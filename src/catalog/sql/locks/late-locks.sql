@@ -29,8 +29,8 @@ BEGIN
       l.objsubid = 2 AS is_pair, l.mode = 'ShareLock' AS is_shared
     FROM {{own_advisory_locks}} AND {{advisory_lock_id}} NOT IN (SELECT unnest(probed))
   LOOP
-    -- Release a session-level lock. It would survive the rollback, and a retry would assume that the cluster had
-    -- granted it.
+    -- If the lock is session-level, release it. Otherwise it would survive the rollback, and a retry of the transaction
+    -- would find it held and assume that the cluster had granted it.
     WHILE (CASE
       WHEN late.is_pair AND late.is_shared THEN pg_advisory_unlock_shared(late.high, late.low)
       WHEN late.is_pair THEN pg_advisory_unlock(late.high, late.low)

@@ -64,9 +64,9 @@ BEGIN
   PERFORM pg_advisory_unlock_all();
   {{assign_column_texts}}
   {{begin_rolled_back}}
-    -- The table's file is read below without a lock on the table. Transaction `holder`, which locked the rows, has such
-    -- a lock, but may end at any time. So lock the table's pg_class row: any command that drops or replaces the file
-    -- must change that row first.
+    -- The code below reads the table's file without locking the table, so the file could be dropped or replaced. The
+    -- table lock of transaction `holder`, which locked the rows, is no protection, because that transaction may end at
+    -- any time. So lock the table's pg_class row, which any command that drops or replaces the file must change first.
     PERFORM FROM pg_class c WHERE c.oid = relation AND c.relkind = 'r' FOR SHARE;
     IF NOT FOUND OR NOT EXISTS (
       SELECT FROM pg_locks l WHERE l.granted GROUP BY l.virtualtransaction
@@ -87,7 +87,8 @@ BEGIN
       'WHERE ctid = ANY (ARRAY(SELECT currtid2($1, p) FROM unnest($2) p))', texts, alias)
       INTO answer USING alias::text, places;
     {{end_rolled_back}}
-  -- The catalog inserts above have assigned a transaction ID. They were rolled back, so the commit needs no WAL flush.
+  -- The catalog inserts above gave this transaction an ID, so its commit would wait for a WAL flush. That is
+  -- unnecessary, because the inserts were rolled back.
   SET LOCAL synchronous_commit = off;
   OPEN locked NO SCROLL FOR EXECUTE format('SELECT %s FROM json_array_elements($1) r', fields) USING answer;
 END

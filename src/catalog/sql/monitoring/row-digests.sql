@@ -17,7 +17,8 @@ $function$;
 -- Returns the digests of a chunk, which is the rows with after < key <= through. Returns null if there is no such
 -- table.
 --
--- The caller must roll back the transaction, because reading as the table's owner may write catalog rows.
+-- The caller must roll back the transaction. The rows may have to be read under the role of the table's owner, and that
+-- may create helper objects such as a view.
 CREATE OR REPLACE FUNCTION multimaster.digest_rows(name text, after text[], through text[], most int) RETURNS json
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET row_security = off SET constraint_exclusion = off
 SET max_parallel_workers_per_gather = 0 AS $function$

@@ -1,4 +1,4 @@
--- The text by which `pgmm verify` and the background comparison compare a row.
+-- Converts rows to text, so that `pgmm verify` and the background comparison can compare them between nodes.
 
 -- @export compared_row(relation)
 -- Builds the expression `ROW(a, b, ...)` from the columns of a relation. The columns are sorted by name, so their

@@ -26,7 +26,8 @@ BEGIN
     PERFORM pg_catalog.pg_notify_here(channel, payload);
     RETURN;
   END IF;
-  -- The checks of the built-in function are repeated here, while an error can still reach the sender.
+  -- Validate the arguments as the built-in function does. The notification is sent only at commit, which is too late to
+  -- report an error to the sender.
   IF channel OPERATOR(pg_catalog.=) '' THEN
     RAISE EXCEPTION 'channel name cannot be empty' USING ERRCODE = 'invalid_parameter_value';
   ELSIF pg_catalog.octet_length(channel) OPERATOR(pg_catalog.>=) 64 THEN

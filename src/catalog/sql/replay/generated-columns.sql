@@ -40,8 +40,8 @@ DECLARE
   added numeric;
 BEGIN
   IF NOT multimaster.has_doubtful_column(relation) THEN RETURN; END IF;
-  -- The query always runs as the table's owner, because the owner can define the cast from the row type to text.
-  -- COALESCE keeps t.* from being expanded into columns.
+  -- The checksum casts each row to text, and the table's owner can define that cast with any code. So the query always
+  -- runs as the owner. COALESCE keeps t.* from being expanded into columns.
   added := multimaster.ask_owner(multimaster.owner_of(relation), relation, 'coalesce(t.*) AS whole',
     $query$SELECT coalesce(sum({{row_checksum(whole)}}), 0) FROM source$query$);
   PERFORM {{add_checksum(relation::text, added)}};

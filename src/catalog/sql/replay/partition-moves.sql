@@ -46,7 +46,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   JOIN pg_operator o ON o.oid = m.amopopr
 $function$;
 
--- Locks the partitions from which rows may have moved to "target", if replay cannot recognize such moves.
+-- Locks the partitions from which rows may have moved to "target", if replay cannot recognize such moves. Without the
+-- lock, a concurrent writer could silently skip a moved row.
 --
 -- A move is decoded as a DELETE and an INSERT, which replay normally combines into one UPDATE. That is impossible if a
 -- trigger or CHECK constraint of the target writes something between the two. "check_writes" says whether a CHECK

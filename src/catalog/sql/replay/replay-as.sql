@@ -35,13 +35,14 @@ $function$;
 
 DROP FUNCTION IF EXISTS multimaster.replay_as(name, text[], text, name, name, regclass, text[]);
 
--- Runs statements on the tables of "owner", and returns their row counts. If the query "question" is given, returns its
--- result instead, which is an array of numbers.
+-- Runs statements on the tables of "owner", and returns their row counts. If "question" is given, it is a query for an
+-- array of numbers, and that array is returned instead.
 --
--- "writer" is the role of the client on the origin, and "path" is its search path. The role is chosen as follows:
+-- "writer" is the role of the client on the origin, and "path" is the client's search path.
 --
--- - The statements run as the writer if it has "privileges" on "relation". The caller passes "relation" only if a
---   superuser owns the table, because only then can the writer trust the table's code.
+-- - The statements run as the writer if it has "privileges" on "relation". The table's code, such as its constraints,
+--   then runs as the writer too. That is safe only if a superuser owns the table, so the caller passes "relation" only
+--   in that case.
 -- - Otherwise they run as the owner, for example if the client wrote through a function or view. Schemas through which
 --   the writer could gain the owner's privileges are then removed from the path.
 CREATE OR REPLACE FUNCTION multimaster.replay_as(owner name, statements text[], path text, writer name,

@@ -66,8 +66,8 @@ BEGIN
   IF has_key AND current IN ('f', 'i') THEN
     SELECT EXISTS (SELECT FROM multimaster.identity k WHERE k.relation = fix_identity.relation) INTO ours;
   END IF;
-  -- An original of 'n' means that the proxy changed NOTHING to DEFAULT. The current FULL or USING INDEX is then the
-  -- user's choice.
+  -- If the table's original identity was NOTHING ('n'), the proxy changed it to DEFAULT. So the current FULL or USING
+  -- INDEX was set by the user, not by the proxy.
   IF has_key AND current IN ('f', 'i') AND ours THEN
     DELETE FROM multimaster.identity k WHERE k.relation = fix_identity.relation AND k.original = 'n';
     ours := NOT FOUND;

@@ -1,20 +1,23 @@
 -- CHECK constraints, generated columns and index expressions can depend on the settings, search path and role of the
--- session that writes a row. The origin sends this state, so that the other nodes evaluate them in the same way.
+-- session that writes a row. The origin sends this session state, so that the other nodes evaluate those expressions in
+-- the same way.
 --
--- The setting multimaster.session_told has the arguments of the transaction's last call of tell_session(), as JSON. A
--- client can change it. Objects with OIDs from 16384 on are not built in.
+-- The setting multimaster.session_told stores the arguments of the transaction's last call of tell_session(), as JSON.
+-- It cannot be trusted, because a client can change it.
+--
+-- In the queries below, 16384 is the first OID of objects that are not built in.
 
 -- @install
 
 -- Sends the session's settings, search path and role in a logical message. The other nodes use them to replay the rows
 -- written before the message.
 --
--- - "names" lists the settings that constraints, generated columns and indexes read, and "of_user" says whether those
---   read the current role. Both are null if the proxy has not run the query session_dependence since the last schema
---   change.
--- - "path" is the caller's search path, which this function's SET clause hides.
+-- - "names" lists the settings that are read by constraints, generated columns and indexes. "of_user" is whether any of
+--   those expressions reads the current role. Both come from the query session_dependence, and are null if the proxy
+--   has not run it since the last schema change.
+-- - "path" is the caller's search path. It must be passed in, because this function's SET clause overrides it.
 --
--- A client can pass any arguments, so the function itself reads the roles and the values of the settings.
+-- The roles and the values of the settings are read here rather than passed in, because a client could pass false ones.
 CREATE OR REPLACE FUNCTION multimaster.tell_session(names text[], of_user boolean, path name[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -61,7 +64,8 @@ GRANT EXECUTE ON FUNCTION multimaster.tell_session(text[], boolean, name[]) TO P
 
 -- @define text_concat_functions
 -- The OIDs of the functions behind `text || anynonarray` and `anynonarray || text`. They convert their argument to
--- text, as a COERCEVIAIO node does. A pattern in session_dependence repeats these OIDs.
+-- text, as a COERCEVIAIO node does. The same OIDs are hard-coded in a regular expression in the query
+-- session_dependence.
 2003, 2004
 
 -- @define clock_functions
@@ -70,12 +74,14 @@ GRANT EXECUTE ON FUNCTION multimaster.tell_session(text[], boolean, name[]) TO P
 1299, 2647, 2648, 2649
 
 -- @define text_uses_settings(tree)
--- Whether an expression tree uses a type whose conversion to or from text depends on settings or on search_path. Such a
--- type has an input or output function that is not immutable. An array counts as its element type. The exceptions are:
+-- Whether an expression tree uses a type whose conversion to or from text depends on settings or on search_path. An
+-- array is treated as its element type. A type counts if its input or output function is not immutable, with three
+-- exceptions:
 --
--- - bytea depends on a setting, although its functions are immutable.
--- - The functions of an enum are stable only because labels can be renamed.
--- - The input function of a domain is stable only because of its constraints, which are examined separately.
+-- - bytea counts although its functions are immutable, because its output depends on a setting.
+-- - An enum does not count. Its functions are STABLE only because labels can be renamed.
+-- - A domain's input function does not count. It is STABLE only because of the domain's constraints, which are examined
+--   separately.
 EXISTS (
   SELECT FROM pg_catalog.regexp_matches({{tree}}, ':(?:[a-z_]*type(?:id)?|typeId) (\d+)', 'g') m
   JOIN pg_catalog.pg_type a ON a.oid = m[1]::pg_catalog.oid
@@ -132,7 +138,8 @@ WITH expression (content, is_generated) AS MATERIALIZED (
       OR l.lanname NOT IN ('c', 'internal') AND p.oid >= 16384
   )
   UNION ALL
-  -- tell_session() also sends the checksums of generated columns, so every column that has a checksum counts.
+  -- Also include the generated columns that have a checksum. They need a call of tell_session(), because that function
+  -- sends the checksums.
   SELECT g.content FROM expression g WHERE CASE WHEN g.is_generated THEN {{calls_user_function(g.content)}} END
 ), body (content, tree) AS MATERIALIZED (
   SELECT p.prosrc, p.prosqlbody::pg_catalog.text FROM pg_catalog.pg_proc p

@@ -1,6 +1,6 @@
 -- Describes a table for replay (replication/apply/table-info.ts). Planning these queries takes far longer than running
--- them, so they are in a function, which caches its plans. A prepared statement would cache them too, but a table
--- owner's code could replace it.
+-- them, so they are in a function, which caches its plans. A prepared statement would cache its plan too, but is
+-- unsafe: a table owner's code runs in the same session during replay, and could replace the statement.
 
 -- @install
 
@@ -37,7 +37,7 @@ BEGIN
       LEFT JOIN pg_constraint root ON root.oid = k.conparentid AND root.conrelid = k.conrelid
       WHERE k.conrelid = relation AND k.contype = 'f' AND root.oid IS NULL
         AND NOT to_jsonb(k) @> '{"conenforced": false}'
-        -- A key is not checked after ALTER TABLE ... DISABLE TRIGGER ALL.
+        -- Skip a foreign key that PostgreSQL does not check either, after ALTER TABLE ... DISABLE TRIGGER ALL.
         AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
           AND t.tgenabled = 'D' AND t.tgfoid = '"RI_FKey_check_ins"'::regproc));
   END IF;
@@ -106,8 +106,8 @@ $function$;
 multimaster.may_write({{role}}, {{table}}, '{SELECT,INSERT,UPDATE,DELETE}')
 
 -- @define quoted(name)
--- Puts the value of expression `name` in double quotes. Unlike quote_ident(), this quotes every name, as the statements
--- of replay do.
+-- Puts the value of expression `name` in double quotes, even where quote_ident() would not. The result then matches the
+-- spelling in the SQL that replay generates.
 '"' || replace({{name}}, '"', '""') || '"'
 
 -- @define table_access(table, columns)

@@ -34,8 +34,9 @@ BEGIN
     INSERT INTO pg_constraint VALUES (one.*);
   END LOOP;
   UPDATE pg_constraint k SET contype = 'c' WHERE {{is_substitute_constraint}};
-  -- A column whose NOT NULL constraint is NOT VALID can contain old nulls. Replay meets them only when it receives all
-  -- rows of a rewritten table. It then already holds ACCESS EXCLUSIVE, so this update causes no additional waits.
+  -- A column whose NOT NULL constraint is NOT VALID can contain old nulls. A replay has to write such nulls only when
+  -- it receives all rows of a rewritten table. In that case the replay already holds ACCESS EXCLUSIVE on the table, so
+  -- this update causes no additional waits.
   UPDATE pg_attribute a SET attnotnull = false WHERE {{may_be_null}} AND EXISTS (
     SELECT FROM pg_locks l
     WHERE l.pid = pg_backend_pid() AND l.relation = waive_checks.relation AND l.mode = 'AccessExclusiveLock');

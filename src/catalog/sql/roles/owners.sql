@@ -1,9 +1,10 @@
--- Replicates REASSIGN OWNED inside a function or DO block, which fires no event trigger. Instead of that statement, the
--- other nodes receive ALTER ... OWNER TO for every object whose catalog row the transaction has written. These
--- statements are sent before the next schema statement, which may be DROP OWNED, and at the end of the transaction.
+-- Replicates a REASSIGN OWNED that runs inside a function or DO block. REASSIGN OWNED fires no event trigger. In its
+-- place, the other nodes receive ALTER ... OWNER TO for every object whose catalog row the transaction has written.
+-- These statements are sent before the next schema statement, which may be DROP OWNED, and at the end of the
+-- transaction.
 --
--- The setting `multimaster.owners` counts the changed rows of pg_shdepend (OID 1214) that replicated statements account
--- for. A different current count means that owners may have changed in another way.
+-- The setting `multimaster.owners` stores how many row changes in pg_shdepend (OID 1214) have already been replicated.
+-- If PostgreSQL's current count differs, there may be a change of owner that has not been replicated yet.
 
 -- @install
 

@@ -53,8 +53,8 @@ DECLARE
   before text;
   gone record;
 BEGIN
-  -- Dropped roles are found by the lock that DROP ROLE keeps. Drops and renames are sent first, because a new role may
-  -- reuse the old name.
+  -- Dropped roles are found in pg_locks, because DROP ROLE holds a lock on the role until the transaction ends. Drops
+  -- and renames are sent first, because a new role may reuse the old name.
   FOR gone IN
     SELECT coalesce(told ->> l.objid::text, known -> 'roles' ->> l.objid::text) AS name FROM pg_locks l
     WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_authid'::regclass
@@ -70,7 +70,8 @@ BEGIN
     ORDER BY coalesce(told -> a.oid::text, known -> 'roles' -> a.oid::text) IS NULL, a.oid
   LOOP
     before := known -> 'roles' ->> role.oid::text;
-    -- The role was renamed, but an earlier call did not have the old names ("known"), and sent it as a new role.
+    -- Refuse a rename that can no longer be replicated. An earlier call in this transaction ran without the old role
+    -- names ("known" was null), and so has already sent the renamed role as a new one.
     IF before <> told ->> ('first ' || role.oid) THEN
       RAISE EXCEPTION 'role "%" cannot be renamed before a schema statement of the same function', before
         USING ERRCODE = '0A000', HINT = 'Send ALTER ROLE ... RENAME as a separate statement.';
@@ -220,9 +221,9 @@ BEGIN
     RAISE EXCEPTION 'the changes of roles or databases differ from those that the proxy has found'
       USING ERRCODE = 'insufficient_privilege';
   END IF;
-  -- The changes tested here cannot be replicated. Under REPEATABLE READ and SERIALIZABLE, that includes deletions. A
-  -- row counts as deleted if another connection sees it ("known") and this transaction does not. With an old snapshot,
-  -- a row that was inserted concurrently would look the same.
+  -- Refuse the changes that cannot be replicated. Under REPEATABLE READ and SERIALIZABLE, those include deletions,
+  -- which cannot be identified reliably. A row counts as deleted if another connection sees it ("known") and this
+  -- transaction does not. But that is also true of a row that was inserted after this transaction's snapshot.
   IF current_setting('transaction_isolation') <> 'read committed'
     AND pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass)
       + pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass)

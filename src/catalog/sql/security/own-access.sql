@@ -6,8 +6,8 @@
 
 CREATE TABLE IF NOT EXISTS multimaster.own_role (name name PRIMARY KEY);
 COMMENT ON TABLE multimaster.own_role IS 'The role that the proxy connects as.';
--- ALTER TABLE runs only if the column is missing. It would wait for any prepared transaction that has read the table,
--- and such a transaction can end only after the installation.
+-- Skip ALTER TABLE if the column exists. Even with IF NOT EXISTS, it would wait for any prepared transaction that has
+-- read the table. The proxy cannot finish such a transaction until this installation is done.
 DO $do$
 BEGIN
   IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'multimaster.own_role'::regclass AND attname = 'password')

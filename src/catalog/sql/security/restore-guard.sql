@@ -7,9 +7,10 @@ WHERE p.oid >= 16384 AND starts_with(p.proconfig[cardinality(p.proconfig)], 'sta
   AND {{condition}}
 
 -- @export install_restore_guard(trusts_roles)
--- Creates the functions and event triggers that protect the restore. They block each function of an ordinary role by
--- giving it an invalid SET clause, which makes every call fail. That happens at ALTER FUNCTION, because a dump sets a
--- function's owner right after creating it. If `trusts_roles` is true, no function is blocked.
+-- Creates the functions and event triggers that protect the restore. They block each function that an ordinary role
+-- owns, by giving it an invalid SET clause that makes every call fail. The owner is known only at ALTER FUNCTION ...
+-- OWNER TO, which follows CREATE FUNCTION in a dump, so the function is blocked then. If `trusts_roles` is true, no
+-- function is blocked.
 CREATE FUNCTION multimaster.copy_block(function oid DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

@@ -58,8 +58,8 @@ BEGIN
     counts := pg_catalog.array_append(counts, affected);
   END LOOP;
   IF question IS NOT NULL THEN EXECUTE question INTO answer; END IF;
-  -- If the role's code has opened its own cursor of this name, OPEN fails, as it must. Fetching from that cursor would
-  -- run the role's query with the caller's privileges.
+  -- OPEN fails if the role's code has already opened a cursor of this name. That failure is intended. Otherwise the
+  -- caller would fetch from the role's cursor, and the role's query would run with the caller's privileges.
   OPEN results FOR SELECT counts, answer;
 END
 $function$;
@@ -110,9 +110,10 @@ END
 $function$;
 
 -- Creates the helper table through which run_as() runs statements as the role, and returns the table's index. "slot"
--- names the pool in which the table is kept for reuse. That pool's tables of roles that no longer exist are dropped.
+-- names the pool in which the table is kept for reuse. Also drops the tables in that pool whose owner no longer exists.
 --
--- The table's name has a random part, because a prepared transaction may have created one for the same pool and role.
+-- The table's name has a random part. Otherwise it could collide with a table that a prepared transaction has created
+-- for the same pool and role.
 CREATE OR REPLACE FUNCTION multimaster.create_role_table(role oid, slot text) RETURNS oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET default_tablespace = '' AS $function$
 DECLARE
@@ -144,7 +145,8 @@ DECLARE
 BEGIN
   FOR relation IN SELECT c.oid FROM {{role_tables(prefix, prefix || '~')}}
   LOOP
-    -- Apply sessions and subscriptions have a pool of tables ("slot") for each connection, so they need no lock.
+    -- Each apply session and each subscription connection has its own pool of helper tables, named by "slot". Only the
+    -- other pools are shared and need a lock.
     IF slot !~ '^(apply|subscription)' THEN
       -- An advisory lock reserves the table for this transaction. The first key is "pgmm" in ASCII.
       CONTINUE WHEN NOT pg_try_advisory_xact_lock(1885826413, relation::integer);
@@ -158,12 +160,12 @@ END
 $function$;
 
 -- Runs the statements and then the query "question" as the role. Returns the row count of each statement, and the first
--- value of the query. The role's code can falsify both.
+-- value of the query. Do not trust these results, because the role's code can falsify them.
 --
--- "slot" names a pool of reusable helper tables. Every role but a superuser needs such a table.
+-- "slot" names a pool of reusable helper tables. A helper table is needed unless the role is a superuser.
 --
--- "session_role", if given, is the session user during the call. PostgreSQL does not allow that change inside a
--- SECURITY DEFINER function.
+-- "session_role", if given, becomes the session user during the call. Omit it inside a SECURITY DEFINER function, where
+-- PostgreSQL does not allow changing the session user.
 CREATE OR REPLACE FUNCTION multimaster.run_as(role name, statements text[], question text DEFAULT NULL,
   slot text DEFAULT NULL, session_role name DEFAULT NULL, path text DEFAULT 'pg_catalog, pg_temp',
   OUT counts bigint[], OUT answer text)

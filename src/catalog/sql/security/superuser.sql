@@ -12,8 +12,8 @@ coalesce(nullif(current_setting('role'), 'none')::name, session_user)
 -- @define is_superuser_session
 -- Whether the role of SET ROLE, or else the session user, is a superuser.
 --
--- The role is looked up by name, because the setting `is_superuser` does not follow ALTER ROLE. After SET ROLE, that
--- setting must be on as well, because a rename may have given the stored name to another role. The name that
--- session_user returns is always current.
+-- The setting `is_superuser` does not follow ALTER ROLE, so the role is looked up by name. After SET ROLE, that name
+-- comes from the setting `role`, and may belong to a different role after a rename. In that case `is_superuser` must
+-- therefore be on as well. session_user needs no such check, because it always returns the current name.
 ({{is_superuser(to_regrole(quote_ident({{outer_role}})))}}
   AND (current_setting('role') = 'none' OR current_setting('is_superuser') = 'on')) IS TRUE

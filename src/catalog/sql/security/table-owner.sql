@@ -32,13 +32,13 @@ BEGIN
 END
 $function$;
 
--- Returns the role as which a query of the relation must be planned: its owner, or null if the proxy's role is safe.
--- The query must not cast a value of a user-defined type. Also locks the relation, and protects its name against
--- renames.
+-- Returns the role under which to plan a query of the relation. That is the owner, or null if planning runs no user
+-- code and the proxy's role is safe. The query must not cast a value of a user-defined type. Also locks the relation,
+-- and protects its name against renames.
 --
--- The proxy's role is safe only under ROW SHARE locks. If these are not available at once, the function returns the
--- owner. Waiting could deadlock, because the session ahead in the lock queue may be waiting for the transaction that
--- needs this query.
+-- Using the proxy's role requires ROW SHARE locks on the relation and on multimaster.schema_names. If they are not
+-- available at once, the function returns the owner. Waiting could deadlock, because the session ahead in the lock
+-- queue may be waiting for the transaction that needs this query.
 CREATE OR REPLACE FUNCTION multimaster.role_to_read(relation regclass) RETURNS name
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -88,7 +88,7 @@ BEGIN
   query := format('SELECT %s FROM ONLY %s t', columns, relation);
   IF owner IS NULL THEN RETURN; END IF;
   class := multimaster.current_class(relation);
-  -- A foreign table is never read through a view, which would use the user mapping of the view's owner.
+  -- Never create a view for a foreign table: reading through it would use the user mapping of the view's owner.
   IF class.relkind = 'f' OR NOT class.relforcerowsecurity AND has_table_privilege(owner, relation, 'SELECT')
     AND has_schema_privilege(owner, class.relnamespace, 'USAGE')
   THEN RETURN; END IF;
@@ -128,11 +128,11 @@ BEGIN
 END
 $function$;
 
--- Runs the SELECT "question" on a relation through ask_owner(), in a client's transaction. Chooses a safe role, and
--- keeps no lock.
+-- Runs the SELECT given in "question" on a relation, inside a client's transaction. Unlike ask_owner(), this chooses a
+-- safe role itself, and releases its locks before it returns.
 --
 -- "types" maps column names to the type OIDs that the caller expects. If a type has changed meanwhile, the query could
--- call a user-defined cast, so it runs as the owner.
+-- call a user-defined cast, so it runs as the relation's owner.
 CREATE OR REPLACE FUNCTION multimaster.ask_table(relation regclass, types jsonb, columns text, question text)
 RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -151,9 +151,9 @@ BEGIN
 END
 $function$;
 
--- Returns the state of a sequence. That requires a SELECT by name, and the owner could make the name refer to a view
--- with code of its own. So the function first locks out renames. If that lock is not available at once, ask_table()
--- runs the query under a safe role.
+-- Returns the state of a sequence. That requires a SELECT by name. The sequence's owner could rename a view to that
+-- name, and the view's code would then run with the proxy's privileges. So the function first takes a lock that blocks
+-- renames. If that lock is not available at once, ask_table() runs the query under a safe role.
 CREATE OR REPLACE FUNCTION multimaster.read_sequence(
   relation regclass, OUT last_value bigint, OUT log_cnt bigint, OUT is_called boolean
 ) LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -162,7 +162,8 @@ DECLARE
   is_name_locked boolean := true;
   answer text[];
 BEGIN
-  -- This lock on the sequence is kept after the call. The locks below are released by a rollback.
+  -- Lock the sequence outside the block below, so that the lock outlasts this call. That block is rolled back, which
+  -- releases the locks taken in it.
   {{lock_unplanned}}
   {{begin_rolled_back}}
     BEGIN
@@ -184,8 +185,8 @@ BEGIN
 END
 $function$;
 
--- Like execute_quietly(), but runs the statement as the role. Fails if the role's code writes any rows, because
--- triggers and foreign keys are disabled meanwhile.
+-- Like execute_quietly(), but runs the statement as the role. Fails if a user's function writes rows during the
+-- statement, because those writes would skip triggers and foreign key checks.
 CREATE OR REPLACE FUNCTION multimaster.execute_quietly_as(role name, statement text, session_role name DEFAULT NULL)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 SET session_replication_role = replica SET multimaster.quiet = on AS $function$

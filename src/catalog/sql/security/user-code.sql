@@ -1,14 +1,15 @@
 -- Decides whether a statement about a relation must run as the relation's owner (run-as.sql). Most tables cannot run
 -- any code that an ordinary role has written, and the proxy then uses its own role, which is faster.
 --
--- The decision is valid only while the relation is locked: in ROW EXCLUSIVE mode for writes, and in ROW SHARE mode for
--- queries. ROW SHARE alone would not keep CREATE INDEX or CREATE STATISTICS from adding a user's expression, so
+-- The decision is valid only as long as the relation is locked: in ROW EXCLUSIVE mode for writes, and in ROW SHARE mode
+-- for queries. ROW SHARE alone would not keep CREATE INDEX or CREATE STATISTICS from adding a user's expression, so
 -- `exclude_lockers` makes those statements take EXCLUSIVE.
 --
--- The names in a statement must also keep their meaning, but PostgreSQL renames schemas and types without a lock. Locks
--- on the empty tables `schema_names` and `type_names` fill that gap.
+-- The names in a statement must also keep referring to the same objects, but PostgreSQL renames schemas and types
+-- without a lock. The empty tables `schema_names` and `type_names` exist to be locked instead.
 --
--- An event trigger may run with an old snapshot, so an object that the snapshot does not show counts as user code.
+-- An event trigger may run with an old snapshot, in which a new object is invisible. To be safe, an invisible object
+-- counts as user code.
 
 -- @install
 
@@ -73,8 +74,9 @@ BEGIN
 END
 $function$;
 
--- Whether a statement about the relation can run a user's code. "columns" lists the columns that an INSERT names, whose
--- defaults are not evaluated. It is null if the statement inserts nothing.
+-- Whether a statement about the relation can run a user's code. "columns" is the column list of an INSERT, or null if
+-- the statement inserts nothing. The defaults of the listed columns are ignored, because the INSERT does not evaluate
+-- them.
 CREATE OR REPLACE FUNCTION multimaster.has_user_code(relation regclass, columns name[] DEFAULT NULL) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 BEGIN
@@ -147,10 +149,11 @@ END
 $function$;
 
 -- Called by an event trigger after a statement that may have renamed a schema or type, or added a user's expression to
--- a table. Takes a lock that conflicts with the replays that rely on the old state.
+-- a table. Takes a lock that conflicts with the replays that rely on the old names or definition.
 --
--- CREATE INDEX CONCURRENTLY is skipped, because the job that runs it takes care of that. Unlike plain CREATE INDEX, it
--- holds no ACCESS EXCLUSIVE lock on the new index at this point, which is how it is recognized.
+-- No lock is taken for CREATE INDEX CONCURRENTLY, because the job that runs it deals with those replays. That statement
+-- is recognized by its locks: unlike plain CREATE INDEX, it holds no ACCESS EXCLUSIVE lock on the new index at this
+-- point.
 CREATE OR REPLACE FUNCTION multimaster.exclude_lockers(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -22,8 +22,8 @@ CREATE OR REPLACE FUNCTION multimaster.way_through_proxy() RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT g.proxy FROM multimaster.guard g
   WHERE current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' AND multimaster.is_active()
-    -- Superusers may write, so that they can repair a node by hand. That does not extend to pg_cron and background
-    -- workers, where no person would see a warning.
+    -- Superusers may write, so that they can repair a node by hand. But pg_cron and background workers are refused even
+    -- as superusers, because they run unattended and a warning would go unnoticed.
     AND (NOT {{is_superuser_session}} OR current_setting('application_name') = 'pg_cron'
       OR (SELECT a.backend_type <> 'client backend' FROM pg_stat_get_activity(pg_backend_pid()) a))
 $function$;
@@ -67,8 +67,8 @@ CREATE OR REPLACE FUNCTION multimaster.fix_guard(relation regclass) RETURNS bool
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $function$
 BEGIN
   IF NOT EXISTS (SELECT FROM multimaster.unguarded(relation)) THEN RETURN true; END IF;
-  -- The subtransaction begins only after the test above, because the cost of ending it grows with the number of locks
-  -- that the transaction holds.
+  -- This block has an EXCEPTION clause, so it runs in a subtransaction. Ending a subtransaction is slow if the
+  -- transaction holds many locks. The test above is outside the block to avoid that cost when there is nothing to do.
   BEGIN
     IF NOT EXISTS (SELECT FROM multimaster.guard) THEN
       {{drop_triggers({{is_guard}})}}

@@ -211,7 +211,8 @@ BEGIN
   INSERT INTO multimaster.sequence_block AS b
   VALUES (relation, 0, nummultirange(numrange(least(low, lower(taken)), lower(taken))), true)
   ON CONFLICT (sequence, node) DO UPDATE SET used = true;
-  -- Since the caller chose these values, another node may have allocated them or begun to use them.
+  -- Check the range again under a lock. Another node may have allocated or begun to use these values after the caller
+  -- chose them.
   PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.held && taken FOR UPDATE;
   PERFORM multimaster.refuse_used(relation, nummultirange(taken), ARRAY[own]);
   INSERT INTO multimaster.sequence_block AS b VALUES (relation, own, nummultirange(taken), is_used)
@@ -271,7 +272,8 @@ BEGIN
   -- This call locks the sequence, so that no other transaction can move it with ALTER SEQUENCE from here on.
   PERFORM pg_sequence_last_value(relation);
   -- At these isolation levels, the snapshot may not show the node's current block. So the proxy must allocate the
-  -- values in a separate transaction. That is also correct after setval(), because a rollback does not undo setval().
+  -- values in a separate transaction. That allocation remains even if this transaction rolls back. This is correct
+  -- after setval() too, because a rollback does not undo setval() either.
   IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
     IF NOT EXISTS (
       SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = claim.relation
@@ -279,7 +281,7 @@ BEGIN
     ) THEN RETURN jsonb_build_object('apart', relation::oid::bigint, 'sequence', relation::text, 'set', moved); END IF;
   END IF;
   -- A sequence without a row in sequence_run was usually created by this transaction, perhaps with hundreds of others.
-  -- This case avoids the subtransaction below, whose cost grows with the number of locks that the transaction holds.
+  -- Handle it here to avoid the subtransaction below, which gets slower the more locks the transaction holds.
   IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN
     PERFORM FROM multimaster.sequence_block b
     WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
@@ -369,8 +371,9 @@ BEGIN
 END
 $function$;
 
--- Allocates the positions from "first" to "next", followed by a block of the initial size. Blocks normally grow with
--- the number of values consumed. These positions are not counted, because the sequence may have jumped over them.
+-- Allocates the positions from "first" to "next", followed by a block of the initial size. A block is normally larger
+-- the more values the node has consumed. Here the positions up to "next" do not count as consumed, because the sequence
+-- may have jumped over them.
 CREATE OR REPLACE FUNCTION multimaster.begin_run(
   relation regclass, first numeric, next numeric, nodes integer[], is_fresh boolean
 ) RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -465,21 +468,22 @@ BEGIN
   FROM jsonb_array_elements(blocks) b
   ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
-  -- This node's block is checked only if the message has changed it, or if sequence_run has no row yet. In other cases
-  -- the node may be moving to another block at this moment (order.sql).
+  -- Check this node's block only if the message has changed it, or if sequence_run has no row yet. In other cases the
+  -- check could race with this node's move to another block (order.sql).
   IF own.used AND NOT is_fresh
     AND (own.node = ANY (told) OR NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation))
   THEN PERFORM multimaster.keep_used(relation, before.held, own.held); END IF;
-  -- If this node keeps its block, the function returns before it reads the sequence. Another transaction may have
-  -- locked the sequence to move it.
+  -- If this node keeps its block, return without reading the sequence. The read could block, because another
+  -- transaction may have locked the sequence to move it.
   IF NOT is_fresh AND (own.used OR own.node <> ALL (told) AND NOT isempty(own.held)) THEN RETURN; END IF;
   now := multimaster.sequence_now(relation);
   IF is_fresh OR lower(own.held) <> lower(before.held) OR EXISTS (
     SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (told)
       AND CASE WHEN b.node = own.node THEN NOT isempty(b.held) AND NOT b.held @> now.next ELSE b.held @> now.next END
   ) THEN
-    -- The sequence continues exactly at the start of the new block, which is in step with the origin's values. This
-    -- node's old position may be out of step, because setval() can shift a sequence by a fraction of its increment.
+    -- Move the sequence to the exact start of the new block, which is a whole number of increments away from the
+    -- origin's values. Counting increments from this node's old position could miss that alignment, because setval()
+    -- can shift a sequence by a fraction of its increment.
     PERFORM multimaster.vacate_block(relation, CASE WHEN before.used THEN before.held END,
       coalesce(CASE WHEN NOT own.used THEN lower(own.held) END, multimaster.own_place(relation)));
   END IF;
@@ -501,10 +505,11 @@ BEGIN
 END
 $function$;
 
--- Positions a sequence after this server's data were copied from another node. The sequence has the donor's position,
--- so it is moved, unless it has already been set to a position in this node's used block.
+-- Repositions a sequence after this server's data were copied from a donor. The copy has the donor's position, so the
+-- sequence is moved to values that this node may use. It stays where it is if it has already been set to a position in
+-- the block that this node is using.
 --
--- The move does not wait for other transactions. The copy may contain prepared transactions that have used the
+-- The move must not wait for other transactions. The copy may contain prepared transactions that have used the
 -- sequence, and those cannot end before this node has rejoined.
 CREATE OR REPLACE FUNCTION multimaster.adopt_sequence(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -537,9 +542,9 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.claim_values(integer[], oid[]) TO PUBLIC;
 
 -- @define initial_block_span
--- The width of a node's initial block, which is its number of values if the increment is 1.
+-- The width of a node's initial block. The number of values in the block is this width divided by the increment.
 32768
 
 -- @define initial_block_values
--- The minimum number of values in an initial block. It applies if the increment is large.
+-- The minimum number of values in an initial block. With a large increment, initial_block_span would give too few.
 2048

@@ -1,14 +1,15 @@
 -- Handles changes to the bounds of a sequence that is divided into blocks (blocks.sql).
 --
--- PostgreSQL refuses bounds that exclude a sequence's current value. On a node that has taken no value, the sequence is
--- at the start of that node's block, far ahead of all values in use. So that the statement does not fail there, the
--- sequence is moved back to its start value while the statement runs. Afterwards all blocks are trimmed to the new
--- bounds. A node that loses its block gets another one, in the same transaction if there is room.
+-- PostgreSQL refuses an ALTER SEQUENCE whose bounds exclude the current value. On a node that has not used the sequence
+-- yet, the current value is the start of that node's block, far ahead of all values in use. The ALTER could thus fail
+-- there. To prevent that, the sequence is moved back to its start value for the duration of the statement. Afterwards
+-- all blocks are trimmed to the new bounds. A node that loses its block gets another one, in the same transaction if
+-- there is room.
 
 -- @install
 
--- Moves a sequence that this node has not used back to its start value. Every node calls this before a statement that
--- changes the bounds. If "owner" names an identity column, "relation" is its table, and the column's sequence is moved.
+-- If this node has not used a sequence, moves it back to its start value. Every node calls this before a statement that
+-- changes the bounds. For an identity column's sequence, "relation" is the table and "owner" is the column's name.
 CREATE OR REPLACE FUNCTION multimaster.ready_for_bounds(relation regclass, owner text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -16,8 +17,8 @@ DECLARE
   run multimaster.sequence_run;
   s pg_sequence;
 BEGIN
-  -- The caller is checked only on the origin. Replay calls this function under the client's role, together with the
-  -- schema statement.
+  -- Verify that the proxy is the caller, but only on the origin. During replay, this function is called under the
+  -- client's role, together with the schema statement.
   IF multimaster.is_origin() THEN
     {{require_proxy(ready_for_bounds)}}
   END IF;
@@ -39,8 +40,8 @@ BEGIN
   PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s CACHE %s', relation, s.seqcache));
   IF (multimaster.sequence_now(relation)).next <> run.first THEN RETURN; END IF;
   PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, s.seqstart));
-  -- is_called is set, because was_restarted() would otherwise report a user's restart. The position keeps its remainder
-  -- modulo the increment, which setval() may have changed.
+  -- Set is_called, or was_restarted() would mistake the RESTART above for the user's. The new position must equal the
+  -- old one modulo the increment. That need not hold for the start value, if the user has called setval().
   PERFORM multimaster.set_position(relation, greatest(s.seqmin, least(s.seqmax, multimaster.next_in_class(
       s.seqstart, run.first * sign(s.seqincrement::numeric), s.seqincrement)))::bigint, true),
     multimaster.set_sealed('ready_for_bounds', transaction_timestamp(),
@@ -91,8 +92,9 @@ BEGIN
   IF is_ready THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation));
   ELSE PERFORM multimaster.note_run(relation, run.first);
   END IF;
-  -- If a node has lost its block, the next use of the sequence must call share_anew() to give it another. Clearing
-  -- these columns ensures that, because COMMIT skips its checks for values between quiet_low and quiet_high.
+  -- If a node has lost its block, the next transaction that uses the sequence must give it another, by calling
+  -- share_anew() at COMMIT. But COMMIT skips a sequence whose value is between quiet_low and quiet_high, so clear that
+  -- range.
   IF EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND NOT b.used AND isempty(b.held))
   THEN
     UPDATE multimaster.sequence_run k SET (quiet_low, quiet_high) = (NULL, NULL) WHERE k.sequence = relation;
@@ -117,8 +119,8 @@ BEGIN
   IF isempty(own.held) THEN
     room := multimaster.free_values(relation, multimaster.block_length(relation, 0));
     IF room IS NULL THEN
-      -- No values are free, so this node takes the upper half of the widest block. The node of that block verifies
-      -- during replay that it has returned none of those values (keep_used).
+      -- No values are free, so this node takes the upper half of the widest block. When the block's owner replays this,
+      -- it verifies that its nextval() has not handed out any of those values (keep_used).
       UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(
         numrange(ceil((lower(b.held) + upper(b.held)) / 2), NULL))
       WHERE b.sequence = relation AND b.node = (
@@ -145,9 +147,9 @@ END
 $function$;
 
 DROP FUNCTION IF EXISTS multimaster.keep_used(regclass, nummultirange);
--- During replay, fails if another node takes a part of this node's block from which nextval() has already returned
--- values. "before" and "held" are this node's old and new ranges. Values beyond the old block do not matter, because
--- the transactions that took them fail at COMMIT.
+-- Called during replay when another node takes part of this node's block. Fails if nextval() has already returned
+-- values from that part here. "before" and "held" are this node's old and new ranges. nextval() may also have run past
+-- the end of the old block. That is ignored, because the transactions that got those values fail at COMMIT.
 CREATE OR REPLACE FUNCTION multimaster.keep_used(relation regclass, before nummultirange, held nummultirange)
 RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -2,7 +2,8 @@
 
 -- @install
 
--- Restores the definition that the owner gave to an interleaved sequence (steps.sql).
+-- Restores a sequence's original increment, bounds and start. steps.sql had changed them so that each node takes every
+-- n-th value.
 CREATE OR REPLACE FUNCTION multimaster.leave_steps(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

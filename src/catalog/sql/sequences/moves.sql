@@ -27,7 +27,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   file oid := pg_relation_filenode(relation);
 BEGIN
-  -- LOCK TABLE refuses a sequence. This statement takes ACCESS EXCLUSIVE, and changes nothing.
+  -- LOCK TABLE does not accept a sequence. Take ACCESS EXCLUSIVE with an ALTER SEQUENCE that changes nothing.
   PERFORM multimaster.execute_quietly(
     format('ALTER SEQUENCE %s SET %s', relation, CASE c.relpersistence WHEN 'u' THEN 'UNLOGGED' ELSE 'LOGGED' END))
   FROM pg_class c WHERE c.oid = relation;
@@ -41,7 +41,8 @@ EXCEPTION WHEN lock_not_available THEN
 END
 $function$;
 
--- Like try_lock_sequence(), but does not wait. A replay that waits would abort the transaction that holds the lock.
+-- Like try_lock_sequence(), but does not wait. If a replay waited for the lock, the proxy would abort the transaction
+-- that holds it.
 CREATE OR REPLACE FUNCTION multimaster.lock_idle_sequence(sequence_oid regclass) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $function$
 BEGIN
@@ -107,7 +108,8 @@ BEGIN
     pg_sequence_last_value(sequence_oid) AS last, setval_here(sequence_oid, target),
     pg_current_wal_insert_lsn() AS wal_ended INTO seen;
   IF seen.last IS DISTINCT FROM last THEN RETURN false; END IF;
-  -- The WAL has grown only by the record of setval(). A concurrent nextval() would have written a second record.
+  -- If the WAL has grown only by the record of setval(), no nextval() ran concurrently. It would have written a second
+  -- record.
   IF must_log AND seen.wal_ended - seen.wal_began < {{two_wal_records}} THEN RETURN true; END IF;
   -- A transaction that called nextval() just before setval() cannot have committed, because its COMMIT needs a row of
   -- sequence_block that this transaction has locked. So it either appears in pg_locks or has rolled back. A rollback is
@@ -128,9 +130,9 @@ DECLARE
   first numeric := (
     SELECT k.first FROM multimaster.sequence_run k
     WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation));
-  -- "block" is null unless "place" lies beyond the old block, which keeps skip_to() from moving within that block.
-  -- After such a move, a transaction that still sees the old row of sequence_run would wrongly treat its values as
-  -- allocated.
+  -- "block" is the old block if "place" lies beyond it, and otherwise null. The null keeps skip_to() from moving the
+  -- sequence within the old block. After such a move, a transaction that still sees the old row of sequence_run would
+  -- wrongly treat the values that it takes as allocated.
   block numrange := (SELECT r FROM unnest(spent) r WHERE r @> first AND upper(r) <= place);
   is_locked boolean := false;
   has_skipped boolean := false;
@@ -140,8 +142,9 @@ BEGIN
   IF first IS NOT NULL AND NOT is_locked THEN
     BEGIN
       has_skipped := multimaster.skip_to(relation, block, place) OR multimaster.skip_unused(relation, first, place);
-    -- The sequence may have run past its block, so open transactions may have taken another node's values.
-    -- put_sequence_to() below waits for those transactions, and the proxy aborts them because they block a replay.
+    -- This error means that the sequence may have run past its block, so open transactions may have taken another
+    -- node's values. Fall back to put_sequence_to() below, which waits for those transactions. They then block a
+    -- replay, so the proxy aborts them.
     EXCEPTION WHEN lock_not_available THEN has_skipped := false;
     END;
   END IF;
@@ -152,12 +155,13 @@ END
 $function$;
 
 -- @define values_per_microsecond
--- An upper bound on the calls of nextval() for one sequence in a microsecond. Each takes an exclusive buffer lock.
+-- An upper bound on the calls of nextval() for one sequence in a microsecond. The calls cannot run in parallel, because
+-- each takes an exclusive buffer lock.
 20
 
 -- @define values_per_wal_byte
--- An upper bound on the values taken for each byte of WAL. A logged sequence writes a record of about 100 bytes for
--- every 33 values.
+-- An upper bound on the number of values that nextval() returns per byte of WAL written. A logged sequence writes a
+-- record of about 100 bytes for every 33 values.
 0.5
 
 -- @define two_wal_records
@@ -169,8 +173,9 @@ $function$;
 2000
 
 -- @define min_margin_values
--- The fewest values that must be left in a block for a sequence to be moved while in use. This limit exceeds min_margin
--- only if the increment is large. It is low because blocks then have few values.
+-- The fewest values that must be left in a block for a sequence to be moved while in use. It is multiplied by the
+-- increment, so it is stricter than min_margin only for a large increment. The number is low because a block of such a
+-- sequence has few values.
 250
 
 -- @define has_margin(block, cache)

@@ -3,17 +3,17 @@
 -- block.
 --
 -- Before a node takes a value, it asks for a handover: it gets the rest of the highest used block, and gives its own
--- unused block in exchange. That skips no value. Without a handover, the node uses its own block. A node whose block
--- lies below another node's used block eventually moves to a new one. It first takes enough values to justify
--- abandoning the rest (docs/internals/sequences.md).
+-- unused block in exchange. No value is skipped that way. Without a handover, the node uses its own block. If another
+-- node uses a higher block, the node eventually moves to a new block above it. Moving wastes the rest of the old block,
+-- so the node first takes enough values from it (docs/internals/sequences.md).
 --
 -- The proxy calls these functions in transactions of its own (sequences/sequence-order.ts).
 
 -- @install
 
--- Returns the node that could hand over its block to "asker": the node with the highest used block or, before the first
--- use, with the lowest block. Returns null if that is the asker itself, or if the asker has no block to give in
--- exchange.
+-- Returns the node that could hand over its block to node "asker". That is the node with the highest used block. If no
+-- block has been used yet, it is the node with the lowest block. Returns null if that node is the asker itself, or if
+-- the asker has no block to give in exchange.
 CREATE OR REPLACE FUNCTION multimaster.front_for(relation regclass, asker integer) RETURNS integer
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -55,8 +55,8 @@ BEGIN
   LOOP
     node := multimaster.front_for(relation, multimaster.own_node());
     CONTINUE WHEN node IS NULL;
-    -- Deferrable triggers rule out handovers. The values that such a trigger takes are allocated only after the commit,
-    -- when a handover could already have given their block to another node.
+    -- Do not ask for a handover if there are deferrable triggers. Sequence values that such a trigger takes are
+    -- allocated to this node only after the commit. By then, a handover could have given their block to another node.
     IF {{defers_triggers}} THEN RETURN; END IF;
     sequence := relation::text;
     RETURN NEXT;
@@ -64,10 +64,11 @@ BEGIN
 END
 $function$;
 
--- Returns the values that remain in this node's block. Returns null if the sequence's position is outside the highest
--- of the node's ranges.
+-- Returns the values that remain in this node's block. A block can consist of several ranges; the result is null unless
+-- the sequence's position is in the highest of them.
 --
--- The caller must have locked the sequence. That changes its filenode, so the caller passes the old one in "file".
+-- The caller must have locked the sequence. Locking gives the sequence a new filenode, so the caller passes the old one
+-- in "file".
 CREATE OR REPLACE FUNCTION multimaster.rest_of_block(relation regclass, file oid) RETURNS nummultirange
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multirange(numrange(now.next, upper(b.held)))
@@ -112,8 +113,8 @@ DECLARE
   rest nummultirange;
 BEGIN
   IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
-  -- The handover is declined if several transactions or a long-running one use the sequence, because every nextval()
-  -- would queue behind the lock request.
+  -- Decline the handover if several transactions, or a long-running one, use the sequence. The handover would have to
+  -- wait for its lock on the sequence, and every nextval() would queue behind it.
   IF (SELECT count(*) FILTER (WHERE l.mode <> 'AccessShareLock') > 2 OR bool_or(
       (SELECT a.xact_start FROM pg_stat_get_activity(l.pid) a WHERE l.pid IS NOT NULL)
         < now() - current_setting('lock_timeout')::interval)
@@ -138,7 +139,8 @@ END
 $function$;
 
 -- Moves the recipient's sequence into the block that it gets in a handover. Replay calls this before divide_values()
--- stores the blocks. If the sequence is in use, the handover fails, because waiting would abort a client's transaction.
+-- stores the blocks. If a client's transaction is using the sequence, the handover fails instead of waiting, because a
+-- blocked replay would get that transaction aborted.
 CREATE OR REPLACE FUNCTION multimaster.receive_values(sequence_oid regclass, recipient integer, blocks jsonb)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -175,15 +177,17 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS
   WHERE CASE
       WHEN (p.high - b.top > 64 * p.length) IS NOT TRUE THEN false
       WHEN (b.held @> k.first) IS NOT TRUE OR b.front - upper(b.held) > {{max_lag}} * b.nodes * p.length THEN true
-      -- A node gets no further block until its sequence has moved into the newest one.
+      -- Do not give this node another block until the sequence has moved into the block that it got last.
       WHEN b.used AND b.held @> numrange(k.first, upper(b.held)) THEN p.length
         <= {{values_per_taken}} * (pg_sequence_last_value(k.sequence) * sign(s.seqincrement::numeric) - k.first)
     END AND k.filenode = pg_relation_filenode(k.sequence) AND {{is_ordered(k.sequence)}}
 $function$;
 
--- Gives this node a block above all others for each sequence, and returns the allocation messages. An idle sequence
--- gets an unused block, and moves there in this transaction. A sequence that is in use cannot be locked. Its new block
--- is marked as used, and enter_block() moves it there after the commit.
+-- For each sequence, gives this node a new block above all other blocks. Returns the allocation messages.
+--
+-- - An idle sequence is locked, and moved into the new block in this transaction. The block is marked as unused.
+-- - A sequence that is in use cannot be locked, so enter_block() moves it after the commit. The block is marked as
+--   used.
 CREATE OR REPLACE FUNCTION multimaster.move_ahead(relations oid[]) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $function$
 DECLARE
@@ -248,8 +252,8 @@ END
 $function$;
 
 -- @define values_per_taken
--- Limits the waste of values: a node may allocate at most this many values for each one that it uses. With 3, it
--- abandons a block only after using a third of the size of an initial block.
+-- Limits the waste of sequence values: a node may allocate at most this many values for each one that it uses. With 3,
+-- a node abandons a block only after it has used a third as many values as an initial block contains.
 3
 
 -- @define max_lag

@@ -4,7 +4,8 @@
 
 -- @install
 
--- Extends this node's block. If another node uses the values that follow, the sequence moves beyond all blocks instead.
+-- Extends this node's sequence block. If another node uses the values that follow the block, this node's sequence
+-- instead jumps to a value beyond the blocks of all nodes.
 CREATE OR REPLACE FUNCTION multimaster.extend_values(relation regclass, nodes integer[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
 DECLARE
@@ -30,8 +31,9 @@ BEGIN
     SELECT FROM multimaster.sequence_block b
     WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND b.held && room
   ) THEN
-    -- The size of the new block depends on the number of values consumed, counted only up to the end of the old block.
-    -- The sequence can be far beyond that end if an earlier move with setval() was in a transaction that rolled back.
+    -- The size of the new block depends on how many values were consumed. Count only up to the end of the old block,
+    -- because the sequence may have jumped far beyond it without consuming values. That happens if an earlier
+    -- transaction moved the sequence and then rolled back, which does not undo setval().
     room := multimaster.free_values(relation, multimaster.block_length(relation,
       div(least(now.next, upper(own.held)) - run.first, now.step)));
     IF room IS NULL THEN RETURN NULL; END IF;
@@ -44,7 +46,7 @@ BEGIN
 END
 $function$;
 
--- Moves the sequence from the block that contains "first" to "place".
+-- Moves the sequence out of its current block, to the position "place". "first" is a position in the current block.
 CREATE OR REPLACE FUNCTION multimaster.leave_block(relation regclass, first numeric, place numeric) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
 DECLARE
@@ -54,7 +56,8 @@ DECLARE
     WHERE b.sequence = relation AND b.node = multimaster.own_node() AND r @> first
   );
 BEGIN
-  -- Every nextval() queues behind the lock request, so the timeout is shorter while the block still has values.
+  -- While this transaction waits for the sequence's lock, every nextval() waits behind it. If the block still has
+  -- values, those calls could proceed, so give up sooner.
   IF block @> now.next THEN PERFORM set_config('lock_timeout', '100ms', true); END IF;
   IF NOT multimaster.try_lock_sequence(relation) THEN
     IF multimaster.skip_to(relation, block, place) THEN RETURN; END IF;
@@ -96,9 +99,10 @@ BEGIN
 END
 $function$;
 
--- Whether a transaction without a transaction ID may have taken values that must be allocated. nextval() assigns an ID
--- only when it writes WAL, which most calls do not. "candidates" lists the sequences that the transaction can have
--- used, or is null for all.
+-- Whether the transaction may have taken sequence values that are not yet allocated to this node. This check is for a
+-- transaction without a transaction ID. Such a transaction may still have called nextval(), which assigns an ID only in
+-- the few calls that write WAL. "candidates" lists the sequences that the transaction can have used, or is null for
+-- all.
 CREATE OR REPLACE FUNCTION multimaster.has_unclaimed_values(candidates oid[]) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -111,8 +115,8 @@ END
 $function$;
 
 -- @define has_unallocated_values(run)
--- Whether a sequence has returned values that may need an allocation, because they lie outside quiet_low to quiet_high.
--- `run` is the sequence's row in multimaster.sequence_run.
+-- Whether a sequence has returned values that may have to be allocated to this node. `run` is the sequence's row in
+-- multimaster.sequence_run. Its columns quiet_low and quiet_high bound the values that need no new allocation.
 (
   SELECT CASE WHEN {{run}}.ascending THEN v ELSE -v::numeric END >= {{run}}.first
     AND (v BETWEEN {{run}}.quiet_low AND {{run}}.quiet_high) IS NOT TRUE

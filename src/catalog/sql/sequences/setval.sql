@@ -10,8 +10,8 @@
 
 {{wrap_setval((regclass, bigint, boolean), ($1, $2, $3))}}
 
--- Like setval(), but for the proxy's own moves of a sequence. The call is not recorded for COMMIT, and does not change
--- a client's currval() or lastval().
+-- Like setval(), but used when the proxy itself repositions a sequence. Unlike the setval() wrapper above, it does not
+-- record the call for the check at COMMIT. It also leaves a client's currval() and lastval() unchanged.
 CREATE OR REPLACE FUNCTION multimaster.set_position(relation regclass, value bigint, is_called boolean) RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -25,9 +25,9 @@ BEGIN
   END IF;
   PERFORM setval_here(relation, value, is_called);
   IF latest IS NULL THEN RETURN value; END IF;
-  -- The setval() above may have changed the session's currval(), and only a second setval() can restore it. That call
-  -- must not move the sequence, so it runs on the new file that ALTER SEQUENCE creates. The rollback then discards the
-  -- file, while currval() keeps the restored value.
+  -- The setval() above may have changed the session's currval(), and only a second setval() can restore it. That second
+  -- call must not move the sequence. So it runs in a subtransaction, after an ALTER SEQUENCE that gives the sequence a
+  -- new file. Rolling back the subtransaction discards that file, but currval() keeps the restored value.
   BEGIN
     PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s AS bigint MINVALUE %s MAXVALUE %s RESTART',
       relation, least(s.seqmin, latest), greatest(s.seqmax, latest)))

@@ -91,8 +91,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
   )
 $function$;
 
--- Adapts a new or altered sequence so that this node returns other values than its peers. With "look_at_table", a
--- sequence that is not divided into blocks also moves beyond the values in the column that owns it.
+-- Adapts a new or altered sequence so that no two nodes return the same value. If "look_at_table" is true and the
+-- sequence is not divided into blocks, also advances it past the values in the column that owns it.
 CREATE OR REPLACE FUNCTION multimaster.align_sequence(relation regclass, look_at_table boolean DEFAULT false)
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -167,8 +167,8 @@ BEGIN
     PERFORM multimaster.execute_quietly(format(
       'ALTER SEQUENCE %s INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s', def.sequence, step, low, high, first
     ) || CASE WHEN moved THEN format(' RESTART WITH %s', restart) ELSE '' END);
-    -- If this node's values are exhausted, the next nextval() must fail. ALTER SEQUENCE has given the sequence a new
-    -- file, so a rollback undoes this setval().
+    -- If this node has no values left, mark the last value as used, so that the next nextval() fails. Unusually, a
+    -- rollback undoes this setval(), because ALTER SEQUENCE has just given the sequence a new file.
     IF moved AND restart <> next THEN PERFORM setval(def.sequence, restart::bigint, true); END IF;
   END IF;
   DELETE FROM multimaster.sequence k WHERE k.sequence = def.sequence
@@ -182,7 +182,8 @@ END
 $function$;
 
 -- @uninstall
--- Restores the owners' definitions. Each sequence keeps its position, so no value is returned twice.
+-- Restores each sequence's increment, start and bounds as the user defined them. Each sequence keeps its position, so
+-- no value is returned twice.
 
 DO $do$
 BEGIN

@@ -5,9 +5,9 @@
 
 -- @install
 
--- Adjusts the plugin options that a consumer has given, in which names and values alternate. "wants" lists the optional
--- output that the consumer has requested: 'messages', 'empty' for empty transactions, and 'subscribed' for the changes
--- that subscriptions have applied.
+-- Adjusts the options that a consumer passes to the output plugin. "options" has the form {name, value, name, value,
+-- ...}. The result "wants" lists the optional output that the consumer has requested: 'messages', 'empty' for empty
+-- transactions, and 'subscribed' for the changes that subscriptions have applied.
 CREATE OR REPLACE FUNCTION multimaster.plan_stream(slot name, INOUT options text[], OUT plugin name, OUT wants text[])
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -22,7 +22,8 @@ BEGIN
     SELECT FROM pg_replication_slots s WHERE s.database = current_database() AND NOT starts_with(s.slot_name, 'pgmm_')
   ) THEN RETURN false; END IF;
   EXECUTE format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE', relation);
-  -- A table that this transaction has created is not hidden, because a single server decodes CREATE TABLE AS too.
+  -- If this transaction created the table, leave its rows visible to logical decoding. On a single server, a consumer
+  -- would also receive the rows of CREATE TABLE AS.
   IF NOT is_view AND pg_relation_size(relation) = 0 AND EXISTS (
     SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum = -1 AND {{is_own_row(a)}}
   ) THEN RETURN true; END IF;
@@ -42,7 +43,8 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.end_refill(relation regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  -- The checksums are saved and restored, because send_rows() would add the inserted rows to them a second time.
+  -- Save the checksums of generated columns (replay/generated-columns.sql), to restore them after send_rows(). They
+  -- already cover the inserted rows, and send_rows() adds those rows again.
   checksums text := coalesce(current_setting('multimaster.checksums', true), '');
 BEGIN
   UPDATE pg_class SET relrewrite = 0 WHERE oid = relation AND relrewrite <> 0;

@@ -57,8 +57,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   WHERE s.subname = wanted AND {{is_in_this_database}}
 $function$;
 
--- Registers a subscription as run by the proxies, after which it can be enabled. "published" replaces its list of
--- tables, unless it is null.
+-- Records that the proxies run this subscription. The subscription can then be enabled. If "published" is not null, it
+-- replaces the subscription's list of tables.
 CREATE OR REPLACE FUNCTION multimaster.take_subscription(taken text, new_key text, published jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -135,8 +135,8 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_subscription() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  -- This check is unrelated to subscriptions (jobs/job-guard.sql). It shares this event trigger, because an older proxy
-  -- refuses to start if it finds an event trigger that it does not know.
+  -- This check belongs to jobs/job-guard.sql, and is unrelated to subscriptions. It has no event trigger of its own,
+  -- because an older proxy refuses to start if it finds an event trigger that it does not know.
   IF tg_event = 'ddl_command_start' AND current_setting('multimaster.job_guard', true) <> '' THEN
     PERFORM multimaster.check_job_guard();
   END IF;

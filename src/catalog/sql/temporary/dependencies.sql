@@ -1,6 +1,7 @@
 -- Schema statements are replicated as text, and the other nodes lack the session's temporary objects. So a permanent
--- object must not depend on a temporary one. If a statement only reads a temporary object, the other nodes receive
--- either a description of its result, or its text with a list of the names that were temporary.
+-- object must not depend on a temporary one. A schema statement may still read a temporary object. The other nodes then
+-- receive either a description of what the statement created, or the statement's text with a list of the temporary
+-- objects that it names.
 
 -- @install
 

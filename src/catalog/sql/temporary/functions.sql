@@ -10,8 +10,8 @@
 CREATE OR REPLACE FUNCTION multimaster.create_temporary_function(before text, definition text) RETURNS void
 LANGUAGE plpgsql AS $function$
 BEGIN
-  -- A client's PREPARE TRANSACTION must still be refused (transactions/two-phase.sql). No lock shows that a temporary
-  -- function was created, so this setting records it.
+  -- As in PostgreSQL, a client may not PREPARE a transaction that created a temporary function
+  -- (transactions/two-phase.sql). The locks of the transaction do not reveal the function, so this setting records it.
   PERFORM pg_catalog.set_config('multimaster.temporary_function', 'on', true);
   EXECUTE pg_catalog.concat(before, ' ', coalesce(
     (SELECT pg_catalog.quote_ident(n.nspname) FROM pg_catalog.pg_namespace n

@@ -25,8 +25,8 @@ DECLARE
 BEGIN
   SELECT string_agg('ONLY ' || t::text, ', ') INTO filled FROM unnest(emptied) t WHERE pg_relation_size(t) > 0;
   IF filled IS NULL THEN RETURN; END IF;
-  -- TRUNCATE triggers are disabled meanwhile. PostgreSQL's ON COMMIT does not fire them, and here they would run as a
-  -- superuser.
+  -- Disable TRUNCATE triggers around the TRUNCATE below. PostgreSQL's own ON COMMIT DELETE ROWS does not fire them, and
+  -- here they would run as a superuser.
   SELECT string_agg(format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', t.tgrelid::regclass, t.tgname), '; '),
     string_agg(format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', t.tgrelid::regclass,
       CASE t.tgenabled WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END, t.tgname), '; ')

@@ -41,8 +41,8 @@ BEGIN
       HINT = 'Retry the transaction: the temporary schema now exists.';
   END IF;
   PERFORM set_config('multimaster.has_temporary', 'on', false);
-  -- Unlike execute_quietly(), this function does not also switch to replica mode. Any role may call it, and could then
-  -- disable triggers.
+  -- execute_quietly() combines this setting with replica mode. This function must not switch to replica mode: any role
+  -- may call it, and would gain a way to disable triggers.
   PERFORM set_config('multimaster.quiet', 'on', true);
   RETURN entered;
 END
@@ -138,8 +138,8 @@ BEGIN
   END IF;
   place := multimaster.enter_temporary_schema();
   IF current_query() ~* '\mor\s+replace\M' THEN
-    -- The DROP below runs as a superuser, so the client's right to replace the old view is checked here. The client's
-    -- role is the owner of the new view.
+    -- The DROP below runs as a superuser, so check here that the client may replace the old view. The client has just
+    -- created the new view, so found_view.relowner is the client's role.
     IF EXISTS (
       SELECT FROM pg_class c WHERE c.oid = to_regclass(format('%I.%I', place, found_view.relname))
         AND NOT pg_has_role(found_view.relowner, c.relowner, 'USAGE')
@@ -153,7 +153,7 @@ BEGIN
 END
 $function$;
 
--- Records the command tag that PostgreSQL would return for CREATE TABLE AS, for sql/temporary-tables.ts.
+-- Records the command tag that PostgreSQL would return for CREATE TABLE AS. sql/temporary-tables.ts uses the tag.
 CREATE OR REPLACE FUNCTION multimaster.note_filled(is_new boolean, filled bigint) RETURNS text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT set_config('multimaster.tag_of_filled',
@@ -322,10 +322,10 @@ $function$;
 -- Whether the transaction has changed only temporary objects, emulated or true, as far as its locks show.
 --
 -- Locks on dropped relations are ignored. The drop of a permanent relation is still detected, because it emits a
--- logical message, which locks the catalog that message_mark names.
+-- logical message. A transaction that emits such a message also locks a rarely used catalog (message_mark) as a marker.
 --
--- pg_table_is_visible() returns null for a dropped relation. Unlike a query of pg_class, it does not depend on the
--- transaction's snapshot.
+-- pg_table_is_visible() identifies dropped relations by returning null. Unlike a query of pg_class, it does not depend
+-- on the transaction's snapshot.
 CREATE OR REPLACE FUNCTION multimaster.changes_only_temporary() RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT {{has_had_temporary}} AND {{LARGE_OBJECT_ROWS}} = 0 AND NOT EXISTS (
@@ -338,9 +338,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   ) AND NOT multimaster.has_pending_triggers()
 $function$;
 
--- Whether VACUUM must be kept from using parallel workers on an emulated temporary table
--- (session/features/parallel-vacuum.ts). If so, raises PostgreSQL's warning. Workers are used only with two or more
--- indexes.
+-- Whether the relation is an emulated temporary table on which VACUUM could use parallel workers, which requires two or
+-- more indexes. If so, raises the warning that PostgreSQL gives for a true temporary table, and the caller disables the
+-- workers (session/features/parallel-vacuum.ts).
 CREATE OR REPLACE FUNCTION multimaster.vacuums_without_workers(relation regclass) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

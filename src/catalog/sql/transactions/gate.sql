@@ -3,8 +3,9 @@
 -- such a cursor, named "multimaster gate". Its query is the _gate_: it runs the proxy's statements until the proxy
 -- allows the commit.
 --
--- A backend does not read from its connection in the middle of a statement, and its snapshot could hide new rows of a
--- table. So it sends each request as a notice, and polls a file, the _mailbox_, for the proxy's reply.
+-- The backend requests each statement with a notice, and polls a file, the _mailbox_, for the proxy's reply. The reply
+-- cannot use the connection, which a backend does not read in the middle of a statement. Nor can it use a table,
+-- because the backend's snapshot could hide the new row.
 
 -- @install
 
@@ -92,8 +93,9 @@ BEGIN
 END
 $function$;
 
--- Declares the cursor WITH HOLD whose query lets the proxy run statements during the next COMMIT. A procedure calls
--- this at its beginning, and with "is_new" after each COMMIT and ROLLBACK.
+-- Sets up the gate for a procedure's next COMMIT by declaring a cursor WITH HOLD. PostgreSQL runs the cursor's query
+-- during COMMIT, and that query runs the proxy's statements. A procedure calls this at its start, and again after each
+-- COMMIT and ROLLBACK with "is_new" set to true.
 CREATE OR REPLACE FUNCTION multimaster.set_gate(mailbox int, is_new boolean) RETURNS boolean
 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -110,8 +112,9 @@ BEGIN
 END
 $function$;
 
--- Called before a procedure releases an advisory lock, so that the proxy can first acquire the session's advisory locks
--- in the cluster.
+-- Called before a procedure releases an advisory lock. The procedure may have taken the lock on this server only, so
+-- the proxy first has the cluster confirm it. The cluster then keeps the lock until the transaction ends, so that its
+-- next holder sees the transaction's writes.
 CREATE OR REPLACE FUNCTION multimaster.claim_locks(mailbox int) RETURNS boolean
 LANGUAGE plpgsql AS $function$
 BEGIN

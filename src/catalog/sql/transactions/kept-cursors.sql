@@ -4,9 +4,9 @@
 
 -- @install
 
--- Returns the statements that declared this transaction's cursors WITH HOLD, in hexadecimal and separated by commas.
--- They matter only if the probe may make the transaction read-only, because COMMIT then runs their queries in that
--- mode. In any other transaction the result is null.
+-- Returns the DECLARE statements of this transaction's cursors WITH HOLD, hex-encoded and separated by commas. COMMIT
+-- runs the queries of such cursors. That matters only if the probe may first make the transaction read-only, because
+-- the queries then cannot write. For any other transaction the result is null.
 CREATE OR REPLACE FUNCTION multimaster.pending_cursors() RETURNS text
 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -14,8 +14,9 @@ BEGIN
   RETURN (
     SELECT pg_catalog.string_agg(
       pg_catalog.encode(pg_catalog.convert_to(c.statement, pg_catalog.pg_client_encoding()), 'hex'), ',')
-    -- COMMIT runs only the cursors of this transaction. A cursor's creation_time is the start of the client's
-    -- statement, which in a procedure can precede the start of the transaction.
+    -- Select the cursors that this transaction declared, because COMMIT runs only their queries. least() is needed
+    -- because creation_time is the start of the client's statement, and a CALL can start before the current
+    -- transaction.
     FROM pg_catalog.pg_cursor() c
       WHERE c.is_holdable AND c.name OPERATOR(pg_catalog.<>) 'multimaster gate'
         AND c.creation_time OPERATOR(pg_catalog.>=) least(pg_catalog.now(), pg_catalog.statement_timestamp()));
@@ -90,6 +91,7 @@ GRANT EXECUTE ON FUNCTION multimaster.fetch_all(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, text) TO PUBLIC;
 
 -- @define may_become_read_only
--- Whether the probe may switch the transaction to read-only, as it does if nothing but temporary objects was written.
+-- Whether the probe might switch the transaction to read-only. The probe does that if the transaction wrote nothing, or
+-- wrote only to temporary objects.
 (pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR {{has_had_temporary}})
   AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off'

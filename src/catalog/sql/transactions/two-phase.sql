@@ -4,7 +4,8 @@
 
 -- @install
 
--- The view is replaced only once, because a prepared transaction that has read it would block a later installation.
+-- Leave the view alone if an earlier installation has replaced it. A prepared transaction that has read the view keeps
+-- its lock, and would block CREATE OR REPLACE VIEW.
 DO $do$
 BEGIN
   IF strpos(pg_get_viewdef('pg_catalog.pg_prepared_xacts'::regclass), '{{PREPARED_SETTING}}') > 0 THEN RETURN; END IF;
@@ -28,8 +29,9 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function
     SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
     WHERE l.pid = pg_backend_pid() AND (
       c.relnamespace = pg_my_temp_schema()
-      -- CREATE and DROP leave ACCESS SHARE on the schema. DISCARD TEMP takes a stronger lock even if it drops nothing,
-      -- so that lock counts only together with a lock on a dropped relation.
+      -- Creating or dropping a temporary object leaves an ACCESS SHARE lock on the schema. DISCARD TEMP takes a
+      -- stronger lock, even if it drops nothing. So a stronger lock counts only if the backend also has a lock on a
+      -- dropped relation.
       OR l.classid = 'pg_namespace'::regclass AND l.objid = pg_my_temp_schema() AND (l.mode = 'AccessShareLock'
         OR EXISTS (SELECT FROM pg_locks d WHERE d.pid = l.pid AND d.locktype = 'relation'
           AND pg_table_is_visible(d.relation) IS NULL)))
@@ -53,9 +55,10 @@ BEGIN
 END
 $function$;
 
--- Validates a client's PREPARE TRANSACTION, whose identifier "name" PostgreSQL never sees. "parked" is the current
--- number of client-prepared transactions. The function also assigns a transaction ID, so that the transaction is
--- coordinated even if it wrote nothing. Returns whether it already had an ID.
+-- Validates a client's PREPARE TRANSACTION. "name" is the client's identifier, which PostgreSQL cannot validate because
+-- the proxy prepares under a gid instead. "parked" is the current number of client-prepared transactions. The function
+-- also assigns a transaction ID, so that the transaction is coordinated even if it wrote nothing. Returns whether the
+-- transaction already had an ID.
 CREATE OR REPLACE FUNCTION multimaster.ready_to_park(name text, parked integer) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -69,8 +72,8 @@ BEGIN
       DETAIL = 'Clients may use half of max_prepared_transactions: every COMMIT needs one of the others.',
       HINT = format('Increase max_prepared_transactions (currently %s).', most);
   END IF;
-  -- Deferred triggers may still notify or use temporary objects. This setting makes the final check test for that with
-  -- parking_obstacle().
+  -- Deferred triggers have yet to fire, and may send notifications or use temporary objects. With this setting on, the
+  -- final check calls parking_obstacle() to detect that.
   PERFORM set_config('multimaster.parks', 'on', true);
   -- This lock identifies the transaction as client-prepared in a physical copy of the server, where the decision log is
   -- not available.
@@ -80,8 +83,8 @@ BEGIN
 END
 $function$;
 
--- Returns the comma-separated OIDs of the sequences from which the transaction may have taken values that still need an
--- allocation. Sequences that it has altered or passed to setval() are left out.
+-- Returns the comma-separated OIDs of the sequences that still need an allocation, because the transaction may have
+-- taken values from them. Omits sequences that the transaction has altered or passed to setval().
 CREATE OR REPLACE FUNCTION multimaster.unclaimed_sequences() RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT string_agg(l.relation::text, ',')

@@ -16,8 +16,8 @@ COMMENT ON TABLE multimaster.own_kind IS
   'Always empty. Its scan count shows that a transaction may have created a true temporary object.';
 
 -- Records that a statement may create a true temporary object. PostgreSQL refuses to prepare the transaction even if
--- that statement fails or the object already exists. So the evidence must survive a rollback to a savepoint, as the
--- existence of a setting and the scan count of a table do.
+-- that statement fails or the object already exists, so the record must survive a rollback to a savepoint. The function
+-- therefore defines custom settings and scans a table: a rollback neither undefines a setting nor lowers a scan count.
 CREATE OR REPLACE FUNCTION multimaster.mark_own_kind() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -42,7 +42,8 @@ BEGIN
       SELECT FROM pg_locks l JOIN pg_foreign_table f ON f.ftrelid = l.relation
       WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'
     ) THEN 'has changed a foreign table'
-    -- A foreign key can make ON COMMIT DELETE ROWS fail, and no catalog shows which tables have that clause.
+    -- COMMIT truncates the tables that have ON COMMIT DELETE ROWS, and a foreign key can make that fail. No catalog
+    -- shows which tables have that clause, so any temporary table with a foreign key counts.
     WHEN current_setting('multimaster.touches_own', true) = 'on' AND EXISTS (
       SELECT FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid
       WHERE k.contype = 'f' AND k.connamespace = pg_my_temp_schema() AND c.relpersistence = 't'
@@ -81,8 +82,8 @@ BEGIN
       WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND (c.relpersistence = 't' OR c.relkind = 'f')
     ) THEN RETURN ''; END IF;
   END IF;
-  -- If an unprepared commit is unsafe, the session tries PREPARE TRANSACTION after all. The tests above can give false
-  -- positives, and PostgreSQL refuses only a transaction that really cannot be prepared.
+  -- judged_at_commit() returns the reason, if any, why an unprepared commit is unsafe. In that case return '', so that
+  -- the session tries PREPARE TRANSACTION. That may still succeed, because the tests above can give false positives.
   RETURN CASE WHEN multimaster.judged_at_commit() IS NULL THEN 'held ' ELSE '' END;
 END
 $function$;

@@ -41,8 +41,8 @@ BEGIN
   IF wanted OR condition.own IS NOT NULL THEN
     relation := found_one.tgrelid;
     EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
-    -- CREATE TRIGGER runs as the owner if it can call a user's code. Parsing the constants of a condition can run the
-    -- constraints of domains, and a partition key can call functions.
+    -- Run CREATE TRIGGER as the table's owner if the statement could call a user's code. That happens in two ways:
+    -- parsing the constants in the user's condition can run domain constraints, and a partition key can call functions.
     IF condition.own IS NOT NULL OR (multimaster.current_class(relation)).relkind = 'p' THEN
       owner := multimaster.owner_of(relation);
     END IF;
@@ -122,7 +122,7 @@ $function$;
 
 DO $do$
 BEGIN
-  -- A version without this function has added no conditions.
+  -- If the installed version is too old to have this function, it has changed no WHEN conditions.
   IF to_regproc('multimaster.keep_from_replay') IS NULL THEN RETURN; END IF;
   PERFORM multimaster.keep_from_replay(t.oid, false) FROM {{user_triggers}} WHERE {{has_replay_condition}};
 END
@@ -164,8 +164,9 @@ ORDER BY 1
 -- session_replication_role = replica, either on its own connections, or in a client's session with multimaster.quiet
 -- on.
 --
--- The condition is always true without schema multimaster, because a dump can carry it to a server outside the cluster.
--- It is spelled exactly as pg_get_triggerdef() prints it, so that trigger_condition() can recognize it.
+-- A dump can carry the condition to a server outside the cluster, so it is always true if schema multimaster does not
+-- exist. The condition is spelled exactly as pg_get_triggerdef() prints it, so that trigger_condition() can recognize
+-- it.
 '((current_setting(''session_replication_role''::text) <> ''replica''::text)'
 ' OR ((current_setting(''multimaster.proxy''::text, true) = ''on''::text)'
 ' AND (current_setting(''multimaster.quiet''::text, true) IS DISTINCT FROM ''on''::text))'

@@ -1,13 +1,14 @@
--- Lets a table's owner run ALTER TABLE ... DISABLE TRIGGER ALL and ENABLE TRIGGER ALL. PostgreSQL reserves these for
--- superusers if the table has internal triggers, and the proxy's triggers are internal. So they are marked as ordinary
--- triggers during the statement, and are made internal and enabled again afterwards.
+-- Lets a table's owner run ALTER TABLE ... DISABLE TRIGGER ALL and ENABLE TRIGGER ALL. PostgreSQL reserves these
+-- statements for superusers if the table has internal triggers, such as the proxy's. So the proxy's triggers are marked
+-- as ordinary during the statement. Afterwards they are marked as internal and enabled again.
 --
--- At ddl_command_start an event trigger cannot ask for the table, so the name is taken from the statement's text.
+-- PostgreSQL does not tell a ddl_command_start trigger which table is affected, so the name is taken from the
+-- statement's text.
 
 -- @install
 
--- This function must resolve the table's name as the statement will, so it is not SECURITY DEFINER and does not set
--- search_path.
+-- This function must resolve a table name exactly as the client's ALTER TABLE does. It is therefore not SECURITY
+-- DEFINER, and does not set search_path.
 CREATE OR REPLACE FUNCTION multimaster.on_all_triggers() RETURNS event_trigger
 LANGUAGE plpgsql AS $function$
 DECLARE
@@ -31,7 +32,8 @@ BEGIN
 END
 $function$;
 
--- Marks the proxy's triggers on a table as ordinary triggers, until hide_own_triggers().
+-- Clears tgisinternal on the proxy's triggers of a table, so that PostgreSQL treats them as ordinary triggers.
+-- hide_own_triggers() sets the flag again.
 CREATE OR REPLACE FUNCTION multimaster.show_own_triggers(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

@@ -1,8 +1,9 @@
 -- Fragments that recognize, name and drop the proxy's triggers on the tables of users.
 
 -- @define calls_own(name)
--- Whether trigger `t` calls the proxy's function `name`; false if that function is not installed. The trigger's name
--- would prove nothing: an owner can rename any trigger of its table, but cannot create one with such a function.
+-- Whether trigger `t` calls the proxy's function `name`; false if that function is not installed. The proxy recognizes
+-- its triggers by function, not by trigger name. A table's owner can rename any of its triggers, but cannot create a
+-- trigger that calls the proxy's functions.
 (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.{{name}}'))
 
 -- @define adds_checksums

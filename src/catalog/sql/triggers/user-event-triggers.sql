@@ -1,7 +1,7 @@
--- Replicates the changes that a function or DO block makes to users' event triggers. Statements about event triggers
--- fire no event trigger, so the proxy cannot capture them. It sends the resulting definitions to the other nodes,
--- together with the changes of roles (roles/shared-objects.sql). The parameter `known` lists the objects as they are
--- without the transaction's changes.
+-- Replicates the changes that a function or DO block makes to users' event triggers. CREATE, ALTER and DROP EVENT
+-- TRIGGER fire no event trigger, so the proxy cannot capture these statements. Instead it sends the resulting
+-- definitions to the other nodes, together with the changes of roles (roles/shared-objects.sql). In the functions
+-- below, `known` lists the objects in their committed state, without this transaction's changes.
 
 -- @install
 
@@ -85,12 +85,13 @@ EXISTS (
   SELECT FROM pg_depend m WHERE m.classid = 'pg_event_trigger'::regclass AND m.objid = e.oid AND m.deptype = 'e')
 
 -- @define drop_missing_event_triggers
--- A PL/pgSQL block by which the other nodes drop the event triggers that the origin no longer has. It is a format()
--- string with two arguments: the origin's current names, and the former names of the triggers that it has changed.
+-- A PL/pgSQL block that the other nodes run to drop the event triggers that the origin no longer has. It is a format()
+-- string with two arguments: the names of the origin's current triggers, and the former names of the triggers that the
+-- transaction has changed.
 --
--- A trigger that the transaction both created and dropped is in neither list. It is recognized by an `xmin` that is
--- still in progress. That test would be unreliable for a frozen row, but a trigger that the origin lacks is too recent
--- to be frozen. The exact test, is_own_row(), is missing on nodes with an older release.
+-- A trigger that the transaction both created and dropped is in neither list. The block finds it by testing whether its
+-- `xmin` is a transaction in progress. That test is unreliable for frozen rows, but a trigger that the origin lacks is
+-- too recent to be frozen. is_own_row() would be exact, but nodes with an older release do not have it.
 DECLARE
   gone name;
 BEGIN

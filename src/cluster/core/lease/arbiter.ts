@@ -14,7 +14,9 @@ export interface ArbiterView {
   readonly expired: (gid: Gid) => void;
 }
 
-/** How completely the arbiter knows a member's claims. A report of all its claims always leads to `complete`. */
+/**
+ * How completely the arbiter knows a member's claims. Any state becomes `complete` when the member sends a full list.
+ */
 type Knowledge =
   /**
    * The member has yet to report all its claims in this lease term and epoch. It may hold any scope, so the arbiter
@@ -23,8 +25,8 @@ type Knowledge =
   | { readonly name: 'none' }
   | { readonly name: 'complete'; readonly at: number }
   /**
-   * One of the member's reports of changes was lost, or the arbiter has dropped its claims because it was silent. The
-   * arbiter still grants requests.
+   * The arbiter may lack some of the member's claims: an incremental report was lost, or the member stopped answering
+   * and its claims were dropped. Unlike in state `none`, the arbiter still grants requests.
    */
   | { readonly name: 'partial' };
 
@@ -34,7 +36,7 @@ interface Reporter {
   serial: number;
   knowledge: Knowledge;
   askedAt: number;
-  /** When the arbiter began to ask the member for all its claims without getting an answer. */
+  /** The time of the arbiter's first unanswered request for a list of all the member's claims. */
   silentSince: number | undefined;
 }
 

@@ -40,8 +40,9 @@ interface Request {
   /** An earlier request of another node, which must be granted first. */
   queuedBehind: Request | undefined;
   /**
-   * The wanted scopes for which this request may have to wait indefinitely. So that a stuck request does not stall
-   * unrelated work, newer requests queue behind it only if they certainly overlap these scopes.
+   * The scopes in `wanted` for which this request may have to wait indefinitely. If there are any, a newer request
+   * queues behind this request only if it is certain to overlap them. A stuck request would otherwise stall unrelated
+   * work.
    */
   stuckAt: readonly Scope[];
   blockersReportedAt: number;
@@ -82,7 +83,7 @@ export class ClaimTable {
     return this.#requests.size > 0;
   }
 
-  /** Whether some request waits only for a few milliseconds to pass, so that `decide` must be called by a timer. */
+  /** Whether a timer must call `decide` again, because some request is waiting for a delay of a few milliseconds. */
   get needsTimer(): boolean {
     return this.#needsTimer && this.hasRequests;
   }
@@ -134,8 +135,8 @@ export class ClaimTable {
     this.#requests.delete(entry);
     for (const { conflicts } of this.#requests.values()) {
       if (!conflicts.delete(entry)) continue;
-      // The ended transaction may have blocked other transactions on its node, which then only seemed idle. Restart
-      // their idle time.
+      // Other transactions on the same node may have looked idle only because they were waiting for the locks of the
+      // ended transaction. So count their idle time from now.
       for (const { node, claim, times } of conflicts.keys())
         if (node === entry.node && claim.standIns === 'none') times.active = now;
     }
@@ -218,8 +219,8 @@ export class ClaimTable {
   }
 
   /**
-   * Recalls the transactions that block a request, or orders stand-ins for them (`share`). Stand-ins are expensive, so
-   * they are not ordered while the request has to wait for another of these transactions anyway.
+   * Recalls the transactions that block a request, or asks for stand-ins for them (`share`). Stand-ins are expensive,
+   * so they are put off as long as another blocking transaction would keep the request waiting anyway.
    */
   #recallOrShare(open: ReadonlyMap<Entry, Verdict>, now: number): void {
     const verdicts = new Set(open.values());
@@ -250,8 +251,9 @@ export class ClaimTable {
   }
 
   /**
-   * Returns an earlier request of another node that must be granted first, if any. Nodes get a contended scope in
-   * rotation: once a node's request is first in the queue, its other waiting requests for that scope skip the queue.
+   * Returns an earlier request of another node that must be granted first, if any. A contended scope goes to one node
+   * at a time: when a request reaches the front of the queue, all other requests of its node for that scope skip the
+   * queue.
    */
   #requestAhead(request: Request, { now, requests, queueHeads, queues }: Round): Request | undefined {
     const { node, claim } = request.entry;

@@ -57,13 +57,13 @@ export interface ClaimTimes {
   began: number;
   asked: number;
   /**
-   * The time from which the transaction counts as idle: usually its latest grant. The start of a commit or migration
-   * also resets it. Statements within scopes that are already held report nothing, so a busy transaction can seem idle.
+   * The time from which the transaction counts as idle. It is reset by each grant, and when a commit or migration
+   * starts. A statement that needs no new scopes does not reset it, so a busy transaction can seem idle.
    */
   active: number;
 }
 
-/** Converts clock readings into ages, or ages into clock readings. */
+/** Subtracts each time from `now`. This turns clock readings into ages, and ages back into clock readings. */
 export const subtractTimes = (now: number, { began, asked, active }: ClaimTimes): ClaimTimes => ({
   began: now - began,
   asked: now - asked,
@@ -122,6 +122,6 @@ export interface RulingsMessage {
   readonly t: 'rulings';
   readonly term: LogIndex;
   readonly rulings: readonly Ruling[];
-  /** True if the arbiter needs all of the recipient's claims. */
+  /** True if the recipient must list all of its claims in its next report, not only the changed ones. */
   readonly wantsAll: boolean;
 }

@@ -183,8 +183,8 @@ export class LeaseAgent {
   }
 
   /**
-   * Drops this node's claims if its server has been unresponsive for too long. The other nodes can then try to commit,
-   * and exclude this node when its vote does not arrive.
+   * Drops this node's claims if its server has been unresponsive for too long. That unblocks the other nodes'
+   * transactions. When they try to commit, this node fails to vote and is excluded.
    */
   #onSilence(duration: number): void {
     if (duration <= LEASE_TIMES.claimExpiry(this.#settings)) return;
@@ -240,8 +240,8 @@ export class LeaseAgent {
   }
 
   /**
-   * Called when a lock of this local transaction blocks the replay of a peer's transaction. The peer's transaction did
-   * not wait for that lock on its own node, so any stand-ins there are outdated.
+   * Called when a lock of this local transaction blocks the replay of a peer's transaction. An up-to-date stand-in
+   * would have blocked that transaction on the peer already, so any stand-in there must be outdated.
    */
   blocksReplay(gid: Gid): void {
     this.#whole.unscoped.blocksReplay(gid);

@@ -1,6 +1,6 @@
 /**
- * Both ends of the message `want-lease`, with which a node asks to become the lease holder. The message goes to all
- * members, so that every future lease holder knows of the request.
+ * Sends and receives the message `want-lease`, with which a node asks to become the lease holder. The message goes to
+ * all members, so that every future lease holder knows of the request.
  */
 import { LEASE_TIMES } from '../../../commit/core/lease-times.ts';
 import type { LogIndex, NodeId } from '../../../runtime/ids.ts';

@@ -58,8 +58,8 @@ export interface LongView {
   readonly committed: () => LogIndex;
   readonly dispatched: () => LogIndex;
   /**
-   * Called when an attempt to create stand-ins has ended. `unlisted` names the tables that they cannot fully protect,
-   * and is undefined if the attempt failed.
+   * Called when an attempt to create stand-ins has ended. `unlisted` names the tables in which the stand-ins cannot
+   * reproduce all locks. It is undefined if the attempt failed.
    */
   readonly shared: (gid: Gid, unlisted: UnlistedLocks | undefined) => void;
   readonly emit: (effect: LongEffect | { type: 'send'; to: NodeId; message: PeerMessage }) => void;
@@ -308,7 +308,10 @@ export class LongTransactions {
 
 const isGid = (name: string): name is Gid => parseGid(name) !== undefined;
 
-/** Returns a cycle of waits in which `start` is the youngest transaction, so that each cycle has only one victim. */
+/**
+ * Finds a cycle of waits in which `start` is the youngest transaction. A deadlock is thus found only for its youngest
+ * transaction, and has only one victim.
+ */
 export function cycleOfOlder(start: string, waits: readonly Wait[]): string[] | undefined {
   const own = parseGid(start);
   const isOlder = (gid: string): boolean => {

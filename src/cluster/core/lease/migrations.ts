@@ -52,7 +52,8 @@ export class PendingMigrations {
 
   /**
    * Resends the list of this node's pending migrations, and applies the timeouts. A peer's migration expires unless the
-   * peer keeps listing it, because the peer may crash or its report of the end may be lost.
+   * peer keeps listing it. Otherwise it would stay forever if the peer crashed, or if the message that ends it was
+   * lost.
    */
   tick(now: number): void {
     const { lease, resendAfter } = this.#settings;

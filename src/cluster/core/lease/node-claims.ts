@@ -93,7 +93,10 @@ export class NodeClaims {
     );
   }
 
-  /** Whether a request or a recall has been pending for so long that the arbiter may need the local lock waits. */
+  /**
+   * Whether a request or a recall has been pending for long. The local server's lock waits must then be polled, because
+   * the arbiter may need to know which transactions block each other.
+   */
   isStalled(now: number): boolean {
     const { lease } = this.#settings;
     return [...this.#own.values()].some(({ claim, times, isContested }) =>

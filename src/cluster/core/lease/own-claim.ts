@@ -11,7 +11,7 @@ export type ClaimEffect =
   | { readonly type: 'lease-contested'; readonly gid: Gid };
 
 export interface OwnClaimView {
-  /** Starts to lock the transaction's rows and tables on the other members. The answer is `onShared`. */
+  /** Starts to lock the transaction's rows and tables on the other members. The result is reported to `onShared`. */
   readonly shareLocks: (gid: Gid) => void;
   /** Marks the claim for the next report to the arbiter. */
   readonly changed: (gid: Gid) => void;
@@ -29,8 +29,8 @@ type Phase =
   /** The session reports its running statements, and must request scopes again for each new statement. */
   | { readonly name: 'recalled' }
   /**
-   * The final phase. The transaction's replays take its locks on the peers, so a recall is answered at once, without
-   * asking the session or creating stand-ins.
+   * The final phase. Each peer takes the transaction's locks when it replays the transaction, so no stand-ins are
+   * needed. A recall is therefore answered at once, without asking the session.
    */
   | { readonly name: 'committing'; readonly isRecalled: boolean };
 
@@ -43,13 +43,13 @@ type Sharing =
   /**
    * The transaction's locks are being copied to the peers.
    *
-   * - The copy becomes `outdated` if a statement begins or ends meanwhile, which includes every new grant.
+   * - The copy becomes `outdated` if a statement begins or ends meanwhile. Every new grant lets a statement begin.
    * - `kept` has the scopes that must stay in the claim, because running statements may take further locks in them.
    */
   | { readonly name: 'current' | 'outdated'; readonly since: number; readonly kept: readonly Scope[] };
 
 /**
- * The state of the transaction's migration. It returns to `none` on `suspend`, or when stand-ins are ordered.
+ * The state of the transaction's migration. It returns to `none` on `suspend`, or when the arbiter asks for stand-ins.
  *
  *     none ──▶ polling ◀──▶ queued ──recall──▶ leaving ──▶ polling
  */
@@ -96,7 +96,7 @@ export class OwnClaim {
     return this.#isRecalled || this.#migration === 'leaving';
   }
 
-  /** False while the transaction waits for scopes, or is a migration that holds its scope. */
+  /** Whether the transaction is neither waiting for scopes nor in the middle of a migration. */
   get isInactive(): boolean {
     return this.#migration === 'none' && this.claim.wanted === undefined;
   }
@@ -234,8 +234,9 @@ export class OwnClaim {
   }
 
   /**
-   * Called when the transaction's replay waits for a client's session on a peer. Deadlock detection does not see that
-   * wait. The scopes are therefore marked as inexact, because other requests wait only a limited time for such scopes.
+   * Called when the transaction's replay waits for a client's session on a peer. If that session in turn waits for this
+   * transaction's scopes, deadlock detection misses the cycle. So mark the scopes as inexact: a request waits only a
+   * limited time for inexact scopes.
    */
   replayWaits(): void {
     const held = this.claim.held.map((scope) => ({ ...scope, isExact: false }));

@@ -53,7 +53,10 @@ export class Tenure {
     return isNewTerm;
   }
 
-  /** Returns the lease term in which a SERIALIZABLE transaction that has written may commit, or why it may not. */
+  /**
+   * Decides whether a SERIALIZABLE write transaction may commit. Returns the lease term if it may, and otherwise the
+   * error for the client.
+   */
   admit(beganAfter: number, canLeaseMove: boolean): LogIndex | PgError {
     const { node = this.#self, term } = this.#leaseHolder ?? {};
     if (term !== undefined && this.#state.name === 'held' && beganAfter >= this.#state.since) return term;

@@ -85,7 +85,8 @@ export class Tickets {
 
   /**
    * Grants the lease to the waiting transactions. Once this node's time (`lease.slice`) is up, only long transactions
-   * still get it, because running transactions may be waiting for their locks.
+   * still get the lease. They must be able to finish, because they may hold locks that the running transactions wait
+   * for.
    */
   admit(isWithinSlice: boolean, now: number): void {
     if (!this.any('waiting')) return;
@@ -98,7 +99,7 @@ export class Tickets {
     }
   }
 
-  /** Lets the transactions that have waited for `timeout` run without the lease. */
+  /** Ends the waits that have lasted for `timeout` or longer. Those transactions then run without the lease. */
   timeOut(timeout: number, now: number): void {
     for (const [gid, ticket] of this.#tickets) {
       if (ticket.state !== 'waiting') continue;

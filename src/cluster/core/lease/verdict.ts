@@ -46,22 +46,24 @@ export interface Circumstances extends LeaseSettings {
 /**
  * The next step for a request that overlaps the scopes of a _holder_: a transaction of another node.
  *
- * With an idle holder, the usual sequence is `early`, `recall`, briefly `wait`, and `share`, and it ends there. Once
- * the stand-ins exist, `OwnClaim.onShared` removes the scopes that they protect from the holder's claim. The conflict
- * disappears, the request is granted, and the statement waits in PostgreSQL if it needs a lock of the stand-in.
+ * If the holder is idle, the request usually gets only these verdicts, in order: `early`, `recall`, `wait` (briefly)
+ * and `share`. `share` creates stand-ins for the holder. `OwnClaim.onShared` then removes from the holder's claim the
+ * scopes that the stand-ins protect, so the request can be granted. Its statement waits in PostgreSQL if it needs a
+ * lock that a stand-in holds.
  */
 export type Verdict =
   /** It is too early for a recall. The request waits, because the holder may still end soon. */
   | 'early'
   /** The holder must report its running statements. */
   | 'recall'
-  /** The request waits for a running statement of the holder, or for the holder's client to pause. */
+  /** The request waits until the holder's running statement ends, or until the holder's client is briefly idle. */
   | 'wait'
   /** The transaction that holds the scopes must get stand-ins, which normally removes the conflict. */
   | 'share'
   /**
-   * Stand-ins have not removed the conflict: they failed, or it concerns new keys or a table with too many locked rows.
-   * The request keeps waiting in the proxy, as the statement would probably wait on a single server too.
+   * Stand-ins have not removed the conflict. Either they could not be created, or they cannot lock what is contended:
+   * newly inserted keys, or too many rows of one table. The request keeps waiting in the proxy, because the statement
+   * would probably wait on a single server too.
    */
   | 'locked'
   /** The request may be granted despite the overlap, and PostgreSQL decides whether the statement waits. */
@@ -72,8 +74,8 @@ export const neverWaits = ({ policy }: Scope): boolean => policy !== undefined;
 
 /**
  * Decides whether a request may be granted although the transaction `holder` has an overlapping scope. If not, returns
- * the step that must come first. After `share`, this function is called again only while an overlap remains;
- * `OwnClaim.onShared` normally removes it.
+ * the step that must come first. `share` is normally the last verdict: `OwnClaim.onShared` then removes the overlap,
+ * and this function is called only for scopes that overlap.
  */
 export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances: Circumstances): Verdict {
   const { locks, keys, wanted, held } = conflict;
@@ -91,7 +93,8 @@ export function verdictOn(conflict: Conflict, holder: ScopeHolder, circumstances
     return 'early';
   if (running === undefined) return 'recall';
   // Overlapping statements must not run on two nodes at once. Both might wait for a row that a third transaction has
-  // locked on every node. When that transaction ends, each statement would lock the row on its own server.
+  // locked on every node. When that transaction ends, each statement would lock the row on its own server, and the two
+  // transactions would conflict at commit.
   const race = overlapOfAll(wanted, running);
   if (!isCycle && idle < patienceWithStatement(race, conflict, circumstances)) return 'wait';
   if (stage === 'reported')
@@ -123,8 +126,8 @@ function isRecallDue(conflict: Conflict, { claim, times }: ScopeHolder, circumst
       now - since >= LEASE_TIMES.queuePatience(circumstances, workers)
     );
   }
-  // Both transactions want the same rows, so recall late. Stand-ins would usually just move the wait into PostgreSQL,
-  // and would slow a busy cluster.
+  // Both transactions want the same rows, so wait longer before a recall. Stand-ins would rarely help, because the
+  // statement would just wait for their locks in PostgreSQL. They would also slow a busy cluster.
   if (locks === Overlap.certain && !isUrgent)
     return (claim.wanted === undefined && idle >= patience) || now - since >= LEASE_TIMES.longPatience(circumstances);
   const usesShortPatience = (locks === Overlap.possible && keys === Overlap.none) || claim.isLong || isUrgent;

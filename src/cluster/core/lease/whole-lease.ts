@@ -16,24 +16,32 @@ import { Tickets } from './tickets.ts';
 export type LeaseEvent =
   /**
    * The transaction needs this node to be the lease holder. A long transaction sends this event again for each
-   * statement that it begins. `hasScopes` means that the transaction also has a claim, which takes care of its
-   * stand-ins.
+   * statement that it begins. `hasScopes` means that the transaction also has a claim on scopes. Its stand-ins are then
+   * managed through that claim, not by WholeLease.
    */
   | { readonly type: 'lease-enter'; readonly gid: Gid; readonly hasScopes?: boolean }
-  /** A waiting transaction has a short timeout. */
+  /**
+   * A transaction that waits for the lease has a short timeout, so this node's request for the lease becomes urgent.
+   */
   | { readonly type: 'lease-hurry' }
   | { readonly type: 'lease-leave'; readonly gid: Gid }
   /** The transaction is about to lock tables (docs/internals/migrations.md). */
   | { readonly type: 'lease-migrate'; readonly gid: Gid; readonly database: string; readonly blocksReads: boolean }
   /** The migration starts or stops waiting for a table lock in the local PostgreSQL. */
   | { readonly type: 'lease-queue'; readonly gid: Gid; readonly isQueued: boolean }
-  /** The migration gives up the lease and becomes a long transaction, because its blockers may need the lease. */
+  /**
+   * The migration gives up the lease and becomes a long transaction. It is waiting for other transactions, which may
+   * need the lease in order to finish.
+   */
   | { readonly type: 'lease-suspend'; readonly gid: Gid }
   /** This node is in maintenance, so the lease should move to another node. */
   | { readonly type: 'lease-yield' };
 
 export type LeaseEffect =
-  /** The transaction may write. `isHeld` is false if this node could not obtain the lease. */
+  /**
+   * The wait for the lease is over, and the transaction may write. If `isHeld` is false, this node could not obtain the
+   * lease, and the transaction proceeds without it.
+   */
   | { readonly type: 'lease-granted'; readonly gid: Gid; readonly isHeld: boolean }
   /**
    * The migration must stop waiting for its table lock, so that the transactions queued behind it can finish before the
@@ -68,19 +76,32 @@ export interface LeaseView {
  * - From `closed` on, no local transaction has the lease.
  */
 type Phase =
-  /** This node cannot grant the lease. If it also held the previous lease term, that term's transactions may go on. */
+  /**
+   * This node cannot grant the lease to new transactions. If this node holds two lease terms in a row, the transactions
+   * that got the lease in the first term may keep running.
+   */
   | { readonly name: 'asking' }
-  /** Local transactions get the lease. If another node waits, new transactions get it only during `lease.slice`. */
+  /**
+   * Local transactions get the lease. If another node waits, new transactions get it only until this node has held it
+   * for the duration `lease.slice`.
+   */
   | { readonly name: 'admitting' }
-  /** No transaction gets the lease. The next lease holder is proposed once the pending stand-ins are confirmed. */
+  /**
+   * No transaction gets the lease. This node proposes the next lease holder once the other members have confirmed that
+   * they have created the requested stand-ins.
+   */
   | { readonly name: 'closed' }
-  /** The move to `successor` is proposed. That node may already hold the lease, so its request no longer expires. */
+  /**
+   * This node has proposed a log entry that moves the lease to `successor`. That entry may already be decided, so this
+   * node must not resume granting the lease even if the successor's request expires.
+   */
   | { readonly name: 'proposed'; readonly successor: NodeId; readonly epoch: Epoch };
 
 /**
  * Moves the lease between nodes for the transactions that need the _whole lease_, which means that their own node must
- * be the lease holder. These are SERIALIZABLE transactions, and before protocol version 11 all transactions that use
- * the lease. The lease holder proposes its successor when its own such transactions have finished or stalled.
+ * be the lease holder. SERIALIZABLE transactions need it. Before protocol version 11, so does every transaction that
+ * uses the lease. The lease holder proposes its successor once all such transactions on its own node have finished or
+ * stalled.
  */
 export class WholeLease {
   readonly #settings: LeaseNodeSettings;
@@ -145,7 +166,7 @@ export class WholeLease {
     if (this.#tickets.isRunning(gid)) this.#tickets.recordProgress(now);
   }
 
-  /** Forgets a transaction that no longer needs the lease: it has ended, or every member has taken its locks. */
+  /** Forgets a transaction that no longer needs the lease: it has ended, or its locks are now held on every member. */
   leave(gid: Gid, now: number): void {
     if (this.#tickets.isRunning(gid)) this.#tickets.recordProgress(now);
     this.#tickets.end(gid);
@@ -159,8 +180,8 @@ export class WholeLease {
   }
 
   /**
-   * Counts a deadlock among local transactions that have the lease as progress. PostgreSQL resolves it after
-   * deadlock_timeout, so the lease need not be taken from them.
+   * Records progress if the local transactions that have the lease are deadlocked with each other. They would otherwise
+   * look stalled and lose the lease, although PostgreSQL resolves the deadlock after deadlock_timeout.
    */
   onWaits(waits: readonly Wait[], now: number): void {
     const own = waits.filter((gids) => gids.every((gid) => this.#tickets.isRunning(gid as Gid)));
@@ -173,7 +194,10 @@ export class WholeLease {
     this.#peerRequests.add(from, { leaseTerm: term, isUrgent, at: now });
   }
 
-  /** Starts to move the lease to `node` as if it had asked, unless a transaction needs the lease on its own node. */
+  /**
+   * Starts to move the lease to `node`, as if that node had asked for it. Does nothing if a local transaction has the
+   * lease or waits for it, or if a peer has requested it.
+   */
   offer(node: NodeId, now: number): void {
     if (!this.#isWanted && !this.#tickets.any('running')) this.#requestFor(node, now);
   }
@@ -294,7 +318,10 @@ export class WholeLease {
     for (const to of members.keys()) if (to !== self) this.#view.emit({ type: 'send', to, message });
   }
 
-  /** Ends the waits for the lease that are overdue or hopeless. Those transactions run without it, and risk 40001. */
+  /**
+   * Ends the waits for the lease that have timed out, or all of them if this node cannot get the lease. Those
+   * transactions then run without the lease, and may fail with 40001.
+   */
   #timeOutTickets(now: number): void {
     if (!this.#tickets.any('waiting')) return;
     const { version, clientPrepared } = this.#view.logState();

@@ -6,7 +6,8 @@ import { KeylessChanges } from './keyless-changes.ts';
 import type { BulkSink } from './sink.ts';
 
 /**
- * The maximum bytes of buffered changes. The limit is high because each statement on a keyless table scans all rows.
+ * The maximum bytes of buffered changes. The limit is high to keep the number of batches low: on a table without a key,
+ * each batch scans the whole table.
  */
 const MAX_SIZE = 16 * 1024 * 1024;
 
@@ -17,8 +18,9 @@ const MAX_SIZE = 16 * 1024 * 1024;
 const MAX_COLUMNS = 1660;
 
 /**
- * Whether KeylessChanges may batch this change. That class skips the intermediate versions of a row. The checksums of
- * generated columns would then differ, because they cover every row version that the origin wrote.
+ * Whether KeylessChanges may batch this change. If a row changes several times, that class writes only its last
+ * version. This is not allowed if the table's generated columns are verified by checksums, because the origin's
+ * checksums cover every version.
  */
 const mayMerge = ({ info }: TableStatements, type: number): boolean =>
   info.hasChecksums !== true || type === Message.delete;

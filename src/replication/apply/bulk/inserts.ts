@@ -7,7 +7,10 @@ import { CopyText } from '../copy-text.ts';
 import type { TableStatements } from '../statements.ts';
 import { MIN_BATCH_ROWS, type BulkSink, type ChangeBatch } from './sink.ts';
 
-/** The bytes of data in one COPY command. Data of this size is sent without being copied to another buffer. */
+/**
+ * The number of bytes to collect for one COPY command. From this size on, the protocol writer sends a buffer without
+ * copying it.
+ */
 const COPY_SIZE = LARGE;
 
 /** The offset of the new row in an INSERT record. */
@@ -51,8 +54,9 @@ export class Inserts implements ChangeBatch {
   }
 
   /**
-   * Consumes the consecutive complete records `[u32 length][INSERT]` of one relation, starting at offset `at`. Stops
-   * when the COPY buffer is full, and sends nothing. Sending is left to `add`, whose caller handles backpressure.
+   * Adds consecutive INSERT records of one relation to the COPY buffer, starting at offset `at`. Each record is `[u32
+   * length][INSERT]`. Stops at an incomplete or different record, or when the buffer is full. Sending the buffer is
+   * left to `add`, whose caller handles backpressure.
    */
   addRun(bytes: Buffer, at: number): Run {
     if (!this.#usesCopy) return { rows: 0, end: at };

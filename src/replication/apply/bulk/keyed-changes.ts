@@ -14,7 +14,7 @@ const ROW = 6;
 
 /**
  * A batch of either deletes or updates on a table with a key. The updates must not change the key. Rows are updated in
- * the same order as on the origin, because a unique value may move from one row to another.
+ * the same order as on the origin, because one update may free a unique value that a later update gives to another row.
  */
 export class KeyedChanges implements ChangeBatch {
   readonly type: number;
@@ -25,7 +25,10 @@ export class KeyedChanges implements ChangeBatch {
   readonly #settable: readonly number[];
   readonly #places = new TupleOffsets();
   #first: Buffer[] = [];
-  /** The columns of `#settable` that the origin sent for the rows of the pending statement. Undefined without rows. */
+  /**
+   * The columns of `#settable` for which the origin sent values, in the rows of the pending statement. Undefined if no
+   * row is pending.
+   */
   #sent: readonly number[] | undefined;
   #arrays: ArrayText[] = [];
   #size = 0;
@@ -109,7 +112,10 @@ export class KeyedChanges implements ChangeBatch {
     return true;
   }
 
-  /** Returns the columns to set. If an UPDATE has no values to set, it sets the key, to verify that the row exists. */
+  /**
+   * Returns the columns for the SET clause. If the origin sent no other values, the key is set to its current value, so
+   * that the UPDATE still verifies that the row exists.
+   */
   #written(sent: readonly number[]): readonly number[] {
     return this.type === Message.update && sent.length === 0 ? this.#key : sent;
   }

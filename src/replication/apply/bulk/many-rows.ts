@@ -27,8 +27,9 @@ function value(table: TableStatements, i: number, at: number, from = 's'): strin
 const quoted = (table: TableStatements, i: number): string => quote(table.relation.columns[i].name);
 
 /**
- * Returns an UPDATE of the rows `t` with the values in `from`. If the table has a BEFORE UPDATE trigger, unique columns
- * are set only in rows where they change, because setting them would lock the row against foreign key checks.
+ * Returns an UPDATE of the rows `t` with the values in `from`. If the table has a BEFORE UPDATE trigger, setting a
+ * unique column takes a row lock that blocks foreign key checks, even if the value stays the same. On such a table, the
+ * unique columns are therefore set only in rows where they change.
  */
 function update(table: TableStatements, written: readonly number[], from: string, found: string): string {
   return table.updateSql(
@@ -69,8 +70,9 @@ export function changeByKey(table: TableStatements, written: readonly number[], 
 }
 
 /**
- * Returns a query that compares stored rows with given foreign key values, and yields the ordinals of the rows that
- * differ. Parameters: an array for each key column, an array for each of `placed.positions`, and the ordinals.
+ * Returns a query that looks up rows by key, and checks whether each has the given values in a foreign key's columns.
+ * The query yields the ordinals of the rows that do not. Parameters: an array for each key column, an array for each
+ * column in `placed.positions`, and an array with each row's ordinal.
  */
 export function rowsWithout(table: TableStatements, placed: PlacedForeignKey): string {
   const columns = [...table.keyColumns, ...placed.positions];
@@ -101,12 +103,12 @@ function lookup(table: TableStatements, indexed: number | undefined, before: num
 }
 
 /**
- * Returns an UPDATE of a keyless table, or a DELETE if `written` is empty. Rows are matched by their text form. Among
- * equal rows, only as many are changed as were passed. The table is scanned once, through the index on column `indexed`
- * if there is one.
+ * Returns an UPDATE of a keyless table, or a DELETE if `written` is empty. Rows are matched by their text form. The
+ * table may contain duplicates: if the parameters list a row n times, only n of its duplicates are changed. The table
+ * is scanned once, through the index on column `indexed` if there is one.
  *
  * Parameters: an array for each written column, an array for each column of the old rows, and an array with each row's
- * ordinal among equal rows.
+ * ordinal among its duplicates.
  */
 export function changeByImage(table: TableStatements, written: readonly number[], indexed: number | undefined): string {
   const columns = table.writtenColumns;

@@ -9,7 +9,9 @@ import type {
   UnforeseenOptions,
 } from '../../../ports/locks.ts';
 
-/** The error that terminates a session whose advisory locks the cluster may grant to other sessions. */
+/**
+ * The error that terminates a session which may have lost its advisory locks. The cluster could grant them to others.
+ */
 export const LOCKS_LOST = new PgError(
   '57P01',
   'terminating connection because this node may have left the cluster and lost the advisory locks of this session',
@@ -103,7 +105,8 @@ export class SessionLocks {
       granted: (lock) => {
         this.granted(lock);
         this.endWithTransaction();
-        // The statement may end without holding the granted lock, which must then be released in the cluster.
+        // The cluster has granted the lock, but the backend may not hold it when the statement ends. Check the
+        // backend's locks then, so that an unused grant is released.
         this.dirty = true;
       },
     });
@@ -180,14 +183,17 @@ export class SessionLocks {
     this.#postponed = true;
   }
 
-  /** Called on input from the client, to schedule the query that `postpone` has put off. */
+  /** Called on input from the client. If reading the backend's locks from pg_locks has failed, schedules the retry. */
   resume(): void {
     if (!this.#postponed) return;
     this.#postponed = false;
     this.dirty = true;
   }
 
-  /** Records that a lock may be released by the end of the transaction, or by a rollback to a savepoint. */
+  /**
+   * Records that PostgreSQL may release a lock when the transaction ends or rolls back to a savepoint. The backend's
+   * locks must then be read again.
+   */
   endWithTransaction(): void {
     this.#untilEnd = true;
   }

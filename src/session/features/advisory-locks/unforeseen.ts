@@ -22,7 +22,8 @@ export function* beginUnforeseen(context: Context): Coroutine {
   advisory.track({
     backend: backend.pid,
     wake,
-    // The cluster reports a deadlock here. PostgreSQL, where the statement waits, sees only part of the cycle.
+    // Called if the cluster detects a deadlock. The statement waits in PostgreSQL, but PostgreSQL cannot detect a cycle
+    // that spans several nodes.
     failed: (error) => context.fail(error),
   });
   if (!advisory.isReady) yield* waitFor(context, 'advisory stand-ins', { isOver: () => advisory.isReady });
@@ -44,9 +45,11 @@ export function* recordDefinition(context: Context, sql: Buffer, scope: 'transac
     new Set([...classifier.releasingFunctions, ...(transaction.advisory.releasing ?? [])]),
   );
   if (name !== undefined) transaction.advisory.definedReleasingRoutine(name);
-  // Just after a schema change, the definition may call a function that is not yet known to release locks.
+  // Just after a schema change, side-effect analysis is out of date. The new object may then call a function that
+  // releases advisory locks, but is not yet in `releasingFunctions`.
   const mayRelease = classifier.changingSince !== undefined && advisoryIfUsed?.any === true;
-  // Side-effect analysis never sees a temporary routine. If it may call unanalyzed functions, assume that it locks.
+  // Side-effect analysis never sees a temporary routine, so the routine must be classified here. If it may call
+  // functions that have not been analyzed yet, assume that it takes advisory locks.
   const isAnalysisBehind = classifier.changingSince !== undefined || transaction.advisory.definesLocks;
   const mayTake = isAnalysisBehind && scope === 'session' && DEFINES_ROUTINE.test(source);
   if (!mayRelease && !mayTake && !mayCallLockFunction(source, classifier.lockingFunctions)) return;
@@ -139,8 +142,9 @@ function* confirmLock(context: Context, lock: HeldLock): Coroutine<PgError | und
 
 /**
  * Returns a serialization failure to report in place of a unique violation, if another node may have held the
- * statement's advisory lock at the same time. Applications take such locks to prevent duplicates, so the existing row
- * may be that node's. This cannot be known for sure, because the locks of a failed statement are not confirmed.
+ * statement's advisory lock at the same time. Applications take such locks to prevent duplicates, so the violation may
+ * have happened only because both nodes held the lock. That cannot be verified, because a failed statement's locks are
+ * never checked with the cluster.
  */
 export function duplicateUnderLock(context: Context, sqlstate: string, message: Buffer): PgError | undefined {
   if (sqlstate !== '23505' || context.classifier.changingSince !== undefined) return undefined;
@@ -180,7 +184,10 @@ function* holds(context: Context, style: Style, lock: HeldLock): Coroutine<boole
   return heldLocks(query.rows.at(0)?.[0] ?? null).some((one) => one.key === lock.key && one.shared === lock.shared);
 }
 
-/** Formats a key as typed SQL arguments. Quoted literals also work for the most negative value of each type. */
+/**
+ * Formats a lock's key as typed SQL arguments. The numbers are quoted because a cast binds tighter than a minus sign,
+ * so an unquoted -2147483648::int4 would overflow.
+ */
 function argumentsOf({ key }: Pick<HeldLock, 'key'>): string {
   const parts = key.split(',');
   const type = parts.length === 1 ? 'int8' : 'int4';

@@ -15,13 +15,19 @@ type PendingRequest =
 
 const ASKS_FOR_TABLES = /\bpg_(get_)?publication_tables\b/;
 
-/** How many leading bytes of a message are inspected. The reply to plan_stream() may be twice COMMAND_BYTES long. */
+/**
+ * How many leading bytes are inspected of each client message (COMMAND_BYTES) and each server message (REPLY_BYTES).
+ * For the reply to plan_stream(), the limit is 2 * COMMAND_BYTES.
+ */
 const COMMAND_BYTES = 1024 * 1024;
 const REPLY_BYTES = 110;
 
 const FIRST_COLUMN = 7;
 const OWN_SCHEMA_COLUMN = Buffer.from('\0\0\0\x0bmultimaster');
-/** The SQLSTATE of plan_stream() in a database outside the cluster, which has no schema `multimaster`. */
+/**
+ * The SQLSTATE with which a call of plan_stream() fails in a database outside the cluster. Such a database has no
+ * schema `multimaster`.
+ */
 const UNDEFINED_SCHEMA = '3F000';
 
 /**

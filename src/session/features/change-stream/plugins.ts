@@ -1,6 +1,8 @@
 import { Message } from '../../../replication/pgoutput/messages.ts';
 
-/** The kind of an output plugin's message. `own` concerns the proxy's own tables or replication origins. */
+/**
+ * The kind of an output plugin's message. Type `own` is a message about the proxy's own tables or replication origins.
+ */
 type Change =
   | { readonly type: 'begin' | 'commit' | 'row' | 'own' | 'other' }
   | { readonly type: 'message'; readonly prefix: string };

@@ -42,8 +42,8 @@ export class UnscopedTransactions {
   }
 
   /**
-   * Called when a lock of the transaction blocks a replay. If the transaction has lost the lease, its stand-ins lack
-   * that lock, so its locks are sent again.
+   * Called when a lock of the transaction blocks a replay. If the transaction has lost the lease, its stand-ins should
+   * have blocked the conflicting write on the other node. They evidently lack this lock, so its locks are sent again.
    */
   blocksReplay(gid: Gid): void {
     if (this.#tickets.hasLostLease(gid)) this.shareLocks(gid);
@@ -60,8 +60,9 @@ export class UnscopedTransactions {
   }
 
   /**
-   * Called while another node waits for the lease. Makes stalled migrations stop waiting for their table locks.
-   * Restarts the idle time, so that the transactions queued behind them can finish before the lease moves.
+   * Called when another node is waiting for the lease. Makes stalled migrations stop waiting for their table locks,
+   * which unblocks the transactions queued behind them. Also resets the lease's idle timer, so that those transactions
+   * have time to finish before the lease moves.
    */
   clearLockQueues(patience: number, now: number): void {
     if (this.#queued.size === 0 || this.#tickets.idleFor(now) < LEASE_TIMES.lockQueuePatience(patience)) return;
