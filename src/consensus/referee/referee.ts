@@ -50,7 +50,7 @@ export interface RefereeOptions {
   readonly position: () => LogPosition;
   /** Delivers a message from the referee to this node's Raft core. */
   readonly receive: (message: Message) => void;
-  /** Reports the duration of each request to the referee. */
+  /** Reports how long the referee took to answer. Not called if the request fails or its answer is discarded. */
   readonly answered: (seconds: number) => void;
   readonly log: Logger;
 }

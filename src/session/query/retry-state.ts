@@ -13,7 +13,7 @@ export class RetryState {
     return this.#firstLost;
   }
 
-  /** True if the statement in progress can be run again after a conflict, and so needs no write lease. */
+  /** True if the statement in progress can be run again after a conflict, so `routeLease` may skip the write lease. */
   get isOptimistic(): boolean {
     return this.#isOptimistic;
   }

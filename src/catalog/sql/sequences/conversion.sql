@@ -56,7 +56,7 @@ END
 $function$;
 
 -- For a sequence that is being converted to blocks, records how far this node may take values: up to 64 values beyond
--- its current one. Returns the message that announces this limit to the other nodes.
+-- its next one. Returns the message that announces this limit to the other nodes.
 CREATE OR REPLACE FUNCTION multimaster.claim_steps(relation regclass) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
