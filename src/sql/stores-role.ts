@@ -4,8 +4,8 @@ import { contains, unwrapAll, type StatementType } from './tree.ts';
 const WITHOUT_EXPRESSIONS = new Set<StatementType>(['AlterRoleSetStmt', 'AlterDatabaseSetStmt', 'AlterFunctionStmt']);
 
 /**
- * Whether a statement may store a value of `role` or `session_authorization`, as ALTER FUNCTION … SET role does, and
- * contains no expression. PostgreSQL refuses those settings in a security-restricted operation, so the statement must
+ * Whether a statement contains no expression and may store a value of `role` or `session_authorization`, as ALTER
+ * FUNCTION … SET role does. PostgreSQL refuses those settings in a security-restricted operation, so the statement must
  * be replayed outside one. That is safe only because it has no expression that could call a user's function.
  */
 export function storesRole(statement: string): boolean {

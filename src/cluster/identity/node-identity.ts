@@ -102,8 +102,8 @@ export class NodeIdentity {
   }
 
   /**
-   * Throws IdentityError if this server must not be used. On success, the caller must store `mark` in
-   * multimaster.membership, and then call `adopt`.
+   * Throws IdentityError if this server must not be used. On success, the caller must store this node's identity
+   * (`this.mark`) in multimaster.membership, and then call `adopt`.
    */
   async validate(found: FoundPostgres, lastIndex: LogIndex): Promise<void> {
     this.#confirmed ||= found.mark?.log === this.#own.log;

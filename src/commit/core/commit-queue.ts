@@ -60,7 +60,10 @@ export class CommitQueue {
   /** Every COMMIT entry after this index, up to `#applied`, has been passed to `add`. */
   #gapEnd: LogIndex;
 
-  /** Starts after a Raft snapshot. `applied` is the snapshot's index, and `lastCommit` is its last COMMIT entry. */
+  /**
+   * Creates a queue for the log entries that follow a Raft snapshot. `applied` is the snapshot's index, and
+   * `lastCommit` is its last COMMIT entry.
+   */
   constructor(lastCommit: LogIndex, applied: LogIndex) {
     this.#gapEnd = lastCommit;
     this.#applied = applied;

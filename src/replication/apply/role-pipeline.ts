@@ -62,7 +62,10 @@ export class RolePipeline {
     return this.#asProxy;
   }
 
-  /** Like `forTable`, for statements that must run as the owner even if the table can call no user-defined code. */
+  /**
+   * Returns a sink whose statements always run as the table's owner. `forTable` uses the owner only where a statement
+   * could run user-defined code.
+   */
   forOwner(access: TableAccess, lock: TableLock, writer?: Writer): TableSink {
     const choice = choose(access, writer);
     const open = this.#batch;

@@ -46,8 +46,8 @@ export class ReplicationStream {
   /** The number of row changes since the last message of another type. */
   #rows = 0;
   /**
-   * The total number of row changes received with `#rows` at or above BATCH_THRESHOLD. Batched reading ends as soon as
-   * a read does not increase this number.
+   * Counts the rows of long runs of row changes, from the point at which a run has BATCH_THRESHOLD rows. Batched
+   * reading ends as soon as a read does not increase this number.
    */
   #rowsOfRuns = 0;
   #isPaused = false;

@@ -16,10 +16,10 @@ export interface Finding {
    */
   readonly problem: 'less' | 'unjudgeable' | 'no-way';
   readonly own: HbaRule;
-  /** The line that matches the proxy's connection, and that PostgreSQL therefore applies. `own` matches the client. */
+  /** The line that matches the proxy's connection, and that PostgreSQL therefore applies. */
   readonly applied: HbaRule | undefined;
   readonly users: readonly string[];
-  /** Whether the line fails for every role that it matches, not counting the proxy's own role. */
+  /** Whether the problem affects every role that `own` matches, not counting the proxy's own role. */
   readonly isForAll: boolean;
 }
 

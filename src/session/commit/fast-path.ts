@@ -22,7 +22,10 @@ export class FastPath {
     return `{${this.sequences.join(',')}}`;
   }
 
-  /** Analyzes a statement that is about to be sent. A statement whose `words` are unknown rules out the fast path. */
+  /**
+   * Analyzes a statement that is about to be sent. `words` has the hashes of the words in its text. If it is undefined,
+   * the transaction cannot take the fast path.
+   */
   add(sideEffects: HashedSideEffects | undefined, words: WordHashes | undefined): void {
     if (this.#isRuledOut) return;
     this.#sideEffects ??= sideEffects;

@@ -87,7 +87,7 @@ export interface ReceptionOptions {
 
 interface WorkerHooks {
   readonly beforeStep: () => void;
-  /** Called after each step of a session, with the process ID of its backend. */
+  /** Called whenever a session has processed an event, with the process ID of its backend. */
   readonly afterStep: (pid: number) => void;
   /** Forwards a cancel request that matches no session here. Resolves to true if another worker has handled it. */
   readonly routeCancel: (pid: number, key: Buffer) => Promise<boolean>;

@@ -49,7 +49,7 @@ const IN_FAILED_TRANSACTION = new PgError(
 interface Part {
   /** The kind of the statement that needs most from the proxy. That is a write, or else a read, or else a SET. */
   kind: StatementKind;
-  /** The kind of the last statement in this part that may write, or `kind` if no statement may. */
+  /** The kind of the last statement in this part that may write, or of the first statement if none may. */
   writer: StatementKind;
   /** True if the part's last statement may change a setting such as multimaster.read_level. */
   setsReads: boolean;

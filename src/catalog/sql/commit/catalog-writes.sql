@@ -128,7 +128,7 @@ END
 $function$;
 
 -- Before each schema statement of a client, refuses any direct catalog write that the transaction has made so far.
--- After the statement, records the catalog locks that it has taken as legitimate.
+-- After the statement, records that the statement's catalog locks are legitimate.
 CREATE OR REPLACE FUNCTION multimaster.on_catalog_locks() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

@@ -32,9 +32,9 @@ BEGIN
 END
 $function$;
 
--- Returns the role under which to plan a query of the relation. That is the owner, or null if planning runs no user
--- code and the proxy's role is safe. The query must not cast a value of a user-defined type. Also locks the relation,
--- and protects its name against renames.
+-- Returns the role under which to plan a query of the relation. That is the owner if planning may run user code. Null
+-- means that the proxy's own role is safe. This holds only for a query that does not cast a value of a user-defined
+-- type. Also locks the relation, and protects its name against renames.
 --
 -- Using the proxy's role requires ROW SHARE locks on the relation and on multimaster.schema_names. If they are not
 -- available at once, the function returns the owner. Waiting could deadlock, because the session ahead in the lock

@@ -468,8 +468,9 @@ BEGIN
   FROM jsonb_array_elements(blocks) b
   ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
-  -- Check this node's block only if the message has changed it, or if sequence_run has no row yet. In other cases the
-  -- check could race with this node's move to another block (order.sql).
+  -- Check that this node keeps the values that it has used, but only if the allocation has changed its block, or if
+  -- table sequence_run has no row for the sequence yet. In other cases the check could race with this node's move to
+  -- another block (order.sql).
   IF own.used AND NOT is_fresh
     AND (own.node = ANY (told) OR NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation))
   THEN PERFORM multimaster.keep_used(relation, before.held, own.held); END IF;

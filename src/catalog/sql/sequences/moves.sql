@@ -190,8 +190,9 @@ pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend
   AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
 
 -- @define await_moves
--- PL/pgSQL for an event trigger. It makes GRANT, REVOKE and DROP OWNED wait while the proxy moves a sequence with ALTER
--- SEQUENCE. Those three update pg_class without locking the relation, so a concurrent move would make them fail.
+-- PL/pgSQL for an event trigger. It makes GRANT, REVOKE and DROP OWNED wait while the proxy moves a sequence to another
+-- block of values with ALTER SEQUENCE. Those three update pg_class without locking the relation, so a concurrent move
+-- would make them fail.
 IF tg_tag IN ('GRANT', 'REVOKE', 'DROP OWNED') AND tg_event = 'ddl_command_start'
   AND current_setting('{{INSTALLING}}', true) IS DISTINCT FROM 'on'
 THEN LOCK TABLE multimaster.sequence_move IN ROW EXCLUSIVE MODE; END IF;
