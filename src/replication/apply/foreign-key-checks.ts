@@ -1,7 +1,7 @@
 import { PgError } from '../../runtime/errors.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import type { RowChange } from '../pgoutput/tuples.ts';
-import { sendProbes, type Probe } from './foreign-key-probes.ts';
+import { sendComparisons, type KeyComparison } from './foreign-key-comparisons.ts';
 import { placeForeignKey, type PlacedForeignKey } from './placed-foreign-key.ts';
 import type { TableSink } from './role-batch.ts';
 import { sameValue, TableStatements } from './statements.ts';
@@ -82,7 +82,7 @@ export class ForeignKeyChecks {
   /** The number of keys whose parents were missing at the last check. */
   #left = 0;
   /** The unsent queries that test whether an UPDATE changes a foreign key. */
-  readonly #probes = new Map<PlacedForeignKey, Probe[]>();
+  readonly #comparisons = new Map<PlacedForeignKey, KeyComparison[]>();
 
   /**
    * Whether enough keys have accumulated to check them in the middle of the replay. Keys without a parent stay pending
@@ -139,8 +139,8 @@ export class ForeignKeyChecks {
   }
 
   /**
-   * Collects the keys that must be checked for a row change. The caller must call `probe` before it sends the change to
-   * PostgreSQL, because `probe` reads the old row.
+   * Collects the keys that must be checked for a row change. The caller must call `compareKeys` before it sends the
+   * change to PostgreSQL, because that reads the old row.
    */
   add(table: TableStatements, change: RowChange): void {
     if (change.row === undefined) return;
@@ -152,18 +152,18 @@ export class ForeignKeyChecks {
       if (values === undefined) continue;
       const check = this.#remember({ table, placed, values, isNew: answer === 'yes' });
       if (check.isNew) continue;
-      const probes = this.#probes.get(placed) ?? [];
-      probes.push({ values: [...table.keyColumns.map((i) => before[i] ?? null), ...values], check });
-      this.#probes.set(placed, probes);
+      const comparisons = this.#comparisons.get(placed) ?? [];
+      comparisons.push({ values: [...table.keyColumns.map((i) => before[i] ?? null), ...values], check });
+      this.#comparisons.set(placed, comparisons);
     }
   }
 
   /** Sends the queries that test whether the table's pending UPDATEs change a foreign key. */
-  probe(table: TableStatements, sink: TableSink): void {
+  compareKeys(table: TableStatements, sink: TableSink): void {
     for (const placed of table.foreignKeys) {
-      const probes = this.#probes.get(placed);
-      this.#probes.delete(placed);
-      if (probes !== undefined) sendProbes(sink, table, placed, probes);
+      const comparisons = this.#comparisons.get(placed);
+      this.#comparisons.delete(placed);
+      if (comparisons !== undefined) sendComparisons(sink, table, placed, comparisons);
     }
   }
 

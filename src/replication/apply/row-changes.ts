@@ -100,7 +100,7 @@ export class RowChanges {
     if (info.deferrable && named.info.access.hasCode) this.#context.waived.openKeys(name);
     this.assumesIdentity ||= type === 'update' && !this.#careful && named.hasHiddenIdentity;
     const sink = this.#context.role.writeRows(named, type);
-    if (type === 'update') this.#checks.probe(named, sink);
+    if (type === 'update') this.#checks.compareKeys(named, sink);
     return sink;
   }
 

@@ -138,7 +138,7 @@ describe('foreign key checks', () => {
     const checks = new ForeignKeyChecks();
     for (const message of messages) checks.add(child, readRowChange(message));
     const sink = { prepared: vi.fn(), once: vi.fn(), ask: vi.fn(), copy: vi.fn() };
-    checks.probe(child, sink);
+    checks.compareKeys(child, sink);
     const keys = [...checks].filter(({ isNew }) => isNew).map(({ values }) => values.map(String).join());
     return { before: sink.prepared.mock.calls.length, keys };
   };

@@ -11,7 +11,7 @@ import { needsOwner } from './table-access.ts';
  * value with the stored row, so it must run before the UPDATE. It need not run immediately before: if another change of
  * the row is replayed in between, that change gets its own foreign key check.
  */
-export interface Probe {
+export interface KeyComparison {
   /** The row's key, and then the values of the foreign key. */
   readonly values: readonly (Buffer | null)[];
   /** `isNew` is set to true unless the stored row already has these foreign key values. */
@@ -19,15 +19,15 @@ export interface Probe {
 }
 
 /** Sends the queries that test whether UPDATEs change this foreign key. They neither read nor lock the parent table. */
-export function sendProbes(
+export function sendComparisons(
   sink: TableSink,
   table: TableStatements,
   placed: PlacedForeignKey,
-  probes: readonly Probe[],
+  comparisons: readonly KeyComparison[],
 ): void {
   const ownerParses = placed.hasGenerated && needsOwner(table.info.access);
-  if (probes.length < MIN_BATCH_ROWS || ownerParses) {
-    for (const { values, check } of probes) {
+  if (comparisons.length < MIN_BATCH_ROWS || ownerParses) {
+    for (const { values, check } of comparisons) {
       const onRows = (rows: number): void => {
         check.isNew ||= rows === 0;
       };
@@ -36,12 +36,12 @@ export function sendProbes(
     }
     return;
   }
-  const arrays = probes[0].values.map(() => new ArrayText());
-  for (const { values } of probes) for (const [at, value] of values.entries()) arrays[at].value(value);
-  const parameters = [...arrays.map((array) => array.take()), Buffer.from(`{${[...probes.keys()].join()}}`)];
+  const arrays = comparisons[0].values.map(() => new ArrayText());
+  for (const { values } of comparisons) for (const [at, value] of values.entries()) arrays[at].value(value);
+  const parameters = [...arrays.map((array) => array.take()), Buffer.from(`{${[...comparisons.keys()].join()}}`)];
   const sql = rowsWithout(table, placed);
   sink.ask({ key: sql, sql, parameters }, (numbers) => {
     const changed = new Set(numbers);
-    for (const [at, { check }] of probes.entries()) check.isNew ||= changed.has(at);
+    for (const [at, { check }] of comparisons.entries()) check.isNew ||= changed.has(at);
   });
 }
