@@ -34,8 +34,10 @@ export function* answerQuestions(
   yield* settled(context);
   const answers = yield* waitForResult(context, 'cluster state', lookUp(context, names, asksViews));
   const sql = `SELECT pg_catalog.set_config('${SETTING}', ${literal(JSON.stringify(answers))}, false)`;
-  yield* answered(context.inject(style, sql));
-  return undefined;
+  const set = context.inject(style, sql);
+  yield* answered(set);
+  // In a failed transaction block, the server refuses the statement, and `takeOwnFailure` supplies the cause.
+  return context.link.status === 'E' ? undefined : set.error;
 }
 
 async function lookUp(context: Context, names: ReadonlySet<string>, asksViews: boolean): Promise<Answers> {

@@ -355,3 +355,11 @@ it.for([
   await bench.say(send.query(sql));
   expect(barrier).toHaveBeenCalledOnce();
 });
+
+it('a statement is refused if the results that it needs from the proxy could not be stored', async () => {
+  const bench = new Bench();
+  bench.server.pauseBefore.push("SELECT pg_catalog.set_config('multimaster.answers'");
+  await bench.say(send.query('SELECT multimaster.token()'));
+  bench.interrupt();
+  expect(await bench.say()).toEqual(failure(CANCELLED));
+});
