@@ -237,6 +237,9 @@ export const serializesOf = (kind: StatementKind): Serializes | undefined =>
 
 export const isBeginOrCommit = ({ type }: StatementKind): boolean => type === 'begin' || type === 'commit';
 
+export const isCommitOrPrepare = ({ type }: StatementKind): boolean =>
+  type === 'commit' || type === 'prepare-transaction';
+
 export const mayCommit = (kind: StatementKind): boolean => 'mayCommit' in kind;
 
 export const isHarmlessLocal = (kind: StatementKind): boolean =>

@@ -105,16 +105,49 @@ describe('the settings and calls of an ordinary role', () => {
           execute(''),
         ],
       ],
-    ])('%s', async (_name, messages) => {
+      ['non-ASCII names', [parse('COMMIT', 'é'), parse('SELECT 1', 'ü'), sync(), WRITE, execute('ü'), execute('é')]],
+      ['non-ASCII portal name', [...PREPARE, WRITE, send.bind([], 'c', 'é'), send.execute('é'), sync()]],
+    ])('%s', (_name, messages) => check(messages, 'C COMMIT', '1'));
+
+    // Names are sent in UTF-8, so under LATIN1 the server reads 'é' as 'Ã©'.
+    const LATIN1 = send.run('SET client_encoding = LATIN1');
+    const LONG = 'é'.repeat(16);
+
+    it.each<[string, Buffer[], string]>([
+      ['statement', [parse('COMMIT', 'Ã©'), sync(), WRITE, LATIN1, execute('é')], '0A000'],
+      ['truncated', [LATIN1, parse('COMMIT', `${LONG}a`), sync(), WRITE, execute(`${LONG}b`)], '0A000'],
+      ['portal', [...PREPARE, WRITE, send.bind([], 'c', 'Ã©'), LATIN1, send.execute('é'), sync()], '0A000'],
+      [
+        'bytes of another portal',
+        [
+          ...PREPARE,
+          WRITE,
+          parse('SELECT 1'),
+          send.bind([], '', 'é'),
+          send.bind([], 'c', 'Ã©'),
+          LATIN1,
+          send.execute('é'),
+          sync(),
+        ],
+        '0A000',
+      ],
+      [
+        'bytes of another name',
+        [parse('COMMIT', 'Ã©'), parse('SELECT 1', 'é'), sync(), WRITE, LATIN1, execute('é')],
+        'C ROLLBACK',
+      ],
+    ])('converted non-ASCII name: %s', (_name, messages, reply) => check([...messages, query('END')], reply, '0'));
+
+    async function check(messages: readonly Buffer[], reply: string, count: string): Promise<void> {
       const raw = await RawClient.connect(Number(new URL(c.cluster.node(1).uri).port), {
         database: c.cluster.database,
         options: '-c role=app -c synchronous_commit=remote_apply',
       });
       raw.send(...messages, query('SHOW role'));
       const replies = await raw.until((all) => lines(all).includes('C SHOW')).finally(() => raw.destroy());
-      expect(lines(replies).join('\n')).toContain('C COMMIT');
-      expect(await c.rows(`SELECT count(*) FROM written WHERE pid = ${raw.backendPid}`)).toEqual([['1']]);
-    });
+      expect(lines(replies).join('\n')).toContain(reply);
+      expect(await c.rows(`SELECT count(*) FROM written WHERE pid = ${raw.backendPid}`)).toEqual([[count]]);
+    }
   });
 
   it('reach the proxy from a FunctionCall of set_config()', async () => {

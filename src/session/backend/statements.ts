@@ -1,7 +1,7 @@
 import { namesReplicationRole } from './replication-role.ts';
 import type { ChecksEffect } from './replication-role.ts';
 import type { Forgets, StatementKind } from '../../sql/kinds.ts';
-import { isPlain, POSSIBLE_WRITE } from '../../sql/kinds.ts';
+import { isCommitOrPrepare, isPlain, POSSIBLE_WRITE, unsupported } from '../../sql/kinds.ts';
 import type { WordHashes } from '../../sql/side-effects.ts';
 import type { StatementSource } from '../../sql/scopes/analyzer.ts';
 
@@ -69,6 +69,12 @@ export interface Prepared extends Demand {
 /** PostgreSQL compares only the first 63 bytes of the name of a statement or portal. */
 const keyOf = (name: string): string => name.slice(0, 63);
 
+/**
+ * PostgreSQL converts a name to the database's encoding before it truncates and compares it, so different bytes can
+ * mean the same non-ASCII name. The proxy cannot do the same: a new client_encoding is reported only after the Sync.
+ */
+export const mayHaveAlias = (name: string): boolean => /[\x80-\xff]/.test(name);
+
 export const UNKNOWN: Prepared = {
   name: '',
   kind: POSSIBLE_WRITE,
@@ -77,6 +83,15 @@ export const UNKNOWN: Prepared = {
   asksProxy: false,
   setsReads: false,
   repeatable: false,
+};
+
+/** The result for a name that may be an alias of a statement that the proxy must intercept. Execution is refused. */
+const POSSIBLE_ALIAS: Prepared = {
+  ...UNKNOWN,
+  kind: unsupported(
+    'the proxy could not identify a prepared statement or portal by its non-ASCII name',
+    'Use ASCII names for prepared statements and portals.',
+  ),
 };
 
 /**
@@ -95,6 +110,10 @@ export class Statements {
 
   /** Each unacknowledged Parse that reuses the name of a statement that the proxy must intercept, such as COMMIT. */
   readonly #shadowing = new Set<Prepared>();
+  /** True once a statement that the proxy must intercept, or its portal, has had a non-ASCII name. */
+  #hasAliases = false;
+  /** True if this transaction has bound COMMIT or PREPARE TRANSACTION to a portal with a non-ASCII name. */
+  #hasCommitAliases = false;
 
   /**
    * True if an unacknowledged Parse reuses the name of a statement that the proxy must intercept, such as COMMIT. The
@@ -106,6 +125,7 @@ export class Statements {
 
   addPending(prepared: Prepared): void {
     if (!isPlain(this.find(prepared.name).kind)) this.#shadowing.add(prepared);
+    if (!isPlain(prepared.kind) && mayHaveAlias(prepared.name)) this.#hasAliases = true;
     this.#pending.set(keyOf(prepared.name), prepared);
   }
 
@@ -126,14 +146,22 @@ export class Statements {
 
   /**
    * Looks up a prepared statement. A name that no Parse has defined may come from the SQL command PREPARE, so the
-   * result is then `UNKNOWN`: a query that may write.
+   * result is then normally `UNKNOWN`: a query that may write.
    */
   find(name: string): Prepared {
-    return this.#pending.get(keyOf(name)) ?? this.#confirmed.get(keyOf(name)) ?? UNKNOWN;
+    return this.#pending.get(keyOf(name)) ?? this.#confirmed.get(keyOf(name)) ?? this.#unknown(name);
+  }
+
+  #unknown(name: string): Prepared {
+    return this.#hasAliases && mayHaveAlias(name) ? POSSIBLE_ALIAS : UNKNOWN;
   }
 
   /** Records a portal. The Bind message is kept only if the statement may write, take locks or call a procedure. */
   bind(portal: string, prepared: Prepared, bytes: Buffer, start: number, end: number): void {
+    if (portal !== '' && !isPlain(prepared.kind) && mayHaveAlias(portal)) {
+      this.#hasAliases = true;
+      this.#hasCommitAliases ||= isCommitOrPrepare(prepared.kind);
+    }
     const switches = prepared.checks === 'by parameter' && namesReplicationRole(bytes, start, end);
     this.#portals.set(keyOf(portal), switches ? { ...prepared, checks: 'switches' } : prepared);
     if (prepared.parameterTypes !== undefined) this.#binds.set(keyOf(portal), Buffer.from(bytes.subarray(start, end)));
@@ -151,11 +179,15 @@ export class Statements {
   }
 
   portal(name: string): Prepared {
-    return this.#portals.get(keyOf(name)) ?? UNKNOWN;
+    const prepared = this.#portals.get(keyOf(name)) ?? this.#unknown(name);
+    // In another encoding, even the bytes of a known name can refer to the portal of the COMMIT.
+    const mayHideCommit = this.#hasCommitAliases && mayHaveAlias(name) && !isCommitOrPrepare(prepared.kind);
+    return mayHideCommit ? POSSIBLE_ALIAS : prepared;
   }
 
   /** Portals end with their transaction. */
   endTransaction(): void {
+    this.#hasCommitAliases = false;
     if (this.#portals.size > 0) this.#portals.clear();
     if (this.#binds.size > 0) this.#binds.clear();
   }

@@ -6,11 +6,11 @@ import { parseMessage } from '../backend/injected.ts';
 import { isAlwaysRetried, textAllowsRetry, isRepeatable } from './repeatable.ts';
 import { asksPrepared } from './prepared-view.ts';
 import { eraseProxyMark } from './proxy-mark.ts';
-import { UNKNOWN, type Prepared } from '../backend/statements.ts';
+import { mayHaveAlias, UNKNOWN, type Prepared } from '../backend/statements.ts';
 import { readParse } from '../../wire/frontend-fields.ts';
 import type { ParseFields } from '../../wire/frontend-fields.ts';
 import { withDenials } from '../../sql/advisory.ts';
-import { changesReads, rewriteOf, isBeginOrCommit, mayCommit } from '../../sql/kinds.ts';
+import { changesReads, rewriteOf, isBeginOrCommit, isCommitOrPrepare, mayCommit } from '../../sql/kinds.ts';
 import { sequenceTargets } from '../../sql/sequence-targets.ts';
 import { checksOf } from '../backend/replication-role.ts';
 import { classifyLater } from './classify-later.ts';
@@ -108,7 +108,11 @@ function sourceOf(bytes: Buffer, { name, textStart, textEnd }: ParseFields, end:
   return { text: rest.subarray(0, textEnd - textStart), parameterTypes: rest.subarray(textEnd - textStart + 1) };
 }
 
-function replacementText(context: Context, { kind }: Prepared, text: Buffer | undefined): string | undefined {
+function replacementText(context: Context, { name, kind }: Prepared, text: Buffer | undefined): string | undefined {
+  // The proxy commits with statements of its own, and forwards the client's only if there is nothing to commit. If the
+  // client runs this one under an alias that the proxy does not recognize, it must not commit on this node alone.
+  if (isCommitOrPrepare(kind) && mayHaveAlias(name))
+    return kind.type === 'commit' && kind.chain ? 'ROLLBACK AND CHAIN' : 'ROLLBACK';
   if (kind.type === 'lock')
     return kind.locks.calls.some(({ effect }) => effect === 'try')
       ? withDenials(text === undefined ? '' : context.decode(text, 0, text.length), kind.locks)
