@@ -67,7 +67,7 @@ export interface Prepared extends Demand {
 }
 
 /** PostgreSQL compares only the first 63 bytes of the name of a statement or portal. */
-const keyOf = (name: string): string => name.slice(0, 63);
+const keyOf = (name: string): string => (name.length > 63 ? name.slice(0, 63) : name);
 
 /**
  * PostgreSQL converts a name to the database's encoding before it truncates and compares it, so different bytes can
@@ -149,7 +149,8 @@ export class Statements {
    * result is then normally `UNKNOWN`: a query that may write.
    */
   find(name: string): Prepared {
-    return this.#pending.get(keyOf(name)) ?? this.#confirmed.get(keyOf(name)) ?? this.#unknown(name);
+    const key = keyOf(name);
+    return this.#pending.get(key) ?? this.#confirmed.get(key) ?? this.#unknown(name);
   }
 
   #unknown(name: string): Prepared {
