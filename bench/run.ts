@@ -20,6 +20,9 @@ import { BenchError } from './pgbench.ts';
 import { pooler, POOLER_PARTS } from './pooler.ts';
 import type { PoolerOptions } from './pooler.ts';
 import { profile } from './profile.ts';
+import { BATCH_NAMES } from './sizes/batch.ts';
+import { SIZE_NAMES, sizes } from './sizes/sizes.ts';
+import type { SizesOptions } from './sizes/sizes.ts';
 import { sysbench } from './sysbench.ts';
 import type { SysbenchOptions } from './sysbench.ts';
 import { ROOT } from './targets.ts';
@@ -272,6 +275,26 @@ function migrateCommand(): Command {
     });
 }
 
+function sizesCommand(): Command {
+  const batchList = (text: string): string[] => text.split(',').map((name) => oneOf(BATCH_NAMES, name));
+  return common(new Command('sizes'))
+    .description('small blocks beside a batch, a large schema or many databases, and the blocks of applications')
+    .argument('[workloads...]', `of ${SIZE_NAMES.join(', ')}`)
+    .option('--rows <n>', 'rows of a batch', integer, 1_000_000)
+    .option('--batches <list>', 'statements that change those rows', batchList, BATCH_NAMES)
+    .option('--tables <list>', 'sizes of the schema, in ascending order', integerList, [100, 3000])
+    .option('--databases <n>', 'number of little-used databases', integer, 20)
+    .option('--seconds <n>', 'length of one run', integer, 2)
+    .option('--repeats <n>', 'runs of each kind, except batches; the median counts', integer, 5)
+    .option('--warm-up <n>', 'seconds of work before anything is measured', integer, 12)
+    .option('--checkout <dir>', 'measure another commit, installed and built')
+    .action(async (names: string[], flags: SizesOptions & CommonFlags) => {
+      const chosen = names.map((name) => oneOf(SIZE_NAMES, name));
+      if (flags.build) build();
+      for (const name of chosen.length > 0 ? chosen : SIZE_NAMES) await sizes(name, flags);
+    });
+}
+
 /** Returns the settings that were not given on the command line. */
 function unlessGiven<T extends object>(command: Command, settings: T): Partial<T> {
   const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli';
@@ -317,6 +340,7 @@ const program = new Command('bench')
   .addCommand(migrateCommand())
   .addCommand(poolerCommand())
   .addCommand(profileCommand())
+  .addCommand(sizesCommand())
   .addCommand(sysbenchCommand())
   .addCommand(tripsCommand())
   .addCommand(versusCommand());

@@ -1,0 +1,43 @@
+import { join, resolve } from 'node:path';
+import { Interrupts } from '../interrupts.ts';
+import { aligned } from '../report.ts';
+import { ROOT, startProxies } from '../targets.ts';
+import { batch } from './batch.ts';
+import { Clients } from './clients.ts';
+import { databases } from './databases.ts';
+import { ordinary } from './ordinary.ts';
+import { schema } from './schema.ts';
+import type { Sizes } from './workload.ts';
+
+const NODES = 3;
+const WORKLOADS = { batch, schema, ordinary, databases };
+
+type SizeName = keyof typeof WORKLOADS;
+
+export const SIZE_NAMES = Object.keys(WORKLOADS) as SizeName[];
+
+export interface SizesOptions extends Sizes {
+  /** A directory with another commit of this project, installed and built. */
+  readonly checkout?: string;
+  readonly postgresBin?: string;
+}
+
+/** `npm run bench -- sizes`: what a commit pays for work and data that it does not touch. */
+export async function sizes(name: SizeName, options: SizesOptions): Promise<void> {
+  const main = join(resolve(options.checkout ?? ROOT), 'dist/main.js');
+  const interrupts = new Interrupts();
+  const target = await startProxies({ nodes: NODES, postgresBin: options.postgresBin, main });
+  const clients = new Clients(target, interrupts);
+  const table: string[][] = [];
+  try {
+    for await (const row of WORKLOADS[name](clients, options, target)) {
+      table.push(row);
+      interrupts.check();
+    }
+  } finally {
+    if (table.length > 1) console.log(`${aligned(table).join('\n')}\n`);
+    await clients.end();
+    await target.stop();
+    interrupts.end();
+  }
+}
