@@ -32,7 +32,7 @@ export class Nemesis {
     switch (this.#rng.below(8)) {
       case 0:
       case 1:
-        return this.#kill(node, what);
+        return this.kill(node, what);
       case 2:
         return this.#killBackend(node, this.#rng.pick(BACKENDS));
       case 3:
@@ -48,7 +48,7 @@ export class Nemesis {
     }
   }
 
-  #kill(node: number, what: (typeof WHATS)[number]): Fault {
+  kill(node: number, what: (typeof WHATS)[number]): Fault {
     return {
       kind: `kill ${what}`,
       nodes: [node],

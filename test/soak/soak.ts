@@ -9,6 +9,7 @@ import { NODES, type LivedInCluster } from '../support/lived-in/cluster.ts';
 import { queryOnce } from '../support/query-once.ts';
 import { WriteProbe } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { Batch } from './batch.ts';
 import { Journal } from './journal.ts';
 import { Measures } from './measures.ts';
 import { Tenant } from './tenant.ts';
@@ -26,6 +27,14 @@ const KEPT_JOBS = 100;
 const HEAL_TIMEOUT_MS = 180_000;
 /** No fault kills the proxy of this node, since a restart would hide a leak. */
 const LONG_LIVED_NODE = 1;
+const ROUNDS_PER_BATCH = 3;
+/** The batches of successive rounds. A node is killed when the `observed` one has the first rows. */
+const BATCHES = [
+  { origin: 1, observed: 2, killed: 2, what: 'both' },
+  { origin: 3, observed: 1, killed: 3, what: 'both' },
+  { origin: 2, observed: 2, killed: 2, what: 'proxy' },
+  { origin: 1, observed: 3, killed: 1, what: 'postgres' },
+] as const;
 
 /** Runs rounds of the mixed application. Each replaces a database, has one fault, and then checks all nodes. */
 export class Soak {
@@ -64,7 +73,7 @@ export class Soak {
   /** Returns a line of progress. */
   async round(number: number): Promise<string> {
     const level = LEVELS[(number - 1) % LEVELS.length];
-    const fault = this.#drawFault();
+    const { fault, batch } = this.#plan(number);
     const tenant = new Tenant(this.#servers, number);
     const results = await runWorkloads(this.#servers.target(), mixedApplication(this.#servers.busy, PAUSE_MS), {
       level,
@@ -75,6 +84,7 @@ export class Soak {
     });
     for (const result of results) this.#record(result.name, [result], result.forbidden);
     this.#record('tenant', [], await tenant.check(this.#serverUris()));
+    if (batch !== undefined) this.#record('batch', [batch.session], await batch.finish(this.#serverUris()));
     const committed = results.reduce((sum, { transactions }) => sum + transactions, 0);
     return `round ${number}, ${level}, ${fault.kind} (node ${fault.nodes.join()}): ${committed} transactions`;
   }
@@ -91,7 +101,9 @@ export class Soak {
     await this.#tenant?.drop(this.#rng.pick(NODES));
     await tenant.create(this.#rng.pick(NODES));
     this.#tenant = tenant;
-    this.#record('tenant', await tenant.write());
+    const sessions = await tenant.write();
+    this.#record('tenant', sessions);
+    if (sessions.every(({ transactions }) => transactions === 0)) this.problems.push('tenant: no write has committed');
   }
 
   async #sample(): Promise<void> {
@@ -112,6 +124,14 @@ export class Soak {
     await waitFor(`all nodes accept writes after "${fault.kind}"`, () => this.#probe.commitOn(NODES), {
       timeoutMs: HEAL_TIMEOUT_MS,
     });
+  }
+
+  #plan(round: number): { fault: Fault; batch?: Batch } {
+    const turn = (round - 1) / ROUNDS_PER_BATCH;
+    if (!Number.isInteger(turn)) return { fault: this.#drawFault() };
+    const { origin, observed, killed, what } = BATCHES[turn % BATCHES.length];
+    const batch = new Batch(this.#servers, origin);
+    return { fault: batch.around(this.#nemesis.kill(killed, what), observed), batch };
   }
 
   #drawFault(): Fault {
