@@ -14,6 +14,7 @@ import { checkReferee } from './check/referee.ts';
 import { failed, ok, warning } from './check/result.ts';
 import type { CheckResult } from './check/result.ts';
 import { checkServer } from './check/server.ts';
+import { checkDatabaseCount } from './check/sizes.ts';
 import { adviseOnAccess } from '../proxy/access-check.ts';
 import { PgError } from '../runtime/errors.ts';
 import { configOption } from './config-option.ts';
@@ -67,6 +68,7 @@ export async function checkPostgres(config: Config, spareDatabases = 0): Promise
       ...(await checkAccess(config)),
     );
     results.push(...(await checkWorkers(client, config)), ...(await checkClientTls(client, config)));
+    results.push(...checkDatabaseCount(named.length + others.length));
     for (const name of [...named, ...others.map((one) => one.name)])
       results.push(...(await checkDatabase(client, config, name)));
     return results;

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { checkCommand, checkPostgres } from '../../src/cli/check.ts';
 import type { CheckResult } from '../../src/cli/check.ts';
+import { checkDatabaseCount, checkSize, MEASURED_SIZES } from '../../src/cli/check/sizes.ts';
 import { installCatalog } from '../../src/catalog/install.ts';
 import { parseConfig } from '../../src/config/load.ts';
 import { nodeId } from '../../src/runtime/ids.ts';
@@ -75,6 +76,21 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     expect(await keys()).toBeUndefined();
     await client.query('DROP SCHEMA k CASCADE');
     await client.end();
+  });
+
+  it('warns of each size that is beyond what has been measured', async () => {
+    const client = await server.connect();
+    const found = async () =>
+      (await checkSize(client, 'd', { tables: 2, columns: 3, 'large objects': 1, databases: 1 })).at(0)?.found;
+    await client.query('BEGIN; CREATE TABLE a (x int, y int); CREATE TABLE b (x int); SELECT lo_create(0)');
+    expect(await found()).toBeUndefined();
+    await client.query('ALTER TABLE b ADD y int');
+    expect(await found()).toMatch(/^more than 3 columns:/);
+    await client.query('CREATE TABLE c (); SELECT lo_create(0)');
+    expect(await found()).toMatch(/^more than 2 tables, more than 3 columns, more than 1 large objects:/);
+    await client.end();
+    expect(checkDatabaseCount(MEASURED_SIZES.databases)).toEqual([]);
+    expect(checkDatabaseCount(MEASURED_SIZES.databases + 1)).toMatchObject([{ status: 'warning' }]);
   });
 
   it('finds that no logical copy can be given, where such copies are wanted', async () => {

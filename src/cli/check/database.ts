@@ -8,6 +8,7 @@ import { checkKeys } from './keys.ts';
 import { checkNotify } from './notify.ts';
 import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
+import { checkSize } from './sizes.ts';
 import { checkUnlogged } from './unlogged.ts';
 import { commandText, shellWord } from '../../runtime/command-text.ts';
 
@@ -43,8 +44,8 @@ export async function checkDatabase(client: pg.Client, config: Config, name: str
 }
 
 /**
- * Checks the triggers, NOTIFY statements, extensions, unlogged tables and key ranges of a database. Returns no results
- * if the connection fails, because `checkReplication` reports that.
+ * Checks the triggers, NOTIFY statements, extensions, unlogged tables, key ranges and size of a database. Returns no
+ * results if the connection fails, because `checkReplication` reports that.
  */
 async function checkObjects(config: Config, name: string): Promise<CheckResult[]> {
   const title = `triggers of ${name}`;
@@ -61,6 +62,7 @@ async function checkObjects(config: Config, name: string): Promise<CheckResult[]
     const firing = await findFiringOnReplay(client);
     const others = [...(await checkNotify(client, name)), ...(await checkExtensions(client, name))];
     others.push(...(await checkUnlogged(client, name)), ...(await checkKeys(client, name)));
+    others.push(...(await checkSize(client, name)));
     if (firing.length === 0) return [ok(title, 'none fires on replay'), ...others];
     const found =
       `${firing.map(({ what }) => what).join(', ')}: these also fire on replay, so their effects would be ` +
