@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict';
 import type { WaitReason } from './wait-reasons.ts';
 
 type Steps = Iterator<void, void, void>;
@@ -89,7 +90,9 @@ export class Activity {
   }
 
   start(coroutine: Steps): void {
-    if (this.#state.type === 'dispatching') this.#state = { type: 'running', coroutine };
+    if (this.#state.type === 'closed') return;
+    assert(this.#state.type === 'dispatching', 'a session runs only one coroutine at a time');
+    this.#state = { type: 'running', coroutine };
   }
 
   /** Runs the coroutine up to its next `yield`. Returns true if it has finished and the session is still open. */
