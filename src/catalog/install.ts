@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import type { ClientBase } from 'pg';
+import { HAS_OWN_SCHEMA, hasOwnTable, REFUSE_FOREIGN_SCHEMA } from './own-schema.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import { findFiringOnReplay, findLoginTriggers } from './firing.ts';
 import type { CatalogModule } from './module.ts';
@@ -74,6 +75,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     await client.query('SET LOCAL session_replication_role = replica');
     await client.query(`SET LOCAL lock_timeout = '${LOCK_TIMEOUT}'`);
     await client.query(`SET LOCAL search_path = pg_catalog; SET LOCAL jit = off; SET LOCAL ${INSTALLING} = on`);
+    await ensureOwnSchema(client);
     const installed = await readInstalled(client);
     checkInstalled(installed, options);
     const login = (await findLoginTriggers(client)).at(0);
@@ -98,7 +100,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
 
 const CLEAR_TEMPLATE_RECORDS = `
 DO $do$ BEGIN
-  IF pg_catalog.to_regclass('multimaster.job') IS NOT NULL THEN
+  IF ${hasOwnTable('job')} THEN
     TRUNCATE multimaster.job, multimaster.job_report, multimaster.job_state, multimaster.membership;
   END IF;
 END $do$`;
@@ -139,10 +141,15 @@ export async function uninstallCatalog(client: ClientBase): Promise<void> {
   }
 }
 
+/** Creates schema `multimaster`, unless a superuser has done so. Fails if another role has taken the name. */
+async function ensureOwnSchema(client: ClientBase): Promise<void> {
+  await client.query(REFUSE_FOREIGN_SCHEMA);
+  if ((await client.query(`SELECT WHERE ${HAS_OWN_SCHEMA}`)).rowCount === 0)
+    await client.query('CREATE SCHEMA multimaster');
+}
+
 async function readInstalled(client: ClientBase): Promise<Installed | undefined> {
-  const { rows } = await client.query<{ found: boolean }>(
-    `SELECT to_regclass('multimaster.installation') IS NOT NULL AS found`,
-  );
+  const { rows } = await client.query<{ found: boolean }>(`SELECT ${hasOwnTable('installation')} AS found`);
   if (!rows[0]?.found) return undefined;
   const installed = await client.query<Installed>(
     `SELECT version, fingerprint, node_id, stride, i.system_identifier = c.system_identifier AS same_system

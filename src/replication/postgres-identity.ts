@@ -1,3 +1,4 @@
+import { hasOwnTable, REFUSE_FOREIGN_SCHEMA } from '../catalog/own-schema.ts';
 import { logIndex, parseLsn, type LogIndex, type Lsn } from '../runtime/ids.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 
@@ -62,9 +63,8 @@ export async function isUntouched(client: ControlClient): Promise<boolean> {
 }
 
 async function readMark(client: ControlClient): Promise<FoundPostgres['mark']> {
-  const { rows } = await client.ask<{ found: boolean }>(
-    `SELECT pg_catalog.to_regclass('multimaster.membership') IS NOT NULL AS found`,
-  );
+  await client.ask(REFUSE_FOREIGN_SCHEMA);
+  const { rows } = await client.ask<{ found: boolean }>(`SELECT ${hasOwnTable('membership')} AS found`);
   if (!rows[0].found) return undefined;
   const marks = await client.ask<NonNullable<FoundPostgres['mark']>>(
     'SELECT cluster, node, log FROM multimaster.membership',

@@ -1,5 +1,6 @@
 import { join } from 'node:path';
 import { z } from 'zod';
+import { hasOwnTable } from '../catalog/own-schema.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import type { KnownDatabase } from '../replication/databases/known-databases.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
@@ -58,9 +59,7 @@ export class SavedSequencePositions {
         // a value that this node owns. Skip that if the database still has the donor's node ID, because the proxy then
         // aligns all sequences at startup.
         const isAligned = await this.#isOwn(client);
-        const { rows } = await client.ask<{ found: boolean }>(
-          `SELECT pg_catalog.to_regclass('multimaster.sequence_block') IS NOT NULL AS found`,
-        );
+        const { rows } = await client.ask<{ found: boolean }>(`SELECT ${hasOwnTable('sequence_block')} AS found`);
         for (const [name, position] of reached) {
           const isInBlocks = rows[0].found && (await this.#restoreInBlock(client, name, position));
           if (!isInBlocks) await advance(client, name, position, isAligned);
@@ -93,7 +92,7 @@ export class SavedSequencePositions {
 
   /** Whether schema multimaster in the database has this node's ID. False if the database was never in a cluster. */
   async #isOwn(client: ControlClient): Promise<boolean> {
-    const found = await client.ask(`SELECT WHERE pg_catalog.to_regclass('multimaster.installation') IS NOT NULL`);
+    const found = await client.ask(`SELECT WHERE ${hasOwnTable('installation')}`);
     if (found.rowCount === 0) return false;
     return (await client.ask('SELECT FROM multimaster.installation WHERE node_id = $1', [this.#node])).rowCount === 1;
   }

@@ -1,3 +1,4 @@
+import { hasOwnTable } from '../../catalog/own-schema.ts';
 import { firstDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
 import { readDatabases } from '../../proxy/operations/adopt.ts';
@@ -31,7 +32,7 @@ DECLARE
   relation regclass;
   id integer;
 BEGIN
-  IF to_regclass('multimaster.sequence_block') IS NULL THEN RETURN; END IF;
+  IF NOT ${hasOwnTable('sequence_block')} THEN RETURN; END IF;
   FOR relation IN
     SELECT b.sequence FROM multimaster.sequence_block b JOIN pg_class c ON c.oid = b.sequence
     WHERE b.node = 0 AND NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = b.sequence)

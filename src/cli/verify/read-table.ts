@@ -1,4 +1,5 @@
 import type pg from 'pg';
+import { HAS_OWN_SCHEMA } from '../../catalog/own-schema.ts';
 import { SCHEMA_NAMES } from '../../catalog/sql/constants.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import type { Snapshot } from './snapshot.ts';
@@ -39,7 +40,7 @@ SELECT pg_get_userbyid(c.relowner) AS owner, pg_has_role(c.relowner, current_use
       UNION ALL SELECT s.stxexprs::text FROM pg_statistic_ext s WHERE s.stxrelid = c.oid
     ) e (tree) WHERE e.tree ~ ':(funcid|opfuncid|opno|resulttype) [0-9]{5}'
   ) AS has_code,
-  NOT pg_is_in_recovery() AND EXISTS (
+  NOT pg_is_in_recovery() AND ${HAS_OWN_SCHEMA} AND EXISTS (
     SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace JOIN pg_roles r ON r.oid = p.proowner
     WHERE n.nspname = 'multimaster' AND p.proname = 'ask_owner' AND r.rolsuper
       AND has_function_privilege(p.oid, 'EXECUTE')
@@ -51,7 +52,8 @@ FROM pg_class c WHERE c.oid = $1::regclass`;
  */
 export const OWN_TABLE = `
 SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_roles r ON r.oid = c.relowner
-WHERE n.nspname = 'multimaster' AND c.relname = $1 AND r.rolsuper AND has_table_privilege(c.oid, $2)`;
+WHERE n.nspname = 'multimaster' AND c.relname = $1 AND r.rolsuper AND has_table_privilege(c.oid, $2)
+  AND ${HAS_OWN_SCHEMA}`;
 
 type Rows<Column extends string> = Record<Column, string>[];
 

@@ -1,4 +1,5 @@
 import type pg from 'pg';
+import { HAS_OWN_SCHEMA, REFUSE_FOREIGN_SCHEMA } from '../../catalog/own-schema.ts';
 import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import { uninstallCatalog } from '../../catalog/install.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
@@ -115,9 +116,8 @@ async function dropOrigins(client: pg.Client): Promise<void> {
 
 /** Removes the proxy's objects from one database. Returns false if they were not installed there. */
 async function uninstall(client: pg.Client): Promise<boolean> {
-  const { rows } = await client.query<{ found: boolean }>(
-    `SELECT pg_catalog.to_regnamespace('multimaster') IS NOT NULL AS found`,
-  );
+  await client.query(REFUSE_FOREIGN_SCHEMA);
+  const { rows } = await client.query<{ found: boolean }>(`SELECT ${HAS_OWN_SCHEMA} AS found`);
   if (!rows[0].found) return false;
   await client.query(SKIP_USED_BLOCKS);
   await uninstallCatalog(client);

@@ -1,3 +1,4 @@
+import { hasOwnTable } from '../../catalog/own-schema.ts';
 import { formatLsn, type Lsn } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
@@ -41,12 +42,7 @@ export interface LentOrigin {
 
 /** Lists this database's replication origins that were lent to transactions which have not committed. */
 export async function readUncommittedOrigins(control: ControlClient): Promise<LentOrigin[]> {
-  // Trust the table only if a superuser owns it. After `pgmm leave` has dropped it, an ordinary role could create a
-  // view of the same name.
-  const { rowCount } = await control.ask(
-    `SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_roles r ON r.oid = c.relowner
-     WHERE c.oid = pg_catalog.to_regclass('multimaster.lent_origin') AND r.rolsuper`,
-  );
+  const { rowCount } = await control.ask(`SELECT WHERE ${hasOwnTable('lent_origin')}`);
   if (rowCount === 0) return [];
   const { rows } = await control.ask<LentOrigin>(
     `SELECT origin, before, place FROM multimaster.lent_origin WHERE pg_catalog.pg_xact_status(xid) <> 'committed'`,
