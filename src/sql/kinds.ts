@@ -76,8 +76,14 @@ type Handling =
       readonly copyIn: boolean;
       readonly locksTable?: true;
       readonly instead?: Rewrite;
-      /** Set for a statement about a temporary object. `actsAtCommit` means ON COMMIT DROP or DELETE ROWS. */
-      readonly temporary?: { readonly actsAtCommit: boolean; readonly isView?: boolean };
+      /** Set for a statement about a temporary object. */
+      readonly temporary?: {
+        /** True for ON COMMIT DROP and ON COMMIT DELETE ROWS. */
+        readonly actsAtCommit: boolean;
+        readonly isView?: boolean;
+        /** The name of the new table, if writes to it lock no permanent row. */
+        readonly table?: string;
+      };
       /** Set for LISTEN and UNLISTEN, which the proxy defers until after the commit. */
       readonly listens?: true;
       /** The query reads default_transaction_read_only, and must see the client's value rather than the proxy's. */

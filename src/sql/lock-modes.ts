@@ -30,6 +30,8 @@ export interface ForeseenLocks {
   /** When the locks are taken: before any other work (`first`), during it (`later`), or possibly never (`perhaps`). */
   readonly when: 'first' | 'later' | 'perhaps';
   readonly noWait: boolean;
+  /** True if the statement is local to the session, provided that all tables in `locks` are temporary. */
+  readonly mayBeLocal?: boolean;
   /** The start of the statement, for use in an SQL comment. Characters that could end the comment are removed. */
   readonly summary: string;
 }

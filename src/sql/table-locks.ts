@@ -14,6 +14,7 @@ import type { ForeseenLocks, NamedLock, Routine, StrongMode } from './lock-modes
 import { parse } from './parser.ts';
 import type { RawStatement } from './parser.ts';
 import { partsOfBody } from './plpgsql.ts';
+import { maintainedTables } from './temporary-scopes.ts';
 import {
   applyRule,
   bodyIn,
@@ -51,7 +52,8 @@ export function foreseeLocks(
   const summary = sql()
     .slice(0, SUMMARY_LENGTH)
     .replace(/[^\w"'$(),.;]+/g, ' ');
-  return { locks: locks.slice(0, MAX_LOCKS), when, noWait: fieldsOf(statement).nowait ?? false, summary };
+  const mayBeLocal = locks.length <= MAX_LOCKS && maintainedTables(statement) !== undefined;
+  return { locks: locks.slice(0, MAX_LOCKS), when, noWait: fieldsOf(statement).nowait ?? false, mayBeLocal, summary };
 }
 
 type Found = Pick<ForeseenLocks, 'locks' | 'when'>;

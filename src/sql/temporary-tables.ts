@@ -5,6 +5,8 @@ import type { StatementKind } from './kinds.ts';
 import { parse, tokens } from './parser.ts';
 import { executeNested, perform } from './perform.ts';
 import { charactersOf, nameEnd, Source } from './source.ts';
+import { assemblyActions } from './temporary-columns.ts';
+import { mayAddLocking } from './temporary-scopes.ts';
 import {
   contains,
   descendants,
@@ -51,6 +53,7 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
         withoutClause(rest, clause, at),
         clause,
         'CREATE TABLE',
+        { actions: assemblyActions(node, rest), mayLock: mayAddLocking(only) },
       );
       return node.inhRelations ? withInheritance(rewritten, node, rest) : rewritten;
     }
@@ -68,7 +71,7 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
       let keyword = start - 1;
       while (!source.is(keyword, 'into')) keyword--;
       const own = { words: source.without(keyword, nameEnd(source, start)), before: source.before(0) };
-      return table(relation, false, own, undefined, COUNTED, 'AS ');
+      return table(relation, false, own, undefined, COUNTED, { as: 'AS ' });
     }
     case 'ViewStmt': {
       const view = source.tokens.findIndex((_, i) => source.is(i, 'view'));
@@ -136,38 +139,53 @@ function withoutClause(rest: Source, clause: OnCommitAction = 'ONCOMMIT_NOOP', a
   return { words: rest.without(at, at + words), asWritten: rest.between(0), before: rest.before(0) };
 }
 
+interface TableOptions {
+  /** The text to insert between the table's name and the client's fragment. */
+  readonly as?: string;
+  /** The result of `assemblyActions`. */
+  readonly actions?: string | undefined;
+  /** True if writes to the table may lock permanent rows. */
+  readonly mayLock?: boolean;
+}
+
 function table(
   relation: RangeVar,
   ifNotExists: boolean,
   own: ClientFragment,
   clause: OnCommitAction | undefined,
   tag: string,
-  as = '',
+  { as = '', actions, mayLock = false }: TableOptions = {},
 ): StatementKind {
   const atCommit = (clause && AT_COMMIT[clause]) ?? '';
+  const name = relation.relname ?? '';
+  const values = actions === undefined ? undefined : [name, String(ifNotExists), atCommit, actions].map(plainLiteral);
   return rewriteCreate(
     'table',
     relation,
     [String(ifNotExists), atCommit, as, own.asWritten ?? own.words],
     own,
     tag,
-    atCommit !== '',
+    { actsAtCommit: atCommit !== '', ...(!mayLock && { table: name }) },
+    values && `multimaster.assemble_temporary_table(${values.join(', ')})`,
   );
 }
 
+/** `attempt` is an SQL expression that tries a cheaper way first, and is true if that has created the relation. */
 function rewriteCreate(
   kind: 'table' | 'view' | 'sequence',
   relation: RangeVar,
   how: readonly string[],
   { words, before }: ClientFragment,
   tag: string,
-  actsAtCommit = false,
+  temporary = { actsAtCommit: false },
+  attempt?: string,
 ): StatementKind {
   // A temporary relation cannot be in another schema. Pass the statement on for PostgreSQL to report the error.
   if ((relation.schemaname ?? 'pg_temp') !== 'pg_temp') return WRITE;
   const values = [relation.relname ?? '', ...how, words].map(plainLiteral).join(', ');
+  const create = `multimaster.create_temporary_${kind}(${values})`;
   const sql = perform(
-    `multimaster.create_temporary_${kind}(${values})`,
+    attempt === undefined ? create : `CASE WHEN NOT ${attempt} THEN ${create} END`,
     tag === COUNTED ? 'perform_counted' : 'perform',
   );
   return {
@@ -175,7 +193,7 @@ function rewriteCreate(
     certain: true,
     copyIn: false,
     instead: { sql, tag, own: { before, length: charactersOf(words) } },
-    temporary: { actsAtCommit, ...(kind === 'view' && { isView: true }) },
+    temporary: { ...temporary, ...(kind === 'view' && { isView: true }) },
   };
 }
 
@@ -199,7 +217,7 @@ export function createsInPath(statement: StatementNode): boolean {
   return relation !== undefined && relation.schemaname === undefined;
 }
 
-function createdRelation({ name, node }: StatementNode): RangeVar | undefined {
+export function createdRelation({ name, node }: StatementNode): RangeVar | undefined {
   switch (name) {
     case 'CreateStmt':
       return node.relation;

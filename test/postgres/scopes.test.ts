@@ -137,6 +137,23 @@ describe.each(BOTH_VERSIONS)('the scopes of statements, on $name', ({ postgresBi
     expect(analyzer.scopesOf({ text, parameterTypes, bind: bindOf(value) }, UTF8).map(shown)).toEqual([scope]);
   });
 
+  it.each([
+    ['INSERT INTO staged VALUES (1)', 'use'],
+    ['UPDATE pg_temp.staged SET a = 1', 'use'],
+    ['DELETE FROM t USING staged WHERE t.id = 7', 't update id=7'],
+    ['DELETE FROM t WHERE id = 7', 't update id=7'],
+    ['INSERT INTO public.staged VALUES (1)', 'any'],
+    ['INSERT INTO staged TABLE missing', 'any'],
+    ['DO $$BEGIN TRUNCATE staged; CREATE INDEX ON staged (a); DROP TABLE staged; END$$', 'use'],
+    ['DO $$BEGIN TRUNCATE staged, t; END$$', 'any'],
+    ['DO $$BEGIN CREATE TEMP TABLE made (a int) ON COMMIT DROP; INSERT INTO made VALUES (1); END$$', 'use'],
+    ['DO $$BEGIN CREATE TEMP TABLE made AS SELECT id FROM t FOR UPDATE; END$$', '~t update'],
+    ['DO $$BEGIN CREATE TEMP TABLE made (a int DEFAULT f()); END$$', 'any'],
+    ['DO $$BEGIN CREATE TABLE made (a int); END$$', 'any'],
+  ])('knows the temporary tables in %s', (sql, scope) => {
+    expect(analyzer.scopesOf({ text: Buffer.from(sql) }, UTF8, new Set(['staged', 't'])).map(shown)).toEqual([scope]);
+  });
+
   it('takes the database for a Bind message that is cut off', () => {
     const [text, bind] = [Buffer.from('DELETE FROM t WHERE id = $1'), bindOf('12')];
     for (let end = 0; end < bind.length - 2; end++)

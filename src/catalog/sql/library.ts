@@ -84,6 +84,8 @@ const FILES: readonly string[] = [
   'monitoring/row-digests.sql',
   'temporary/tables.sql',
   'temporary/on-commit.sql',
+  'temporary/assembly.sql',
+  'temporary/catalog-changes.sql',
   'temporary/functions.sql',
   'base/own-objects.sql',
   'replay/session-state.sql',

@@ -25,13 +25,15 @@ DECLARE
   ended name[] := '{}';
 BEGIN
   PERFORM set_config('search_path', 'pg_catalog', true), set_config('lock_timeout', '100ms', true),
+    set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true),
     set_config('session_replication_role', 'replica', true), set_config('multimaster.quiet', 'on', true);
   FOR one IN
-    SELECT n.nspname, d.classid, d.objid FROM pg_namespace n
-    JOIN pg_depend d ON d.refclassid = 'pg_namespace'::regclass AND d.refobjid = n.oid
+    SELECT n.nspname, d.classid, d.objid FROM pg_namespace n, LATERAL (
+      SELECT x.* FROM pg_depend x WHERE x.refclassid = 'pg_namespace'::regclass AND x.refobjid = n.oid OFFSET 0
+    ) d
     WHERE n.nspname ~ '^pg_temp_[0-9]+$'
       AND NOT EXISTS (SELECT FROM pg_depend p WHERE p.classid = d.classid AND p.objid = d.objid AND p.objsubid = 0
-        AND p.deptype IN ('i', 'e'))
+        AND p.deptype IN ('i', 'e') OFFSET 0)
     ORDER BY d.objid DESC
   LOOP
     IF one.nspname = ANY (${literal(`{${blockingSchemas.join(',')}}`)}::name[]) AND one.nspname <> ALL (ended) THEN

@@ -1,6 +1,7 @@
 import type { BackendSocket, CancelKey } from './backend-socket.ts';
 import type { InjectedSegment } from './segments.ts';
 import { Statements } from './statements.ts';
+import { TemporaryNames } from './temporary-names.ts';
 
 /** The socket methods that coroutines may call. Only `Session` reads from the socket and writes to it. */
 export type BackendControl = Pick<BackendSocket, 'destroy' | 'cancelWhile'>;
@@ -13,6 +14,7 @@ class TemporaryState {
   /** The statement that the proxy sent to set up the backend's temporary schema. */
   opened: InjectedSegment | undefined;
   any = false;
+  readonly names = new TemporaryNames();
   /**
    * True if the session has created a temporary view. The statement classifier, which all sessions share, does not know
    * which functions such a view calls.

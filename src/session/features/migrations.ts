@@ -9,6 +9,7 @@ import { failureOf, takeAbort } from '../commit/rollback.ts';
 import { answered, CANCELLED, awaitOwnCancel } from '../context.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { leaseFor } from './lease.ts';
+import { locksOnlyTemporary } from './temporary-names.ts';
 import { endsWait, readTimeout, waitFor, watch } from '../wait.ts';
 
 /**
@@ -23,11 +24,12 @@ const SAVEPOINT = 'SAVEPOINT "multimaster lock"';
  * Whether a statement must first wait for the transactions that use its tables. Never true under SERIALIZABLE: such a
  * transaction must keep the lease throughout, and a waiting migration may have to give it up.
  */
-export const isMigration = ({ commits, transaction }: Context, kind: StatementKind): boolean =>
+export const isMigration = (context: Context, kind: StatementKind): boolean =>
   kind.tables !== undefined &&
-  commits.lease.migrations !== undefined &&
-  transaction.lease.hasPriority &&
-  !transaction.lease.needsOneTerm;
+  context.commits.lease.migrations !== undefined &&
+  context.transaction.lease.hasPriority &&
+  !context.transaction.lease.needsOneTerm &&
+  !locksOnlyTemporary(context, kind);
 
 /**
  * Waits until no transaction on any node uses the tables that a statement will lock (docs/internals/migrations.md).

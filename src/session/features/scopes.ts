@@ -6,6 +6,7 @@ import type { Style } from '../backend/injected.ts';
 import type { Demand } from '../backend/statements.ts';
 import type { Context, Coroutine } from '../context.ts';
 import { findOtherKeys } from './other-keys.ts';
+import { locksOnlyTemporary, namesOnlyTemporary } from './temporary-names.ts';
 import { isInUsableBlock, waitFor } from '../wait.ts';
 
 /**
@@ -20,6 +21,11 @@ export function leaseRequest(context: Context): LeaseRequest {
 /** Returns the scopes that a statement needs, or undefined while the schema is still being read. */
 function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Demand): readonly Scope[] | undefined {
   const { transaction, classifier, database, link } = context;
+  if (namesOnlyTemporary(context, kind)) {
+    if (!transaction.lease.analyze(classifier, claims, database, context.hooks.log).isReady(context.wake))
+      return undefined;
+    if (locksOnlyTemporary(context, kind)) return [TABLE_USE];
+  }
   if (kind.tables !== undefined || locksTables(kind)) return [WHOLE_DATABASE];
   if (kind.type === 'read' && !locks) return [TABLE_USE];
   if (kind.type === 'commit' || (kind.type === 'local' && !locks)) return transaction.lease.claim?.deferred ?? [];
@@ -28,7 +34,8 @@ function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Dem
   const analysis = transaction.lease.analyze(classifier, claims, database, context.hooks.log);
   if (!analysis.isReady(context.wake)) return undefined;
   const { analyzer } = analysis;
-  const scopes = analyzer?.privileges.limit(analyzer.scopesOf(source, link), link.user) ?? [WHOLE_DATABASE];
+  const { names } = context.backend.temporary;
+  const scopes = analyzer?.privileges.limit(analyzer.scopesOf(source, link, names), link.user) ?? [WHOLE_DATABASE];
   if (scopes.some(({ isWeak }) => isWeak === true)) analysis.invalidateIfOld();
   const isParse = source.parameterTypes !== undefined && source.bind === undefined;
   if (!isParse || scopes.length === 0) return scopes;

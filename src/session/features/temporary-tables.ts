@@ -10,6 +10,7 @@ import type { Style } from '../backend/injected.ts';
 import type { ClientText } from '../backend/statements.ts';
 import { failureOf } from '../commit/rollback.ts';
 import { recordDefinition } from './advisory-locks/unforeseen.ts';
+import { dropsTemporaryNames, recordTemporaryDdl } from './temporary-names.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
 
 const OPEN = ['BEGIN READ WRITE', 'SELECT multimaster.open_temporary_schema()', 'COMMIT'];
@@ -92,10 +93,13 @@ export function* recordSessionEffects(
   temporary.any = true;
   temporary.hasViews ||= kind.temporary.isView === true;
   temporary.actsAtCommit ||= kind.temporary.actsAtCommit;
+  if (kind.temporary.table !== undefined) temporary.names.add(kind.temporary.table);
+  else recordTemporaryDdl(context, context.decode(sql, 0, sql.length));
   yield* recordDefinition(context, sql, 'session');
 }
 
 const IS_OWN = 'c.relnamespace OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()';
+const IS_ORIGIN = `pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.<>) 'replica'`;
 
 /**
  * Whether a schema statement changes temporary relations, or creates an object from them. Other nodes lack those
@@ -103,11 +107,17 @@ const IS_OWN = 'c.relnamespace OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_sche
  * of that object instead (catalog/sql/ddl/ddl.sql).
  */
 export function* concernsTemporary(context: Context, style: Style, text: ClientText): Coroutine<boolean> {
-  const relations = concernedRelations(context.decode(text.bytes, 0, text.bytes.length));
+  const sql = context.decode(text.bytes, 0, text.bytes.length);
+  const relations = concernedRelations(sql);
   if (relations.length === 0) return false;
+  // DROP TABLE IF EXISTS often precedes CREATE TEMPORARY TABLE. If it finds no table, it is not a schema change. In
+  // replica mode it must still be announced, or the event triggers refuse it.
+  const orDropsNothing = dropsTemporaryNames(context, sql)
+    ? ` OR coalesce(${relations.join(', ')}) IS NULL AND ${IS_ORIGIN}`
+    : '';
   const query = context.inject(
     style,
-    `SELECT pg_catalog.bool_or(${IS_OWN}), CASE WHEN pg_catalog.bool_or(${IS_OWN}) ` +
+    `SELECT pg_catalog.bool_or(${IS_OWN})${orDropsNothing}, CASE WHEN pg_catalog.bool_or(${IS_OWN}) ` +
       `THEN pg_catalog.set_config('multimaster.of_temporary', CASE WHEN pg_catalog.bool_and(${IS_OWN}) THEN 'on' ` +
       `ELSE 'some' END, true) END, pg_catalog.set_config('multimaster.ddl', '', true) FROM pg_catalog.pg_class c ` +
       `WHERE c.oid OPERATOR(pg_catalog.=) ANY (ARRAY[${relations.join(', ')}]::pg_catalog.oid[])`,
@@ -115,6 +125,7 @@ export function* concernsTemporary(context: Context, style: Style, text: ClientT
   yield* answered(query);
   const concerns = query.rows.at(0)?.at(0) === 't';
   context.backend.temporary.hasViews ||= concerns && /\bview\b/i.test(text.bytes.toString('latin1'));
+  if (concerns) recordTemporaryDdl(context, sql);
   return concerns;
 }
 
@@ -140,6 +151,7 @@ export function* leaveUnannounced(context: Context, style: Style): Coroutine<Buf
   const { temporary } = context.backend;
   temporary.any = temporary.isChanged = true;
   temporary.isSchemaRenamed = false;
+  temporary.names.disable();
   const cleared = context.injectFixed(style, `SET LOCAL multimaster.ddl = ''`);
   yield* answered(cleared);
   return cleared.failed && failureOf(context, cleared.failed);

@@ -9,7 +9,7 @@ import type { LexicalSettings } from '../reading.ts';
 import { MAX_REPEATED_WORDS, repeatedWords } from '../repeated-words.ts';
 import type { Database } from './effects.ts';
 import { lookupOf, type Lookup } from './lookup.ts';
-import type { Plan, StatementScope } from './plan.ts';
+import type { Plan, StatementScope, TableNames } from './plan.ts';
 import { Privileges } from './privileges.ts';
 import { Routines } from './routines.ts';
 import type { LockSchema, ValueKind } from './schema.ts';
@@ -60,18 +60,26 @@ export class ScopeAnalyzer {
   }
 
   /** Returns the scopes of a text, which are empty if it neither writes nor locks. The parser must be loaded. */
-  scopesOf({ text, parameterTypes, bind }: StatementSource, reading: LexicalSettings): readonly StatementScope[] {
+  scopesOf(
+    { text, parameterTypes, bind }: StatementSource,
+    reading: LexicalSettings,
+    temporary?: TableNames,
+  ): readonly StatementScope[] {
     try {
       const shape = text.length > LONG_TEXT ? this.#longShape(text, reading) : shapeOf(text, reading);
       const plan = shape && this.#planOf(shape.text, charsetOf(reading));
       if (shape === undefined || plan === undefined) return [WHOLE_DATABASE];
       const parameters = bind === undefined ? [] : parametersOf(bind, parameterTypes);
-      return plan.scopesWith(new Values(shape.literals, parameters, reading, this.#kinds));
+      return plan.scopesWith(new Values(shape.literals, parameters, reading, this.#kinds), temporary);
     } catch (error) {
       // A RangeError means a malformed message, a stack overflow, or a statement that is too complex to analyze.
       if (error instanceof GrammarFailure || error instanceof RangeError) return [WHOLE_DATABASE];
       throw error;
     }
+  }
+
+  hasRelation(name: string): boolean {
+    return this.#database.tables.named('', name).length > 0;
   }
 
   lookupOf(scope: Scope): Lookup | undefined {

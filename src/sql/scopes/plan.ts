@@ -14,6 +14,8 @@ export interface StatementScope extends Scope {
   readonly isDirect?: boolean;
 }
 
+export type TableNames = Pick<ReadonlySet<string>, 'has'>;
+
 /** A scope without its column values, which each execution of the statement supplies. */
 export interface Template {
   readonly scope: StatementScope;
@@ -40,6 +42,13 @@ export class Plan {
   writes = false;
   isUnbounded = false;
   isDeferred = false;
+  /**
+   * The names of used tables that the schema lacks, each with whether its use is deferred. Unless all are temporary
+   * tables, the statement gets the scope of the whole database.
+   */
+  readonly unknownTables = new Map<string, boolean>();
+  /** The temporary tables that the statement itself creates, as in a function. */
+  readonly createdTables = new Set<string>();
   readonly #entries = new Map<string, { template: Template; rows: Map<string, readonly Term[]> }>();
   readonly #budget: Budget;
   /** The approximate memory use of the plan, in characters. */
@@ -60,11 +69,17 @@ export class Plan {
     this.#entries.set(name, entry);
   }
 
-  scopesWith(values: Values): StatementScope[] {
+  scopesWith(values: Values, temporary?: TableNames): StatementScope[] {
     const scopes: Scope[] = [];
-    if (this.isUnbounded) scopes.push(this.isDeferred ? { ...WHOLE_DATABASE, isDeferred: true } : WHOLE_DATABASE);
+    let { isUnbounded, isDeferred } = this;
+    for (const [name, isUseDeferred] of this.unknownTables) {
+      if (this.createdTables.has(name) || temporary?.has(name) === true) continue;
+      isUnbounded = true;
+      isDeferred ||= isUseDeferred;
+    }
+    if (isUnbounded) scopes.push(isDeferred ? { ...WHOLE_DATABASE, isDeferred: true } : WHOLE_DATABASE);
     for (const { template, rows } of this.#entries.values()) {
-      if (this.isUnbounded && template.scope.mode !== 'key') continue;
+      if (isUnbounded && template.scope.mode !== 'key') continue;
       const tuples: Tuple[] = [];
       for (const terms of rows.values()) {
         const tuple = terms.map((term) => known(values, term, template.nullsAreEqual));

@@ -18,6 +18,8 @@ import type {
 } from '@pgsql/types';
 import type { Scope, ScopeMode } from '../core/scopes.ts';
 import type { RawStatement } from '../parser.ts';
+import { maintainedTables, mayAddLocking, mayBeTemporary } from '../temporary-scopes.ts';
+import { createdRelation } from '../temporary-tables.ts';
 import {
   bodyIn,
   childrenOf,
@@ -138,11 +140,37 @@ class Walker {
     const { name, node } = statement;
     if (LOCKS_NOTHING.has(name) || (name === 'ExplainStmt' && !explainRuns(node))) return;
     this.effects.budget.spend(1);
+    if (this.#temporary(statement, outer)) return;
     const { withClause } = fieldsOf(statement);
     let context = withClause === undefined ? outer : this.#with(withClause, outer);
     if (name === 'DeclareCursorStmt') context = { ...context, manner: { ...context.manner, isDeferred: true } };
     for (const child of childrenOf(statement)) this.#visit(child, context);
     this.#statement(statement, context);
+  }
+
+  /** Handles a schema statement that may concern only temporary tables. Returns false for any other statement. */
+  #temporary(statement: StatementNode, context: Context): boolean {
+    const maintained = maintainedTables(statement);
+    if (maintained !== undefined) return maintained.every((range) => this.#useIfUnknown(range, context.manner));
+    const { name, node } = statement;
+    if (name !== 'CreateStmt' && name !== 'CreateTableAsStmt') return false;
+    const { relpersistence, relname = '' } = createdRelation(statement) ?? {};
+    if (relpersistence !== 't' || mayAddLocking(statement)) return false;
+    this.effects.plan.createdTables.add(relname);
+    this.effects.plan.writes = true;
+    if (name === 'CreateTableAsStmt')
+      for (const child of childrenOf(statement)) if (child.node !== node.into) this.#visit(child, context);
+    return true;
+  }
+
+  /** Records the use of a table, and returns true, if the schema lacks it and it may be a temporary table. */
+  #useIfUnknown({ schemaname = '', relname = '' }: RangeVar, manner: Manner): boolean {
+    if (!mayBeTemporary(schemaname) || this.#database.tables.named(schemaname, relname).length > 0) return false;
+    const { plan } = this.effects;
+    plan.unknownTables.set(relname, manner.isDeferred === true || plan.unknownTables.get(relname) === true);
+    plan.writes = true;
+    this.effects.evaluate(this.#database.typeUses, manner);
+    return true;
   }
 
   #with({ ctes, recursive }: WithClause, outer: Context): Context {
@@ -236,6 +264,7 @@ class Walker {
    */
   #tables(range: RangeVar, { manner, source }: Context, targets: readonly ResTarget[] = []): [Table, Manner][] {
     const tables = this.#database.tables.named(range.schemaname ?? '', range.relname ?? '');
+    if (tables.length === 0 && this.#useIfUnknown(range, manner)) return [];
     source.budget.spend(tables.length);
     if (!tables.some(({ columns }) => targets.every(({ name = '' }) => columns.has(name))))
       this.effects.lockWholeDatabase(manner);

@@ -72,6 +72,7 @@ DECLARE
 BEGIN
   IF is_counted AND {{all_changed_rows}} = coalesce(nullif(current_setting('multimaster.catalog_rows', true), ''), '0')
   THEN RETURN; END IF;
+  {{mark_unattributed_changes}}
   -- Refuse the transaction if a C function has dropped an object without firing an event trigger. The only trace is a
   -- lock on an object that no longer exists. DROP statements leave such locks too, so the check applies only if the
   -- transaction has run no schema statement, or if catalog rows were deleted after its last schema statement.
@@ -108,6 +109,11 @@ BEGIN
       ELSE l.relation = l.catalog AND {{changedRows(l.catalog)}} > e.rows AND l.catalog <> 'pg_class'::regclass
         AND {{statements_begun}} = current_setting('multimaster.begun', true)
         AND (l.catalog <> 'pg_depend'::regclass OR NOT {{has_discarded}})
+        -- Assembling a temporary table locks pg_class (1259), pg_type (1247) and pg_depend; see temporary/assembly.sql.
+        -- CLUSTER and DISCARD TEMP then change all three, without firing an event trigger.
+        AND (l.catalog IN ('pg_type'::regclass, 'pg_depend'::regclass) AND {{has_had_temporary}}
+          AND {{changedRows(1247)}} > ({{explained_locks}} -> '1247')::bigint
+          AND {{changedRows(1259)}} > ({{explained_locks}} -> '1259')::bigint) IS NOT TRUE
         -- Ignore changes of pg_description after lo_unlink(), which deletes the comment of the large object there.
         AND (l.catalog <> 'pg_description'::regclass
           OR pg_stat_get_xact_tuples_deleted('pg_largeobject_metadata'::regclass) = 0) END
@@ -118,6 +124,8 @@ BEGIN
     AND NOT (l.relation = l.catalog AND multimaster.owners_changed() AND l.relation <> 'pg_class'::regclass AND EXISTS (
       SELECT FROM pg_attribute a WHERE a.attrelid = l.relation AND a.attname ~ 'owner$'));
   IF FOUND THEN
+    -- A cached plan may lock no index, which would let a retry pass.
+    DISCARD PLANS;
     RAISE EXCEPTION 'this change of system catalog "%" cannot be repeated on the other nodes', written
       USING ERRCODE = 'feature_not_supported', DETAIL = 'It was made inside a function or another statement.',
         HINT = CASE written WHEN 'pg_collation'::regclass THEN 'Use CREATE COLLATION for each collation that you need.'

@@ -39,6 +39,14 @@ BEGIN
     CASE WHEN NOT (pg_catalog.pg_relation_size(2224) OPERATOR(pg_catalog.>) 131072)
       THEN ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE {{may_be_used}}) END
   INTO has_changed_catalogs, used;
+  IF has_changed_catalogs AND {{has_had_temporary}} THEN
+    IF {{unseen_rows(OPERATOR(pg_catalog.+))}}
+      OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.=) 0
+    THEN
+      {{refuse_entered_schema}}
+      has_changed_catalogs := NOT multimaster.defines_only_temporary();
+    END IF;
+  END IF;
   IF has_changed_catalogs THEN
     -- Return null, which makes the session run the full probe, if a catalog change needs more work before the commit. A
     -- new row in pg_trigger (OID 2620) counts too: the trigger may be deferred, which requires the final check.

@@ -55,10 +55,17 @@ $function$;
 -- - null otherwise.
 CREATE OR REPLACE FUNCTION multimaster.unseen_change(announced bigint) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  may_change_schema boolean := true;
 BEGIN
   PERFORM multimaster.refuse_catalog_writes();
+  IF announced IS NULL AND {{has_had_temporary}} THEN
+    IF {{all_changed_rows}} <> '0' THEN may_change_schema := NOT multimaster.defines_only_temporary(); END IF;
+  END IF;
   {{refuse_long_rows}}
-  {{refuse_locked_types}}
+  IF may_change_schema THEN
+    {{refuse_locked_types}}
+  END IF;
   {{refuse_renamed_roles}}
   IF pg_my_temp_schema() <> 0 THEN
     {{refuse_entered_schema}}
@@ -72,10 +79,12 @@ BEGIN
     PERFORM multimaster.tell_large_objects();
   END IF;
   PERFORM multimaster.tell_owners();
-  IF pg_stat_get_xact_tuples_inserted(1259) > 0 THEN PERFORM multimaster.tell_new_tables(); END IF;
-  {{send_clustered_indexes}}
-  IF {{all_changed_rows}} <> '0' OR current_setting('track_counts') <> 'on' THEN
-    PERFORM multimaster.tell_digest(); END IF;
+  IF may_change_schema THEN
+    IF pg_stat_get_xact_tuples_inserted(1259) > 0 THEN PERFORM multimaster.tell_new_tables(); END IF;
+    {{send_clustered_indexes}}
+    IF {{all_changed_rows}} <> '0' OR current_setting('track_counts') <> 'on' THEN
+      PERFORM multimaster.tell_digest(); END IF;
+  END IF;
   IF announced IS NULL AND multimaster.changes_only_temporary() THEN
     PERFORM set_config('transaction_read_only', 'on', true);
     RETURN 'temporary tables';

@@ -279,6 +279,8 @@ BEGIN
     PERFORM multimaster.note_large_object(tg_tag, c.objid) FROM pg_event_trigger_ddl_commands() c;
   ELSE
     PERFORM set_config('multimaster.has_temporary', 'on', false);
+    IF tg_tag IN ('CREATE TABLE AS', 'SELECT INTO', 'ALTER TABLE') AND called !~ 'multimaster\.assemble_temporary_table'
+    THEN {{mark_unattributed_changes}} END IF;
     IF tg_tag = 'CREATE VIEW' THEN PERFORM set_config('multimaster.made_view', 'on', true); END IF;
     IF EXISTS (
       SELECT FROM pg_event_trigger_ddl_commands() c
@@ -423,8 +425,8 @@ BEGIN
   -- Skip this inside an extension's script ('e' on the stack), which names its objects explicitly.
   IF multimaster.is_origin() AND right(current_setting('multimaster.ddl_stack', true), 1) IS DISTINCT FROM 'e' THEN
     IF {{has_had_temporary}} THEN
-      PERFORM multimaster.refuse_temporary_parent(r.oid) FROM pg_event_trigger_ddl_commands() c
-        JOIN pg_class r ON r.oid = c.objid
+      PERFORM multimaster.refuse_temporary_parent(r.oid) FROM pg_event_trigger_ddl_commands() c,
+        LATERAL (SELECT x.tableoid, x.* FROM pg_class x WHERE x.oid = c.objid OFFSET 0) r
       WHERE c.classid = r.tableoid AND r.relkind = 'r' AND r.relnamespace <> pg_my_temp_schema();
       PERFORM multimaster.refuse_temporary_use();
     END IF;

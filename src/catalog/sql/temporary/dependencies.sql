@@ -8,7 +8,7 @@
 -- Fails if the transaction has made a permanent object depend on a temporary one. A function that depends on a
 -- temporary table is allowed, but is not replicated; see passing_functions().
 CREATE OR REPLACE FUNCTION multimaster.refuse_temporary_use() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{by_index}} AS $function$
 DECLARE
   use record;
 BEGIN
@@ -40,10 +40,8 @@ $function$;
 -- The names of the session's temporary relations that occur in a text; null if there are none.
 CREATE OR REPLACE FUNCTION multimaster.temporary_names(source text) RETURNS name[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT array_agg(c.relname) FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
-  WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = pg_my_temp_schema()
-    AND d.classid = 'pg_class'::regclass
-    AND strpos(lower(source), lower(replace(c.relname, '"', '""'))) > 0
+  SELECT array_agg(c.relname) FROM {{temporary_relations}}
+  WHERE strpos(lower(source), lower(replace(c.relname, '"', '""'))) > 0
 $function$;
 
 -- Whether a statement's text has a LIKE clause that copies the columns of a temporary table.

@@ -6,13 +6,14 @@
 CREATE OR REPLACE FUNCTION multimaster.drop_at_commit() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  ended regclass;
+  statement text := 'DROP TABLE ' || nullif(array_to_string({{on_commit_tables(drop)}}, ', '), '') || ' CASCADE';
+  has_reassigned boolean := multimaster.owners_changed();
 BEGIN
-  FOREACH ended IN ARRAY {{on_commit_tables(drop)}} LOOP
-    -- The CASCADE of an earlier iteration may have dropped this table.
-    CONTINUE WHEN pg_table_is_visible(ended) IS NULL;
-    PERFORM multimaster.execute_quietly(format('DROP TABLE %s CASCADE', ended));
-  END LOOP;
+  IF statement IS NULL THEN RETURN; END IF;
+  -- The trigger on_drop() need not fire, because it ignores temporary objects.
+  PERFORM multimaster.execute_keeping_plans(statement);
+  -- DROP deletes rows of pg_shdepend, which the probe would take for a REASSIGN OWNED.
+  IF NOT has_reassigned THEN PERFORM multimaster.note_owners(); END IF;
 END
 $function$;
 
@@ -33,10 +34,15 @@ BEGIN
   INTO disable, enable FROM pg_trigger t WHERE t.tgrelid = ANY (emptied::oid[]) AND t.tgtype & 32 <> 0
     AND t.tgenabled <> 'D';
   IF disable IS NOT NULL THEN PERFORM multimaster.execute_quietly(disable); END IF;
+  PERFORM multimaster.refuse_catalog_writes();
   -- CASCADE affects only tables that must be emptied anyway. ONLY spares child tables, which have their own ON COMMIT
   -- clause. execute_quietly() is not used, because rebuilding the indexes can call the owner's functions, which must
   -- not run with all triggers disabled.
-  EXECUTE format('TRUNCATE %s CASCADE', filled);
+  --
+  -- CASCADE scans pg_constraint, and is needless for tables without triggers, which no foreign key references.
+  EXECUTE concat('TRUNCATE ', filled,
+    (SELECT ' CASCADE' FROM pg_class c WHERE c.oid = ANY (emptied::oid[]) AND c.relhastriggers LIMIT 1));
+  PERFORM multimaster.note_catalog_locks();
   IF enable IS NOT NULL THEN PERFORM multimaster.execute_quietly(enable); END IF;
 END
 $function$;
@@ -48,6 +54,7 @@ BEGIN
   SELECT c.tableoid, c.oid, 0, 'pg_proc'::regclass,
     CASE action WHEN 'drop' THEN 'multimaster.drop_at_commit' ELSE 'multimaster.empty_at_commit' END::regproc, 0, 'a'
   FROM pg_class c WHERE c.oid = relation AND c.relnamespace = pg_my_temp_schema() AND c.relkind = 'r';
+  {{count_own_write}}
   PERFORM multimaster.explain_locks('{pg_depend}');
 END
 $function$;
@@ -60,7 +67,8 @@ $function$;
 --
 -- The session then calls the function again after the commit.
 CREATE OR REPLACE FUNCTION multimaster.apply_on_commit(triggers_have_run boolean) RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = warning
+{{by_index}} AS $function$
 DECLARE
   dropped regclass[] := {{on_commit_tables(drop)}};
   emptied regclass[] := {{on_commit_tables(empty)}};
@@ -69,7 +77,8 @@ BEGIN
   IF cardinality(dropped || emptied) = 0 THEN RETURN true; END IF;
   -- Foreign keys are found through their triggers, because pg_constraint has no index on the referenced table.
   SELECT c.relname AS child, p.relname AS parent INTO reference
-  FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint AND k.confrelid = t.tgrelid
+  FROM pg_trigger t
+    JOIN LATERAL (SELECT x.* FROM pg_constraint x WHERE x.oid = t.tgconstraint OFFSET 0) k ON k.confrelid = t.tgrelid
     JOIN pg_class c ON c.oid = k.conrelid JOIN pg_class p ON p.oid = k.confrelid
   WHERE t.tgrelid = ANY (emptied::oid[]) AND k.conrelid <> ALL ((dropped || emptied)::oid[]);
   IF FOUND THEN
@@ -79,8 +88,9 @@ BEGIN
   END IF;
   IF NOT triggers_have_run AND multimaster.has_pending_triggers() THEN RETURN false; END IF;
   BEGIN
-    PERFORM multimaster.drop_at_commit();
-    PERFORM multimaster.empty_at_commit({{on_commit_tables(empty)}});
+    IF cardinality(dropped) > 0 THEN PERFORM multimaster.drop_at_commit(); END IF;
+    -- List the tables again, because the DROP may have cascaded to some of them.
+    IF cardinality(emptied) > 0 THEN PERFORM multimaster.empty_at_commit({{on_commit_tables(empty)}}); END IF;
   EXCEPTION WHEN object_in_use OR read_only_sql_transaction THEN
     IF triggers_have_run THEN RAISE; END IF;
     RETURN false;
@@ -96,7 +106,9 @@ GRANT EXECUTE ON FUNCTION multimaster.apply_on_commit(boolean) TO PUBLIC;
 
 -- @define on_commit_tables(action)
 -- An array of the session's tables with this ON COMMIT action, which is `drop` or `empty`.
+-- The search begins at the session's schema, because the function has dependencies of all sessions, most of them dead.
 ARRAY(
-  SELECT c.oid::regclass FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
-  WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'multimaster.{{action}}_at_commit'::regproc
-    AND d.classid = 'pg_class'::regclass AND c.relnamespace = pg_my_temp_schema() ORDER BY c.oid)
+  SELECT c.oid::regclass FROM {{temporary_relations}} WHERE EXISTS (
+    SELECT FROM (SELECT x.* FROM pg_depend x WHERE x.classid = 'pg_class'::regclass AND x.objid = c.oid OFFSET 0) a
+    WHERE a.refclassid = 'pg_proc'::regclass AND a.refobjid = 'multimaster.{{action}}_at_commit'::regproc)
+  ORDER BY c.oid)

@@ -7,7 +7,7 @@
 --
 -- PostgreSQL recognizes a temporary schema by its name, and creates only true temporary tables there. So the schema is
 -- renamed while the table is created. No other session sees that, because the name is restored before the transaction
--- ends.
+-- ends. Most tables are created without that rename (assembly.sql).
 --
 -- When a client disconnects, its backend waits until its prepared transaction has ended, and then drops the objects in
 -- the schema. After a crash, the next backend that gets the schema drops them.
@@ -35,6 +35,7 @@ DECLARE
   entered name;
 BEGIN
   UPDATE pg_namespace SET nspname = 'pgmm_' || nspname WHERE oid = pg_my_temp_schema() RETURNING nspname INTO entered;
+  {{count_own_write}}
   PERFORM multimaster.explain_locks('{pg_namespace}');
   IF entered IS NULL THEN
     RAISE EXCEPTION 'cannot create temporary tables in this transaction' USING ERRCODE = 'feature_not_supported',
@@ -56,6 +57,7 @@ BEGIN
       USING MESSAGE = 'cannot leave the temporary schema while a temporary view is being created';
   END IF;
   UPDATE pg_namespace SET nspname = substr(nspname, 6) WHERE oid = pg_my_temp_schema() AND nspname LIKE 'pgmm\_%';
+  {{count_own_write}}
   PERFORM multimaster.explain_locks('{pg_namespace}'), set_config('multimaster.quiet', '', true);
 END
 $function$;
@@ -65,7 +67,7 @@ $function$;
 -- one, a permanent child would be dropped with the session on this node only, and a permanent parent would show the
 -- temporary rows to all sessions.
 CREATE OR REPLACE FUNCTION multimaster.refuse_mixed(relation oid) RETURNS void
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{by_index}} AS $function$
 BEGIN
   IF EXISTS (
     SELECT FROM (
@@ -245,7 +247,7 @@ DECLARE
   place text := multimaster.enter_temporary_schema();
   workshop text := 'pgmm_views_' || pg_backend_pid();
   kind "char" := (SELECT c.relkind FROM pg_class c WHERE c.relnamespace = pg_my_temp_schema() AND c.relname = name);
-  caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
+  caller name := {{session_role}};
 BEGIN
   IF NOT has_database_privilege(caller, current_database(), 'TEMPORARY') THEN
     RAISE insufficient_privilege
@@ -295,19 +297,17 @@ $function$;
 -- Whether the session has true temporary tables or views, as opposed to emulated ones.
 CREATE OR REPLACE FUNCTION multimaster.has_own_temporary() RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT EXISTS (SELECT FROM pg_class c
-    WHERE c.relnamespace = pg_my_temp_schema() AND c.relpersistence = 't' AND c.relkind IN ('r', 'p', 'v'))
+  SELECT EXISTS (SELECT FROM {{temporary_relations}} WHERE c.relpersistence = 't' AND c.relkind IN ('r', 'p', 'v'))
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.has_temporary_parent() RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT EXISTS (SELECT FROM pg_partitioned_table p JOIN pg_class c ON c.oid = p.partrelid
-    WHERE c.relnamespace = pg_my_temp_schema())
+  SELECT EXISTS (SELECT FROM {{temporary_relations}} WHERE c.relkind = 'p')
 $function$;
 
 -- Whether deferred triggers may fire at COMMIT. Only users' triggers and the constraints of temporary tables count.
 CREATE OR REPLACE FUNCTION multimaster.has_pending_triggers() RETURNS boolean
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{by_index}} AS $function$
 BEGIN
   RETURN EXISTS (
     SELECT FROM pg_trigger t
@@ -327,15 +327,18 @@ $function$;
 -- pg_table_is_visible() identifies dropped relations by returning null. Unlike a query of pg_class, it does not depend
 -- on the transaction's snapshot.
 CREATE OR REPLACE FUNCTION multimaster.changes_only_temporary() RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT {{has_had_temporary}} AND {{LARGE_OBJECT_ROWS}} = 0 AND NOT EXISTS (
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{by_index}} AS $function$
+BEGIN
+  IF NOT {{has_had_temporary}} THEN RETURN false; END IF;
+  RETURN {{LARGE_OBJECT_ROWS}} = 0 AND NOT EXISTS (
     SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND (l.relation = '{{message_mark}}'::regclass
       OR l.mode NOT IN ('AccessShareLock', 'SIReadLock') AND l.relation >= 16384
         AND l.relation <> 'multimaster.sequence_move'::regclass
         AND pg_table_is_visible(l.relation) IS NOT NULL
         AND (n.oid IS NULL OR n.oid <> pg_my_temp_schema() AND n.nspname NOT LIKE 'pg\_toast\_temp\_%'))
-  ) AND NOT multimaster.has_pending_triggers()
+  ) AND NOT multimaster.has_pending_triggers();
+END
 $function$;
 
 -- Whether the relation is an emulated temporary table on which VACUUM could use parallel workers, which requires two or
@@ -372,6 +375,18 @@ GRANT EXECUTE ON FUNCTION multimaster.close_view_workshop(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.refuse_mixed(oid) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.has_pending_triggers() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.changes_only_temporary() TO PUBLIC;
+
+-- @define temporary_relations
+-- A FROM item with the pg_class rows `c` of the session's temporary relations, except indexes. They are found through
+-- pg_depend, because pg_class has no index that begins with the schema.
+(SELECT s.classid, s.objid FROM pg_depend s
+  WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema() OFFSET 0) member,
+LATERAL (SELECT r.* FROM pg_class r WHERE member.classid = 'pg_class'::regclass AND r.oid = member.objid OFFSET 0) c
+
+-- @define by_index
+-- SET clauses for a function that looks up a few catalog rows. Its queries are planned once, and use indexes even if
+-- the catalogs' statistics date from a smaller schema.
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
 
 -- @define refuse_entered_schema
 -- A PL/pgSQL statement for the probe at COMMIT, which works under any search_path. It fails if the temporary schema

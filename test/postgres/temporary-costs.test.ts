@@ -1,0 +1,174 @@
+import pg from 'pg';
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { ReplayCluster } from '../support/replay-cluster.ts';
+import { waitFor } from '../support/wait-for.ts';
+import { extended } from './session-raw.ts';
+
+const CREATE = 'CREATE TEMP TABLE x (a int)';
+const INSERT = 'INSERT INTO x VALUES (1)';
+const UPDATE = 'UPDATE item SET n = n + 1 WHERE id = 1';
+const RENAME = 'enter_temporary_schema';
+const FULL_PROBE = 'unseen_change';
+
+/** Each case has the statements of a transaction, and the costly functions that it may call. */
+const CASES: readonly (readonly [name: string, statements: string[], calls: string[]])[] = [
+  ['ON COMMIT DROP', [`${CREATE} ON COMMIT DROP`, INSERT], []],
+  ['ON COMMIT DELETE ROWS', ['CREATE TEMP TABLE IF NOT EXISTS x (a int) ON COMMIT DELETE ROWS', INSERT], []],
+  ['TRUNCATE', ['CREATE TEMP TABLE IF NOT EXISTS x (a int)', 'TRUNCATE x', INSERT], []],
+  ['an index', ['CREATE TEMP TABLE x (a int PRIMARY KEY, b text) ON COMMIT DROP', 'CREATE INDEX ON x (b)'], []],
+  ['DROP', ['DROP TABLE IF EXISTS x', CREATE, INSERT, 'DROP TABLE x'], []],
+  ['AS', ['CREATE TEMP TABLE x ON COMMIT DROP AS SELECT 1 AS a', INSERT], [RENAME]],
+  ['LIKE', ['CREATE TEMP TABLE x (LIKE item INCLUDING INDEXES) ON COMMIT DROP', INSERT], [RENAME]],
+  ['a function', ['SELECT stage()'], []],
+];
+
+/** Everything that the catalogs record about table x, without OIDs. */
+const DESCRIPTION = `
+  SELECT to_jsonb(c) - '{oid,reltype,relfilenode,reltoastrelid,relfrozenxid,relminmxid}'::text[] AS class,
+    (SELECT relnamespace FROM pg_class WHERE oid = c.reltoastrelid) AS toast,
+    ARRAY(SELECT to_jsonb(a) - '{attrelid,atthasmissing,attmissingval}'::text[] FROM pg_attribute a
+      WHERE attrelid = c.oid ORDER BY attnum) AS columns,
+    ARRAY(SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = c.oid ORDER BY adnum) AS defaults,
+    ARRAY(SELECT conname || pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = c.oid ORDER BY 1) AS checks,
+    ARRAY(SELECT to_jsonb(t) - '{oid,typrelid,typelem,typarray}'::text[] FROM pg_type t
+      WHERE c.reltype IN (oid, typelem) ORDER BY typname) AS types,
+    ARRAY(SELECT (refobjid, deptype)::text FROM pg_depend WHERE objid = c.oid
+      UNION ALL SELECT (refobjid, deptype)::text FROM pg_shdepend WHERE objid = c.oid ORDER BY 1) AS dependencies
+  FROM pg_class c WHERE oid = 'x'::regclass`;
+
+describe('the cost of temporary tables', () => {
+  let cluster: ReplayCluster;
+  let client: pg.Client;
+
+  beforeAll(async () => {
+    cluster = await ReplayCluster.start({ asSuperuser: true });
+    await cluster.run(
+      'CREATE TABLE item (id int PRIMARY KEY, n int)',
+      'INSERT INTO item VALUES (1, 0), (2, 0)',
+      'CREATE ROLE application',
+      'GRANT ALL ON item TO application',
+      'CREATE DOMAIN positive AS int CHECK (VALUE > 0)',
+      `CREATE FUNCTION stage() RETURNS void LANGUAGE plpgsql AS 'BEGIN ${CREATE} ON COMMIT DROP; ${INSERT}; END'`,
+      `CREATE FUNCTION edit() RETURNS void LANGUAGE plpgsql SECURITY DEFINER
+        AS $$BEGIN UPDATE pg_class SET reloptions = '{fillfactor=50}' WHERE relname ~ 'item$'; END$$`,
+    );
+  });
+  afterAll(() => cluster.stop());
+  beforeEach(async () => {
+    client = await cluster.connect(1);
+    await run(`SET track_functions = 'all'`, 'SET ROLE application');
+  });
+  afterEach(() => client.end());
+
+  async function run(...statements: readonly string[]): Promise<void> {
+    for (const sql of statements) await client.query(sql);
+  }
+
+  /** Returns how much each counter of a query grows during `statements`. */
+  async function growth(counters: string, statements: readonly string[]): Promise<Map<string, number>> {
+    const read = async (): Promise<[string, number][]> => {
+      await run('SELECT pg_stat_force_next_flush()');
+      return (await client.query<[string, number]>({ text: counters, rowMode: 'array' })).rows;
+    };
+    const before = new Map(await read());
+    await run(...statements);
+    return new Map((await read()).map(([name, count]) => [name, count - (before.get(name) ?? 0)]));
+  }
+
+  async function costlyCalls(...statements: readonly string[]): Promise<string[]> {
+    const calls = await growth('SELECT funcname::text, calls::int FROM pg_stat_user_functions', statements);
+    return [RENAME, FULL_PROBE, 'tell_digest', 'tell_new_tables'].filter((name) => (calls.get(name) ?? 0) > 0);
+  }
+
+  it.each([
+    ['(a int, "b, c" numeric(5, 2)[] NOT NULL, d text COLLATE "C" NULL -- ,\n)', []],
+    [`(PRIMARY KEY (a, b), a int, b text DEFAULT ')'::text, c date DEFAULT now(), CHECK (a = ANY (ARRAY[1, 2])))`, []],
+    ['(a positive UNIQUE, if item, exclude int CHECK (exclude > z), z int) ON COMMIT DELETE ROWS', []],
+    ['(a int PRIMARY KEY UNIQUE)', [RENAME]],
+    ['(a int, CHECK (a > 0) NOT VALID)', [RENAME]],
+    [`(a int DEFAULT 'a'::text::int)`, [RENAME]],
+    ['(a serial)', [RENAME]],
+  ])('creates %s as CREATE TABLE does', async (definition, calls) => {
+    expect(await costlyCalls(`CREATE TEMP TABLE x ${definition}`)).toEqual(calls);
+    const { rows } = await client.query(DESCRIPTION);
+    await run('DROP TABLE x', 'SET default_tablespace = pg_default');
+    expect(await costlyCalls(`CREATE TEMP TABLE x ${definition}`)).toEqual([RENAME]);
+    expect(rows).toEqual((await client.query(DESCRIPTION)).rows);
+  });
+
+  it('needs the TEMPORARY privilege', async () => {
+    await expect(run(`SELECT multimaster.create_empty_temporary('x', '')`)).rejects.toMatchObject({ code: '42501' });
+    await cluster.run(`REVOKE TEMPORARY ON DATABASE ${client.database} FROM PUBLIC`);
+    await expect(run(CREATE)).rejects.toMatchObject({ code: '42501' });
+    await cluster.run(`GRANT TEMPORARY ON DATABASE ${client.database} TO PUBLIC`);
+  });
+
+  it.each([
+    ['CREATE INDEX i ON x (a)', 'CLUSTER x USING i'],
+    ['DISCARD TEMP'],
+    ['RESET ALL'],
+    ['SAVEPOINT s', 'CREATE TEMP TABLE y (a int)', 'ROLLBACK TO s'],
+    ['RESET ROLE', `DO 'BEGIN EXECUTE $$EXPLAIN ANALYZE CREATE TABLE unseen AS SELECT 1$$; END'`],
+    ['RESET ROLE', `DO 'BEGIN CREATE TABLE nested (a int); END'`],
+  ])('commits a new table with %s (%#)', async (...statements) => {
+    await run('BEGIN', `${CREATE} ON COMMIT DROP`, ...statements, UPDATE, 'COMMIT');
+    await cluster.expectSame();
+  });
+
+  it('does not hide a direct write to a catalog, even on a retry', async () => {
+    const create = `${CREATE} ON COMMIT DROP`;
+    for (const statements of [
+      [create, 'SELECT edit()'],
+      [create, 'SELECT edit()'],
+      ['SELECT edit()', create],
+    ]) {
+      await expect(run('BEGIN', ...statements, 'COMMIT')).rejects.toThrow('system catalog "pg_class"');
+      await run('ROLLBACK');
+    }
+  });
+
+  it.each(CASES)('does not wait for a statement on another node, with %s', async (_name, statements) => {
+    await run('BEGIN', ...statements, 'COMMIT', `SET lock_timeout = '900ms'`);
+    // A request for the whole database would wait for this statement for lease.patience, one second.
+    const other = await cluster.connect(2);
+    await other.query('BEGIN');
+    const running = expect(other.query('UPDATE item SET n = 1 WHERE id = 2 RETURNING pg_sleep(60)')).rejects.toThrow();
+    const sleeping = `FROM pg_stat_activity WHERE wait_event = 'PgSleep'`;
+    await waitFor('the statement', async () => (await cluster.on(2, `SELECT ${sleeping}`)).rows.length > 0);
+    try {
+      await run('BEGIN', ...statements, 'ROLLBACK');
+      for (const sql of ['BEGIN', ...statements, 'ROLLBACK']) await client.query(extended(sql));
+    } finally {
+      await cluster.on(2, `SELECT pg_cancel_backend(pid) ${sleeping}`);
+      await running;
+      await other.end();
+    }
+  });
+
+  describe.each([0, 1000])('beside %i other tables', (tables) => {
+    let direct: pg.Client;
+
+    beforeAll(async () => {
+      direct = new pg.Client({ connectionString: cluster.cluster.node(1).postgresUri });
+      await direct.connect();
+      await direct.query(`SET session_replication_role = replica; SET multimaster.quiet = on;
+        DO $$BEGIN FOR i IN 1..${tables} LOOP EXECUTE format('CREATE TABLE t%s (a int)', i); END LOOP; END$$`);
+      await direct.query('ANALYZE pg_class, pg_depend, pg_type, pg_attribute');
+    });
+    afterAll(() => direct.end());
+
+    it.each(CASES)('is no schema change, and scans no catalog, with %s', async (_name, statements, calls) => {
+      const block = ['BEGIN', ...statements, UPDATE, 'COMMIT'];
+      await run(...block, ...block);
+      expect(await costlyCalls(...block)).toEqual(calls);
+      // The transaction's own counters exclude other backends, so the steps of COMMIT are called before it.
+      await run('SELECT pg_stat_force_next_flush()', 'BEGIN', ...statements, UPDATE);
+      await run('SELECT multimaster.apply_on_commit(false)');
+      await run('SELECT multimaster.defines_only_temporary(), multimaster.changes_only_temporary()');
+      const { rows } = await client.query(`
+        SELECT c::text FROM unnest('{pg_class,pg_depend,pg_type,pg_attribute}'::regclass[]) c
+        WHERE pg_stat_get_xact_tuples_returned(c) > 0`);
+      expect(rows).toEqual([]);
+    });
+  });
+});
