@@ -26,7 +26,7 @@ const CASES: readonly (readonly [name: string, statements: string[], calls: stri
 const DESCRIPTION = `
   SELECT to_jsonb(c) - '{oid,reltype,relfilenode,reltoastrelid,relfrozenxid,relminmxid}'::text[] AS class,
     (SELECT relnamespace FROM pg_class WHERE oid = c.reltoastrelid) AS toast,
-    ARRAY(SELECT to_jsonb(a) - '{attrelid,atthasmissing,attmissingval}'::text[] FROM pg_attribute a
+    ARRAY(SELECT to_jsonb(a) - '{attrelid,attoptions,atthasmissing,attmissingval}'::text[] FROM pg_attribute a
       WHERE attrelid = c.oid ORDER BY attnum) AS columns,
     ARRAY(SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = c.oid ORDER BY adnum) AS defaults,
     ARRAY(SELECT conname || pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = c.oid ORDER BY 1) AS checks,
@@ -127,20 +127,21 @@ describe('the cost of temporary tables', () => {
     }
   });
 
-  it.each(CASES)('does not wait for a statement on another node, with %s', async (_name, statements) => {
-    await run('BEGIN', ...statements, 'COMMIT', `SET lock_timeout = '900ms'`);
-    // A request for the whole database would wait for this statement for lease.patience, one second.
+  it.each(CASES)('does not ask for the whole database, with %s', async (_name, statements) => {
+    const hasStandIn = async (): Promise<boolean> =>
+      (await client.query(`SELECT FROM pg_locks WHERE relation = 'item'::regclass`)).rows.length > 0;
+    await run('BEGIN', ...statements, 'COMMIT');
+    await waitFor('the end of earlier stand-ins', async () => !(await hasStandIn()));
     const other = await cluster.connect(2);
-    await other.query('BEGIN');
-    const running = expect(other.query('UPDATE item SET n = 1 WHERE id = 2 RETURNING pg_sleep(60)')).rejects.toThrow();
-    const sleeping = `FROM pg_stat_activity WHERE wait_event = 'PgSleep'`;
-    await waitFor('the statement', async () => (await cluster.on(2, `SELECT ${sleeping}`)).rows.length > 0);
     try {
+      await other.query('BEGIN; UPDATE item SET n = 1 WHERE id = 2');
       await run('BEGIN', ...statements, 'ROLLBACK');
       for (const sql of ['BEGIN', ...statements, 'ROLLBACK']) await client.query(extended(sql));
+      expect(await hasStandIn()).toBe(false);
+      // Dynamic SQL does ask for the whole database, which gives the other node's transaction a stand-in.
+      await run('BEGIN', `DO 'BEGIN EXECUTE $$SELECT$$; END'`, 'ROLLBACK');
+      expect(await hasStandIn()).toBe(true);
     } finally {
-      await cluster.on(2, `SELECT pg_cancel_backend(pid) ${sleeping}`);
-      await running;
       await other.end();
     }
   });
