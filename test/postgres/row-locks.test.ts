@@ -237,6 +237,31 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     await c.client(1).query('DROP FUNCTION late');
   });
 
+  it('takes the row locks of every transaction of a group', async () => {
+    const ids = [1, 2, 3, 4, 5, 6, 7, 8];
+    const modes = ['UPDATE', 'SHARE', 'NO KEY UPDATE', 'UPDATE SKIP LOCKED'];
+    const lockers = await Promise.all(ids.map(() => c.connect(3)));
+    const writers = await Promise.all(ids.map(() => c.connect(2)));
+    const savedEntries = async (): Promise<number> => {
+      const page = await (await fetch(c.cluster.node(3).metrics)).text();
+      const value = (name: string): number =>
+        Number(new RegExp(`group_transactions_${name} (\\d+)`).exec(page)?.[1] ?? 0);
+      return value('sum') - value('count');
+    };
+    const before = await savedEntries();
+    for (let round = 0; round < 10 && (await savedEntries()) === before; round++) {
+      for (const [i, id] of ids.entries()) {
+        await lockers[i].query('BEGIN');
+        await lockers[i].query(`SELECT FROM t WHERE id = ${id} FOR ${modes[i % modes.length]}`);
+        await writers[i].query(`BEGIN; UPDATE t SET v = 1 WHERE id = ${id}`);
+      }
+      await Promise.all(lockers.map((client) => client.query('COMMIT')));
+      for (const client of writers) await expect(client.query('COMMIT')).rejects.toMatchObject({ code: '40001' });
+    }
+    expect(await savedEntries()).toBeGreaterThan(before);
+    await Promise.all([...lockers, ...writers].map((client) => client.end()));
+  });
+
   it('prevents write skew', async () => {
     for (let round = 0; round < 5; round++) {
       await c.run('UPDATE t SET v = 1 WHERE id < 3');

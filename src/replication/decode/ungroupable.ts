@@ -1,6 +1,7 @@
 import { CHECKSUM_RECORD } from '../../commit/checksum.ts';
 import { GID_PREFIX } from '../../postgres/message-prefixes.ts';
 import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
+import { decodeLocks, LOCKS_RECORD } from '../row-locks/lock-record.ts';
 
 /**
  * Whether a transaction must stay out of groups (docs/internals/groups.md), because it contains something other than
@@ -8,7 +9,8 @@ import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
  *
  * - Schema statements and sequence allocations have a signature that is valid only for the transaction's own gid. A
  *   group has a different gid.
- * - TRUNCATE and explicit locks block more than the changed rows.
+ * - TRUNCATE and table locks block more than single rows.
+ * - A locked row without a key is found by its values, which another transaction of the group may have changed.
  */
 export function isUngroupable(records: Buffer): boolean {
   for (let at = 0; at < records.length; at += 4 + records.readUInt32BE(at)) {
@@ -23,6 +25,11 @@ export function isUngroupable(records: Buffer): boolean {
       case Message.message:
         if (readLogicalMessage(records.subarray(start, start + records.readUInt32BE(at))).prefix === GID_PREFIX) break;
         return true;
+      case LOCKS_RECORD: {
+        const { tables, rows } = decodeLocks(records.subarray(start, start + records.readUInt32BE(at)));
+        if (tables.length === 0 && rows.every(({ byKey }) => byKey)) break;
+        return true;
+      }
       default:
         return true;
     }

@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import { isUngroupable } from '../../../../src/replication/decode/ungroupable.ts';
 import { TransactionRecords } from '../../../../src/replication/decode/transaction-records.ts';
+import { encodeLocks, type Locks, type RowLocks } from '../../../../src/replication/row-locks/lock-record.ts';
 import * as m from '../messages.ts';
 
 const records = (...messages: readonly Buffer[]): Buffer => {
@@ -21,4 +22,14 @@ it.each([
   ['says something of sequences', [...rows, m.logical('pgmm:sequences', 'x')], true],
 ])('a transaction that %s goes alone: %s', (_what, messages, expected) => {
   expect(isUngroupable(records(...messages))).toBe(expected);
+});
+
+const locked: RowLocks = { schema: 's', table: 't', columns: ['id'], byKey: true, mode: 'UPDATE', rows: [[null]] };
+
+it.each<[string, Locks, boolean]>([
+  ['rows by key', { tables: [], rows: [locked] }, false],
+  ['rows without a key', { tables: [], rows: [{ ...locked, byKey: false }] }, true],
+  ['a table', { tables: [{ schema: 's', table: 't', mode: 'SHARE' }], rows: [] }, true],
+])('decides whether a transaction that locks %s goes alone', (_what, locks, expected) => {
+  expect(isUngroupable(Buffer.concat([records(...rows), encodeLocks(locks)]))).toBe(expected);
 });
