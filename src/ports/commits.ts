@@ -109,15 +109,20 @@ export interface Commits {
   readonly twoPhase?: TwoPhase;
 }
 
+/** Describes where to search for a transaction's locks. */
+export interface PossibleLocks {
+  /** An LSN before the transaction's first WAL record. */
+  readonly from: Lsn;
+  /** True if the transaction has no table locks but those that queries and row changes take. */
+  readonly onlyRows: boolean;
+}
+
 /** Replicates the locks that a transaction has taken without changing rows, as with SELECT FOR UPDATE. */
 export interface LockCarrier {
   /** Returns an LSN that precedes all WAL that is written after the call. */
   position(database: string): Lsn;
-  /**
-   * Adds the locks that the transaction took after `since` to its replicated changes. Must be called before PREPARE
-   * TRANSACTION is sent.
-   */
-  carry(gid: Gid, since: Lsn): void;
+  /** Adds the transaction's locks to its replicated changes. Must be called before PREPARE TRANSACTION is sent. */
+  carry(gid: Gid, locks: PossibleLocks): void;
 }
 
 /**

@@ -514,7 +514,7 @@ export class Proxy {
       },
       locks: {
         position: (database) => this.#replica.lastKnown(database)?.received ?? ZERO_LSN,
-        carry: (gid, since) => this.#replica.carryLocks(gid, since),
+        carry: (gid, possible) => this.#replica.carryLocks(gid, possible),
       },
       registry,
       knownSafety: (database) => this.#replica.lastKnown(database)?.safety,

@@ -83,7 +83,7 @@ class Worker {
       },
       locks: {
         position: (database) => mirror.position(database),
-        carry: (gid, since) => core.notify('carry', gid, since),
+        carry: (gid, possible) => core.notify('carry', gid, possible),
       },
       registry: victims,
       safety: (database) => mirror.safety(database) ?? NOTHING_KNOWN,

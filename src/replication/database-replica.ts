@@ -41,6 +41,7 @@ import type { Notifications } from './notifications.ts';
 import { OpenJobs } from './databases/open-jobs.ts';
 import { LockCompletion } from './row-locks/lock-completion.ts';
 import { SurveyPool } from './row-locks/survey-pool.ts';
+import type { SharedWalIndex } from './row-locks/wal-index.ts';
 import { spoolingDecoder } from './decode/spooling-decoder.ts';
 import type { TransactionSpool } from './decode/spool.ts';
 import { refuseOwnStandby } from './slots/standby-names.ts';
@@ -68,6 +69,7 @@ export interface DatabaseReplicaOptions {
   readonly spool: TransactionSpool;
   readonly notifications: Notifications;
   readonly unprepared: UnpreparedTransactions;
+  readonly walIndex: SharedWalIndex;
   readonly standIns: ApplyPoolOptions['standIns'];
   /** The directory for the state file of the history slot. */
   readonly directory: string;
@@ -151,10 +153,11 @@ export class DatabaseReplica {
       isClosed,
       log,
     });
-    this.surveys = new SurveyPool(this.#surveyConnection, () => this.#slots.live);
+    this.surveys = new SurveyPool(this.#surveyConnection, () => this.#slots.live, options.walIndex);
     this.#locks = new LockCompletion({
       connection: this.#surveyConnection,
       slot: () => this.#slots.live,
+      walIndex: options.walIndex,
       connected: (connection) => this.#track(connection),
       key,
       spool,

@@ -3,7 +3,7 @@ import type { LockSchema } from '../sql/scopes/schema.ts';
 import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import { ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
-import type { UnpreparedTransaction } from '../ports/commits.ts';
+import type { PossibleLocks, UnpreparedTransaction } from '../ports/commits.ts';
 import { deadline } from '../runtime/deadline.ts';
 import type { RecordSource } from './apply/pieces.ts';
 import { BlockingBackends } from './apply/blocking-backends.ts';
@@ -26,6 +26,7 @@ import type { Migration, RelationLock, TableUser } from '../ports/migrations.ts'
 import type { ResolvedLocks } from './apply/table-users.ts';
 import { StandIns } from './apply/stand-ins.ts';
 import { OpenTransactionLocks } from './row-locks/open-locks.ts';
+import { SharedWalIndex } from './row-locks/wal-index.ts';
 import { Recovery } from './recovery.ts';
 
 /** The maximum milliseconds to wait for commits in progress at shutdown. A hung server may never answer. */
@@ -47,6 +48,7 @@ export class LocalReplica {
   readonly #requests = new OpenRequests();
   readonly #own: OwnTransactions;
   readonly #unprepared = new UnpreparedTransactions();
+  readonly #walIndex = new SharedWalIndex();
   readonly #recovery: Recovery;
   readonly #pauses: CommitPauses;
   readonly #history = new HistoryServer((database) => this.#databases.get(database)?.history.source);
@@ -234,6 +236,7 @@ export class LocalReplica {
       spool,
       notifications: this.notificationsOf(key),
       unprepared: this.#unprepared,
+      walIndex: this.#walIndex,
       standIns: this.standIns,
       log,
       committed: () => this.#commits.last,
@@ -430,9 +433,9 @@ export class LocalReplica {
       });
   }
 
-  /** Records that a transaction about to be prepared may have locked rows or tables after the LSN `since`. */
-  carryLocks(gid: Gid, since: Lsn): void {
-    this.#own.carryLocks(gid, since);
+  /** Records that a transaction about to be prepared may have locked rows or tables. */
+  carryLocks(gid: Gid, locks: PossibleLocks): void {
+    this.#own.carryLocks(gid, locks);
   }
 
   release(gid: Gid): void {

@@ -1,6 +1,6 @@
 import type { RetrySlot } from '../commit/retry-queue.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { Gid, Lsn } from '../runtime/ids.ts';
+import type { Gid } from '../runtime/ids.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Classifier } from '../sql/classifier.ts';
 import type { WordHashes } from '../sql/side-effects.ts';
@@ -11,7 +11,7 @@ import { CallState, type Gate } from './features/gate.ts';
 import { fixedStatement, statement } from './backend/injected.ts';
 import type { Style } from './backend/injected.ts';
 import type { ClientOutbox } from './frontend/client-outbox.ts';
-import type { Commits, LockCarrier } from '../ports/commits.ts';
+import type { Commits, LockCarrier, PossibleLocks } from '../ports/commits.ts';
 import type { DdlAnnouncer } from '../ports/schema.ts';
 import type { Backend } from './backend/backend.ts';
 import { ReadState } from './features/read-state.ts';
@@ -260,24 +260,31 @@ export class Context implements ContextParts {
    */
   willRun(mayLock: boolean, isSet = false, words?: WordHashes): void {
     if (!isSet) this.transaction.willRun(this.classifier.sideEffects, words);
-    if (mayLock || this.classifier.hidesLocks) this.transaction.mark('may have locked');
+    if (mayLock) this.transaction.mark('may have locked');
+    if (this.classifier.hidesLocks) this.transaction.mark('may hide locks');
     if (this.transaction.startLsn === undefined) this.transaction.startsAt(this.locks.position(this.database));
   }
 
   /**
-   * The WAL position from which to scan for the transaction's locks, or undefined if it is not known to have taken any.
+   * Where to search for the transaction's locks, or undefined if it is not known to have taken any. A fast-path
+   * transaction runs neither LOCK TABLE nor a user's function or view, so only its own locking clauses count.
    *
-   * The mark 'may have locked' can be missing: a statement may have called a new function that takes locks, before the
+   * The mark 'may hide locks' can be missing: a statement may have called a new function that takes locks, before the
    * classifier knew of that function. The classifier is therefore consulted again.
    *
    * The scan begins at the start of the transaction, not at its first locking statement. Interpreting a lock record can
    * require the records of earlier writes: the first record of its subtransaction, and the UPDATE that shows the row's
    * old location.
    */
-  get locksSince(): Lsn | undefined {
-    const { hidesLocks, changingSince } = this.classifier;
-    const mayHaveLocked = this.transaction.isMarked('may have locked');
-    return mayHaveLocked || hidesLocks || changingSince !== undefined ? this.transaction.startLsn : undefined;
+  get possibleLocks(): PossibleLocks | undefined {
+    const { transaction, classifier } = this;
+    const from = transaction.startLsn;
+    const isInText = transaction.isMarked('may have locked');
+    const mayBeHidden =
+      transaction.isMarked('may hide locks') || classifier.hidesLocks || classifier.changingSince !== undefined;
+    if (from === undefined || !(isInText || mayBeHidden)) return undefined;
+    const onlyRows = !this.backend.temporary.any && transaction.fastPath.qualifies(classifier.sideEffects);
+    return isInText || !onlyRows ? { from, onlyRows } : undefined;
   }
 
   /** Called before SAVEPOINT, RELEASE or ROLLBACK TO SAVEPOINT is sent. */

@@ -14,8 +14,10 @@ type Mark =
   | 'read only'
   /** The transaction may have savepoints. */
   | 'savepoints'
-  /** A statement may have locked rows or tables, either directly or in a function that it called. */
+  /** The text of a statement shows that it may have locked rows or tables. */
   | 'may have locked'
+  /** A statement ran while the database had a function or view that locks rows or tables. */
+  | 'may hide locks'
   /** A statement may have switched foreign key checks off and on again. */
   | 'may skip checks'
   /**

@@ -449,6 +449,8 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     it.each([
       ['INSERT INTO child VALUES (1, 1)', ['child']],
       ['UPDATE part_low SET v = 1 WHERE id = 1', ['part']],
+      ['INSERT INTO bare VALUES (1), (2); INSERT INTO parent VALUES (99), (98)', ['parent', 'bare']],
+      ['SAVEPOINT s; INSERT INTO bare VALUES (1), (2); ROLLBACK TO s; INSERT INTO bare VALUES (3)', ['bare']],
       ['INSERT INTO heir VALUES (9)', ['account']],
       ["COPY bare (y) FROM 'PG_VERSION'", ['bare']],
       ['INSERT INTO parent VALUES (99) ON CONFLICT DO NOTHING', ['parent']],

@@ -46,6 +46,8 @@ describe.each(BOTH_VERSIONS)('the functions for identity columns and locked rows
     'open_identity',
     'close_identity',
     'invalidate_table',
+    'locked_table',
+    'is_locked_table',
     'open_locked_rows',
     'open_locked_rows_by_alias',
   ])('do not let an ordinary role call %s', async (name) => {

@@ -1,4 +1,5 @@
-import type { Gid, Lsn } from '../../runtime/ids.ts';
+import type { PossibleLocks } from '../../ports/commits.ts';
+import type { Gid } from '../../runtime/ids.ts';
 import type { ReplicaEvents } from '../events.ts';
 import { isUngroupable } from './ungroupable.ts';
 
@@ -17,20 +18,20 @@ export class OwnTransactions {
   readonly #decoded = new Set<Gid>();
   /** For each transaction, the key that identifies its database in the decision log. */
   readonly #databaseOf = new Map<Gid, string>();
-  /** The transactions that may have locked rows or tables, each with an LSN that precedes its locks. */
-  readonly #locksSince = new Map<Gid, Lsn>();
+  /** The transactions that may have locked rows or tables. */
+  readonly #possibleLocks = new Map<Gid, PossibleLocks>();
 
   constructor(options: OwnTransactionsOptions) {
     this.#options = options;
   }
 
-  /** Records that a transaction about to be prepared may have locked rows or tables after the LSN `since`. */
-  carryLocks(gid: Gid, since: Lsn): void {
-    this.#locksSince.set(gid, since);
+  /** Records that a transaction about to be prepared may have locked rows or tables. */
+  carryLocks(gid: Gid, locks: PossibleLocks): void {
+    this.#possibleLocks.set(gid, locks);
   }
 
-  locksSince(gid: Gid): Lsn | undefined {
-    return this.#locksSince.get(gid);
+  possibleLocks(gid: Gid): PossibleLocks | undefined {
+    return this.#possibleLocks.get(gid);
   }
 
   /** Called by a decoder that has found a transaction. True if its changes are needed. */
@@ -55,7 +56,7 @@ export class OwnTransactions {
 
   /** Forgets a transaction. Returns the key of its database, or undefined if no decoder has seen it. */
   release(gid: Gid): string | undefined {
-    this.#locksSince.delete(gid);
+    this.#possibleLocks.delete(gid);
     this.#decoded.delete(gid);
     const database = this.#databaseOf.get(gid);
     this.#databaseOf.delete(gid);

@@ -103,8 +103,9 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
         // such peer if this node is the only member.
         const failure = spool.failureOf(gid);
         if (failure?.sqlstate === '0A000') events.undecodable(gid, failure);
-        const from = own.locksSince(gid);
-        if (from !== undefined) return void locks.complete(gid, checksum, { xid, from, to, isUnprepared: held });
+        const possible = own.possibleLocks(gid);
+        if (possible !== undefined)
+          return void locks.complete(gid, checksum, { ...possible, xid, to, isUnprepared: held });
         spool.append(gid, checksumRecord(gid, checksum));
         own.onDecoded(gid, key, spool.complete(gid));
       },

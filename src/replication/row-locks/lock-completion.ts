@@ -7,11 +7,13 @@ import type { OwnTransactions } from '../decode/own-transactions.ts';
 import type { TransactionSpool } from '../decode/spool.ts';
 import type { ReplicaEvents } from '../events.ts';
 import { LockSurvey, type SurveyTarget } from './lock-survey.ts';
+import type { SharedWalIndex } from './wal-index.ts';
 
 export interface LockCompletionOptions {
   readonly connection: ConnectionOptions;
   /** The slot that the transactions are decoded from. */
   readonly slot: () => string;
+  readonly walIndex: SharedWalIndex;
   readonly spool: TransactionSpool;
   /** The key of the database in the decision log. */
   readonly key: string;
@@ -75,7 +77,7 @@ export class LockCompletion {
     const connection = await ServerConnection.connect(this.#options.connection);
     let survey: LockSurvey;
     try {
-      survey = await LockSurvey.open(connection, this.#options.slot());
+      survey = await LockSurvey.open(connection, this.#options.slot(), this.#options.walIndex);
     } catch (error) {
       connection.destroy();
       throw error;

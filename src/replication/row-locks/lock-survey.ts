@@ -1,17 +1,18 @@
-import type { Lsn } from '../../runtime/ids.ts';
-import { formatLsn, lsn, parseLsn } from '../../runtime/ids.ts';
+import { parseLsn, type Lsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
+import { lruCache } from '../../runtime/lru.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { FLUSH_WAL } from '../../postgres/flush-wal.ts';
-import { FrontendWriter } from '../../wire/frontend.ts';
-import { tableName } from '../apply/statements.ts';
-import { byteRows } from './byte-rows.ts';
-import { waitForLockTransfer } from './lock-transfer.ts';
+import { GeneralKeyReader, nameOf, PreparedKeyReader } from './key-readers.ts';
+import type { KeyReader, LockHolder, TableDescription } from './key-readers.ts';
 import { encodeLocks, type TableLock } from './lock-record.ts';
 import type { LockedFile, RowChoice } from './locked-file.ts';
-import { RowKeys, type LockedTable } from './row-keys.ts';
+import { RowKeys } from './row-keys.ts';
+import { PREPARE_TABLE_LOCKS, readTableLock, REPLICATED, SHARED, TableLocks } from './table-locks.ts';
 import { TransactionLocks } from './transaction-locks.ts';
-import { WAL_PAGE, WalReader } from './wal-reader.ts';
+import { SharedWalIndex } from './wal-index.ts';
+import type { RelationFile } from './wal-record.ts';
+import { WalScanner, type ScanHooks } from './wal-scanner.ts';
 
 /**
  * Identifies a transaction whose locks are needed, and its range of WAL. The transaction is either prepared, so that
@@ -21,6 +22,8 @@ export interface SurveyTarget {
   readonly xid: number;
   /** True for an unprepared transaction. */
   readonly isUnprepared?: boolean;
+  /** True if the transaction has no table locks but those that queries and row changes take. */
+  readonly onlyRows?: boolean;
   /** An LSN before the transaction's first WAL record, and an LSN after its last. */
   readonly from: Lsn;
   readonly to: Lsn;
@@ -43,32 +46,11 @@ export interface OpenTransaction {
   readonly relations: readonly LockedRelation[];
 }
 
-const nameOf = ({ schema, table }: { readonly schema: string; readonly table: string }): string =>
-  tableName({ schema, name: table });
-
-/** The bytes of WAL that one query reads. Other work can run between two queries. */
-const CHUNK = 512 * 1024;
-/** The end of a Bind message without parameters that asks for binary results. */
-const BINARY_RESULT = Buffer.from([0, 0, 0, 0, 0, 1, 0, 1]);
+/** The number of tables for which a connection keeps prepared statements. */
+const PREPARED_TABLES = 200;
 
 /** Omits the row locks that the transaction's own updates and deletes imply, because their replay takes them anyway. */
 const BEYOND_CHANGES: RowChoice = { withChanged: false, sinceRound: 0 };
-
-/** Maps pg_locks mode names to LOCK TABLE syntax. Omits the weak modes that queries and row changes take. */
-const TABLE_MODES: ReadonlyMap<string, string> = new Map([
-  ['ShareUpdateExclusiveLock', 'SHARE UPDATE EXCLUSIVE'],
-  ['ShareLock', 'SHARE'],
-  ['ShareRowExclusiveLock', 'SHARE ROW EXCLUSIVE'],
-  ['ExclusiveLock', 'EXCLUSIVE'],
-  ['AccessExclusiveLock', 'ACCESS EXCLUSIVE'],
-]);
-
-const ALL_TABLE_MODES: ReadonlyMap<string, string> = new Map([
-  ['AccessShareLock', 'ACCESS SHARE'],
-  ['RowShareLock', 'ROW SHARE'],
-  ['RowExclusiveLock', 'ROW EXCLUSIVE'],
-  ...TABLE_MODES,
-]);
 
 /**
  * The table lock modes that keep other transactions from locking or changing any row, so row locks need not be listed.
@@ -76,38 +58,11 @@ const ALL_TABLE_MODES: ReadonlyMap<string, string> = new Map([
  */
 const COVERS_ROWS: ReadonlySet<string> = new Set(['EXCLUSIVE', 'ACCESS EXCLUSIVE']);
 
-const tableLocks = (rows: readonly (readonly (string | null)[])[]): TableLock[] =>
-  rows.map(([schema, table, mode]) => ({
-    schema: schema ?? '',
-    table: table ?? '',
-    mode: ALL_TABLE_MODES.get(mode ?? '') ?? '',
-  }));
-
-/** An SQL condition for the relations that exist on all nodes. */
-const SHARED = `c.relpersistence = 'p' AND c.oid >= 16384 AND n.nspname <> 'multimaster'`;
-const REPLICATED = `c.relkind IN ('r', 'p') AND ${SHARED}`;
+/** A plan is kept while its table grows, so it must not scan a table that is still small. */
+const PLANNING = 'SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; SET enable_tidscan = on';
 
 /** The queries of LockSurvey. They are prepared once, because planning them takes longer than running them. */
 const PREPARED = `
-PREPARE wal (text, pg_catalog.int8, pg_catalog.int8) AS
-SELECT pg_catalog.pg_read_binary_file('pg_wal/' || pg_catalog.pg_walfile_name($1::pg_catalog.pg_lsn), $2, $3);
-
-PREPARE preparing (xid) AS
-SELECT 1 FROM pg_catalog.pg_stat_get_activity(NULL) WHERE backend_xid = $1;
-
-PREPARE tables (xid, pg_catalog.bool) AS
-WITH locks AS MATERIALIZED (SELECT * FROM pg_catalog.pg_locks WHERE pid IS NULL OR $2)
-SELECT n.nspname, c.relname, l.mode
-FROM locks x
-JOIN locks l ON l.virtualtransaction = x.virtualtransaction AND l.locktype = 'relation'
-JOIN pg_catalog.pg_class c ON c.oid = l.relation JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-WHERE x.locktype = 'transactionid' AND x.transactionid = $1
-  AND l.database = (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())
-  AND l.mode IN (${[...TABLE_MODES.keys()].map((mode) => `'${mode}'`).join(', ')}) AND ${REPLICATED};
-
-PREPARE kept (name) AS
-SELECT restart_lsn FROM pg_catalog.pg_get_replication_slots() WHERE slot_name = $1;
-
 PREPARE progress (pg_catalog.int4) AS
 SELECT (SELECT backend_xid FROM pg_catalog.pg_stat_get_activity($1)), pg_catalog.pg_current_wal_insert_lsn();
 
@@ -126,17 +81,8 @@ WHERE l.pid = $1 AND l.locktype = 'relation' AND l.granted AND l.mode <> 'SIRead
 ORDER BY c.oid, l.mode;
 
 PREPARE table_of_file (oid, oid) AS
-SELECT n.nspname, c.relname, k.keys IS NOT NULL, coalesce(k.keys, (
-  SELECT pg_catalog.json_agg(a.attname ORDER BY a.attnum) FROM pg_catalog.pg_attribute a
-  WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''))
+SELECT multimaster.locked_table(c.oid)
 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-LEFT JOIN LATERAL (
-  SELECT pg_catalog.json_agg(a.attname ORDER BY u.n) AS keys
-  FROM pg_catalog.pg_index i, pg_catalog.unnest(i.indkey::pg_catalog.int2[]) WITH ORDINALITY u (attnum, n)
-  JOIN pg_catalog.pg_attribute a ON a.attnum = u.attnum
-  WHERE i.indrelid = c.oid AND a.attrelid = c.oid AND u.n <= i.indnkeyatts
-    AND CASE c.relreplident WHEN 'd' THEN i.indisprimary WHEN 'i' THEN i.indisreplident ELSE false END
-) k ON true
 WHERE c.oid = pg_catalog.pg_filenode_relation($1, $2) AND ${REPLICATED}`;
 
 /**
@@ -145,28 +91,24 @@ WHERE c.oid = pg_catalog.pg_filenode_relation($1, $2) AND ${REPLICATED}`;
  */
 export class LockSurvey {
   readonly #connection: ServerConnection;
-  readonly #segmentSize: bigint;
-  readonly #slot: string;
+  readonly #tables: TableLocks;
+  readonly #wal: WalScanner;
+  /** The readers of recently locked tables, by tablespace and relfilenode. */
+  readonly #readers = lruCache<PreparedKeyReader>(PREPARED_TABLES, (reader) => reader.close());
 
-  private constructor(connection: ServerConnection, segmentSize: bigint, slot: string) {
+  private constructor(connection: ServerConnection, wal: WalScanner) {
     this.#connection = connection;
-    this.#segmentSize = segmentSize;
-    this.#slot = slot;
+    this.#tables = new TableLocks(connection);
+    this.#wal = wal;
   }
 
   /**
    * `connection` must be a superuser's, and `slot` is the slot that the transactions are decoded from. Rejects if the
    * server was built with a nondefault WAL page size.
    */
-  static async open(connection: ServerConnection, slot: string): Promise<LockSurvey> {
-    const [[segment, page]] = await connection.query(
-      `SELECT (SELECT setting FROM pg_catalog.pg_settings WHERE name = 'wal_segment_size'),
-        pg_catalog.current_setting('wal_block_size')`,
-    );
-    if (page !== String(WAL_PAGE))
-      throw new PgError('0A000', `wal_block_size is ${page}, only ${WAL_PAGE} is supported`);
-    await connection.query(`SET plan_cache_mode = force_generic_plan; ${PREPARED}`);
-    return new LockSurvey(connection, BigInt(segment ?? 0), slot);
+  static async open(connection: ServerConnection, slot: string, index = new SharedWalIndex()): Promise<LockSurvey> {
+    await connection.query(`${PLANNING}; ${PREPARED}; ${PREPARE_TABLE_LOCKS}`);
+    return new LockSurvey(connection, await WalScanner.open(connection, slot, index));
   }
 
   /**
@@ -174,9 +116,12 @@ export class LockSurvey {
    * changes takes all of those locks anyway. `progress` is called after each chunk of WAL and after each record.
    */
   async findLocks(target: SurveyTarget, progress: () => void = () => undefined): Promise<Buffer[]> {
-    const found = new TransactionLocks(target.xid);
-    const [tables] = await Promise.all([this.#tables(target), this.read(found, target.from, target.to, { progress })]);
-    return await this.encode(tables, found, () => BEYOND_CHANGES, progress);
+    const { xid, from, to, isUnprepared = false, onlyRows = false } = target;
+    const found = new TransactionLocks(xid);
+    const listing = onlyRows ? Promise.resolve([]) : this.#tables.of(xid, isUnprepared);
+    const [tables] = await Promise.all([listing, this.read(found, from, to, { progress })]);
+    const transferred = isUnprepared ? undefined : (): Promise<void> => this.#tables.transferred(xid);
+    return await this.encode(tables, found, () => BEYOND_CHANGES, { progress, transferred });
   }
 
   /** Describes the transaction that a backend has open, in one round trip. */
@@ -188,9 +133,14 @@ export class LockSurvey {
       this.#connection.query(`EXECUTE relations_of_backend (${backend})`),
       this.#connection.query('EXECUTE flush'),
     ]);
-    const relations = tableLocks(rows).map((lock, at) => {
-      const [kind, node, roots] = rows[at].slice(3);
-      return { ...lock, kind: kind ?? '', node: Number(node), roots: JSON.parse(roots ?? '[]') as string[] };
+    const relations = rows.map((row) => {
+      const [kind, node, roots] = row.slice(3);
+      return {
+        ...readTableLock(row),
+        kind: kind ?? '',
+        node: Number(node),
+        roots: JSON.parse(roots ?? '[]') as string[],
+      };
     });
     return { xid: xid === null ? undefined : Number(xid), to: parseLsn(position ?? ''), relations };
   }
@@ -200,7 +150,7 @@ export class LockSurvey {
     tables: readonly TableLock[],
     found: TransactionLocks | undefined,
     choose: (file: LockedFile) => RowChoice,
-    progress: () => void = () => undefined,
+    { progress, transferred }: Pick<ScanHooks, 'progress'> & Pick<LockHolder, 'transferred'> = {},
   ): Promise<Buffer[]> {
     const records: Buffer[] = [];
     if (tables.length > 0) records.push(encodeLocks({ tables, rows: [] }));
@@ -209,70 +159,53 @@ export class LockSurvey {
     for (const file of found.files) {
       const choice = choose(file);
       if ((await file.count(choice, 0)) === 0) continue;
-      const target = await this.#describe(file);
-      if (target === undefined || covered.has(nameOf(target))) continue;
-      for await (const rows of new RowKeys(this.#connection, target, found).of(file.batches(choice))) {
-        records.push(encodeLocks({ tables: [], rows: [rows] }));
-        progress();
-      }
+      const encodeRows = async (reader: KeyReader): Promise<Buffer[]> => {
+        const encoded: Buffer[] = [];
+        for await (const rows of new RowKeys(this.#connection, reader, found).of(file.batches(choice))) {
+          encoded.push(encodeLocks({ tables: [], rows: [rows] }));
+          progress?.();
+        }
+        return encoded;
+      };
+      const holder = { xid: found.xid, transferred };
+      for (const record of await this.#withReader(file.file, covered, holder, encodeRows)) records.push(record);
     }
     return records;
   }
 
   /**
-   * Adds the WAL records between `from` and `to` to `found`. Returns false if `isEnough` stopped the scan early.
-   *
-   * The scan starts no earlier than the slot's restart_lsn, because older WAL may have been removed. No lock is missed:
-   * a slot retains the WAL from the first record of every open transaction (ReorderBufferGetOldestTXN in logical.c).
+   * Calls `encodeRows` with a reader for the table that a file belongs to. Returns nothing if the table is among
+   * `covered`, is not replicated, or was created by the transaction.
    */
-  async read(
-    found: TransactionLocks,
-    from: Lsn,
-    to: Lsn,
-    { progress, isEnough }: { readonly progress?: () => void; readonly isEnough?: () => boolean },
-  ): Promise<boolean> {
-    const kept = (await this.#connection.query(`EXECUTE kept ('${this.#slot}')`)).at(0)?.[0] ?? null;
-    const first = kept === null || parseLsn(kept) < from ? from : parseLsn(kept);
-    const start = first - (first % BigInt(WAL_PAGE));
-    const reader = new WalReader(start);
-    for (let at: bigint = start; at < to;) {
-      if (isEnough?.() === true) return false;
-      const bytes = await this.#readWal(at, to);
-      for (let page = 0; page < bytes.length; page += WAL_PAGE)
-        for (const record of reader.push(bytes.subarray(page, page + WAL_PAGE))) found.add(record);
-      at += BigInt(bytes.length);
-      progress?.();
+  async #withReader(
+    file: RelationFile,
+    covered: ReadonlySet<string>,
+    holder: LockHolder,
+    encodeRows: (reader: KeyReader) => Promise<Buffer[]>,
+  ): Promise<Buffer[]> {
+    const key = `${file.tablespace}, ${file.node}`;
+    const prepared = this.#readers.get(key);
+    if (prepared !== undefined && !covered.has(nameOf(prepared.table))) {
+      try {
+        return await encodeRows(prepared);
+      } catch (error) {
+        // A schema change can make the prepared statements fail in many ways. An error with another cause recurs below.
+        if (!(error instanceof PgError)) throw error;
+        if (this.#readers.peek(key) === prepared) this.#readers.delete(key);
+      }
     }
-    return true;
+    const described = (await this.#connection.query(`EXECUTE table_of_file (${key})`)).at(0)?.[0] ?? null;
+    if (described === null) return [];
+    const { table, needsOwner } = JSON.parse(described) as TableDescription;
+    if (covered.has(nameOf(table))) return [];
+    const records = await encodeRows(new GeneralKeyReader(this.#connection, table, holder));
+    if (!needsOwner && !this.#readers.has(key))
+      this.#readers.set(key, new PreparedKeyReader(this.#connection, file, described));
+    return records;
   }
 
-  /** Reads a chunk of WAL, without crossing the end of a segment. `from` must be the start of a page. */
-  async #readWal(from: bigint, to: bigint): Promise<Buffer> {
-    const offset = from % this.#segmentSize;
-    const end = [to - from, BigInt(CHUNK), this.#segmentSize - offset].reduce((a, b) => (a < b ? a : b));
-    // Add 1, because pg_walfile_name() can assign an LSN at a segment boundary to the previous segment.
-    const within = formatLsn(lsn(from + 1n));
-    const request = new FrontendWriter(256).parse('', `EXECUTE wal ('${within}', ${offset}, ${end})`);
-    request.bindPortal('', '', BINARY_RESULT).execute().sync();
-    const [[bytes]] = await byteRows(this.#connection, request.take(), true);
-    if (bytes !== null && BigInt(bytes.length) === end) return bytes;
-    throw new PgError('58030', 'the WAL of a transaction that locked rows ends before the transaction does');
-  }
-
-  async #tables({ xid, isUnprepared: isUnprepared = false }: SurveyTarget): Promise<TableLock[]> {
-    if (!isUnprepared)
-      await waitForLockTransfer(async () => (await this.#connection.query(`EXECUTE preparing ('${xid}')`)).length > 0);
-    return tableLocks(await this.#connection.query(`EXECUTE tables ('${xid}', ${isUnprepared})`));
-  }
-
-  /**
-   * Returns the table that a file belongs to. Undefined if it is not replicated, or if the transaction has created it.
-   */
-  async #describe({ file }: LockedFile): Promise<LockedTable | undefined> {
-    const described = await this.#connection.query(`EXECUTE table_of_file (${file.tablespace}, ${file.node})`);
-    if (described.length === 0) return undefined;
-    const [schema, table, byKey, names] = described[0];
-    const columns = JSON.parse(names ?? '[]') as string[];
-    return { schema: schema ?? '', table: table ?? '', columns, byKey: byKey === 't' };
+  /** Adds the WAL records between `from` and `to` to `found`. Returns false if `isEnough` stopped the scan early. */
+  read(found: TransactionLocks, from: Lsn, to: Lsn, hooks: ScanHooks): Promise<boolean> {
+    return this.#wal.scan(found, from, to, hooks);
   }
 }

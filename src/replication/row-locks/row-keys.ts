@@ -1,15 +1,9 @@
-import { LOCKED_ROWS_CURSOR } from '../../catalog/sql/constants.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
-import { PgError } from '../../runtime/errors.ts';
-import { literal } from '../../runtime/sql-text.ts';
-import { FrontendWriter } from '../../wire/frontend.ts';
-import { tableName } from '../apply/statements.ts';
-import { byteRows, type ByteRow } from './byte-rows.ts';
+import type { ByteRow } from './byte-rows.ts';
+import type { KeyReader } from './key-readers.ts';
 import type { LockMode, RowLocks } from './lock-record.ts';
-import { formatCtid, NO_LOCK, type LockStrength, type Ctid, type RowLock } from './locked-file.ts';
+import { NO_LOCK, type LockStrength, type Ctid, type RowLock } from './locked-file.ts';
 import type { TransactionLocks } from './transaction-locks.ts';
-
-export type LockedTable = Omit<RowLocks, 'mode' | 'rows'>;
 
 /**
  * The target size in bytes of a lock record for a table without a key. It is large because a peer must scan the table
@@ -29,9 +23,6 @@ const MEMBER_MODES: ReadonlyMap<string, LockStrength> = new Map([
   ['upd', 3],
 ]);
 
-/** PostgreSQL can report a lock timeout as a cancel request, if the lock is granted in the same moment. */
-const LOCK_TIMEOUTS: ReadonlySet<string> = new Set(['55P03', '57014']);
-
 /**
  * Translates the ctids of one table's locked rows into their keys. The locks keep other transactions from changing
  * those keys. Rows that the locking transaction has inserted are invisible to this connection and are omitted. They
@@ -39,27 +30,22 @@ const LOCK_TIMEOUTS: ReadonlySet<string> = new Set(['55P03', '57014']);
  */
 export class RowKeys {
   readonly #connection: ServerConnection;
-  readonly #table: LockedTable;
+  readonly #reader: KeyReader;
   readonly #transaction: TransactionLocks;
-  /**
-   * True once a lock on the table or one of its indexes has timed out. Later reads avoid those locks by using an alias:
-   * a temporary catalog entry for the same data file.
-   */
-  #needsAlias = false;
 
-  constructor(connection: ServerConnection, table: LockedTable, transaction: TransactionLocks) {
+  constructor(connection: ServerConnection, reader: KeyReader, transaction: TransactionLocks) {
     this.#connection = connection;
-    this.#table = table;
+    this.#reader = reader;
     this.#transaction = transaction;
   }
 
   async *of(batches: AsyncIterable<readonly RowLock[]>): AsyncIterable<RowLocks> {
-    const table = this.#table;
+    const { table } = this.#reader;
     const groups = MODES.map((mode) => ({ mode, rows: [] as ByteRow[], size: 0 }));
     for await (const batch of batches) {
       for (const [strength, ctids] of await this.#byStrength(batch)) {
         const group = groups[strength];
-        for (const row of await this.#keys(ctids)) {
+        for (const row of await this.#reader.read(ctids)) {
           group.rows.push(row);
           for (const value of row) group.size += 8 + (value?.length ?? 0);
         }
@@ -98,35 +84,6 @@ export class RowKeys {
       }
     }
     return strengths;
-  }
-
-  /**
-   * Reads the keys of the rows at these ctids. Waiting for the table's lock could deadlock: this read may queue behind
-   * an ALTER TABLE, which waits for the locking transaction, whose commit waits for this read.
-   *
-   * So if the lock is not free, the rows are read through an alias: a temporary catalog entry that has the same data
-   * file but a lock of its own (catalog/sql/locks/locked-rows.sql).
-   */
-  async #keys(ctids: readonly Ctid[]): Promise<ByteRow[]> {
-    const { schema, table, columns } = this.#table;
-    const rows = `${literal(tableName({ schema, name: table }))}, ARRAY[${columns.map(literal).join(', ')}]::name[],
-      '{"${ctids.map(formatCtid).join('","')}"}'`;
-    if (!this.#needsAlias) {
-      try {
-        return await this.#fetch(`open_locked_rows(${rows})`, '1ms');
-      } catch (error) {
-        if (!(error instanceof PgError) || !LOCK_TIMEOUTS.has(error.sqlstate)) throw error;
-        this.#needsAlias = true;
-      }
-    }
-    return await this.#fetch(`open_locked_rows_by_alias(${rows}, '${this.#transaction.xid}')`, '1s');
-  }
-
-  async #fetch(call: string, lockTimeout: string): Promise<ByteRow[]> {
-    const sql = `SET LOCAL lock_timeout = '${lockTimeout}'; SELECT multimaster.${call};
-      FETCH ALL FROM ${LOCKED_ROWS_CURSOR}`;
-    // The first row is the function's result.
-    return (await byteRows(this.#connection, new FrontendWriter(sql.length + 64).query(sql).take())).slice(1);
   }
 }
 

@@ -1,5 +1,6 @@
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { LockSurvey } from './lock-survey.ts';
+import { SharedWalIndex } from './wal-index.ts';
 
 const MAX_CONNECTIONS = 3;
 /** Milliseconds after which an unused connection is closed. */
@@ -25,12 +26,14 @@ interface Shared {
 export class SurveyPool {
   readonly #options: ConnectionOptions;
   readonly #slot: () => string;
+  readonly #walIndex: SharedWalIndex;
   readonly #all = new Set<Shared>();
   #isEnded = false;
 
-  constructor(options: ConnectionOptions, slot: () => string) {
+  constructor(options: ConnectionOptions, slot: () => string, walIndex = new SharedWalIndex()) {
     this.#options = { ...options, settings: { ...options.settings, ...SETTINGS } };
     this.#slot = slot;
+    this.#walIndex = walIndex;
   }
 
   async use<Result>(work: (survey: LockSurvey) => Promise<Result>): Promise<Result> {
@@ -58,7 +61,7 @@ export class SurveyPool {
       shared.connection = await ServerConnection.connect(this.#options);
       if (this.#isEnded) throw new Error('the database is not connected');
       shared.connection.onClose(() => this.#all.delete(shared));
-      return await LockSurvey.open(shared.connection, this.#slot());
+      return await LockSurvey.open(shared.connection, this.#slot(), this.#walIndex);
     } catch (error) {
       this.#close(shared);
       throw error;

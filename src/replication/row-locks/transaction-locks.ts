@@ -1,4 +1,5 @@
 import { LEFT_PARTITION, LockedFile, ctid, type LockStrength } from './locked-file.ts';
+import type { RecordPlace } from './wal-reader.ts';
 import type { Block, WalRecord } from './wal-record.ts';
 import { readWalRecord, readXid } from './wal-record.ts';
 
@@ -26,6 +27,31 @@ const KEYS_UPDATED = 0x10;
 const INSERT_IS_SPECULATIVE = 0x04;
 const DELETE_IS_SUPER = 0x08;
 const IS_PARTITION_MOVE = 0x10;
+
+export const isAbort = (resourceManager: number, info: number): boolean =>
+  resourceManager === XACT && (info & OPERATION) === XACT_ABORT;
+
+/** Whether a record may lock or write a row. */
+export function isRowRecord(resourceManager: number, info: number): boolean {
+  if (resourceManager !== HEAP2) return resourceManager === HEAP;
+  return (info & OPERATION) === HEAP2_LOCK_UPDATED || (info & OPERATION) === HEAP2_MULTI_INSERT;
+}
+
+/** Whether a record is an insert that is not speculative. The flags of xl_heap_insert are the record's last byte. */
+export const isPlainInsert = ({ bytes, at, length }: RecordPlace): boolean =>
+  bytes[at + 17] === HEAP &&
+  (bytes[at + 16] & OPERATION) === HEAP_INSERT &&
+  (bytes[at + length - 1] & INSERT_IS_SPECULATIVE) === 0;
+
+/** Yields the transaction or subtransaction that an abort record rolls back, and its children. */
+export function* abortedBy({ xid, info, data }: WalRecord): Iterable<number> {
+  yield xid;
+  if ((info & XACT_HAS_INFO) === 0) return;
+  const present = data.readUInt32LE(8);
+  let at = 12 + ((present & XINFO_HAS_DBINFO) === 0 ? 0 : 8);
+  if ((present & XINFO_HAS_SUBXACTS) === 0) return;
+  for (let left = data.readInt32LE(at); left > 0; left--) yield data.readUInt32LE((at += 4));
+}
 
 /**
  * Collects a transaction's row locks from WAL records. PostgreSQL logs every row lock (heap_lock_tuple in heapam.c),
@@ -68,7 +94,7 @@ export class TransactionLocks {
     const record = readWalRecord(bytes);
     if (record.topXid === this.xid) this.#xids.add(xid);
     const operation = record.info & OPERATION;
-    if (record.resourceManager === XACT && operation === XACT_ABORT) return this.#onAbort(record);
+    if (isAbort(record.resourceManager, record.info)) return this.#onAbort(record);
     if (!this.includes(xid)) return;
     if (record.resourceManager === HEAP2 && operation === HEAP2_LOCK_UPDATED) this.#onLock(record);
     else if (record.resourceManager === HEAP2 && operation === HEAP2_MULTI_INSERT) this.#onInsert(record, false);
@@ -132,16 +158,8 @@ export class TransactionLocks {
    * Marks a rolled-back subtransaction and its children as aborted. The caller passes every abort record, even with an
    * unknown XID. A subtransaction that wrote no WAL itself is unknown here, but its children may have locked rows.
    */
-  #onAbort({ xid, info, data }: WalRecord): void {
-    const abort = (one: number): void => {
-      if (this.#xids.has(one)) this.#state.aborted.add(one);
-    };
-    abort(xid);
-    if ((info & XACT_HAS_INFO) === 0) return;
-    const present = data.readUInt32LE(8);
-    let at = 12 + ((present & XINFO_HAS_DBINFO) === 0 ? 0 : 8);
-    if ((present & XINFO_HAS_SUBXACTS) === 0) return;
-    for (let left = data.readInt32LE(at); left > 0; left--) abort(data.readUInt32LE((at += 4)));
+  #onAbort(record: WalRecord): void {
+    for (const xid of abortedBy(record)) if (this.#xids.has(xid)) this.#state.aborted.add(xid);
   }
 
   /** Returns the block's LockedFile. The key omits the database, because a transaction writes to only one. */

@@ -1,3 +1,5 @@
+import type { RecordPlace } from './wal-reader.ts';
+
 /** RelFileLocator: a relation's file, as pg_filenode_relation() takes it. */
 export interface RelationFile {
   readonly tablespace: number;
@@ -36,6 +38,16 @@ const IMAGE_COMPRESSED = 0x1c;
 /** The transaction that a record belongs to; 0 for none. */
 export function readXid(record: Buffer): number {
   return record.readUInt32LE(4);
+}
+
+const beginsWithFile = ({ bytes, at }: RecordPlace): boolean =>
+  bytes[at + HEADER] === 0 && (bytes[at + HEADER + 1] & HAS_IMAGE) === 0;
+
+/** Whether block 0 of two records is in the same file. False if either record has an image of that block. */
+export function haveSameFile(a: RecordPlace, b: RecordPlace): boolean {
+  if (!beginsWithFile(a) || !beginsWithFile(b)) return false;
+  for (let i = HEADER + 4; i < HEADER + 16; i++) if (a.bytes[a.at + i] !== b.bytes[b.at + i]) return false;
+  return true;
 }
 
 /** Parses a WAL record. Throws if it is malformed. */

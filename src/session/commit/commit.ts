@@ -64,13 +64,13 @@ function* commitWrite(context: Context, style: Style, written: Written): Corouti
   const timeout = readsTimeoutEarly(context) ? yield* readTimeout(context, style) : undefined;
   if (context.phase.isAborted()) return yield* abortWith(context, style, takeAbort(context));
   const { unprepared, listening } = features;
-  const { commits, database, locksSince } = context;
+  const { commits, database, possibleLocks } = context;
   const { leaseTerm } = context.transaction.lease;
   const clientName = context.transaction.clientPrepared?.name;
   const gid = context.ensureGid();
 
   context.phase.beginCommit();
-  if (locksSince !== undefined) context.locks.carry(gid, locksSince);
+  if (possibleLocks !== undefined) context.locks.carry(gid, possibleLocks);
   const sql = unprepared === undefined ? `PREPARE TRANSACTION ${literal(gid)}` : yield* unprepared.begin(gid);
   if (listening.length > 0) commits.holdNotifications?.(database, gid);
   const replay = { isBlocked: false };

@@ -37,7 +37,7 @@ export class ServedCommits {
       overview: () => commits.overview(),
       token: (index) => reads.token(index),
       parseToken: (text) => reads.parseToken(text),
-      carry: (gid, since) => locks.carry(gid, since),
+      carry: (gid, possible) => locks.carry(gid, possible),
       admitSerializable: (after) => commits.lease.admit(toOwnTime(after)),
       requestLease: (request) => this.#requestLease(request),
       useTicket: (gid, action) => this.#useTicket(gid, action),

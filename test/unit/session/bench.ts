@@ -140,7 +140,7 @@ export class Bench {
       ddl: { announce: () => ({ message: 'm', token: 't' }) },
       locks: {
         position: () => lsn(BigInt(this.position)),
-        carry: (gid, since) => this.carried.push(`${gid} ${formatLsn(since)}`),
+        carry: (gid, { from, onlyRows }) => this.carried.push(`${gid} ${formatLsn(from)}${onlyRows ? ' rows' : ''}`),
       },
       classifier: new Classifier(() => this.names, followsLocks),
       hooks: {

@@ -71,3 +71,35 @@ describe('the question whether a transaction wrote', () => {
     expect(bench.server.executed.at(-2)).toContain('multimaster.unseen_change');
   });
 });
+
+describe('the search for locks, in a database with a function that takes some', () => {
+  it.each([
+    ['UPDATE t SET n = 1', []],
+    ['SELECT 1 FROM t FOR UPDATE SKIP LOCKED', ['gid-1 0/10 rows']],
+    ['SELECT 1 FROM t FOR NO KEY UPDATE', ['gid-1 0/10 rows']],
+    ['SELECT 1 FROM t FOR SHARE', ['gid-1 0/10 rows']],
+    ['SELECT fired()', ['gid-1 0/10']],
+    ['SELECT 1 FROM fired FOR UPDATE', ['gid-1 0/10']],
+    ['LOCK t IN SHARE UPDATE EXCLUSIVE MODE', ['gid-1 0/10']],
+  ])('after %s is %j', async (statement, carried) => {
+    const statements = ['BEGIN', statement, 'INSERT INTO t VALUES (1)', 'COMMIT'];
+    for (const say of [
+      statements.map((sql) => send.query(sql)),
+      [...statements.map((sql) => send.run(sql)), send.sync()],
+    ]) {
+      const bench = new Bench();
+      bench.names = { ...known(), hidesLocks: true };
+      await bench.say(...say);
+      expect(bench.carried).toEqual(carried);
+    }
+  });
+
+  it('is complete if the function is dropped before the commit', async () => {
+    const bench = new Bench();
+    bench.names = { ...known(), hidesLocks: true };
+    await bench.say(send.query('BEGIN'), send.query('INSERT INTO fired VALUES (1)'));
+    bench.names = known();
+    await bench.say(send.query('COMMIT'));
+    expect(bench.carried).toEqual(['gid-1 0/10']);
+  });
+});

@@ -1,4 +1,4 @@
--- Reads the keys of locked rows for replication/row-locks/row-keys.ts. A row that is locked FOR KEY SHARE may since
+-- Reads the keys of locked rows for replication/row-locks/key-readers.ts. A row that is locked FOR KEY SHARE may since
 -- have been updated by another transaction, so `currtid2` finds its current version.
 --
 -- If an ALTER TABLE is waiting for the transaction that locked the rows, a query on the table queues behind it. Only
@@ -10,6 +10,40 @@
 -- The alias must not come from CREATE TABLE: PostgreSQL prunes a new table without regard to other sessions' snapshots.
 
 -- @install
+
+-- Describes a table as JSON (TypeScript type TableDescription), without locking it. The function is volatile so that it
+-- takes a new snapshot.
+CREATE OR REPLACE FUNCTION multimaster.locked_table(relation regclass) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (
+    SELECT json_build_object(
+      'table', json_build_object('schema', n.nspname, 'table', c.relname, 'byKey', k.keys IS NOT NULL,
+        'columns', coalesce(k.keys, ARRAY(
+          SELECT a.attname FROM pg_attribute a
+          WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' ORDER BY a.attnum))),
+      'needsOwner', o.needed,
+      'superusers', ARRAY(SELECT r.oid FROM pg_authid r WHERE r.rolsuper AND NOT o.needed ORDER BY r.oid))
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace,
+      (SELECT multimaster.role_for(relation) IS NOT NULL OFFSET 0) o (needed),
+      LATERAL (
+        SELECT array_agg(a.attname ORDER BY u.n) AS keys
+        FROM pg_index i, unnest(i.indkey::int2[]) WITH ORDINALITY u (attnum, n)
+        JOIN pg_attribute a ON a.attnum = u.attnum
+        WHERE i.indrelid = c.oid AND a.attrelid = c.oid AND u.n <= i.indnkeyatts
+          AND CASE c.relreplident WHEN 'd' THEN i.indisprimary WHEN 'i' THEN i.indisreplident ELSE false END) k
+    WHERE c.oid = relation);
+END
+$function$;
+
+-- Whether a result of locked_table() is still current. Like check_role(), the function is declared IMMUTABLE so that a
+-- prepared statement calls it only during planning, which any change of the relation repeats.
+CREATE OR REPLACE FUNCTION multimaster.is_locked_table(relation regclass, described text) RETURNS boolean
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN multimaster.locked_table(relation) = described;
+END
+$function$;
 
 CREATE OR REPLACE FUNCTION multimaster.open_locked_rows(relation regclass, columns name[], places tid[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$

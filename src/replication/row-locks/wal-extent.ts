@@ -1,0 +1,123 @@
+import { Copier } from '../../runtime/bytes.ts';
+import { abortedBy, isAbort, isPlainInsert, isRowRecord } from './transaction-locks.ts';
+import { WAL_PAGE, type RecordPlace } from './wal-reader.ts';
+import { haveSameFile, readWalRecord } from './wal-record.ts';
+
+/** Summarizes the WAL records that begin at or after the LSN `start`, and before `end`. */
+export interface Extent {
+  readonly start: bigint;
+  readonly end: bigint;
+  /** Includes every transaction and subtransaction whose row locks those records affect. */
+  readonly xids: Uint32Array;
+}
+
+export interface LoadedExtent extends Extent {
+  /** The records that affect row locks, each as `[u32 low half of its LSN][u32 owner][record]`. */
+  readonly entries: Buffer;
+}
+
+const OWNER = 4;
+const RECORD = 8;
+/** The owner of an abort record, which can affect several subtransactions. */
+const ANY_OWNER = 0;
+
+const lowHalf = (position: bigint): number => Number(BigInt.asUintN(32, position));
+const entryEnd = (entries: Buffer, at: number): number => at + RECORD + entries.readUInt32LE(at + RECORD);
+
+/** Returns the entries of the records that begin at or after `from`, and before `to`. */
+export function entriesBetween({ start, end, entries }: LoadedExtent, from: bigint, to: bigint): Buffer {
+  const base = lowHalf(start);
+  const seek = (position: bigint): number => {
+    if (position >= end) return entries.length;
+    const distance = Number(position - start);
+    let at = 0;
+    while (at < entries.length && (entries.readUInt32LE(at) - base) >>> 0 < distance) at = entryEnd(entries, at);
+    return at;
+  };
+  return entries.subarray(seek(from), seek(to));
+}
+
+/** Calls `add` for each abort record, and for each record whose owner `isWanted` accepts. */
+export function forRecordsOf(entries: Buffer, isWanted: (xid: number) => boolean, add: (record: Buffer) => void): void {
+  for (let at = 0; at < entries.length; at = entryEnd(entries, at)) {
+    const owner = entries.readUInt32LE(at + OWNER);
+    if (owner === ANY_OWNER || isWanted(owner)) add(entries.subarray(at + RECORD, entryEnd(entries, at)));
+  }
+}
+
+/** Joins two adjacent extents. */
+export function joinExtents(first: LoadedExtent, second: LoadedExtent): LoadedExtent {
+  const xids = new Uint32Array(first.xids.length + second.xids.length);
+  xids.set(first.xids);
+  xids.set(second.xids, first.xids.length);
+  return { start: first.start, end: second.end, xids, entries: Buffer.concat([first.entries, second.entries]) };
+}
+
+/** Builds an extent from consecutive WAL records. Of most records, it examines only the fixed header. */
+export class ExtentBuilder {
+  readonly #start: bigint;
+  readonly #base: number;
+  readonly #firstOffset: number;
+  readonly #seen = new Set<number>();
+  readonly #xids = new Set<number>();
+  readonly #kept: (RecordPlace & { readonly owner: number })[] = [];
+  #length = 0;
+
+  /** `base` is the LSN from which the records' offsets count. Records that begin before `start` are ignored. */
+  constructor(base: bigint, start: bigint) {
+    this.#start = start;
+    this.#base = lowHalf(base);
+    this.#firstOffset = Number(start - base);
+  }
+
+  add(place: RecordPlace): void {
+    const { bytes, at, length, offset } = place;
+    const xid = bytes.readUInt32LE(at + 4);
+    if (xid === 0 || offset < this.#firstOffset || this.#repeatsInsert(place, xid)) return;
+    let topXid: number | undefined;
+    // Only the first record of a subtransaction names the top-level transaction. That record can be of any kind.
+    if (!this.#seen.has(xid)) {
+      this.#seen.add(xid);
+      topXid = readWalRecord(bytes.subarray(at, at + length)).topXid;
+    }
+    const info = bytes[at + 16];
+    const resourceManager = bytes[at + 17];
+    if (isAbort(resourceManager, info)) {
+      for (const aborted of abortedBy(readWalRecord(bytes.subarray(at, at + length)))) this.#xids.add(aborted);
+      this.#append(place, ANY_OWNER);
+    } else if (topXid !== undefined || isRowRecord(resourceManager, info)) {
+      this.#xids.add(topXid ?? xid);
+      this.#append(place, topXid ?? xid);
+    }
+  }
+
+  /**
+   * Whether the previous kept record and this one insert into the same table, in the same WAL page. An insert only
+   * shows that the table was written, and a scan begins at the start of a page.
+   */
+  #repeatsInsert(place: RecordPlace, xid: number): boolean {
+    const previous = this.#kept.at(-1);
+    if (previous?.bytes.readUInt32LE(previous.at + 4) !== xid) return false;
+    if (Math.floor(previous.offset / WAL_PAGE) !== Math.floor(place.offset / WAL_PAGE)) return false;
+    return isPlainInsert(previous) && isPlainInsert(place) && haveSameFile(previous, place);
+  }
+
+  #append({ bytes, at, length, offset }: RecordPlace, owner: number): void {
+    this.#kept.push({ bytes, at, length, offset, owner });
+    this.#length += RECORD + length;
+  }
+
+  finish(end: bigint): LoadedExtent {
+    // A pooled buffer would retain its whole pool for as long as the extent is cached.
+    const entries = Buffer.allocUnsafeSlow(this.#length);
+    const copier = new Copier();
+    let next = 0;
+    for (const { bytes, at, length, offset, owner } of this.#kept) {
+      entries.writeUInt32LE((this.#base + offset) >>> 0, next);
+      entries.writeUInt32LE(owner, next + OWNER);
+      copier.copy(bytes, at, at + length, entries, next + RECORD);
+      next += RECORD + length;
+    }
+    return { start: this.#start, end, xids: Uint32Array.from(this.#xids), entries };
+  }
+}
