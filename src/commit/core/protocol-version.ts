@@ -5,7 +5,7 @@ import type { LogCommand } from './types.ts';
  * one version. docs/how-to/upgrade.md lists the first Git commit of each version. When you add a kind of entry or
  * message, raise this number and add a constant for the feature below.
  */
-export const PROTOCOL_VERSION = 13;
+export const PROTOCOL_VERSION = 14;
 
 /**
  * The first version in which text may contain escapes for bytes that have no equivalent in UTF-8
