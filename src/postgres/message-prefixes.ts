@@ -42,7 +42,8 @@ export const GENERATED_PREFIX = 'pgmm:generated';
 export const SEQUENCES_PREFIX = 'pgmm:sequences';
 /**
  * The message carries a notification: the channel and the payload in UTF-8, separated by a zero byte. The first such
- * message of a transaction has no channel, and its payload is the sender's process ID.
+ * message of a transaction has no channel, and its payload is the sender's process ID. In a replayed group, a lone zero
+ * byte separates the transactions.
  */
 export const NOTIFY_PREFIX = 'pgmm:notify';
 

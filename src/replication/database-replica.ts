@@ -566,11 +566,11 @@ export class DatabaseReplica {
     this.#schema.committing(gid);
   }
 
-  /** Called when the transaction and all earlier log entries are committed locally. */
-  async onCommitted(gid: Gid): Promise<void> {
+  /** Called when the transaction or group and all earlier log entries are committed locally. */
+  async onCommitted(gid: Gid, members?: readonly Gid[]): Promise<void> {
     if (this.#jobs.committed(gid)) this.#options.events.jobsChanged(this.key);
     if (this.#sequenceAllocations.delete(gid)) this.#options.events.sequencesChanged(this.key);
-    this.#options.notifications.committed(gid);
+    this.#options.notifications.committed(gid, members);
     this.#notify();
     await this.#schema.committed(gid);
   }

@@ -112,7 +112,12 @@ export class LocalReplica {
       isUp: () => this.#connector.isUp,
       generation: () => this.#connector.generation,
     });
-    this.#own = new OwnTransactions({ isOwn: options.isOwn, replays: this.#replays, events: options.events });
+    this.#own = new OwnTransactions({
+      isOwn: options.isOwn,
+      replays: this.#replays,
+      events: options.events,
+      protocolVersion: options.database.protocolVersion,
+    });
     this.#rollbacks = new Rollbacks({
       rollBack: (gid, database) => this.#rollBack(gid, database),
       watchReset: () => {
@@ -497,7 +502,7 @@ export class LocalReplica {
     if (entry !== undefined) {
       const { gid } = entry;
       const database = this.#databases.get(entry.database);
-      database?.onCommitted(gid).catch((error: unknown) => {
+      database?.onCommitted(gid, entry.members).catch((error: unknown) => {
         this.#options.log.error({ err: error, gid }, 'could not read the changed schema');
       });
     }

@@ -21,6 +21,8 @@ const BATCH_SIZE = 1000;
  */
 const WAIT_TIMEOUT = 1000;
 
+type Deliverer = Pick<ServerConnection, 'query' | 'closed'>;
+
 /** A one-time event. A wait for it ends after WAIT_TIMEOUT at the latest. */
 class Signal {
   readonly #waiters: (() => void)[] = [];
@@ -42,6 +44,8 @@ class Signal {
 
 /** The notifications of one transaction. */
 interface TransactionNotifications {
+  /** The gid of the transaction, or of the group in which it was replayed. */
+  readonly gid: Gid;
   /**
    * The contents of the logical messages: channel, a zero byte, and payload. This is a set because NOTIFY delivers
    * identical notifications of one transaction only once.
@@ -49,6 +53,7 @@ interface TransactionNotifications {
   readonly messages: Set<string>;
   /** The process ID of the sending backend, if the transaction ran on this node. */
   sender?: string;
+  readonly delivery: Signal;
 }
 
 /**
@@ -58,9 +63,12 @@ interface TransactionNotifications {
  */
 export class Notifications {
   readonly #log: Logger;
-  readonly #waiting = new Map<Gid, TransactionNotifications>();
+  /** The notifications of uncommitted transactions. Only a replayed group has more than one element. */
+  readonly #waiting = new Map<Gid, readonly TransactionNotifications[]>();
   /** The undelivered notifications of committed transactions, in commit order. */
-  readonly #due = new Map<Gid, TransactionNotifications & { readonly delivery: Signal }>();
+  readonly #due = new Set<TransactionNotifications>();
+  /** The last element of `#due` for each gid. */
+  readonly #lastDue = new Map<Gid, TransactionNotifications>();
   readonly #deferred = new Map<Gid, Signal>();
   #delivering = false;
 
@@ -70,24 +78,21 @@ export class Notifications {
 
   /** Adds a logical message of an uncommitted local transaction: a notification, or the sender's process ID. */
   add(gid: Gid, message: Buffer): void {
+    const pending = this.#waiting.get(gid)?.at(0) ?? { gid, messages: new Set<string>(), delivery: new Signal() };
+    this.#waiting.set(gid, [pending]);
     const sender = senderIn(message);
-    if (sender === undefined) this.addReplayed(gid, message);
-    else this.#of(gid).sender ??= sender;
+    if (sender !== undefined) pending.sender ??= sender;
+    else if (isNotification(message)) pending.messages.add(message.toString());
   }
 
   /**
-   * Adds a notification of another node's transaction. The sender's process ID is not kept: a local listener may have
-   * the same ID, and would mistake the notification for its own. Listeners see the ID of the delivering connection
-   * instead, which no client has.
+   * Stores the notifications of another node's transaction, or of each transaction of its group, in place of those from
+   * an earlier replay. The sender's process ID is not kept: a local listener may have the same ID, and would mistake
+   * the notification for its own. Listeners see the ID of the delivering connection instead, which no client has.
    */
-  addReplayed(gid: Gid, message: Buffer): void {
-    if (isNotification(message)) this.#of(gid).messages.add(message.toString());
-  }
-
-  #of(gid: Gid): TransactionNotifications {
-    const pending = this.#waiting.get(gid) ?? { messages: new Set() };
+  addReplayed(gid: Gid, transactions: readonly Set<string>[]): void {
+    const pending = transactions.map((messages) => ({ gid, messages, delivery: new Signal() }));
     this.#waiting.set(gid, pending);
-    return pending;
   }
 
   /** Discards a transaction's notifications, because it is being rolled back or its replay has failed. */
@@ -120,15 +125,26 @@ export class Notifications {
    * undefined if there is nothing to send, or if `deferDelivery` is in effect for the transaction.
    */
   delivery(gid: Gid): Promise<void> | undefined {
-    return this.#deferred.has(gid) ? undefined : this.#due.get(gid)?.delivery.wait();
+    if (this.#deferred.has(gid)) return undefined;
+    // A transaction can be committed before the rest of its group. Its notifications are then still waiting.
+    return (this.#lastDue.get(gid) ?? this.#waiting.get(gid)?.at(0))?.delivery.wait();
   }
 
-  /** Queues a committed transaction's notifications for delivery. Calls must be in commit order. */
-  committed(gid: Gid): void {
-    const pending = this.#waiting.get(gid);
-    if (pending === undefined) return this.#endDeferral(gid);
-    this.#waiting.delete(gid);
-    this.#due.set(gid, { ...pending, delivery: new Signal() });
+  /**
+   * Queues the notifications of a committed transaction, or of a group with these `members`, for delivery. Calls must
+   * be in commit order.
+   */
+  committed(gid: Gid, members: readonly Gid[] = []): void {
+    if (this.#waiting.size === 0 && this.#deferred.size === 0) return;
+    // A node that has prepared a group's transactions individually has their notifications under their own gids.
+    for (const pending of this.#waiting.get(gid) ?? members.flatMap((member) => this.#waiting.get(member) ?? [])) {
+      this.#due.add(pending);
+      this.#lastDue.set(pending.gid, pending);
+    }
+    for (const one of [gid, ...members]) {
+      this.#waiting.delete(one);
+      if (!this.#lastDue.has(one)) this.#endDeferral(one);
+    }
   }
 
   get areDue(): boolean {
@@ -136,30 +152,61 @@ export class Notifications {
   }
 
   /**
-   * Sends the due notifications to PostgreSQL. Each transaction gets its own query, so that identical notifications of
-   * different transactions are not merged. Delivery is at least once: if the connection is lost during a query, the
+   * Sends the due notifications to PostgreSQL. Delivery is at least once: if the connection is lost during a query, the
    * next connection repeats it.
    */
-  async deliver(connected: Promise<ServerConnection>): Promise<void> {
+  async deliver(connected: Promise<Deliverer>): Promise<void> {
     if (this.#delivering) return;
     this.#delivering = true;
     try {
       const connection = await connected;
-      // A Map iterator also visits the entries that are added during the loop.
-      for (const [gid, pending] of this.#due) {
-        await this.#deferred.get(gid)?.wait();
-        this.#endDeferral(gid);
-        try {
-          await connection.query(notify(withSender(pending)));
-        } catch (error) {
-          if (connection.closed !== undefined) throw error;
-          this.#log.error({ err: error }, 'could not deliver the notifications of a transaction on this node');
-        }
-        this.#due.delete(gid);
-        pending.delivery.fire();
+      // A Set iterator visits the elements that are added during the loop, and skips those that are deleted.
+      for (const first of this.#due) {
+        await this.#deferred.get(first.gid)?.wait();
+        this.#endDeferral(first.gid);
+        await this.#send(connection, this.#batchFrom(first));
       }
     } finally {
       this.#delivering = false;
+    }
+  }
+
+  /**
+   * Returns the first due transaction, and the following ones that can share its query. A query must not contain a
+   * notification twice, because PostgreSQL would merge the two. That includes the notifications that name a sender, and
+   * the one that ends the last sender's notifications.
+   */
+  #batchFrom(first: TransactionNotifications): TransactionNotifications[] {
+    const batch = [first];
+    if (first.messages.size >= BATCH_SIZE) return batch;
+    const taken = new Set(withSender(first));
+    for (const next of this.#due) {
+      if (next === first) continue;
+      if (this.#deferred.has(next.gid) || taken.size + next.messages.size > BATCH_SIZE) break;
+      if ((next.sender === undefined) !== (first.sender === undefined)) break;
+      const messages = withSender(next);
+      if (messages.some((message) => taken.has(message))) break;
+      for (const message of messages) taken.add(message);
+      batch.push(next);
+    }
+    return batch;
+  }
+
+  async #send(connection: Deliverer, batch: readonly TransactionNotifications[]): Promise<void> {
+    const messages = batch.flatMap(withSender);
+    if (batch[0].sender !== undefined) messages.push(`${SENDER_CHANNEL}\0`);
+    try {
+      await connection.query(notify(messages));
+    } catch (error) {
+      if (connection.closed !== undefined) throw error;
+      // An error in one transaction's notifications must not discard those of the others.
+      if (batch.length > 1) for (const pending of batch) await this.#send(connection, [pending]);
+      else this.#log.error({ err: error }, 'could not deliver the notifications of a transaction on this node');
+    }
+    for (const pending of batch) {
+      this.#due.delete(pending);
+      if (this.#lastDue.get(pending.gid) === pending) this.#lastDue.delete(pending.gid);
+      pending.delivery.fire();
     }
   }
 }
@@ -168,7 +215,7 @@ export class Notifications {
  * Whether a logical message is a valid notification. Any user can emit a message with the notification prefix. Sending
  * an invalid one to PostgreSQL would raise an error, which would discard the transaction's other notifications too.
  */
-function isNotification(message: Buffer): boolean {
+export function isNotification(message: Buffer): boolean {
   const parts = isUtf8(message) ? message.toString().split('\0') : [];
   if (parts.length !== 2) return false;
   const [channel, payload] = parts;
@@ -186,7 +233,7 @@ const senderIn = (message: Buffer): string | undefined =>
   message[0] === 0 ? /^\d{1,10}$/.exec(message.toString('latin1', 1))?.[0] : undefined;
 
 const withSender = ({ messages, sender }: TransactionNotifications): string[] =>
-  sender === undefined ? [...messages] : [`${SENDER_CHANNEL}\0${sender}`, ...messages, `${SENDER_CHANNEL}\0`];
+  sender === undefined ? [...messages] : [`${SENDER_CHANNEL}\0${sender}`, ...messages];
 
 /**
  * Returns the SQL that sends these notifications. Its statements go in one Query message, so they are one transaction.

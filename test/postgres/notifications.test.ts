@@ -2,6 +2,7 @@ import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { RULE_COLUMN } from '../../src/sql/notify.ts';
 import { TestCluster } from '../support/cluster.ts';
+import { TIMING } from '../support/timing.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 describe('notifications', () => {
@@ -220,6 +221,45 @@ describe('notifications', () => {
     await direct.end();
     await waitFor('the listener of node 1 to hear it', () => received[0].length > 0);
     expect(received).toEqual([['jobs here'], [], []]);
+  });
+
+  it('of a group keep their transactions, senders and order, also on a node that catches up', async () => {
+    const log: string[] = [];
+    const behind = await listener(cluster.node(3).postgresUri, log);
+    const senders = new Map<string | undefined, number>();
+    nodes[0].on('notification', ({ payload, processId }) => senders.set(payload, processId));
+    const entries = async (node: number): Promise<number> => {
+      const page = await (await fetch(cluster.node(node).metrics)).text();
+      return Number(/^pgmm_group_transactions_count (.*)$/m.exec(page)?.[1]);
+    };
+    const [clients, rounds] = [16, 6];
+    const write = async (node: number): Promise<void> => {
+      const own: string[] = [];
+      const client = await listener(cluster.node(node).uri, own);
+      const [{ pid }] = (await client.query<{ pid: number }>('SELECT pg_backend_pid() AS pid')).rows;
+      await client.query('SET synchronous_commit = local');
+      for (let round = 0; round < rounds; round++) {
+        const payload = `${node} ${pid} ${round}`;
+        const same = round % 2 === 0 ? `NOTIFY jobs, 'same';` : '';
+        await client.query(`${same} NOTIFY jobs, '${payload}'; ${same}`);
+        expect(own, TIMING).toContain(`jobs ${payload}`);
+      }
+      await client.end();
+    };
+    await cluster.dev('kill', '3', 'proxy');
+    const before = (await entries(1)) + (await entries(2));
+    // Either donor then has groups of its own, and groups that it has replayed.
+    await Promise.all(Array.from({ length: clients }, (_, i) => write(1 + (i % 2))));
+    expect((await entries(1)) + (await entries(2)) - before).toBeLessThan(clients * rounds);
+    await cluster.dev('start', '3');
+    await cluster.ready();
+    await nodes[0].query(`NOTIFY jobs, 'end'`);
+    await waitFor('the last notification', () => [log, received[1]].every((one) => one.includes('jobs end')));
+    await behind.end();
+    expect(log).toHaveLength(1.5 * clients * rounds + 1);
+    expect(received.slice(0, 2)).toEqual([log, log]);
+    for (const [payload = '', sender] of senders)
+      if (/^\d/.test(payload)) expect(payload.includes(` ${sender} `)).toBe(payload.startsWith('1'));
   });
 
   it('reach those who listen on a node that comes back', async () => {

@@ -7,6 +7,9 @@ import type { LogCommand } from './types.ts';
  */
 export const PROTOCOL_VERSION = 14;
 
+/** The first version in which a group may contain notifications (replication/apply/replayed-notifications.ts). */
+export const GROUPED_NOTIFICATIONS_SINCE = 14;
+
 /**
  * The first version in which text may contain escapes for bytes that have no equivalent in UTF-8
  * (postgres/encoding/codec.ts).

@@ -374,7 +374,7 @@ export class ApplySession {
         ddl: (content, ordinal) => this.#options.statements.ddl(gid, content, ordinal),
         nestedDdl: (body, ordinal) => this.#options.statements.nestedDdl(gid, body, ordinal),
         sequences: (content) => this.#options.statements.sequences(gid, content, !mode.isDecided),
-        notifies: (content) => this.#options.notifications.addReplayed(gid, content),
+        notifies: (transactions) => this.#options.notifications.addReplayed(gid, transactions),
         schemaChanged: () => this.#options.onDdl(gid),
         rolesChanged: () => this.#options.onRoles(gid),
       },

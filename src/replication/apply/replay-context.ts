@@ -29,8 +29,8 @@ export interface ReplayContext {
   readonly nestedDdl: (body: Buffer, ordinal: number) => ReplayedDdl & { readonly message: Buffer };
   /** Verifies the signature of a message about sequences, and returns the statements to run. */
   readonly sequences: (content: Buffer) => readonly string[];
-  /** Receives a notification that must be delivered when the transaction commits. */
-  readonly notifies: (content: Buffer) => void;
+  /** Receives the notifications to deliver at commit, as one set for each transaction of a group. */
+  readonly notifies: (transactions: readonly Set<string>[]) => void;
   /** Called when the transaction has changed the schema. */
   readonly schemaChanged: () => void;
   /** Called when the transaction may have changed roles. */

@@ -1,6 +1,7 @@
 import { isUtf8 } from 'node:buffer';
 import { unverifiedOrdinal } from '../../catalog/ddl-message.ts';
 import { CRON_JOBS } from '../../catalog/sql/constants.ts';
+import { CHECKSUM_RECORD } from '../../commit/checksum.ts';
 import {
   CHECKED_PREFIX,
   DDL_PREFIX,
@@ -32,6 +33,7 @@ import { mayChangeRoles } from '../decode/role-statements.ts';
 import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../decode/transaction-records.ts';
 import type { ReplayRole } from './role.ts';
 import type { ReplayMode, ReplayContext, ReplayedDdl } from './replay-context.ts';
+import { copyToWal, ReplayedNotifications } from './replayed-notifications.ts';
 import { RowChanges } from './row-changes.ts';
 import { SchemaNames } from './schema-names.ts';
 import { SentRows } from './sent-rows.ts';
@@ -83,6 +85,7 @@ export class TransactionReplay {
   readonly #schemas = new SchemaNames();
   readonly #scripts: ExtensionScripts;
   readonly #sent = new SentRows();
+  readonly #notifications = new ReplayedNotifications();
   readonly #views: FilledViews;
   readonly #refill: Refill;
   #nextOrdinal = 0;
@@ -128,6 +131,9 @@ export class TransactionReplay {
         return this.#truncate(bytes);
       case Message.message:
         return this.#onMessage(bytes);
+      case CHECKSUM_RECORD:
+        this.#notifications.endTransaction();
+        return undefined;
       case STATEMENT_RECORD:
         this.changes.flush();
         this.#checkDeferred();
@@ -369,10 +375,14 @@ export class TransactionReplay {
   #onMessage(bytes: Buffer): Promise<void> | undefined {
     const { prefix, content } = readLogicalMessage(bytes);
     if (prefix === DIGEST_PREFIX) this.#digest = asBytea(content);
-    if (prefix === GID_PREFIX) this.changes.deletes.endTransaction();
-    if (prefix === GID_PREFIX || prefix === DIGEST_PREFIX) return undefined;
-    // A notification does not flush the batches. A trigger may notify after every row, which would defeat batching.
-    if (prefix !== NOTIFY_PREFIX) this.changes.flush();
+    if (prefix === GID_PREFIX) {
+      this.changes.deletes.endTransaction();
+      this.#notifications.setGid(content);
+    }
+    if (prefix === NOTIFY_PREFIX) this.#notifications.add(content);
+    // These messages do not flush the batches. A trigger may notify after every row, which would defeat batching.
+    if (prefix === GID_PREFIX || prefix === DIGEST_PREFIX || prefix === NOTIFY_PREFIX) return undefined;
+    this.changes.flush();
     if (prefix === ROWS_PREFIX) {
       this.#sent.message(content);
       return undefined;
@@ -384,7 +394,6 @@ export class TransactionReplay {
     }
     if (prefix === SEQUENCES_PREFIX) for (const sql of this.#context.sequences(content)) this.#role.asProxy.once(sql);
     if (prefix === SESSION_PREFIX) this.#role.nextSession();
-    if (prefix === NOTIFY_PREFIX) this.#context.notifies(content);
     if (prefix === UNCHECKED_PREFIX) this.#checks.dropUnconfirmed();
     if (prefix === MAY_SKIP_PREFIX) this.#allowsOrphans = true;
     if (prefix === CHECKED_PREFIX) this.#checks.confirm();
@@ -470,10 +479,21 @@ export class TransactionReplay {
     waived.close();
     if (this.#changesCronJobs) role.asProxy.once(RELOAD_CRON_JOBS);
     if (this.#digest !== undefined && !this.#isDecided) role.asProxy.once(COMPARE_DIGEST, [this.#digest]);
+    const notifications = this.#notifications.finish(names);
+    if (notifications.length > 0) await this.#notify(notifications);
     role.asProxy.prepared({ key: 'emit', sql: EMIT, parameters: [Buffer.from(GID_PREFIX), Buffer.from(names)] });
     // After a mismatch, the caller sends ROLLBACK. Drain the pipeline first, or its remaining statements would run
     // outside the transaction.
     if (this.changes.rowCountMismatch !== undefined) await this.#settled();
+  }
+
+  async #notify(transactions: readonly Set<string>[]): Promise<void> {
+    const { pipeline, notifies } = this.#context;
+    notifies(transactions);
+    for (const statement of copyToWal(transactions)) {
+      this.#role.asProxy.prepared(statement);
+      if (pipeline.full) await pipeline.room();
+    }
   }
 
   /**

@@ -102,7 +102,7 @@ describe('the changes of a transaction', () => {
 
   it('are classified even if they are damaged', async () => {
     await holds(damaged(records), (bytes) => {
-      refusedProperly(() => isUngroupable(bytes));
+      refusedProperly(() => isUngroupable(bytes, 14));
       refusedProperly(() => sessionsOf(bytes));
     });
   });

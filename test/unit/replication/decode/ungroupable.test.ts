@@ -21,7 +21,12 @@ it.each([
   ['changes the schema', [m.logical('pgmm:ddl', 'x'), ...rows], true],
   ['says something of sequences', [...rows, m.logical('pgmm:sequences', 'x')], true],
 ])('a transaction that %s goes alone: %s', (_what, messages, expected) => {
-  expect(isUngroupable(records(...messages))).toBe(expected);
+  expect(isUngroupable(records(...messages), 14)).toBe(expected);
+});
+
+it('a transaction that notifies goes alone until the cluster has protocol version 14', () => {
+  const notifying = records(m.logical('pgmm:notify', 'c\0x'), ...rows);
+  expect([13, 14].map((version) => isUngroupable(notifying, version))).toEqual([true, false]);
 });
 
 const locked: RowLocks = { schema: 's', table: 't', columns: ['id'], byKey: true, mode: 'UPDATE', rows: [[null]] };
