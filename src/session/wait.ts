@@ -272,7 +272,8 @@ export function* readLockTimeout(context: Context, style: Style): Coroutine<numb
   return toMilliseconds(shown.rows.at(0)?.[0]) || Infinity;
 }
 
-function toMilliseconds(shown: string | null | undefined): number {
+/** Converts the value of a setting as SHOW returns it, such as `2min`. */
+export function toMilliseconds(shown: string | null | undefined): number {
   const [, number = '0', unit = ''] = /^(\d+)(\w*)$/.exec(shown ?? '') ?? [];
   return Number(number) * (MILLISECONDS[unit] ?? 1);
 }

@@ -387,19 +387,15 @@ function replaceCalls(
  * Returns a query that evaluates the keys of a statement's advisory locks. Its columns are:
  *
  * - the key of each call, as one bigint or two integers;
- * - idle_in_transaction_session_timeout, as text;
- * - lock_timeout, statement_timeout and deadlock_timeout, in milliseconds;
+ * - idle_in_transaction_session_timeout, lock_timeout, statement_timeout and deadlock_timeout, with their units;
  * - the backend's process ID.
  */
 export function keysSql({ calls }: LockStatement): string {
   const keys = calls.flatMap(({ key }) =>
     key.map((sql) => `(${sql})::pg_catalog.${key.length === 1 ? 'int8' : 'int4'}`),
   );
-  const timeouts = ['lock_timeout', 'statement_timeout', 'deadlock_timeout'].map(
-    (name) =>
-      `pg_catalog.date_part('epoch', pg_catalog.current_setting('${name}')::pg_catalog.interval) ` +
-      'OPERATOR(pg_catalog.*) 1000',
+  const timeouts = ['idle_in_transaction_session', 'lock', 'statement', 'deadlock'].map(
+    (name) => `pg_catalog.current_setting('${name}_timeout')`,
   );
-  const idle = `pg_catalog.current_setting('idle_in_transaction_session_timeout')`;
-  return `SELECT ${[...keys, idle, ...timeouts, 'pg_catalog.pg_backend_pid()'].join(', ')}`;
+  return `SELECT ${[...keys, ...timeouts, 'pg_catalog.pg_backend_pid()'].join(', ')}`;
 }

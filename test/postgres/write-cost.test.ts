@@ -91,6 +91,28 @@ describe('what a write costs', () => {
     for (const peer of peers) expect(peer).toEqual(close({ ...check, ...replay, ...logicalMessage, ...commit }));
   });
 
+  it.each([
+    ['transaction-level locks', 'SELECT pg_advisory_xact_lock(1), pg_advisory_xact_lock_shared(2)', true],
+    ['locks of both levels', 'SELECT pg_advisory_lock(1), pg_advisory_xact_lock(2)', false],
+    ['one key at both levels', 'SELECT pg_advisory_xact_lock(1); SELECT pg_advisory_lock(1)', false],
+    [
+      'a lock that a DO block takes again',
+      `SAVEPOINT s; SELECT pg_advisory_xact_lock(1); ROLLBACK TO s; DO 'BEGIN PERFORM pg_advisory_lock(1); END'`,
+      false,
+    ],
+  ])('is a query of pg_locks only if an advisory lock may outlast it, with %s', async (_what, sql, isReleased) => {
+    const { postgresLog } = new PlaygroundDirectory(cluster.dir).node(1);
+    const queries = (): number => readFileSync(postgresLog, 'utf8').match(/^\[app\].*pg_locks/gm)?.length ?? 0;
+    const client = new pg.Client({ connectionString: cluster.node(1).uri, application_name: 'app' });
+    await client.connect();
+    const before = queries();
+    for (const statement of ['BEGIN', sql, updates(1)[0], 'COMMIT']) await client.query(statement);
+    expect(queries() === before).toBe(isReleased);
+    const free = 'SELECT pg_try_advisory_xact_lock(1) AS first, pg_try_advisory_xact_lock(2) AS second';
+    expect(await on(2, free)).toEqual([{ first: isReleased, second: true }]);
+    await client.end();
+  });
+
   /**
    * Counts the announcements, votes and proposals of all nodes. Raft messages are omitted, as heartbeats depend on
    * time.

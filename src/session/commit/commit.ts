@@ -118,7 +118,12 @@ function* commitWrite(context: Context, style: Style, written: Written): Corouti
   else if (showsRow(outcome.error)) outcome = { ...outcome, error: yield* redactDetail(context, style, outcome.error) };
   context.hooks.count(outcome.type);
   if (outcome.type === 'unknown' && isOnCommitDue(context)) yield* terminateBeforeOnCommit(context, outcome.error);
+  const hasEndedAllLocks =
+    context.advisoryIfUsed?.allEndWithTransaction === true &&
+    written.advisoryLocks === undefined &&
+    outcome.type === 'committed';
   context.resetTransaction();
+  if (hasEndedAllLocks) context.transaction.advisory.beginWithoutLocks();
   return outcome.type === 'committed' ? undefined : errorResponse(outcome.error);
 }
 

@@ -38,6 +38,8 @@ export class SessionLocks {
   readonly #held = new Map<string, HeldLock>();
   /** For each held key, whether it was first locked at transaction level (true) or at session level (false). */
   readonly #levels = new Map<string, boolean>();
+  /** The held locks that statements of the current transaction have named, and acquired at transaction level only. */
+  readonly #transactional = new Set<string>();
   readonly #open: () => LockSession | undefined;
   #session: LockSession | undefined;
   /** Tracks the current statement or transaction, if it may take locks that its text does not show (unforeseen.ts). */
@@ -68,6 +70,11 @@ export class SessionLocks {
     return this.any && this.#untilEnd;
   }
 
+  /** Whether the end of the transaction certainly releases all locks, provided that no function has taken any. */
+  get allEndWithTransaction(): boolean {
+    return this.any && !this.dirty && this.#transactional.size === this.#held.size;
+  }
+
   /** False if the cluster may have granted this session's locks to other sessions. */
   get areLocksValid(): boolean {
     return this.#held.size === 0 || this.#session?.areLocksValid === true;
@@ -82,6 +89,7 @@ export class SessionLocks {
    * session level and transaction level.
    */
   mixesLevels(key: string, transaction: boolean): boolean {
+    if (!transaction) this.#transactional.clear();
     const isHeld = (one: string): boolean => this.#held.has(nameOf(one, true)) || this.#held.has(nameOf(one, false));
     if (isHeld(key)) return this.#levels.get(key) === !transaction;
     if (this.#levels.size > 2 * this.#held.size)
@@ -100,6 +108,7 @@ export class SessionLocks {
   track(options: Omit<UnforeseenOptions, 'granted'>): void {
     this.#session ??= this.#open();
     this.#undone = this.#isConfirmed = false;
+    this.#transactional.clear();
     this.#unforeseen = this.#session?.unforeseen({
       ...options,
       granted: (lock) => {
@@ -164,13 +173,19 @@ export class SessionLocks {
     return undone;
   }
 
-  granted(lock: HeldLock): void {
-    this.#held.set(nameOf(lock.key, lock.shared), lock);
+  /** Records a grant. `isTransactional` is true if a statement is about to take the lock at transaction level. */
+  granted(lock: HeldLock, isTransactional = false): void {
+    const name = nameOf(lock.key, lock.shared);
+    this.#held.set(name, lock);
+    if (isTransactional) this.#transactional.add(name);
   }
 
   /** Releases locks in the cluster. Returns the wait for the release, or undefined if there is nothing to release. */
   release(locks: readonly HeldLock[], wake: () => void): LockWait | undefined {
-    for (const { key, shared } of locks) this.#held.delete(nameOf(key, shared));
+    for (const { key, shared } of locks) {
+      this.#held.delete(nameOf(key, shared));
+      this.#transactional.delete(nameOf(key, shared));
+    }
     if (locks.length === 0) return undefined;
     return this.#session?.release(
       locks.map(({ key, shared }) => [key, shared]),
@@ -201,6 +216,7 @@ export class SessionLocks {
   transactionEnded(): void {
     if (!this.#untilEnd) return;
     this.#untilEnd = false;
+    this.#transactional.clear();
     this.dirty = true;
   }
 

@@ -14,7 +14,7 @@ import type { HeldLock } from '../../../ports/locks.ts';
 import { failureOf } from '../../commit/rollback.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 import { beginUnforeseen, unlockDisowned } from './unforeseen.ts';
-import { waitFor } from '../../wait.ts';
+import { toMilliseconds, waitFor } from '../../wait.ts';
 
 /** The indexes of the statement's pg_try_advisory_* calls that the cluster has denied, or an ErrorResponse. */
 export type Taken = { readonly denied: ReadonlySet<number> } | { readonly error: Buffer };
@@ -57,7 +57,8 @@ export function* takeLocks(context: Context, locks: LockStatement, query: Inject
     };
   const refusal = locks.calls.some(isTaking) ? context.commits.refusal() : undefined;
   if (refusal !== undefined) return { error: errorResponse(notMember(refusal)) };
-  const [lockTimeout, statementTimeout, deadlockTimeout, backend] = row.slice(-4).map(Number);
+  const [lockTimeout, statementTimeout, deadlockTimeout] = row.slice(-4, -1).map(toMilliseconds);
+  const backend = Number(row.at(-1));
   const idleTimeout = row.at(-5) ?? '0';
   const limits = { lockTimeout, statementTimeout, deadlockTimeout, backend, idleTimeout };
   const denied = new Set<number>();
@@ -83,7 +84,7 @@ const isTaking = ({ effect }: LockCall): boolean => effect === 'lock' || effect 
 function* take(
   context: Context,
   lock: { readonly key: string; readonly shared: boolean },
-  { effect }: LockCall,
+  { effect, transaction }: LockCall,
   { idleTimeout, ...limits }: Omit<AcquireOptions, 'wait'> & { readonly idleTimeout: string },
 ): Coroutine<'denied' | PgError | undefined> {
   const { advisory } = context;
@@ -104,7 +105,7 @@ function* take(
     return conflict;
   }
   if (wait.result === 'granted') {
-    advisory.granted(lock);
+    advisory.granted(lock, transaction);
     // The statement may fail before it takes the lock in PostgreSQL, so check pg_locks afterwards.
     advisory.dirty = true;
     return undefined;
@@ -146,15 +147,12 @@ export function* reconcileLocks(context: Context, style: Style): Coroutine {
   yield* settled(context);
   if (context.link.status === 'E') return;
   yield* unlockDisowned(context, style);
-  const query = context.injectFixed(style, HELD_SQL);
-  yield* answered(query);
+  const held = yield* backendLocks(context, style);
   advisory.dirty = false;
-  // The query can fail, for example because of statement_timeout.
-  if (query.failed !== undefined) {
+  if (held === undefined) {
     advisory.postpone();
     return;
   }
-  const held = heldLocks(query.rows.at(0)?.[0] ?? null);
   const isHeld = (lock: { key: string; shared: boolean }): boolean =>
     held.some(({ key, shared }) => key === lock.key && shared === lock.shared);
   // A failed statement can leave session-level locks behind that the cluster has not granted yet.
@@ -165,6 +163,16 @@ export function* reconcileLocks(context: Context, style: Style): Coroutine {
   );
   if (release !== undefined)
     yield* waitFor(context, 'advisory settlement', { isOver: () => release.result !== undefined });
+}
+
+/** Returns the backend's locks, or undefined if their query fails, for example because of statement_timeout. */
+function* backendLocks(context: Context, style: Style): Coroutine<readonly HeldLock[] | undefined> {
+  const { transaction } = context;
+  // Avoid pg_locks if possible, because it copies the locks of all sessions.
+  if (transaction.advisory.beganWithoutLocks && !transaction.hasRun && !context.advisory.isTracking) return [];
+  const query = context.injectFixed(style, HELD_SQL);
+  yield* answered(query);
+  return query.failed === undefined ? heldLocks(query.rows.at(0)?.[0] ?? null) : undefined;
 }
 
 function* confirmOrUnlock(context: Context, style: Style, lock: HeldLock): Coroutine {

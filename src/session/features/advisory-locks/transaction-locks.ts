@@ -2,6 +2,7 @@
 export class TransactionLocks {
   #mixesLocks = false;
   #definesLocks = false;
+  #beganWithoutLocks = false;
   #releasing: Set<string> | undefined;
   #uncheckedCalls: Set<string> | undefined;
 
@@ -18,6 +19,15 @@ export class TransactionLocks {
   /** The names of the routines, defined in this transaction, that both take and release a session-level lock. */
   get releasing(): ReadonlySet<string> | undefined {
     return this.#releasing;
+  }
+
+  /** True if the previous transaction is known to have left the backend without advisory locks. */
+  get beganWithoutLocks(): boolean {
+    return this.#beganWithoutLocks;
+  }
+
+  beginWithoutLocks(): void {
+    this.#beganWithoutLocks = true;
   }
 
   lockedAtBothLevels(): void {
