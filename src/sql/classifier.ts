@@ -38,6 +38,8 @@ export type Classified =
 
 const STANDARD: LexicalSettings = { encoding: 'UTF8', standardStrings: true };
 
+const NO_NAMES: ReadonlySet<number> = new Set();
+
 const THREAD = new BackgroundThread();
 let count = 0;
 
@@ -124,17 +126,20 @@ export class Classifier {
 
   /**
    * Returns a hash of each word in a query text, or undefined if the text is too long or the lexer alone cannot
-   * classify it.
+   * classify it. If the parser has found that the text only takes advisory locks with known keys (`isLock`), the lexer
+   * continues after those calls.
    */
   words(
     bytes: Buffer,
     start: number,
     end: number,
     { encoding, standardStrings }: LexicalSettings,
+    isLock = false,
   ): WordHashes | undefined {
     if (end - start > MAX_EXAMINED || !standardStrings || !isAsciiSafe(encoding)) return undefined;
     const words: number[] = [];
-    return examine(bytes, start, end, this.#names(), words) === 'parse' ? undefined : words;
+    const names = isLock ? { ...this.#names(), needsParser: NO_NAMES } : this.#names();
+    return examine(bytes, start, end, names, words) === 'parse' ? undefined : words;
   }
 
   /**

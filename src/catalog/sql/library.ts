@@ -73,6 +73,7 @@ const FILES: readonly string[] = [
   'commit/unseen-changes.sql',
   'transactions/unprepared.sql',
   'commit/probe.sql',
+  'commit/savepoints.sql',
   'ddl/refresh.sql',
   'ddl/move-all.sql',
   'jobs/jobs.sql',

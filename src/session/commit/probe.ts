@@ -76,7 +76,8 @@ export const sendProbeAhead = (context: Context, style: Style): Probe | undefine
 
 function needsFullProbe(context: Context): boolean {
   const { transaction } = context;
-  if (transaction.isMarked('savepoints') || transaction.isMarked('may skip checks')) return true;
+  if (transaction.isMarked('savepoints') && context.backend.temporary.any) return true;
+  if (transaction.isMarked('may skip checks')) return true;
   if (transaction.schema.sharedRows !== undefined) return true;
   const { dependsOnSession, defersTriggers } = context.classifier;
   return mayHoldHiddenLocks(context) || dependsOnSession !== undefined || defersTriggers !== false;
@@ -98,19 +99,22 @@ const writer = new FrontendWriter();
 
 /**
  * Sends the probe as one call of multimaster.probe(). A backend's first call is a SELECT, which also fetches the
- * function's OID. Later calls use that OID in a FunctionCall message, which PostgreSQL neither parses nor plans.
+ * function's OID. Later calls use that OID in a FunctionCall message, which PostgreSQL neither parses nor plans. A
+ * transaction with savepoints calls a wrapper of the function, always in a SELECT.
  */
 function sendShortProbe(context: Context, style: Style): Probe {
   const { backend, link, transaction } = context;
   const gid = context.ensureGid();
   const checksSequences = String(context.ddl.sequences !== undefined);
   const sequences = isFastPath(context) ? transaction.fastPath.relyOn() : null;
-  if (context.gate === undefined && backend.probeOid !== undefined)
+  const hasSavepoints = transaction.isMarked('savepoints');
+  if (context.gate === undefined && !hasSavepoints && backend.probeOid !== undefined)
     return link.add(new CallSegment(), writer.functionCall(backend.probeOid, [gid, checksSequences, sequences]).take());
   const array = sequences === null ? 'NULL' : literal(sequences);
-  const call = `SELECT multimaster.probe(${literal(gid)}, ${checksSequences}, ${array})`;
+  const name = hasSavepoints ? 'probe_with_savepoints' : 'probe';
+  const call = `SELECT multimaster.${name}(${literal(gid)}, ${checksSequences}, ${array})`;
   // A stored procedure that waits at a gate can run SQL statements, but not a FunctionCall.
-  if (context.gate !== undefined) return context.inject(style, call);
+  if (context.gate !== undefined || hasSavepoints) return context.inject(style, call);
   const sql = `${call}, 'multimaster.probe'::pg_catalog.regproc::pg_catalog.oid`;
   return link.add(new OidSegment(backend), statement(style, sql));
 }

@@ -1,6 +1,7 @@
 import { Needle } from '../../runtime/needle.ts';
-import { changesReads, isBeginOrCommit, isSetting, serializesOf } from '../../sql/kinds.ts';
+import { changesReads, isBeginOrCommit, isSetting, rewriteOf, serializesOf } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
+import type { WordHashes } from '../../sql/side-effects.ts';
 import type { Context } from '../context.ts';
 import type { Classification, Classified } from './classify.ts';
 import { recordReadOnly } from '../features/lease.ts';
@@ -35,12 +36,33 @@ export function recordDefaultLevel(context: Context, kind: StatementKind): void 
   if (serializesOf(kind) === 'session') context.modes.serializableRequested();
 }
 
+/**
+ * Returns the words of a statement that side-effect analysis must check, or undefined if the statement rules out the
+ * fast path. BEGIN, COMMIT, savepoints and NOTIFY run no user code, whatever names they contain.
+ */
+export function statementWords(
+  { classifier, link }: Context,
+  kind: StatementKind | undefined,
+  bytes: Buffer,
+  start: number,
+  end: number,
+): WordHashes | undefined {
+  if (kind !== undefined && (isBeginOrCommit(kind) || kind.type === 'savepoint' || rewriteOf(kind)?.tag === 'NOTIFY'))
+    return [];
+  return classifier.words(bytes, start, end, link, kind?.type === 'lock');
+}
+
 /** Records that the current Query is about to run in the open transaction block. */
 export function recordInBlock(context: Context, query: Classified): void {
   const { bytes, start, end } = context.stream;
   const sets = query.type === 'local' && isSetting(query.statement.kind);
-  const isControl = query.type === 'single' && isBeginOrCommit(query.statement.kind);
-  const words = isControl ? [] : context.classifier.words(bytes, start + 5, end - 1, context.link);
+  const words = statementWords(
+    context,
+    query.type === 'single' ? query.statement.kind : undefined,
+    bytes,
+    start + 5,
+    end - 1,
+  );
   if (sets) recordReadOnly(context, bytes.toString('latin1', start + 5, end - 1));
   context.willRun(mayLock(query), sets, words);
 }

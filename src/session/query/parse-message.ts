@@ -10,11 +10,11 @@ import { mayHaveAlias, UNKNOWN, type Prepared } from '../backend/statements.ts';
 import { readParse } from '../../wire/frontend-fields.ts';
 import type { ParseFields } from '../../wire/frontend-fields.ts';
 import { withDenials } from '../../sql/advisory.ts';
-import { changesReads, rewriteOf, isBeginOrCommit, isCommitOrPrepare, mayCommit } from '../../sql/kinds.ts';
+import { changesReads, rewriteOf, isCommitOrPrepare, mayCommit } from '../../sql/kinds.ts';
 import { sequenceTargets } from '../../sql/sequence-targets.ts';
 import { checksOf } from '../backend/replication-role.ts';
 import { classifyLater } from './classify-later.ts';
-import { recordText } from './effects.ts';
+import { recordText, statementWords } from './effects.ts';
 import { asksProxy } from './find-questions.ts';
 
 export interface RegisteredParse {
@@ -76,7 +76,7 @@ function register(
     locks,
     source: kind.type === 'write' || kind.type === 'locking' || locks ? sourceOf(bytes, fields, end) : undefined,
     readText: kind.type === 'read' ? copyIfNamed(name, bytes.subarray(textStart, textEnd)) : undefined,
-    words: isBeginOrCommit(kind) ? [] : context.classifier.words(bytes, textStart, textEnd, context.link),
+    words: statementWords(context, kind, bytes, textStart, textEnd),
     targets: sequenceTargets(kind, bytes, textStart, textEnd),
     asksProxy: asksProxy(bytes, textStart, textEnd),
     asksPrepared: asksPrepared(bytes, textStart, textEnd),

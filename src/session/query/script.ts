@@ -14,6 +14,7 @@ import {
   takesSnapshot,
 } from '../../sql/kinds.ts';
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
+import type { WordHashes } from '../../sql/side-effects.ts';
 import { errorResponse, textRow } from '../../wire/backend-messages.ts';
 import { maySkipChecks } from '../backend/replication-role.ts';
 import { beginsSerializable, refused, settled } from '../context.ts';
@@ -29,6 +30,7 @@ import { examineCall, runCall } from '../features/call.ts';
 import { commitImplicit } from '../commit/explicit.ts';
 import { rollBack, takeOwnFailure } from '../commit/rollback.ts';
 import { exclusive } from '../features/exclusive.ts';
+import { statementWords } from './effects.ts';
 import { failTransaction } from './fail.ts';
 import { keepListening } from '../features/listening.ts';
 import { awaitReadLevel } from '../features/reads.ts';
@@ -255,6 +257,10 @@ export class Script {
     return this.#text.subarray(start, end);
   }
 
+  #words({ kind, start, end }: Part): WordHashes | undefined {
+    return statementWords(this.#context, kind, this.#text, start, end);
+  }
+
   #sqlToRun(part: Part): Buffer {
     const rewrite = rewriteOf(part.kind);
     return rewrite === undefined ? this.#sql(part) : this.#context.encode(rewrite.sql);
@@ -270,7 +276,7 @@ export class Script {
     this.#ensureBlock();
     if (switchesChecks(part.kind)) reportBeforeChange(this.#context, this.#sql(part));
     else if (maySkipChecks(this.#sql(part))) recordSkippedChecks(this.#context);
-    this.#context.willRun(part.locks, part.onlySets);
+    this.#context.willRun(part.locks, part.onlySets, this.#words(part));
     recordCalls(this.#context, part.kind, this.#sql(part));
     if (part.onlySets) recordReadOnly(this.#context, this.#sql(part).toString('latin1'));
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.takeConflictPriority();
@@ -286,7 +292,7 @@ export class Script {
   *#lock(part: Part, statement: LockStatement): Coroutine {
     const context = this.#context;
     this.#ensureBlock();
-    context.willRun(part.locks);
+    context.willRun(part.locks, false, this.#words(part));
     yield* this.#block.lock(statement, {
       forward: () => this.#forward(this.#segment(part), this.#sql(part)),
       queryKeys: () => queryKeys(context, 'simple', statement),

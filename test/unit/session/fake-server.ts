@@ -260,6 +260,8 @@ export class FakeServer {
     if (sql.includes('multimaster.read_level')) return [READ_SETTINGS, commandComplete('SELECT 1')];
     const written = field(this.#wrote ? 'on' : '');
     if (sql === WRITTEN_CALL) return [message('V', written)];
+    if (sql.includes('multimaster.probe_with_savepoints('))
+      return [message('D', Buffer.from([0, 1]), written), commandComplete('SELECT 1')];
     if (sql.includes('multimaster.probe('))
       return [message('D', Buffer.from([0, 2]), written, field(String(WRITTEN_OID))), commandComplete('SELECT 1')];
     if (!sql.includes('if_assigned')) {
