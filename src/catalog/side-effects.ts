@@ -25,6 +25,9 @@ WITH RECURSIVE function AS (
   SELECT p.oid, p.proname, l.lanname NOT IN ('c', 'internal') AS is_interpreted
   FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = p.prolang
   WHERE CASE
+    -- Advisory locks and notifications change no data. The proxy's pg_notify() only writes a logical message.
+    WHEN p.pronamespace = 11 AND (p.proname = 'pg_notify' OR p.oid < 16384 AND p.proname ~ '^pg_(try_)?advisory_')
+      THEN false
     -- The XML export functions are declared stable, but they read views, which can call any function.
     WHEN p.oid < 16384 THEN (p.provolatile = 'v' OR p.proname ~ '_to_xml') AND p.proname <> ALL ('{${HARMLESS}}')
     -- Regardless of its declared volatility, a user-defined function may call a function that writes.
