@@ -75,6 +75,25 @@ describe('fast-path transactions', () => {
   });
 
   it.each([
+    ['savepoints', ['SAVEPOINT files', 'ROLLBACK TO files', 'RELEASE files', 'SAVEPOINT open']],
+    ['NOTIFY', [`NOTIFY blanks, 'x'`]],
+    ['pg_notify()', [`SELECT pg_notify('c', n::text) FROM other`]],
+    ['an advisory lock', [`SELECT pg_advisory_xact_lock(hashtext('x'))`, 'SELECT pg_try_advisory_xact_lock(1, 2)']],
+  ])('include blocks with %s, in either protocol and in one Query', async (what, statements) => {
+    const block = ['BEGIN', ...statements, 'UPDATE other SET n = 2', 'COMMIT'];
+    const work = async (): Promise<void> => {
+      await run(...block, block.join('; '));
+      for (const [i, text] of block.entries()) await nodes[0].query({ text, name: `${what} ${i}` });
+    };
+    // The lexer cannot classify two adjacent writes of one Query.
+    expect(await fastPathCountDuring(1, work), TIMING).toBe(what === 'pg_notify()' ? 2 : 3);
+  });
+
+  it.each([
+    ['a call after an advisory lock', ['BEGIN', 'SELECT pg_advisory_xact_lock(1), lo_create(0)', 'COMMIT']],
+    ['the payload of a notification', [`SELECT pg_notify('c', lo_create(0)::text)`]],
+    ['a call after NOTIFY', ['NOTIFY c; SELECT lo_create(0)']],
+    ['a call in a savepoint', ['BEGIN', 'SAVEPOINT s', 'SELECT lo_create(0)', 'COMMIT']],
     ['a call', ['UPDATE other SET n = lo_create(0)']],
     ['a default', ['INSERT INTO blanks DEFAULT VALUES']],
     ['one statement of a block', ['BEGIN', 'SELECT lo_create(0)', 'UPDATE other SET n = 3', 'COMMIT']],
