@@ -36,14 +36,19 @@ export class SequenceMessages {
     return signed(this.#secret, 'sequences', JSON.stringify({ gid, claims: ALLOCATIONS.parse(JSON.parse(claims)) }));
   }
 
-  /** Returns the statements that replay the message, or undefined if it was not signed for this gid. */
-  replay(content: Buffer, gid: string, mayRefuse = false): string[] | undefined {
+  /**
+   * Returns the statements that replay the message, and the names of its sequences. Returns undefined if the message
+   * was not signed for this gid.
+   */
+  replay(content: Buffer, gid: string, mayRefuse = false): { statements: string[]; sequences: string[] } | undefined {
     const body = verified(this.#secret, 'sequences', content);
     if (body === undefined) return undefined;
     const message = JSON.parse(body) as { gid: string; claims: Allocations };
-    return message.gid === gid
-      ? message.claims.flatMap((allocation) => replayStatements(allocation, mayRefuse))
-      : undefined;
+    if (message.gid !== gid) return undefined;
+    return {
+      statements: message.claims.flatMap((allocation) => replayStatements(allocation, mayRefuse)),
+      sequences: message.claims.map(({ sequence }) => sequence),
+    };
   }
 }
 

@@ -37,7 +37,7 @@ export interface LocalDataOptions {
   /** Makes the job runner of a database check for work. */
   readonly checkJobs: (database: string) => void;
   /** Called when the sequence blocks of a database may have changed. */
-  readonly checkSequences: (database: string) => void;
+  readonly checkSequences: (database: string, sequences?: readonly string[]) => void;
   readonly catchUp: CatchUp;
   readonly history: HistoryClient;
   readonly cloneClient: CloneReceiver;
@@ -214,8 +214,8 @@ export class LocalData implements ReplicaEvents {
     this.#options.checkJobs(database);
   }
 
-  sequencesChanged(database: string): void {
-    this.#options.checkSequences(database);
+  sequencesChanged(database: string, sequences?: readonly string[]): void {
+    this.#options.checkSequences(database, sequences);
   }
 
   memberCommitted(gid: Gid): void {

@@ -264,6 +264,7 @@ export class Proxy {
       objects: this.#databases,
       log,
       databases: () => this.#replica.databases,
+      safety: (database) => this.#replica.lastKnown(database)?.safety,
       supportsBlocks: () => this.#node.core.logState.version >= SEQUENCE_BLOCKS_SINCE,
       carry: (gid, claims) => new SequenceMessages(config.cluster.secret).encode(gid, claims),
       connect: (database) => connect(config, this.#databases.nameOf(database), `${APPLICATION_NAME} sequences`),
@@ -275,6 +276,7 @@ export class Proxy {
       isAvailable: () => config.sequences.ordered && node.core.logState.version >= HANDOVERS_SINCE,
       isMember: (id) => node.core.logState.members.has(id),
       send: (to, message) => this.#links.send(to, message),
+      safety: (database) => this.#replica.lastKnown(database)?.safety,
       editionChanged: () => this.#workers?.changed(),
     });
     this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs: this.#jobs, sequences: this.#sequences });
@@ -385,7 +387,7 @@ export class Proxy {
       replica: () => this.#replica,
       commits: () => this.#commits,
       checkJobs: (database) => this.#jobs.poll(database),
-      checkSequences: (database) => this.#sequenceOrder.changed(database),
+      checkSequences: (database, sequences) => this.#sequenceOrder.changed(database, sequences),
       catchUp: this.#catchUp,
       links: this.#links,
       fetchTimeout: this.#config.member.voteTimeout,

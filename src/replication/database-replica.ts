@@ -118,8 +118,8 @@ export class DatabaseReplica {
   readonly #schema: KnownSchema;
   readonly #jobs: OpenJobs;
   readonly #locks: LockCompletion;
-  /** The replayed transactions that change the allocation of sequence blocks. */
-  readonly #sequenceAllocations = new Set<Gid>();
+  /** The replayed transactions that change the allocation of sequence blocks, with the names of the sequences. */
+  readonly #sequenceAllocations = new Map<Gid, readonly string[]>();
   #rollbackServer: Promise<ServerConnection> | undefined;
   /** The connection that delivers notifications. It is opened when first needed. */
   #notifier: Promise<ServerConnection> | undefined;
@@ -359,7 +359,7 @@ export class DatabaseReplica {
     const statements = new SignedStatements(
       secret,
       (gid, statement) => this.#jobs.onStatement(gid, statement),
-      (gid) => this.#sequenceAllocations.add(gid),
+      (gid, names) => this.#sequenceAllocations.set(gid, names.concat(this.#sequenceAllocations.get(gid) ?? [])),
     );
     await loadParser();
     this.#pool = await ApplyPool.connect({
@@ -569,7 +569,8 @@ export class DatabaseReplica {
   /** Called when the transaction or group and all earlier log entries are committed locally. */
   async onCommitted(gid: Gid, members?: readonly Gid[]): Promise<void> {
     if (this.#jobs.committed(gid)) this.#options.events.jobsChanged(this.key);
-    if (this.#sequenceAllocations.delete(gid)) this.#options.events.sequencesChanged(this.key);
+    const sequences = this.#sequenceAllocations.get(gid);
+    if (this.#sequenceAllocations.delete(gid)) this.#options.events.sequencesChanged(this.key, sequences);
     this.#options.notifications.committed(gid, members);
     this.#notify();
     await this.#schema.committed(gid);

@@ -55,6 +55,6 @@ export interface ReplicaEvents {
   rolledBack(gid: Gid): void;
   /** A transaction from any node has committed an update of this database's job queue. */
   jobsChanged(database: string): void;
-  /** A transaction from another node has committed a change to the allocation of sequence blocks. */
-  sequencesChanged(database: string): void;
+  /** A transaction from another node has committed a change to the blocks of the named sequences, or of any. */
+  sequencesChanged(database: string, sequences?: readonly string[]): void;
 }

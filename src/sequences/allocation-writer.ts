@@ -17,6 +17,17 @@ const ATTEMPTS = 5;
 /** SQLSTATEs of expected errors: conflicts, lock timeouts, a dropped sequence, and loss of the server or cluster. */
 const EXPECTED_ERRORS = /^(?:40|55P03|42P01|57|08|25006)/;
 
+/**
+ * The settings of the writer's connections. The functions that move a sequence switch to replica mode, and every change
+ * of that mode would discard all of the session's plans. The plans must use keys, because they are kept while the
+ * number of sequences grows.
+ */
+export const WRITER_SETTINGS = `SET session_replication_role = replica; SET plan_cache_mode = force_generic_plan;
+  SET enable_seqscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off`;
+
+const EMIT = `SELECT pg_catalog.pg_logical_emit_message(true, '${SEQUENCES_PREFIX}', $1::pg_catalog.bytea),
+  pg_catalog.pg_logical_emit_message(true, '${GID_PREFIX}', $2::pg_catalog.text)`;
+
 const NO_ALLOCATIONS: SequenceAllocations = { toSend: undefined, lost: undefined, due: [], apart: [] };
 
 export interface AllocationWriterOptions {
@@ -111,15 +122,14 @@ export class AllocationWriter {
     { sql, values }: AllocationCall,
   ): Promise<SequenceAllocations> {
     const { commits, carry } = this.#options;
+    let isCommitted = false;
     try {
       await client.ask('BEGIN');
       const { rows } = await client.ask<{ claims: string | null }>(`SELECT ${sql} AS claims`, values);
       const claims = readAllocations(rows[0].claims) ?? NO_ALLOCATIONS;
       if (claims.toSend === undefined) return claims;
       const gid = commits.allocate(database);
-      const emit = 'SELECT pg_catalog.pg_logical_emit_message(true, $1, $2::pg_catalog.bytea)';
-      await client.ask(emit, [SEQUENCES_PREFIX, Buffer.from(carry(gid, claims.toSend))]);
-      await client.ask(emit, [GID_PREFIX, Buffer.from(gid)]);
+      await client.ask({ name: 'emit', text: EMIT, values: [Buffer.from(carry(gid, claims.toSend)), gid] });
       // `prepareAndCommit` can return before the server has replied to PREPARE TRANSACTION. Send its queries through
       // `client.ask`, which runs one query at a time, so that the ROLLBACK below waits for that reply.
       const connection = { query: (text: string) => client.ask(text) };
@@ -127,16 +137,28 @@ export class AllocationWriter {
       // block over may follow at once.
       const error = await prepareAndCommit(connection, commits, gid, database, 'remote_apply');
       if (error !== undefined) throw error;
+      isCommitted = true;
       return claims;
     } finally {
-      await client.ask('ROLLBACK');
+      if (!isCommitted) await client.ask('ROLLBACK');
+    }
+  }
+
+  async #connect(database: string): Promise<ControlClient> {
+    const client = await this.#options.connect(database);
+    try {
+      await client.ask(WRITER_SETTINGS);
+      return client;
+    } catch (error) {
+      await client.end();
+      throw error;
     }
   }
 
   #client(database: string): Promise<ControlClient> {
     const known = this.#clients.get(database);
     if (known !== undefined) return known;
-    const client = this.#options.connect(database);
+    const client = this.#connect(database);
     this.#clients.set(database, client);
     const forget = (): void => {
       if (this.#clients.get(database) === client) this.#clients.delete(database);

@@ -3,6 +3,7 @@ import type { HandoverMessage } from '../cluster/messages.ts';
 import { withTimeout } from '../runtime/deadline.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import { TokenBucket } from '../runtime/token-bucket.ts';
+import type { SafetyNames } from '../sql/names.ts';
 import type { AllocationWriter } from './allocation-writer.ts';
 
 /** Milliseconds that a statement waits for a handover. After that, it uses this node's own sequence block. */
@@ -23,8 +24,13 @@ export interface HandoversOptions {
   readonly writer: Pick<AllocationWriter, 'run' | 'commit' | 'keepOpen'>;
   readonly isMember: (node: NodeId) => boolean;
   readonly send: (to: NodeId, message: HandoverMessage) => void;
-  /** Called before this node hands a sequence block to another node. */
-  readonly beforeHandover: () => void;
+  /** Returns the cached facts about a database's schema. */
+  readonly safety: (database: string) => SafetyNames | undefined;
+  /**
+   * Called before this node hands a sequence block to another node. Returns the latest time at which a statement can
+   * have started that relies on the block.
+   */
+  readonly beforeHandover: () => number;
 }
 
 interface Front {
@@ -34,8 +40,10 @@ interface Front {
   readonly used: boolean;
 }
 
-const FRONTS = `SELECT f.sequence, f.node, b.used FROM multimaster.find_fronts($1) f JOIN multimaster.sequence_block b
-  ON b.sequence = pg_catalog.to_regclass(f.sequence) AND b.node = multimaster.own_node()`;
+export const FRONTS = `SELECT f.sequence, f.node, b.used FROM multimaster.find_fronts($1) f, LATERAL (
+    SELECT used FROM multimaster.sequence_block
+    WHERE sequence = pg_catalog.to_regclass(f.sequence) AND node = multimaster.own_node()
+      AND NOT multimaster.forbids_handovers($2) OFFSET 0) b`;
 
 /**
  * Hands sequence blocks between nodes, so that a later nextval() returns a later value even on another node
@@ -80,9 +88,10 @@ export class Handovers {
     const { writer, isMember } = this.#options;
     const asked = new Set<string>();
     const keyOf = ({ node, sequence }: Front): string => `${node} ${sequence}`;
-    const query = { name: 'fronts', text: FRONTS, values: [target] };
     for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
-      const found = await writer.run(database, (client) => client.ask<Front>(query));
+      const found = await writer.run(database, (client) =>
+        client.ask<Front>({ name: 'fronts', text: FRONTS, values: [target, this.#defersNoTriggers(database)] }),
+      );
       if (found?.rows.length === 0) return true;
       const fronts = (found?.rows ?? []).filter((one) => isMember(one.node) && !asked.has(keyOf(one)));
       for (const front of fronts) asked.add(keyOf(front));
@@ -91,6 +100,12 @@ export class Handovers {
       if (obtained.every(Boolean)) return fronts.length === found?.rows.length;
     }
     return false;
+  }
+
+  /** Whether it is certain that no permanent table of the database has a deferrable trigger. */
+  #defersNoTriggers(database: string): boolean {
+    const safety = this.#options.safety(database);
+    return safety?.defersTriggers === false && safety.changingSince === undefined;
   }
 
   async #obtain(database: string, front: Front): Promise<boolean> {
@@ -131,8 +146,8 @@ export class Handovers {
     await this.#awaited.get(JSON.stringify([database, sequence]));
     writer.keepOpen(database);
     const allocations = await writer.run(database, async (client) => {
-      beforeHandover();
-      await sleep(HEAD_START);
+      const delay = beforeHandover() + HEAD_START - performance.now();
+      if (delay > 0) await sleep(Math.ceil(delay));
       return await writer.commit(client, database, call);
     });
     send(from, { t: 'block-answer', id, isDone: allocations?.toSend !== undefined });

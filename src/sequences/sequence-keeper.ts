@@ -3,6 +3,7 @@ import { isCreated } from '../replication/databases/known-databases.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import { periodically } from '../runtime/periodic.ts';
 import { literal } from '../runtime/sql-text.ts';
+import type { SafetyNames } from '../sql/names.ts';
 import { AllocationWriter, type AllocationWriterOptions } from './allocation-writer.ts';
 
 /**
@@ -14,11 +15,18 @@ const INTERVAL = 1000;
 const IDLE_INTERVAL = 60_000;
 const NODES = '$1::pg_catalog.int4[]';
 
+const UNOWNED = `SELECT ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE NOT EXISTS (
+  SELECT FROM pg_catalog.pg_depend d
+  WHERE d.classid = 'pg_class'::regclass AND d.objid = s.seqrelid AND d.refclassid = 'pg_class'::regclass OFFSET 0
+)) AS sequences`;
+
 export interface SequenceKeeperOptions extends AllocationWriterOptions {
   /** Returns the keys of the databases. */
   readonly databases: () => readonly string[];
   /** Returns all nodes that store data. */
   readonly nodes: () => readonly NodeId[];
+  /** Returns the cached facts about a database's schema. Every schema change replaces the object. */
+  readonly safety: (database: string) => SafetyNames | undefined;
   /** Whether every node's protocol version supports sequence blocks. */
   readonly supportsBlocks: () => boolean;
 }
@@ -37,6 +45,8 @@ export class SequenceKeeper implements Sequences {
   readonly #options: SequenceKeeperOptions;
   readonly #extending = new Map<string, Promise<boolean>>();
   readonly #nextScan = new Map<string, number>();
+  /** The result of `#unownedSequences` for each version of a schema. */
+  readonly #unowned = new WeakMap<SafetyNames, readonly number[]>();
   #stopScanning: (() => void) | undefined;
 
   constructor(options: SequenceKeeperOptions) {
@@ -94,9 +104,22 @@ export class SequenceKeeper implements Sequences {
   }
 
   /** Called after a duplicate key error. Checks whether a sequence of the table has run into another node's values. */
-  extendAfterDuplicate(database: string, schema: string, table: string): Promise<boolean> {
+  async extendAfterDuplicate(database: string, schema: string, table: string): Promise<boolean> {
     const name = `${literal(schema)}, ${literal(table)}`;
-    return this.#allocateShared(database, `multimaster.extend_owned(${name}, ${NODES})`);
+    const unowned = await this.#unownedSequences(database);
+    return await this.#allocateShared(database, `multimaster.extend_owned(${name}, ${NODES}, '{${unowned.join()}}')`);
+  }
+
+  /** Returns the OIDs of the sequences that no table owns. They are cached, because no index finds them. */
+  async #unownedSequences(database: string): Promise<readonly number[]> {
+    const safety = this.#options.safety(database);
+    const known = safety && this.#unowned.get(safety);
+    if (known !== undefined) return known;
+    const found = await this.writer.run(database, (client) => client.ask<{ sequences: number[] }>(UNOWNED));
+    if (found === undefined) return [];
+    const [{ sequences }] = found.rows;
+    if (safety !== undefined && safety.changingSince === undefined) this.#unowned.set(safety, sequences);
+    return sequences;
   }
 
   /**

@@ -23,7 +23,22 @@ const LONGEST_DELAY = 10_000;
 /** Milliseconds after a failed handover until statements may request a handover again. */
 const RETRY_DELAY = 1000;
 
-export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' | 'send'> {
+/**
+ * Finds the lagging sequences among those named in $1. It checks all sequences if $1 is null, or if a name no longer
+ * exists, because that sequence may have been renamed.
+ */
+export const LAGGING = `SELECT oid, oid::pg_catalog.regclass::pg_catalog.text AS name
+FROM multimaster.lagging_sequences((
+  SELECT CASE WHEN pg_catalog.bool_and(r IS NOT NULL) THEN pg_catalog.array_agg(r::pg_catalog.oid)
+    ELSE ARRAY(SELECT k.sequence::pg_catalog.oid FROM multimaster.sequence_run k) END
+  FROM pg_catalog.unnest($1::pg_catalog.text[]) name, pg_catalog.to_regclass(name) r)) oid`;
+
+interface Lagging {
+  readonly oid: number;
+  readonly name: string;
+}
+
+export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' | 'send' | 'safety'> {
   readonly self: NodeId;
   readonly writer: Pick<AllocationWriter, 'run' | 'commit' | 'keepOpen' | 'release'>;
   readonly databases: () => readonly string[];
@@ -44,11 +59,18 @@ export class SequenceOrder implements SequenceMover {
   readonly #timers = new Map<string, { readonly at: number; readonly timer: NodeJS.Timeout }>();
   /** The databases in which the last `#checkLagging` succeeded, so that a handover need not run it first. */
   readonly #current = new Set<string>();
+  /** For each database, the names of the sequences that the next `#checkLagging` must check. */
+  readonly #unchecked = new Map<string, Set<string> | 'all'>();
+  /** Whether a session has called `fetch` in this edition. Only then can statements start without calling it. */
+  #isEditionInUse = false;
+  #fetchesInProgress = 0;
+  /** The time at which a `fetch`, or an edition that was in use, last ended. */
+  #lastStart = -Infinity;
   #retry: NodeJS.Timeout | undefined;
 
   constructor(options: SequenceOrderOptions) {
     this.#options = options;
-    this.handovers = new Handovers({ ...options, beforeHandover: () => this.#newEdition() });
+    this.handovers = new Handovers({ ...options, beforeHandover: () => this.#beforeHandover() });
   }
 
   stop(): void {
@@ -58,10 +80,18 @@ export class SequenceOrder implements SequenceMover {
 
   forgetDatabase(database: string): void {
     this.#current.delete(database);
+    this.#unchecked.delete(database);
   }
 
-  fetch(database: string, targets: readonly string[]): Promise<void> {
-    return withTimeout(this.#fetch(database, targets), HANDOVER_TIMEOUT, undefined);
+  async fetch(database: string, targets: readonly string[]): Promise<void> {
+    this.#isEditionInUse = true;
+    this.#fetchesInProgress += 1;
+    try {
+      await withTimeout(this.#fetch(database, targets), HANDOVER_TIMEOUT, undefined);
+    } finally {
+      this.#fetchesInProgress -= 1;
+      this.#lastStart = performance.now();
+    }
   }
 
   async #fetch(database: string, targets: readonly string[]): Promise<void> {
@@ -79,13 +109,28 @@ export class SequenceOrder implements SequenceMover {
     }, RETRY_DELAY).unref();
   }
 
-  /** Called when another node's transaction may have changed the sequence blocks of a database. */
-  changed(database: string): void {
+  /** Called when another node's transaction may have changed the blocks of the named sequences, or of any. */
+  changed(database: string, sequences?: readonly string[]): void {
+    this.#markUnchecked(database, sequences);
     this.#newEdition();
     this.#schedule(database, DELAY + (this.#options.self % 4) * STAGGER);
   }
 
+  #markUnchecked(database: string, sequences: readonly string[] | undefined): void {
+    const known = this.#unchecked.get(database) ?? new Set<string>();
+    if (known === 'all') return;
+    for (const sequence of sequences ?? []) known.add(sequence);
+    this.#unchecked.set(database, sequences === undefined || !this.#current.has(database) ? 'all' : known);
+  }
+
+  #beforeHandover(): number {
+    this.#newEdition();
+    return this.#fetchesInProgress > 0 ? performance.now() : this.#lastStart;
+  }
+
   #newEdition(): void {
+    if (this.#isEditionInUse) this.#lastStart = performance.now();
+    this.#isEditionInUse = false;
     this.edition += 1;
     this.#options.editionChanged();
   }
@@ -102,33 +147,41 @@ export class SequenceOrder implements SequenceMover {
     const { writer, databases, isAvailable } = this.#options;
     clearTimeout(this.#timers.get(database)?.timer);
     this.#timers.delete(database);
+    const unchecked = this.#unchecked.get(database);
+    this.#unchecked.delete(database);
     if (!databases().includes(database)) return;
-    const left = isAvailable() ? await writer.run(database, (client) => this.#move(client, database)) : undefined;
+    const names = unchecked instanceof Set ? [...unchecked] : undefined;
+    const left = isAvailable()
+      ? await writer.run(database, (client) => this.#move(client, database, names))
+      : undefined;
     writer.release(database);
     if (left === undefined) {
       this.#current.delete(database);
+      this.#markUnchecked(database, undefined);
       this.#schedule(database, Math.min(STAGGER * 2 ** failures, LONGEST_DELAY), failures + 1);
       return;
     }
     this.#current.add(database);
-    if (left !== 'none') this.#schedule(database, DELAY);
+    if (left.length === 0) return;
+    this.#markUnchecked(database, left);
+    this.#schedule(database, DELAY);
   }
 
   /**
-   * Moves the sequences that lag behind other nodes to higher blocks. Returns `none` if no lagging sequence is left,
-   * and `in use` otherwise.
+   * Moves the sequences that lag behind other nodes to higher blocks. `names` limits the search. Returns the names of
+   * those that still lag, because they are in use.
    */
-  async #move(client: ControlClient, database: string): Promise<'none' | 'in use'> {
+  async #move(client: ControlClient, database: string, names: readonly string[] | undefined): Promise<string[]> {
     const { writer } = this.#options;
-    const find = async (): Promise<number[]> =>
-      (await client.ask<{ due: number[] }>('SELECT ARRAY(SELECT multimaster.lagging_sequences()) AS due')).rows[0].due;
-    const due = await find();
-    if (due.length === 0) return 'none';
+    const find = async (): Promise<Lagging[]> => (await client.ask<Lagging>(LAGGING, [names])).rows;
+    const lagging = await find();
+    if (lagging.length === 0) return [];
+    const due = lagging.map(({ oid }) => oid);
     writer.keepOpen(database);
     const { toSend } = await writer.commit(client, database, { sql: 'multimaster.move_ahead($1)', values: [due] });
-    if (toSend === undefined) return 'in use';
+    if (toSend === undefined) return lagging.map(({ name }) => name);
     this.#newEdition();
     for (const sequence of due) await client.ask('SELECT multimaster.enter_block($1::pg_catalog.oid)', [sequence]);
-    return (await find()).length === 0 ? 'none' : 'in use';
+    return (await find()).map(({ name }) => name);
   }
 }

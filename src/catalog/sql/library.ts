@@ -13,6 +13,7 @@ const FILES: readonly string[] = [
   'replay/replica-identity.sql',
   'sequences/setval.sql',
   'sequences/steps.sql',
+  'sequences/touched.sql',
   'sequences/blocks.sql',
   'sequences/conversion.sql',
   'sequences/bounds.sql',

@@ -16,10 +16,14 @@ export class SignedStatements {
   readonly #ddl: DdlMessages;
   readonly #sequences: SequenceMessages;
   readonly #onOwn: (gid: Gid, statement: string) => void;
-  readonly #onAllocation: ((gid: Gid) => void) | undefined;
+  readonly #onAllocation: ((gid: Gid, sequences: readonly string[]) => void) | undefined;
 
   /** `onOwn` is called for DDL that a proxy issued itself, and `onAllocation` for each message about sequences. */
-  constructor(secret: string, onOwn: (gid: Gid, statement: string) => void, onAllocation?: (gid: Gid) => void) {
+  constructor(
+    secret: string,
+    onOwn: (gid: Gid, statement: string) => void,
+    onAllocation?: (gid: Gid, sequences: readonly string[]) => void,
+  ) {
     this.#onAllocation = onAllocation;
     this.#ddl = new DdlMessages(secret);
     this.#sequences = new SequenceMessages(secret);
@@ -47,9 +51,11 @@ export class SignedStatements {
   }
 
   sequences(gid: Gid, content: Buffer, mayRefuse: boolean): readonly string[] {
-    const statements = this.#sequences.replay(content, gid, mayRefuse);
-    this.#onAllocation?.(gid);
-    if (statements !== undefined) return statements;
+    const replay = this.#sequences.replay(content, gid, mayRefuse);
+    if (replay !== undefined) {
+      this.#onAllocation?.(gid, replay.sequences);
+      return replay.statements;
+    }
     throw new PgError('42501', 'a sequence claim was not sent by a proxy of this cluster', {
       detail: `Transaction "${gid}" contains a message without a valid signature.`,
     });

@@ -22,6 +22,7 @@ function keeperOf(objects: Databases): [SequenceKeeper, string[]] {
     databases: () => [],
     nodes: () => [],
     supportsBlocks: () => true,
+    safety: () => undefined,
     carry: unused,
     commits: { lease: {} as never, refusal: () => undefined, allocate: unused, begin: unused },
     connect: (database) => {

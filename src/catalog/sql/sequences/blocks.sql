@@ -47,8 +47,20 @@ COMMENT ON COLUMN multimaster.sequence_run.filenode
 COMMENT ON COLUMN multimaster.sequence_run.quiet_low
   IS 'Values from quiet_low to quiet_high need no allocation at COMMIT.';
 
--- Returns the definition and current state of a sequence as positions (values times the sign of the increment). "next"
--- is the position that nextval() would return if the sequence had no bounds.
+-- Returns the definition of a sequence as positions (values times the sign of the increment).
+CREATE OR REPLACE FUNCTION multimaster.sequence_range(
+  relation regclass, OUT sign integer, OUT step numeric, OUT start numeric, OUT low numeric, OUT high numeric
+) LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  SELECT sign(s.seqincrement), abs(s.seqincrement::numeric), s.seqstart::numeric * sign(s.seqincrement::numeric),
+    CASE WHEN s.seqincrement > 0 THEN s.seqmin ELSE -s.seqmax::numeric END,
+    CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END
+  INTO STRICT sign, step, start, low, high FROM pg_sequence s WHERE s.seqrelid = relation;
+END
+$function$;
+
+-- Like sequence_range(), but also reads the current state, which costs much more. "next" is the position that nextval()
+-- would return if the sequence had no bounds.
 CREATE OR REPLACE FUNCTION multimaster.sequence_now(
   relation regclass, OUT sign integer, OUT step numeric, OUT start numeric, OUT low numeric, OUT high numeric,
   OUT next numeric, OUT called boolean
@@ -56,18 +68,18 @@ CREATE OR REPLACE FUNCTION multimaster.sequence_now(
 DECLARE
   last bigint;
 BEGIN
-  SELECT sign(s.seqincrement), abs(s.seqincrement::numeric), s.seqstart::numeric * sign(s.seqincrement::numeric),
-    CASE WHEN s.seqincrement > 0 THEN s.seqmin ELSE -s.seqmax::numeric END,
-    CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END
-  INTO STRICT sign, step, start, low, high FROM pg_sequence s WHERE s.seqrelid = relation;
+  SELECT * INTO sign, step, start, low, high FROM multimaster.sequence_range(relation);
   SELECT s.last_value, s.is_called INTO last, called FROM multimaster.read_sequence(relation) s;
   next := last::numeric * sign + CASE WHEN called THEN step ELSE 0 END;
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.own_node() RETURNS integer
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS 'SELECT i.node_id FROM multimaster.installation i';
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (SELECT i.node_id FROM multimaster.installation i LIMIT 1);
+END
+$function$;
 
 -- Returns the number of values in a new block, for a node that has taken "used" values without a gap. Blocks grow with
 -- use so that allocations are rare, but are limited to a small fraction of the sequence's range.
@@ -96,7 +108,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.note_run(relation regclass, first numeric) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  now record := multimaster.sequence_now(relation);
+  now record := multimaster.sequence_range(relation);
   until numeric := (
     SELECT upper(r) - 1 FROM multimaster.sequence_block b, unnest(b.held) r
     WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used AND r @> first
@@ -105,8 +117,8 @@ DECLARE
   since numeric := CASE WHEN first <= now.high THEN first END;
 BEGIN
   IF until < now.high THEN
-    until := until - now.step * div(
-      multimaster.block_length(relation, div(greatest(now.next - first, 0), now.step)), 4);
+    until := until - now.step * div(multimaster.block_length(relation,
+      div(greatest((multimaster.sequence_now(relation)).next - first, 0), now.step)), 4);
   END IF;
   INSERT INTO multimaster.sequence_run AS k VALUES (relation, pg_relation_filenode(relation), now.sign > 0, first,
     CASE WHEN now.sign > 0 THEN since ELSE -until END, CASE WHEN now.sign > 0 THEN until ELSE -since END)
@@ -124,7 +136,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.put_sequence_to(relation regclass, place numeric, is_alone boolean) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  now record := multimaster.sequence_now(relation);
+  now record := multimaster.sequence_range(relation);
   next numeric := coalesce(place, now.high + now.step);
   called boolean := next - now.step >= now.low;
   last bigint := now.sign * least(CASE WHEN called THEN next - now.step ELSE next END, now.high);
@@ -202,7 +214,7 @@ CREATE OR REPLACE FUNCTION multimaster.take_values(relation regclass, taken numr
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own integer := multimaster.own_node();
-  low numeric := (multimaster.sequence_now(relation)).low;
+  low numeric := (multimaster.sequence_range(relation)).low;
   length numeric := multimaster.block_length(relation, 0);
   changed integer[] := ARRAY[0, own];
   other integer;
@@ -378,7 +390,7 @@ CREATE OR REPLACE FUNCTION multimaster.begin_run(
   relation regclass, first numeric, next numeric, nodes integer[], is_fresh boolean
 ) RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  last numeric := greatest(first, next - (multimaster.sequence_now(relation)).step);
+  last numeric := greatest(first, next - (multimaster.sequence_range(relation)).step);
   taken numrange := numrange(first, last) + multimaster.room_after(relation, last, next);
   told jsonb := multimaster.take_values(relation, taken, next > first, nodes, is_fresh);
 BEGIN
@@ -392,7 +404,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.room_after(relation regclass, first numeric, next numeric) RETURNS numrange
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  now record := multimaster.sequence_now(relation);
+  now record := multimaster.sequence_range(relation);
   used numeric := div(next - first, now.step);
   length numeric := multimaster.block_length(relation, used);
   until numeric := least(now.high + 1, first + now.step * CASE WHEN length > used THEN length ELSE used + length END, (
@@ -409,26 +421,17 @@ DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[], oid[]);
 -- Before PREPARE TRANSACTION, calls claim() to check and allocate the values of each sequence that the transaction may
 -- have used. Returns the results as a JSON array, or null if there are none.
 --
--- The sequences are found by the backend's statistics counters. Taking a cached value changes no counter, so sequences
--- with a cache are also found by their locks.
---
 -- "nodes" lists all data nodes. "claimed" lists sequences to skip: the proxy has allocated their values in a separate
 -- transaction, which this transaction's snapshot may not show.
 CREATE OR REPLACE FUNCTION multimaster.claim_values(nodes integer[], claimed oid[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  uncounted boolean := current_setting('track_counts') <> 'on';
-  touched regclass[] := (
-    SELECT array_agg(s.seqrelid) FROM pg_sequence s
-    WHERE pg_stat_get_xact_blocks_fetched(s.seqrelid) > 0
-      OR (s.seqcache > 1 OR uncounted) AND s.seqrelid IN (
-        SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock')
-  );
+  touched oid[] := multimaster.touched_sequences();
   relation regclass;
   claim jsonb;
   claims jsonb[];
 BEGIN
-  IF touched IS NULL OR current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
+  IF touched = '{}' OR current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
   {{require_proxy(claim_values)}}
   -- "touched" can include sequences of earlier transactions, because statistics counters linger for up to a second. A
   -- transaction that changed only temporary objects must not check those sequences. The check locks them, which would

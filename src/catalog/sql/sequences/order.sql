@@ -55,12 +55,25 @@ BEGIN
   LOOP
     node := multimaster.front_for(relation, multimaster.own_node());
     CONTINUE WHEN node IS NULL;
-    -- Do not ask for a handover if there are deferrable triggers. Sequence values that such a trigger takes are
-    -- allocated to this node only after the commit. By then, a handover could have given their block to another node.
-    IF {{defers_triggers}} THEN RETURN; END IF;
     sequence := relation::text;
     RETURN NEXT;
   END LOOP;
+END
+$function$;
+
+-- Whether a deferrable trigger rules out handovers. Sequence values that such a trigger takes are allocated to this
+-- node only after the commit. By then, a handover could have given their block to another node.
+--
+-- "only_temporary" means that no permanent table has such a trigger, so pg_trigger need not be read in full.
+CREATE OR REPLACE FUNCTION multimaster.forbids_handovers(only_temporary boolean) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF NOT only_temporary THEN RETURN {{defers_triggers}}; END IF;
+  RETURN EXISTS (
+    SELECT FROM pg_namespace n,
+      LATERAL (SELECT * FROM pg_depend WHERE refclassid = n.tableoid AND refobjid = n.oid OFFSET 0) d,
+      LATERAL (SELECT * FROM pg_trigger WHERE tgrelid = d.objid OFFSET 0) t
+    WHERE n.nspname ~ '^pg_temp_' AND d.classid = 'pg_class'::regclass AND t.tgdeferrable AND NOT t.tgisinternal);
 END
 $function$;
 
@@ -155,11 +168,12 @@ END
 $function$;
 
 DROP FUNCTION IF EXISTS multimaster.overtaken_sequences();
--- Returns the sequences for which move_ahead() should give this node a new block. That is the case if:
+DROP FUNCTION IF EXISTS multimaster.lagging_sequences();
+-- Returns those of "relations" for which move_ahead() should give this node a new block. That is the case if:
 --
 -- - the node has no block, or
 -- - another node uses a higher block, and this node is very far behind or has taken enough values from its own.
-CREATE OR REPLACE FUNCTION multimaster.lagging_sequences() RETURNS SETOF oid
+CREATE OR REPLACE FUNCTION multimaster.lagging_sequences(relations oid[]) RETURNS SETOF oid
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
   SELECT k.sequence::oid
   FROM multimaster.sequence_run k JOIN pg_sequence s ON s.seqrelid = k.sequence, multimaster.own_node() own,
@@ -174,7 +188,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS
     -- This condition eliminates most sequences before block_length() is called.
     WHERE (b.held @> k.first) IS NOT TRUE OR b.front > upper(b.held)
   ) p
-  WHERE CASE
+  WHERE k.sequence = ANY (relations) AND CASE
       WHEN (p.high - b.top > 64 * p.length) IS NOT TRUE THEN false
       WHEN (b.held @> k.first) IS NOT TRUE OR b.front - upper(b.held) > {{max_lag}} * b.nodes * p.length THEN true
       -- Do not give this node another block until the sequence has moved into the block that it got last.

@@ -71,9 +71,10 @@ BEGIN
 END
 $function$;
 
+DROP FUNCTION IF EXISTS multimaster.extend_owned(text, text, integer[]);
 -- Calls extend_values() for every sequence that may supply values to the table. The proxy does this after a duplicate
--- key error.
-CREATE OR REPLACE FUNCTION multimaster.extend_owned(schema text, name text, nodes integer[]) RETURNS text
+-- key error. "unowned" lists the sequences that belong to no table, and so may serve any table.
+CREATE OR REPLACE FUNCTION multimaster.extend_owned(schema text, name text, nodes integer[], unowned oid[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   owner regclass := to_regclass(format('%I.%I', schema, name));
@@ -83,15 +84,13 @@ DECLARE
 BEGIN
   FOR relation IN
     SELECT k.sequence FROM multimaster.sequence_run k
-    WHERE coalesce((
-      SELECT bool_or(d.refobjid = ANY (tables)) FROM pg_depend d
-      WHERE d.classid = 'pg_class'::regclass AND d.objid = k.sequence AND d.refclassid = 'pg_class'::regclass
-    ), true)
+    WHERE k.sequence = ANY (unowned || ARRAY(
+      SELECT d.objid FROM pg_depend d
+      WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = ANY (tables) AND d.classid = 'pg_class'::regclass))
     UNION
-    SELECT k.sequence FROM pg_attrdef a
-      JOIN pg_depend d ON d.classid = a.tableoid AND d.objid = a.oid AND d.refclassid = 'pg_class'::regclass
-      JOIN multimaster.sequence_run k ON k.sequence = d.refobjid
-    WHERE a.adrelid = ANY (tables)
+    SELECT k.sequence FROM pg_attrdef a, LATERAL (
+      SELECT * FROM pg_depend d WHERE d.classid = a.tableoid AND d.objid = a.oid OFFSET 0) d, multimaster.sequence_run k
+    WHERE a.adrelid = ANY (tables) AND d.refclassid = 'pg_class'::regclass AND k.sequence = d.refobjid
   LOOP
     told := coalesce(told, '[]') || coalesce(multimaster.extend_values(relation, nodes)::jsonb, '[]');
   END LOOP;
@@ -105,12 +104,16 @@ $function$;
 -- all.
 CREATE OR REPLACE FUNCTION multimaster.has_unclaimed_values(candidates oid[]) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  relation oid;
 BEGIN
-  RETURN EXISTS (
-    SELECT FROM multimaster.sequence_run k
-    WHERE CASE WHEN pg_stat_get_xact_blocks_fetched(k.sequence) > 0 AND coalesce(k.sequence = ANY (candidates), true)
-      THEN CASE WHEN k.filenode <> pg_relation_filenode(k.sequence) THEN true ELSE {{has_unallocated_values(k)}} END END
-  );
+  FOREACH relation IN ARRAY coalesce(candidates, multimaster.touched_sequences()) LOOP
+    CONTINUE WHEN pg_stat_get_xact_blocks_fetched(relation) = 0;
+    PERFORM FROM multimaster.sequence_run k WHERE k.sequence = relation
+      AND CASE WHEN k.filenode <> pg_relation_filenode(relation) THEN true ELSE {{has_unallocated_values(k)}} END;
+    IF FOUND THEN RETURN true; END IF;
+  END LOOP;
+  RETURN false;
 END
 $function$;
 
