@@ -15,8 +15,18 @@ export const isCausedByChanges = ({ sqlstate, severity }: PgError): boolean =>
 /** The placeholder for the table names in a bypass report, if the bypassing transaction could not be decoded. */
 export const UNKNOWN_TABLES = '(tables that could not be decoded)';
 
+/**
+ * The size in bytes of the longest change that is replicated. PostgreSQL can decode a slightly longer one, but the
+ * message that replays it could then exceed the same limit of 1 GB.
+ */
+export const MAX_CHANGE_BYTES = 1_073_500_000;
+
+export const CHANGE_TOO_LONG = new PgError('54000', 'a row is too long');
+
 export function undecodable({ sqlstate, message }: PgError): PgError {
-  return new PgError(sqlstate, `could not decode the transaction for the other nodes: ${message}`, {
+  // An output function whose result would exceed 1 GB raises this internal error, which is never translated.
+  const code = message.startsWith('invalid memory alloc request size') ? CHANGE_TOO_LONG.sqlstate : sqlstate;
+  return new PgError(code, `could not decode the transaction for the other nodes: ${message}`, {
     detail: 'PostgreSQL could not convert a changed row to text. The transaction was rolled back.',
     hint: 'Check that each value can be read as text, and that no row exceeds 1 GB as text.',
   });

@@ -5,6 +5,7 @@ import { asPgError, errorCode } from '../../postgres/errors.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Lsn } from '../../runtime/ids.ts';
 import { ReplicationStream, type StreamHandlers } from './replication-stream.ts';
+import { CHANGE_TOO_LONG, MAX_CHANGE_BYTES } from './undecodable.ts';
 
 export interface WalsenderOptions {
   readonly connection: ConnectionOptions;
@@ -79,6 +80,12 @@ export class Walsender {
     this.#mayHaveEscapes = server.codec !== undefined;
     const stream = new ReplicationStream(server, {
       ...this.#reader,
+      message: (bytes, at, end) => {
+        if (end - at <= MAX_CHANGE_BYTES) return this.#reader.message(bytes, at, end);
+        this.#stream?.stop();
+        this.#stream = undefined;
+        this.#reader.closed(CHANGE_TOO_LONG);
+      },
       closed: (error) => {
         this.#stream = undefined;
         this.#reader.closed(error);
