@@ -52,6 +52,14 @@ it.each([
   await expectToGoOn();
 });
 
+it('fails a row of more than 1 GB as text in a table that COMMIT does not scan', { timeout: 180_000 }, async () => {
+  await c.run('CREATE TABLE long (data bytea)', 'ALTER TABLE long SET (fillfactor = 10)');
+  await c.on(1, `INSERT INTO long SELECT repeat('x', 900)::bytea FROM generate_series(1, 1000)`);
+  const refusal = await c.refusal(1, `INSERT INTO long VALUES (convert_to(repeat(repeat('x', 1000), 540000), 'UTF8'))`);
+  expect(refusal).toMatchObject({ code: '54000', message: expect.stringContaining('could not decode') as string });
+  await expectToGoOn();
+});
+
 it('fails an unprepared transaction', async () => {
   expect(await c.refusal(1, unprepared(BAD))).toMatchObject({ code: '55000' });
   await expectToGoOn();

@@ -114,6 +114,17 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
     }
   });
 
+  it.each([
+    ['nothing', 'INSERT INTO t VALUES (20)', 0],
+    ['the client', 'INSERT INTO dated VALUES (1)', 1],
+    ['a deferred trigger', `SET app.late = 'INSERT INTO dated VALUES (1)'; INSERT INTO late VALUES (20)`, 1],
+  ])('describe the session only for a table that depends on it, which %s writes', async (_writer, sql, count) => {
+    await locally(`CREATE TABLE dated (n int CHECK (current_date IS NOT NULL)); GRANT INSERT ON dated TO app`);
+    await app.query(`${sql}; SELECT multimaster.tell_session(NULL, NULL, '{}'), multimaster.look_last(false)`);
+    await locally('DROP TABLE dated');
+    expect((await emitted()).filter(([prefix]) => prefix === 'pgmm:session')).toHaveLength(count);
+  });
+
   it('make a view a write', async () => {
     await locally(`CREATE VIEW emits AS SELECT pg_logical_emit_message(true, 'outbox', 'a')`);
     expect([...(await loadSafety(admin)).taintedRelations]).toEqual(['emits']);

@@ -45,6 +45,7 @@ describe.each(BOTH_VERSIONS)('the functions for identity columns and locked rows
     'on_identity',
     'open_identity',
     'close_identity',
+    'close_identity_of',
     'invalidate_table',
     'locked_table',
     'is_locked_table',

@@ -19,6 +19,7 @@ export const isSuperuser = (role: string): string => fragment('is_superuser', ro
 export const mayAccessAllRows = (role: string, table: string): string => fragment('may_access_all_rows', role, table);
 export const callsUserFunction = (tree: string): string => fragment('calls_user_function', tree);
 export const sessionDependence = (only = 'true'): string => fragment('session_dependence', only);
+export const keysReferencing = (tables: string): string => fragment('keys_referencing', tables);
 export const checksOf = (table: string): string => fragment('checks_of', table);
 export const computedWith = (table: string): string => fragment('computed_with', table);
 export const writerAmong = (trees: string): string => fragment('writer_among', trees);

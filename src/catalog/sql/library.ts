@@ -97,6 +97,7 @@ const FILES: readonly string[] = [
   // These files install nothing. They only define pieces of SQL for use elsewhere.
   'base/built-ins.sql',
   'base/session-marks.sql',
+  'base/touched.sql',
   'monitoring/row-text.sql',
   'security/restore-guard.sql',
   'security/superuser.sql',

@@ -16,6 +16,8 @@ export class IdentityColumns {
    * table.
    */
   readonly #open = new Set<string>();
+  /** Whether a partitioned table was opened, whose triggers are on its partitions. */
+  #hasPartitioned = false;
 
   constructor(asProxy: StatementSink) {
     this.#asProxy = asProxy;
@@ -25,7 +27,8 @@ export class IdentityColumns {
    * Adds the trigger that sets identity columns. For a statement with `identity` values, call this before obtaining the
    * TableSink that will run it.
    */
-  open({ info: { oid } }: TableStatements): void {
+  open({ info: { oid, isPartitioned, isThroughAncestor } }: TableStatements): void {
+    this.#hasPartitioned ||= isPartitioned === true && isThroughAncestor !== true;
     if (this.#open.has(oid)) return;
     this.#open.add(oid);
     this.#asProxy.once('SELECT multimaster.open_identity($1)', [Buffer.from(oid)]);
@@ -33,7 +36,10 @@ export class IdentityColumns {
 
   /** Removes the triggers that `open` added. Call this before a schema statement, TRUNCATE or PREPARE. */
   close(): void {
-    if (this.#open.size > 0) this.#asProxy.once('SELECT multimaster.close_identity()');
+    if (this.#open.size === 0) return;
+    if (this.#hasPartitioned) this.#asProxy.once('SELECT multimaster.close_identity()');
+    else this.#asProxy.once('SELECT multimaster.close_identity_of($1)', [Buffer.from(`{${[...this.#open].join()}}`)]);
+    this.#hasPartitioned = false;
     this.#open.clear();
   }
 }

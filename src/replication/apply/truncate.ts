@@ -1,4 +1,5 @@
 import { SCHEMA_NAMES } from '../../catalog/sql/constants.ts';
+import { keysReferencing } from '../../catalog/sql/fragments.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { TableStatements } from './statements.ts';
 
@@ -32,11 +33,10 @@ export function truncate(tables: readonly Pick<TableStatements, 'name' | 'only'>
     hidden := ARRAY(SELECT c.oid FROM pg_catalog.pg_class c WHERE c.oid = ANY (emptied) AND c.relhastriggers AND (
       EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND t.tgenabled IN ('A', 'R')
         AND NOT t.tgisinternal)
-      OR ${options.ignoresReferences} AND EXISTS (SELECT FROM pg_catalog.pg_constraint k
-        WHERE k.confrelid = c.oid AND k.contype = 'f')));
+      OR ${options.ignoresReferences} AND EXISTS (SELECT FROM ${keysReferencing('ARRAY[c.oid]')})));
     UPDATE pg_catalog.pg_class SET relhastriggers = false WHERE oid = ANY (hidden);
     IF ${options.cascade} AND NOT EXISTS (
-      SELECT FROM pg_catalog.pg_constraint k WHERE k.confrelid = ANY (emptied) AND k.conrelid <> ALL (emptied))
+      SELECT FROM ${keysReferencing('emptied')} AND k.conrelid <> ALL (emptied))
     THEN ${statement} CASCADE;
     ELSE ${statement};
     END IF;

@@ -24,7 +24,7 @@ COMMENT ON TABLE multimaster.begun
 -- The locks are recorded in a setting, which RESET ALL clears. If only one catalog is given, it is also locked in ROW
 -- SHARE mode, as a mark that survives RESET ALL.
 CREATE OR REPLACE FUNCTION multimaster.explain_locks(catalogs regclass[]) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 BEGIN
   IF cardinality(catalogs) = 1 AND has_table_privilege(catalogs[1], 'UPDATE') THEN
     EXECUTE format('LOCK TABLE %s IN ROW SHARE MODE', catalogs[1]);
@@ -40,7 +40,7 @@ $function$;
 -- Records the transaction's current catalog locks and counts of changed catalog rows as legitimate. From then on,
 -- refuse_catalog_writes() objects only to further locks and changes.
 CREATE OR REPLACE FUNCTION multimaster.note_catalog_locks() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 DECLARE
   changed text := {{all_changed_rows}};
 BEGIN
@@ -65,7 +65,7 @@ $function$;
 
 -- Raises an error if the transaction has written directly to a catalog since note_catalog_locks() last ran.
 CREATE OR REPLACE FUNCTION multimaster.refuse_catalog_writes() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 DECLARE
   is_counted boolean := current_setting('track_counts') = 'on';
   written regclass;

@@ -12,7 +12,7 @@
 -- Returns the deferrable triggers and keys of the tables that the transaction has changed, as lists of names for SET
 -- CONSTRAINTS.
 CREATE OR REPLACE FUNCTION multimaster.deferrable_constraints(OUT triggers text, OUT keys text)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 BEGIN
   SELECT string_agg(c.name, ', ' ORDER BY c.name) FILTER (WHERE c.is_trigger),
     string_agg(c.name, ', ') FILTER (WHERE NOT c.is_trigger) INTO triggers, keys
@@ -37,8 +37,20 @@ $function$;
 -- - a trigger with a WHEN clause or a column list;
 -- - a trigger that updates its own table. Its function must contain a condition, or it would recurse forever.
 CREATE OR REPLACE FUNCTION multimaster.deferred_events(list text) RETURNS jsonb
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
+DECLARE
+  candidates oid[];
 BEGIN
+  IF list <> 'ALL' THEN
+    candidates := ARRAY(
+      SELECT k.oid FROM pg_constraint k WHERE k.conname = ANY (ARRAY(
+        SELECT (parse_ident(m[1]))[1]::name FROM regexp_matches(list, '"(?:[^"]|"")*"|[^ ,.]+', 'g') m)));
+  ELSIF {{may_have_deferred_events}} THEN
+    -- A pending trigger can write to any table, and so activate any other trigger.
+    candidates := ARRAY(SELECT k.oid FROM pg_constraint k WHERE k.contype = 't');
+  ELSE
+    RETURN NULL;
+  END IF;
   RETURN (
     SELECT jsonb_object_agg(t.oid,
       -- Bits of pg_trigger.tgtype: 4 is INSERT, 8 is DELETE, and 16 is UPDATE.
@@ -54,7 +66,7 @@ BEGIN
             AND (strpos(source, lower(c.relname)) > 0 OR source ~ 'tg_(table_name|relid)')) THEN 0
         ELSE pg_stat_get_xact_tuples_updated(t.tgrelid) END)
     FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint
-    WHERE t.tginitdeferred AND t.tgenabled IN ('O', 'A') AND k.contype = 't'
+    WHERE t.tgconstraint = ANY (candidates) AND t.tginitdeferred AND t.tgenabled IN ('O', 'A') AND k.contype = 't'
       AND k.connamespace <> 'multimaster'::regnamespace
       AND (list = 'ALL' OR strpos(' ' || list || ',', format(' %s.%I,', k.connamespace::regnamespace, k.conname)) > 0));
 END
@@ -62,7 +74,7 @@ $function$;
 
 -- A count that grows with each row that the transaction changes in a user's table.
 CREATE OR REPLACE FUNCTION multimaster.changed_user_rows() RETURNS numeric
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 BEGIN
   RETURN (
     SELECT coalesce(sum({{changedRows(c.oid)}}), 0) FROM pg_class c
@@ -75,7 +87,7 @@ $function$;
 -- in `list`, which then fired at once although it should have been deferred. `events` and `changed` are the results of
 -- deferred_events() and changed_user_rows() from before the triggers fired.
 CREATE OR REPLACE FUNCTION multimaster.refuse_caused(list text, events jsonb, changed numeric) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 DECLARE
   caused pg_trigger;
 BEGIN
@@ -137,14 +149,15 @@ $function$;
 -- Whether a table that the transaction has changed has a deferrable trigger that may take an advisory lock. `functions`
 -- lists the functions that are known to take such locks.
 CREATE OR REPLACE FUNCTION multimaster.defers_locks(functions name[]) RETURNS boolean
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 BEGIN
   RETURN pg_current_xact_id_if_assigned() IS NOT NULL AND EXISTS (
     SELECT FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
     WHERE t.tgdeferrable AND NOT t.tgisinternal AND (p.proname = ANY (functions)
       -- Search the source too, because the proxy may not have analyzed a new function yet.
       OR p.prosrc ~* 'pg_(try_)?advisory_' OR regexp_split_to_array(lower(p.prosrc), '\W+')::name[] && functions)
-      AND t.tgrelid IN (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock'));
+      AND t.tgrelid = ANY (ARRAY(
+        SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock')));
 END
 $function$;
 

@@ -36,16 +36,16 @@ BEGIN
 END
 $function$;
 
--- Queues the final check if the database has deferrable triggers, and returns null. The caller passes `is_known` as
--- true if it already knows of such triggers, which saves a search of pg_trigger.
+-- Queues the final check if a deferred trigger may be pending, and returns null. The caller passes `is_known` as true
+-- if it knows that the database has deferrable triggers, which saves a search of pg_locks.
 CREATE OR REPLACE FUNCTION multimaster.look_last(is_known boolean) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 DECLARE
   look multimaster.last_look;
 BEGIN
   IF current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
   IF NOT is_known THEN
-    IF NOT {{defers_triggers}} THEN RETURN NULL; END IF;
+    IF NOT {{may_have_deferred_events}} THEN RETURN NULL; END IF;
   END IF;
   SET CONSTRAINTS multimaster.multimaster_last_look DEFERRED;
   PERFORM multimaster.write_last_look((multimaster.write_last_look(look), false, {{catalog_rows}},
@@ -111,6 +111,11 @@ GRANT EXECUTE ON FUNCTION multimaster.look_last(boolean) TO PUBLIC;
 -- Whether the database has a deferrable user-defined trigger.
 EXISTS (SELECT FROM pg_catalog.pg_trigger t
   WHERE t.tgdeferrable AND NOT t.tgisinternal AND NOT {{is_final_check}})
+
+-- @define may_have_deferred_events
+-- Whether a table that the transaction may have written has a deferrable user-defined trigger.
+EXISTS (SELECT FROM pg_trigger t
+  WHERE t.tgrelid = ANY ({{relations_in_use}}) AND t.tgdeferrable AND NOT t.tgisinternal AND NOT {{is_final_check}})
 
 -- @define catalog_rows
 concat_ws(' ', {{all_changed_rows}}, {{unseen_rows(+)}})

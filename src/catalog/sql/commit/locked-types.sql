@@ -10,7 +10,8 @@
 -- @install
 
 CREATE OR REPLACE FUNCTION multimaster.refuse_locked_types() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off
+{{plan_by_key}} AS $function$
 DECLARE
   kept record;
   is_used boolean;

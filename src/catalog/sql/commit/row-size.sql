@@ -1,18 +1,30 @@
 -- Refuses rows that PostgreSQL can store but cannot decode, because their text exceeds 1 GB: a bytea above 512 MB, or
 -- several values of that total length. Such a row stops PostgreSQL's own subscriptions permanently.
 --
--- The check applies to every transaction that wrote, and the statistics counters show which tables to scan. Under
--- REPLICA IDENTITY FULL, the length of an updated row is doubled, because the old row is sent too.
+-- The decoder aborts every transaction with such a row (docs/internals/encodings.md). This earlier check also names the
+-- column, and can spare the walsender a restart. It finds the row only by a scan, so it is limited to tables that are
+-- no larger than the values that the transaction has stored in their TOAST tables.
+--
+-- Under REPLICA IDENTITY FULL, the length of an updated row is doubled, because the old row is sent too.
 
 -- @install
 
 CREATE OR REPLACE FUNCTION multimaster.refuse_long_rows(most bigint, pieces bigint) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off
+{{plan_by_key}} AS $function$
 DECLARE
+  tables oid[];
   kept record;
   longest text;
 BEGIN
   IF pg_current_xact_id_if_assigned() IS NULL THEN RETURN; END IF;
+  tables := ARRAY(
+    SELECT c.oid FROM pg_class c, pg_stat_get_xact_tuples_inserted(c.reltoastrelid) chunks
+    WHERE c.oid = ANY ({{relations_in_use}}) AND c.reltoastrelid <> 0 AND c.relkind = 'r' AND c.relpersistence = 'p'
+      -- A block holds four chunks.
+      AND CASE WHEN chunks >= pieces
+        THEN pg_relation_size(c.oid) <= (1 + chunks / 4) * current_setting('block_size')::int END);
+  IF tables = '{}' THEN RETURN; END IF;
   FOR kept IN
     SELECT c.oid::regclass AS relation, c.schema, c.relname, c.times,
       string_agg(format('t.%I', a.attname), ', ') AS columns,
@@ -22,10 +34,7 @@ BEGIN
     FROM (
       SELECT c.oid, c.relname, c.relnamespace::regnamespace AS schema,
         CASE WHEN c.relreplident = 'f' AND pg_stat_get_xact_tuples_updated(c.oid) > 0 THEN 2 ELSE 1 END AS times
-      FROM pg_class c
-      WHERE c.reltoastrelid <> 0 AND c.relkind = 'r' AND c.relpersistence = 'p'
-        AND pg_stat_get_xact_tuples_inserted(c.reltoastrelid) >= pieces
-      OFFSET 0
+      FROM pg_class c WHERE c.oid = ANY (tables)
     ) c JOIN pg_attribute a ON a.attrelid = c.oid
     WHERE a.attnum > 0 AND NOT a.attisdropped
       AND a.atttypid IN ('bytea'::regtype, 'text'::regtype, 'varchar'::regtype, 'bpchar'::regtype)

@@ -9,7 +9,7 @@
 
 -- Whether the table needs checksums, because a stored generated column calls a user-defined function.
 CREATE OR REPLACE FUNCTION multimaster.has_doubtful_column(relation regclass) RETURNS boolean
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 BEGIN
   RETURN EXISTS (
     SELECT FROM pg_attribute a JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum

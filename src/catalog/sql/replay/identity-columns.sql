@@ -71,18 +71,18 @@ $function$;
 
 DROP FUNCTION IF EXISTS multimaster.close_identity(regclass);
 
--- Removes the triggers that open_identity() has added. All of pg_trigger is scanned, because a partition may have been
--- detached or dropped in the meantime.
+-- Removes the triggers that open_identity() has added to these tables, none of which may be partitioned.
 --
 -- Fails if a trigger may have stopped firing. A concurrent VACUUM can cause that: it does not see the uncommitted
 -- trigger, and so clears the table's relhastriggers.
-CREATE OR REPLACE FUNCTION multimaster.close_identity() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = on AS $function$
+CREATE OR REPLACE FUNCTION multimaster.close_identity_of(tables oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 DECLARE
   leaf oid;
   trigger_name name;
 BEGIN
-  FOR leaf, trigger_name IN DELETE FROM pg_trigger t WHERE {{sets_identity}} RETURNING t.tgrelid, t.tgname
+  FOR leaf, trigger_name IN
+    DELETE FROM pg_trigger t WHERE t.tgrelid = ANY (tables) AND {{sets_identity}} RETURNING t.tgrelid, t.tgname
   LOOP
     PERFORM FROM pg_class c WHERE c.oid = leaf AND c.relhastriggers
       AND trigger_name = {{identity_trigger_name}};
@@ -90,6 +90,13 @@ BEGIN
     PERFORM multimaster.invalidate_table(leaf);
   END LOOP;
 END
+$function$;
+
+-- Removes all triggers that open_identity() has added. This scans pg_trigger, because a partition may have been
+-- detached or dropped since open_identity() was called for its parent.
+CREATE OR REPLACE FUNCTION multimaster.close_identity() RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = on AS $function$
+  SELECT multimaster.close_identity_of(ARRAY(SELECT t.tgrelid FROM pg_trigger t WHERE {{sets_identity}}))
 $function$;
 
 -- @define sets_identity

@@ -25,7 +25,7 @@ BEGIN
     WHERE {{generated_columns(p.relation)}} <> {{generated_columns(ancestor)}}
   -- PostgreSQL refuses the move if a foreign key references a table between the source and the ancestor.
   ) OR level > 2 AND EXISTS (
-    SELECT FROM pg_constraint k WHERE k.confrelid = ANY (above[2:level - 1]) AND k.conparentid = 0
+    SELECT FROM {{keys_referencing(above[2:level - 1])}} AND k.conparentid = 0
   ) THEN RETURN NULL; END IF;
   RETURN ancestor;
 END

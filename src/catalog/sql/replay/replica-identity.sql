@@ -37,7 +37,7 @@ $function$;
 -- Whether a unique index can serve as replica identity. Before PostgreSQL 18 it must have no generated column: such
 -- columns are not decoded, and the rest of the key could match several rows.
 CREATE OR REPLACE FUNCTION multimaster.is_identity(index oid) RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
   SELECT i.indimmediate AND i.indisvalid AND (
     current_setting('server_version_num')::int >= 180000 OR NOT EXISTS (
       SELECT FROM pg_attribute a
@@ -98,7 +98,7 @@ $function$;
 -- Makes replay check a table's deferrable keys. The index of such a key accepts duplicates, and an internal trigger
 -- rejects them later. That trigger fires during replay only if it is ENABLE ALWAYS.
 CREATE OR REPLACE FUNCTION multimaster.fix_deferrable(relation regclass) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 DECLARE
   tgname name;
 BEGIN

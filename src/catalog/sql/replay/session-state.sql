@@ -19,9 +19,15 @@
 --
 -- The roles and the values of the settings are read here rather than passed in, because a client could pass false ones.
 CREATE OR REPLACE FUNCTION multimaster.tell_session(names text[], of_user boolean, path name[]) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}}
+SET plan_cache_mode = force_generic_plan AS $function$
+DECLARE
+  tables oid[];
 BEGIN
   IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
+  -- Null names are stored as null, so that the final check also examines the tables that deferred triggers write.
+  PERFORM set_config('multimaster.session_told',
+    json_build_object('names', names, 'of_user', of_user, 'path', path)::text, true);
   IF names IS NULL THEN
     -- The proxy has no up-to-date result of the query session_dependence, so the query must run here. It is skipped if
     -- no user table was written, which is true of most transactions in a series of schema changes.
@@ -30,11 +36,11 @@ BEGIN
         AND NOT EXISTS (SELECT FROM pg_class c
           WHERE c.oid = l.relation AND c.relnamespace = 'multimaster'::regnamespace OFFSET 0)
     ) THEN RETURN NULL; END IF;
-    SELECT d.names, d.of_user INTO names, of_user FROM ({{session_dependence(true)}}) d;
+    tables := {{relations_in_use}};
+    tables := tables || ARRAY(SELECT pg_partition_ancestors(t)::oid FROM unnest(tables) t) || 0::oid;
+    SELECT d.names, d.of_user INTO names, of_user FROM ({{session_dependence(e.relation = ANY (tables))}}) d;
     IF names IS NULL THEN RETURN NULL; END IF;
   END IF;
-  PERFORM set_config('multimaster.session_told',
-    json_build_object('names', names, 'of_user', of_user, 'path', path)::text, true);
   PERFORM pg_logical_emit_message(true, 'pgmm:session', multimaster.to_utf8(json_build_object(
     'settings', (
       SELECT json_object_agg(s.name, current_setting(s.name, true))
@@ -99,20 +105,24 @@ pg_catalog.hashtidextended({{row}}.ctid,
 -- @export row_expressions
 -- A query for the expressions that are evaluated when a row is written: CHECK constraints of tables and domains,
 -- generated columns, index expressions and predicates, and partition keys. Only the column `content` is costly to read.
-SELECT {{catalog_row_version(k)}} AS version, k.conbin::pg_catalog.text AS content, false AS is_generated
+-- `relation` is 0 for the constraint of a domain. The casts of OIDs keep the planner from choosing an index on the OID
+-- instead of the index on the relation.
+SELECT {{catalog_row_version(k)}} AS version, k.conbin::pg_catalog.text AS content, false AS is_generated,
+  k.conrelid AS relation
 FROM pg_catalog.pg_constraint k
-  WHERE k.contype = 'c' AND k.oid >= 16384
+  WHERE k.contype = 'c' AND k.oid::pg_catalog.int8 >= 16384
     AND k.connamespace <> ALL (SELECT n.oid FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster')
 UNION ALL
-SELECT {{catalog_row_version(d)}}, d.adbin::pg_catalog.text, true FROM pg_catalog.pg_attrdef d
+SELECT {{catalog_row_version(d)}}, d.adbin::pg_catalog.text, true, d.adrelid FROM pg_catalog.pg_attrdef d
   WHERE (SELECT a.attgenerated <> '' FROM pg_catalog.pg_attribute a WHERE a.attrelid = d.adrelid AND a.attnum = d.adnum)
 UNION ALL
-SELECT {{catalog_row_version(i)}}, pg_catalog.concat(i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text), false
+SELECT {{catalog_row_version(i)}}, pg_catalog.concat(i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text), false,
+  i.indrelid
 FROM pg_catalog.pg_index i
-  WHERE i.indexrelid >= 16384 AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL)
+  WHERE i.indexrelid::pg_catalog.int8 >= 16384 AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL)
 UNION ALL
-SELECT {{catalog_row_version(p)}}, p.partexprs::pg_catalog.text, false FROM pg_catalog.pg_partitioned_table p
-WHERE p.partexprs IS NOT NULL
+SELECT {{catalog_row_version(p)}}, p.partexprs::pg_catalog.text, false, p.partrelid
+FROM pg_catalog.pg_partitioned_table p WHERE p.partexprs IS NOT NULL
 
 -- @export session_dependence(only)
 -- A query that finds out whether any of row_expressions may depend on the session that writes the row. `only` is a

@@ -7,7 +7,8 @@
 -- Returns what replay must know about a table as JSON, or null if there is no such table. "inserted" lists the columns
 -- that an INSERT will name, or is null.
 CREATE OR REPLACE FUNCTION multimaster.table_info(schema_name name, table_name name, inserted name[]) RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+{{plan_by_key}} AS $function$
 DECLARE
   relation oid := (
     SELECT c.oid FROM pg_class c
@@ -41,6 +42,8 @@ BEGIN
         AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
           AND t.tgenabled = 'D' AND t.tgfoid = '"RI_FKey_check_ins"'::regproc));
   END IF;
+  -- The subqueries compare with the variable, not with c.oid. For a correlated EXISTS, the planner may hash a whole
+  -- catalog.
   RETURN (SELECT json_build_object(
     'oid', c.oid,
     'access', {{table_access(c, inserted)}},
@@ -61,7 +64,7 @@ BEGIN
           FROM pg_attrdef g WHERE a.attgenerated = 's' AND g.adrelid = a.attrelid AND g.adnum = a.attnum),
         'identityAlways', a.attidentity = 'a',
         'unique', EXISTS (
-          SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisunique AND i.indexprs IS NULL
+          SELECT FROM pg_index i WHERE i.indrelid = relation AND i.indisunique AND i.indexprs IS NULL
             AND i.indpred IS NULL AND a.attnum = ANY (i.indkey[0:i.indnkeyatts - 1])),
         'indexed', EXISTS (SELECT FROM ({{indexed_columns}}) x WHERE x.attnum = a.attnum AND x.n = 1),
         'equals', (
@@ -75,7 +78,7 @@ BEGIN
           THEN format_type(t.typarray, -1) END
       ) ORDER BY a.attnum)
       FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
-      WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped),
+      WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped),
     'foreignKeys', keys,
     'uncheckedConstraint', (
       SELECT min(k.conname::text) {{from_deferrable_keys}} AND t.tgenabled NOT IN ('A', 'R')),
@@ -86,17 +89,17 @@ BEGIN
     'beforeInsert', {{has_trigger({{before_insert_of_row}})}},
     'beforeUpdate', {{has_trigger({{before_update_of_row}})}},
     'hasTriggers', EXISTS (
-      SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled IN ('A', 'R')
+      SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND NOT t.tgisinternal AND t.tgenabled IN ('A', 'R')
         AND NOT {{has_replay_condition}}),
     'hasChecksums', EXISTS (
-      SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND {{adds_checksums}}),
+      SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND {{adds_checksums}}),
     -- A cheap test of whether the table may call user-defined functions. Most tables do not, and the exact test takes a
     -- millisecond.
     'callsFunctions', c.relchecks > 0
       OR EXISTS (SELECT FROM pg_attribute a
-        WHERE a.attrelid = c.oid AND (a.attgenerated <> '' OR a.atttypid >= 16384))
+        WHERE a.attrelid = relation AND (a.attgenerated <> '' OR a.atttypid >= 16384))
       OR EXISTS (SELECT FROM pg_index i
-        WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))
+        WHERE i.indrelid = relation AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))
   )::text FROM pg_class c WHERE c.oid = relation);
 END
 $function$;
@@ -143,14 +146,14 @@ multimaster.may_write({{role}}, {{table}}, '{SELECT,INSERT,UPDATE,DELETE}')
   JOIN pg_attribute a ON a.attrelid = {{table}} AND a.attnum = u.attnum)
 
 -- @define indexed_columns
--- A query for the key columns of the valid, non-partial B-tree indexes of table `c`, with their operator classes.
+-- A query for the key columns of the valid, non-partial B-tree indexes of `relation`, with their operator classes.
 SELECT u.attnum, u.n, u.opclass, i.indisreplident, i.indisprimary
 FROM pg_index i
 JOIN pg_class ic ON ic.oid = i.indexrelid
 JOIN pg_am am ON am.oid = ic.relam AND am.amname = 'btree',
 ROWS FROM (unnest(i.indkey::int2[]), unnest(i.indclass::oid[]))
   WITH ORDINALITY u(attnum, opclass, n)
-WHERE i.indrelid = c.oid AND i.indisvalid AND i.indpred IS NULL AND u.opclass IS NOT NULL
+WHERE i.indrelid = relation AND i.indisvalid AND i.indpred IS NULL AND u.opclass IS NOT NULL
 
 -- @define base_type
 -- A query for the base type of column `a`, after resolving all levels of domains.
@@ -164,7 +167,7 @@ WITH RECURSIVE below (type, modifier, domain) AS (
 
 -- @define from_deferrable_keys
 FROM pg_constraint k JOIN pg_trigger t ON t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
-WHERE k.conrelid = c.oid AND k.contype IN ('p', 'u', 'x') AND k.condeferrable
+WHERE k.conrelid = relation AND k.contype IN ('p', 'u', 'x') AND k.condeferrable
 
 -- @define before_insert_of_row
 -- The bits of `pg_trigger.tgtype` for BEFORE INSERT ... FOR EACH ROW.
@@ -175,5 +178,5 @@ WHERE k.conrelid = c.oid AND k.contype IN ('p', 'u', 'x') AND k.condeferrable
 
 -- @define has_trigger(type)
 EXISTS (
-  SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgtype & {{type}} = {{type}}
+  SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgtype & {{type}} = {{type}}
     AND NOT {{sets_identity}})

@@ -78,7 +78,8 @@ $function$;
 -- the statement inserts nothing. The defaults of the listed columns are ignored, because the INSERT does not evaluate
 -- them.
 CREATE OR REPLACE FUNCTION multimaster.has_user_code(relation regclass, columns name[] DEFAULT NULL) RETURNS boolean
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+{{plan_by_key}} AS $function$
 BEGIN
   RETURN (SELECT c.relkind NOT IN ('r', 'm') FROM pg_class c WHERE c.oid = relation)
     OR relation::oid IN (SELECT b.relation FROM multimaster.index_build b)

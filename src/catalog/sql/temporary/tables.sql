@@ -24,6 +24,7 @@ BEGIN
   -- The commit need not be durable, because a crash ends the session anyway.
   PERFORM set_config('synchronous_commit', 'off', true);
   CREATE TYPE pg_temp.multimaster;
+  {{flush_counts}}
 END
 $function$;
 

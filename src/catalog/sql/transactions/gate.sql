@@ -165,15 +165,18 @@ BEGIN
   WHERE o.oid = original AND c.proname = name::name AND c.proargtypes = o.proargtypes
     AND c.pronamespace = pg_my_temp_schema();
   PERFORM multimaster.explain_locks('{pg_proc}');
+  {{flush_counts}}
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.drop_copied_procedures() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 BEGIN
   PERFORM multimaster.close_gate(), set_config('synchronous_commit', 'off', true);
   PERFORM multimaster.execute_quietly('DROP PROCEDURE ' || p.oid::regprocedure) FROM pg_proc p
-  WHERE p.pronamespace = pg_my_temp_schema() AND p.prokind = 'p' AND p.prosrc LIKE '%multimaster.set_gate(%';
+  WHERE p.oid = ANY ({{temporary_objects_in(pg_proc)}})
+    AND p.pronamespace = pg_my_temp_schema() AND p.prokind = 'p' AND p.prosrc LIKE '%multimaster.set_gate(%';
+  {{flush_counts}}
 END
 $function$;
 

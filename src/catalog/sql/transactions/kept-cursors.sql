@@ -49,6 +49,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 BEGIN
   PERFORM set_config('synchronous_commit', 'off', true),
     multimaster.execute_quietly('DROP TABLE pg_temp.pgmm_cursor_' || number);
+  {{flush_counts}}
 END
 $function$;
 

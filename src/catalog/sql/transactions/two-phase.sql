@@ -23,7 +23,7 @@ $do$;
 -- Returns the error message with which a single server would refuse the client's PREPARE TRANSACTION, or null. The
 -- proxy emulates notifications and temporary objects, so PostgreSQL cannot make these checks itself.
 CREATE OR REPLACE FUNCTION multimaster.parking_obstacle(listens boolean) RETURNS text
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
   SELECT CASE WHEN current_setting('multimaster.temporary_function', true) = 'on' OR pg_my_temp_schema() <> 0
     AND EXISTS (
     SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
@@ -86,7 +86,7 @@ $function$;
 -- Returns the comma-separated OIDs of the sequences that still need an allocation, because the transaction may have
 -- taken values from them. Omits sequences that the transaction has altered or passed to setval().
 CREATE OR REPLACE FUNCTION multimaster.unclaimed_sequences() RETURNS text
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
   SELECT string_agg(l.relation::text, ',')
   FROM (
     SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'

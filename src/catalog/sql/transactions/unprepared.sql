@@ -29,7 +29,7 @@ $function$;
 -- Returns the reason why PostgreSQL could still refuse the transaction at COMMIT, or null. Such a transaction cannot be
 -- committed unprepared, because COMMIT must not fail once the cluster has decided.
 CREATE OR REPLACE FUNCTION multimaster.judged_at_commit() RETURNS text
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 BEGIN
   RETURN CASE
     WHEN current_setting('transaction_isolation') = 'serializable' THEN 'is SERIALIZABLE'
@@ -46,7 +46,7 @@ BEGIN
     -- shows which tables have that clause, so any temporary table with a foreign key counts.
     WHEN current_setting('multimaster.touches_own', true) = 'on' AND EXISTS (
       SELECT FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid
-      WHERE k.contype = 'f' AND k.connamespace = pg_my_temp_schema() AND c.relpersistence = 't'
+      WHERE k.contype = 'f' AND k.conrelid = ANY ({{temporary_objects_in(pg_class)}}) AND c.relpersistence = 't'
     ) THEN 'has made temporary tables with foreign keys'
   END;
 END
@@ -73,7 +73,7 @@ $function$;
 -- tables of postgres_fdw. Otherwise returns ''. The trailing space is a separator, because the probe appends other
 -- values in the same column.
 CREATE OR REPLACE FUNCTION multimaster.held_mark(savepoints boolean) RETURNS text
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 BEGIN
   IF NOT {{has_had_true_temporary}} AND NOT {{uses_postgres_fdw}} THEN RETURN ''; END IF;
   IF current_setting('multimaster.touches_own', true) IS DISTINCT FROM 'on' THEN
@@ -90,7 +90,7 @@ $function$;
 
 -- Calls mark_own_kind() if a deferred trigger of the transaction may create a temporary table. Always returns null.
 CREATE OR REPLACE FUNCTION multimaster.expect_own_kind() RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 BEGIN
   PERFORM multimaster.mark_own_kind() WHERE EXISTS ({{deferred_temporary_triggers}} AND t.tgrelid = ANY (ARRAY(
     SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock')));
@@ -101,7 +101,7 @@ $function$;
 -- Readies a transaction for an unprepared commit, and returns its ID. All timeouts are disabled, because from here on
 -- only the cluster's decision may end the transaction.
 CREATE OR REPLACE FUNCTION multimaster.ready_to_hold() RETURNS xid8
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 DECLARE
   obstacle text := multimaster.judged_at_commit();
 BEGIN
