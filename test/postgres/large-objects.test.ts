@@ -191,6 +191,19 @@ describe('large objects', () => {
     expect((await content(1, 1451)).slice(0, 7)).toBe('changed');
   });
 
+  it.each([
+    ['a page of a new object', `lo_from_bytea(1461, 'a'), lo_put(1461, 1, 'b'), lo_put(1461, 2, 'c')`],
+    [
+      'a page of a recreated object',
+      `lo_put(1461, 0, 'x'), lo_unlink(1461), lo_from_bytea(1461, 'a'), lo_put(1461, 1, 'b')`,
+    ],
+    ['a page of an old object', `lo_from_bytea(0, 'a'), lo_put(1461, 0, 'c'), lo_put(1461, 1, 'd')`],
+    ['a page with a new comment', `lo_put(1461, 0, 'e'), lo_put(1461, 1, 'f'); COMMENT ON LARGE OBJECT 1461 IS 'new'`],
+  ])('lose no other change when %s is written twice', async (name, calls) => {
+    await nodes[0].query(`BEGIN; SELECT lo_put(1100, 0, '${name}'), ${calls}; COMMIT`);
+    expect(await objects(servers[1])).toEqual(await objects(servers[0]));
+  });
+
   it('reach a node that was away', async () => {
     await cluster.dev('kill', '3', 'proxy');
     await nodes[0].query(`SELECT lo_from_bytea(1500, 'while it was away')`);

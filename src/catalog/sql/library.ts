@@ -53,6 +53,7 @@ const FILES: readonly string[] = [
   'ddl/created-tables.sql',
   'ddl/rewrite.sql',
   'transactions/outcome.sql',
+  'large-objects/search.sql',
   'large-objects/capture.sql',
   'roles/shared-objects.sql',
   'roles/owners.sql',

@@ -42,15 +42,14 @@ $function$;
 
 -- Finds and sends all changes that the transaction has made to large objects.
 CREATE OR REPLACE FUNCTION multimaster.tell_large_objects() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 DECLARE
   is_counted boolean := current_setting('track_counts') = 'on';
   -- An upper bound for the number of written pages. It includes writes that were rolled back to a savepoint.
-  written bigint := pg_stat_get_xact_tuples_inserted('pg_largeobject'::regclass)
-    + pg_stat_get_xact_tuples_updated('pg_largeobject'::regclass);
-  behind bigint := pg_relation_size('pg_largeobject') / current_setting('block_size')::int;
+  written bigint := {{row_versions(pg_largeobject)}};
+  {{backward_scan(pg_largeobject)}}
   removed jsonb;
-  made oid[];
+  made oid[] := multimaster.defined_large_objects();
   changed oid[] := '{}';
   one record;
   piece record;
@@ -60,17 +59,16 @@ BEGIN
   WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_largeobject'::regclass
     AND l.mode = 'AccessExclusiveLock'
     -- A locked object was removed if it no longer exists, or if this transaction has created it again.
-    AND NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = l.objid AND NOT ({{is_own_row(m)}}));
+    AND NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = l.objid AND NOT ({{is_own_row(m)}}) OFFSET 0);
   IF removed IS NOT NULL THEN
     PERFORM multimaster.tell_large_object(jsonb_build_object('removed', removed), NULL);
   END IF;
   PERFORM multimaster.tell_large_object(
     jsonb_build_object('object', m.oid::bigint, 'owner', pg_get_userbyid(m.lomowner),
     'acl', m.lomacl::text, 'comment', obj_description(m.oid, 'pg_largeobject')), NULL)
-  FROM pg_largeobject_metadata m WHERE {{is_own_row(m)}};
+  FROM pg_largeobject_metadata m WHERE m.oid = ANY (made);
   -- Find the pages of new objects through the index, wherever they are stored. For most transactions that accounts for
   -- all written pages, and the scan further below is skipped.
-  made := ARRAY(SELECT m.oid FROM pg_largeobject_metadata m WHERE {{is_own_row(m)}});
   FOR one IN SELECT m.loid FROM unnest(made) m (loid) LOOP
     last := -1;
     LOOP
@@ -94,6 +92,10 @@ BEGIN
       written := written - piece.count;
     END LOOP;
   END LOOP;
+  -- A page that was written twice was counted twice. If no metadata row was updated, all objects in "made" are new.
+  IF written > 0 AND made <> '{}' AND pg_stat_get_xact_tuples_updated('pg_largeobject_metadata'::regclass) = 0 THEN
+    written := written - multimaster.superseded_pages(made, written);
+  END IF;
   changed := made;
   -- Pages written to existing objects can only be found by a scan. Scan backwards, because new rows are usually at the
   -- end of the table, and stop when all written pages have been found.
@@ -106,9 +108,7 @@ BEGIN
         SELECT o.loid, o.pageno, o.data,
           (row_number() OVER (PARTITION BY o.loid ORDER BY o.pageno) - 1) / {{pages_per_batch}} AS part
         FROM pg_largeobject o
-        WHERE o.ctid >= format('(%s,0)', greatest(behind - {{blocks_per_scan}}, 0))::tid
-          AND o.ctid < format('(%s,0)', behind)::tid AND {{is_own_row(o)}}
-          AND o.loid <> ALL (made)
+        WHERE {{in_scanned_blocks(o)}} AND {{is_own_row(o)}} AND o.loid <> ALL (made)
       ) p GROUP BY p.loid, p.part ORDER BY p.loid, p.part
     LOOP
       IF one.loid <> ALL (changed) THEN
@@ -119,7 +119,7 @@ BEGIN
         one.content);
       written := written - one.count;
     END LOOP;
-    behind := behind - {{blocks_per_scan}};
+    {{scan_further_back}}
   END LOOP;
   IF pg_stat_get_xact_tuples_deleted('pg_largeobject'::regclass) > 0 OR NOT is_counted THEN
     PERFORM multimaster.tell_large_object(jsonb_build_object('object', c.loid::bigint, 'kept', (
@@ -135,7 +135,7 @@ $function$;
 -- at the end of the transaction. Instead, the owner, privileges and comment are sent at the end too, for each object
 -- whose pg_largeobject_metadata row was written. COMMENT does not write that row, hence the no-op update.
 CREATE OR REPLACE FUNCTION multimaster.note_large_object(tag text, object oid) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{plan_by_key}} AS $function$
 BEGIN
   IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN
     PERFORM multimaster.refuse_nested(tag);
@@ -151,7 +151,3 @@ GRANT EXECUTE ON FUNCTION multimaster.tell_large_objects() TO PUBLIC;
 -- @define pages_per_batch
 -- The number of large object pages that are sent in one row: 256 kB.
 128
-
--- @define blocks_per_scan
--- The number of blocks of pg_largeobject that one query scans.
-256

@@ -37,7 +37,9 @@ BEGIN
   -- catalogs need not be searched.
   IF pg_current_xact_id_if_assigned() IS NULL OR NOT multimaster.owners_changed()
     OR NOT EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.database <> 0
-      AND (l.mode = 'AccessExclusiveLock' OR l.mode = 'RowExclusiveLock' AND l.relation < 16384))
+      AND (l.mode = 'AccessExclusiveLock' OR l.mode = 'RowExclusiveLock' AND l.relation < 16384
+        -- Any use of a large object locks pg_largeobject and pg_largeobject_metadata, with their indexes.
+        AND l.relation NOT IN (2613, 2683, 2995, 2996)))
     OR NOT multimaster.is_active()
   THEN RETURN; END IF;
   FOR catalog IN
