@@ -36,5 +36,5 @@ it.each<[string, Locks, boolean]>([
   ['rows without a key', { tables: [], rows: [{ ...locked, byKey: false }] }, true],
   ['a table', { tables: [{ schema: 's', table: 't', mode: 'SHARE' }], rows: [] }, true],
 ])('decides whether a transaction that locks %s goes alone', (_what, locks, expected) => {
-  expect(isUngroupable(Buffer.concat([records(...rows), encodeLocks(locks)]))).toBe(expected);
+  expect(isUngroupable(Buffer.concat([records(...rows), encodeLocks(locks)]), 13)).toBe(expected);
 });
